@@ -16,7 +16,7 @@ mod session_part;
 pub use custody::{AbsenceRecord, FormerRecord, HeirRecord, WantedRecord};
 pub use feed::{EntryRecord, FeedRecord};
 pub use retained_mark::decode_retained_mark;
-pub use session_part::{PartKind, SessionPart};
+pub use session_part::{ParkedRecord, PartKind, SessionPart};
 
 /// From this size on, a payload is worth the effort of avoiding its copies.
 const LARGE_BYTES: usize = 64 << 10;
@@ -187,6 +187,9 @@ pub struct DeliveryRecord {
     /// The message is a retained will.
     #[n(12)]
     pub is_will: Option<bool>,
+    /// Of a delivery that has moved: the id under which its message was accepted.
+    #[n(13)]
+    pub origin: Option<(u64, u64)>,
 }
 
 impl DeliveryRecord {

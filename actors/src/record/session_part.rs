@@ -1,5 +1,6 @@
 //! The parts in which a session moves between nodes. Each is the target of an event in the outbox.
 
+use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use super::{AbsenceRecord, DeliveryRecord, RightsRecord, SubscriptionRecord};
@@ -42,6 +43,9 @@ pub enum PartKind {
         /// The checksums of the messages in `received`, in the same order. An earlier release sends none.
         #[n(5)]
         checksums: Option<Vec<Option<u32>>>,
+        /// In a handover: the row of a delayed will, and the milliseconds until it is due.
+        #[n(6)]
+        will: Option<(ByteVec, u64)>,
     },
     /// A queued delivery. Its message is that of the event.
     #[n(1)]
@@ -72,6 +76,9 @@ pub enum PartKind {
         /// The receipts of the session: nodes, topic ids, first and last messages.
         #[n(4)]
         runs: Option<Vec<(u64, u64, u64, u64)>>,
+        /// The node answers [`PartKind::Parked`]. An earlier release does not.
+        #[n(5)]
+        reports: Option<bool>,
     },
     /// There is no such session.
     #[n(3)]
@@ -107,4 +114,23 @@ pub enum PartKind {
         #[n(1)]
         number: u64,
     },
+    /// To the earlier node: messages wait for the older ones that it forwards.
+    #[n(8)]
+    Parked,
+    /// The answer to [`PartKind::Parked`], repeated after each change: the nodes whose messages are still forwarded.
+    #[n(9)]
+    Senders {
+        #[n(0)]
+        nodes: Vec<u64>,
+    },
+}
+
+/// A message that waits for older ones (`Space::Meta`, key: `parked/`, session number, a rising number).
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct ParkedRecord {
+    #[n(0)]
+    pub delivery: DeliveryRecord,
+    /// Encoded like a message body.
+    #[n(1)]
+    pub message: ByteVec,
 }

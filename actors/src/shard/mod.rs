@@ -85,8 +85,8 @@ pub use event::{Event, LogLevel};
 pub use feed::{EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, is_event_topic};
 pub use feed::{RULE_FEEDS, is_of_each_node};
 pub use leave::{
-    Drain, DrainPhase, FORCED_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave,
-    Remaining, Wait,
+    Drain, DrainPhase, FORCED_PAUSE_MS_MAX, HANDOVER_BYTES_MAX, HANDOVER_MS_MAX,
+    HANDOVER_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave, Remaining, Wait,
 };
 pub use peers::absent_interest::FixedInterest;
 pub use peers::backlog::PeerBacklog;
@@ -108,6 +108,7 @@ pub use routing::recording::{
 pub use routing::service::Service;
 pub use routing::share_groups::PASSING_MAX;
 pub use signs::{Attendee, Parting, SIGNS_BYTES_MAX, SIGNS_SIGNAL, SensorMessage, Sign, Signs};
+pub use takeover::parking::PARKED_BYTES_MAX;
 pub use takeover::pending_connects::{TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX};
 pub use takeover::receipts::NODE_RECEIPT_RUNS_MAX;
 pub use takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};

@@ -168,6 +168,10 @@ fn a_delayed_will_is_published_unless_its_client_reconnects() {
     assert_eq!(run(&mut world, 2), DrainPhase::Draining);
     resume(&mut world, 1, "back");
     assert_eq!(run(&mut world, 12), DrainPhase::Left);
+    assert_eq!(world.drain(watcher), [""; 0], "the heir waits for the rest of the delay");
+    world.cut(watcher);
+    world.pass(600_000);
+    let (watcher, _) = resume(&mut world, 1, "watcher");
     assert_eq!(world.drain(watcher), ["gone"]);
 }
 

@@ -24,6 +24,10 @@ fn wills_reach_the_peers_before_the_stop_and_not_again_after_the_start() {
         assert_eq!(reason_of_end(&mut world, lamp), Some(ReasonCode::ServerShuttingDown));
         assert!(!world.shard(0).has_stopped(), "the will is on its way");
         assert_eq!(world.try_connect(0, v5("late")).1.reason, ReasonCode::ServerUnavailable);
+        while world.shard(0).hands_over() {
+            world.pass(10);
+            world.sync();
+        }
         assert!(world.shard(0).has_stopped());
         world.crash(0);
         come_online(&mut world, 1, connect("lamp"));

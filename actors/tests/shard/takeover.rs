@@ -440,6 +440,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         copied: None,
     };
     let begin = |next_seq| PartKind::Begin {
+        will: None,
         expiry_s: 60,
         next_seq,
         received: vec![0, 7],
@@ -462,6 +463,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         entry: None,
         is_original: None,
         is_will: None,
+        origin: None,
     };
     let client = world.connect_to(0, v5("known"));
     world.subscribe(client, "t", 1);
@@ -469,6 +471,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         ahead: None,
         notified: None,
         runs: None,
+        reports: None,
         subscriptions: vec![
             ("#/a".to_owned(), SubscriptionRecord { options: 1, id: None }),
             (long.clone(), SubscriptionRecord { options: 1, id: Some(0) }),

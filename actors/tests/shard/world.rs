@@ -15,6 +15,7 @@ use outpost_mqtt::packet::{
 };
 use outpost_store::{MemoryStore, Store};
 
+pub use self::steps::Way;
 pub use crate::packets::{fleeting, id, publish, text, v4, v5, will};
 
 mod copies;
@@ -23,6 +24,7 @@ mod leaves;
 mod moves;
 mod nodes;
 mod portions;
+mod steps;
 
 /// Rounds after which something goes in a circle.
 const ROUNDS_MAX: usize = 10_000;

@@ -9,13 +9,9 @@
 //! The claims are an [`LwwMap`](outpost_model::LwwMap). In a partition two nodes may both have a session of one
 //! client id; afterwards the later CONNECT wins, the other node's messages go there, and none is lost.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
-use outpost_model::{MessageId, NodeId};
-
-/// Message ids remembered for sessions that come from other nodes, as several nodes may forward the same message.
-/// Lower: more duplicates; higher: memory for each.
-pub const TAKEOVER_SEEN_MAX: usize = 65_536;
+use outpost_model::NodeId;
 
 /// The claim on a client id. The node that wrote it is the owner.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -126,29 +122,6 @@ pub fn action_for(
     }
 }
 
-/// Messages that moved sessions have received, by session number. The oldest is forgotten first.
-#[derive(Debug, Default)]
-pub struct SeenMessages {
-    ids: BTreeSet<(u64, MessageId)>,
-    order: VecDeque<(u64, MessageId)>,
-}
-
-impl SeenMessages {
-    /// `false`: it was recorded before.
-    pub fn insert(&mut self, session: u64, id: MessageId) -> bool {
-        if !self.ids.insert((session, id)) {
-            return false;
-        }
-        if self.order.len() >= TAKEOVER_SEEN_MAX
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.ids.remove(&oldest);
-        }
-        self.order.push_back((session, id));
-        true
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -218,15 +191,5 @@ mod tests {
         assert_eq!(expected_from(&theirs, Some(&migration)), [ME, THIRD].into());
         (migration.received_from, migration.gone) = ([].into(), [ME, THIRD].into());
         assert!(expected_from(&theirs, Some(&migration)).is_empty());
-    }
-
-    #[test]
-    fn what_was_seen_is_known_again_until_too_much_came_after_it() {
-        let id = |seq| MessageId { node: OTHER, seq };
-        let mut seen = SeenMessages::default();
-        assert!(seen.insert(1, id(0)) && !seen.insert(1, id(0)) && seen.insert(2, id(0)));
-        (1..TAKEOVER_SEEN_MAX as u64).for_each(|seq| assert!(seen.insert(1, id(seq))));
-        assert!(!seen.insert(2, id(0)) && !seen.insert(1, id(1)) && seen.insert(1, id(0)));
-        assert_eq!(seen.ids.len(), TAKEOVER_SEEN_MAX);
     }
 }

@@ -156,6 +156,10 @@ impl World {
                 Some((Step::Starting, POLL)) // it has crashed meanwhile
             }
             Step::Draining { .. } if self.is_drained(node) => Some(self.begin_stop(node)),
+            Step::Stopping { boot, open, .. } if this.shard().is_some_and(Shard::hands_over) => {
+                self.note_handover(node);
+                Some((Step::Stopping { boot, until: self.clock.now() + STOP_WAIT, open }, POLL))
+            }
             Step::Stopping { until, open, .. }
                 if self.has_stopped(node) || self.clock.now() >= until =>
             {
@@ -182,6 +186,7 @@ impl World {
         let open = open.map(|(link, _)| *link).collect();
         if !self.mutant(Mutant::StopIsSilent) {
             self.command(node, Shard::stop);
+            self.note_handover(node);
         }
         (Step::Stopping { boot: self.nodes[node].boot, until: at + STOP_WAIT, open }, POLL)
     }
@@ -216,13 +221,18 @@ impl World {
         self.nodes[node].shard().is_some_and(|shard| shard.redirection().connected == 0)
     }
 
-    fn continue_leave(&mut self, node: usize) -> (Step, Micros) {
+    /// The sessions of a node may move without their clients.
+    fn note_handover(&mut self, node: usize) {
         let at = self.clock.now();
         for client in self.clients.iter_mut().filter(|client| client.profile.durable) {
             if self.nodes[node].has_session(&format!("client-{}", client.profile.index)) {
                 client.roaming.begin_move(self.topology.nodes, at);
             }
         }
+    }
+
+    fn continue_leave(&mut self, node: usize) -> (Step, Micros) {
+        self.note_handover(node);
         let phase = self.nodes[node].shard().map(Shard::drain_phase);
         let is_early = self.mutant(Mutant::LeavesEarly) && self.is_drained(node);
         if phase == Some(DrainPhase::Left) || is_early {

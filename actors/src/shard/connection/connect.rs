@@ -224,6 +224,9 @@ impl Shard {
             // Before the session is taken from another node.
             return self.reject(conn, &connect, Cause::Full);
         }
+        if self.must_defer(conn, &identity.client_id, clean) {
+            return self.defer_connect(conn, connect, identity);
+        }
         if !clean {
             let elsewhere = self.claim(&identity, false, stays);
             let moving = existing.filter(|session| self.is_migrating(*session));

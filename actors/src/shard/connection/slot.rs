@@ -188,7 +188,6 @@ impl Connection {
     }
 
     /// Whether it waits for its session, which comes from another node.
-    #[cfg(debug_assertions)]
     pub(crate) fn awaits_session(&self) -> bool {
         self.phase == Phase::Fetching
     }

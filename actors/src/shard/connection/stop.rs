@@ -1,7 +1,7 @@
 //! The orderly stop of a node. Clients finish their exchanges and get DISCONNECT 0x8B, and their wills are published.
 //!
-//! A client goes on at another node, where its session is missing while this node is down. An unfinished QoS 2 exchange
-//! would be repeated there, so each connection is closed at a moment without one.
+//! A client goes on at another node. The sessions are handed over for that (`leave/restart.rs`), but some may have to stay. An
+//! unfinished QoS 2 exchange of these would be repeated, so each connection is closed at a moment without one.
 
 use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
@@ -19,6 +19,8 @@ const STEP_MS: u64 = 10;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stopping {
     end_ms: u64,
+    /// The last message that was accepted before the stop.
+    last_seq: u64,
     /// The next check; absent when all clients are disconnected.
     pub(crate) due_ms: Option<u64>,
 }
@@ -28,7 +30,11 @@ impl Shard {
     pub fn stop(&mut self, now: Now) {
         self.set_now(now);
         let end_ms = now.mono_ms + STOP_GRACE_MS_MAX;
-        self.stopping.get_or_insert(Stopping { end_ms, due_ms: Some(now.mono_ms) });
+        self.stopping.get_or_insert(Stopping {
+            end_ms,
+            last_seq: self.message_ids.last(),
+            due_ms: Some(now.mono_ms),
+        });
         self.stop_timeout();
     }
 
@@ -38,6 +44,7 @@ impl Shard {
             || self.journal.failed().is_some()
             || self.journal.stalled().is_some();
         self.stopping.is_some_and(|stopping| stopping.due_ms.is_none())
+            && !self.hands_over()
             && is_written
             && self.have_peers_all()
     }
@@ -53,7 +60,7 @@ impl Shard {
     pub(crate) fn stop_timeout(&mut self) {
         let now_ms = self.now.mono_ms;
         let is_due = |stopping: &Stopping| stopping.due_ms.is_some_and(|due_ms| due_ms <= now_ms);
-        let Some(Stopping { end_ms, .. }) = self.stopping.filter(is_due) else { return };
+        let Some(Stopping { end_ms, last_seq, .. }) = self.stopping.filter(is_due) else { return };
         self.settle();
         let open = self.connections.slots.iter().filter_map(|(index, connection)| {
             let Phase::Open(session) = connection.phase else { return None };
@@ -63,13 +70,16 @@ impl Shard {
         let mut open: Vec<(ConnId, u32)> = open.collect();
         // Clients with a will go first, so that the other clients of this node get those wills.
         open.sort_by_key(|(_, session)| self.sessions[*session].will.is_none());
+        // The next messages of a publisher come through another node, and must not overtake those in an outbox here.
+        let has_sent_all =
+            !self.peers.iter().any(|(_, peer)| peer.is_up() && peer.owes_upto(last_seq));
         let mut has_more = false;
         for (conn, session) in open {
             let waits_for_wills =
                 has_more && self.sessions.get(session).is_some_and(|slot| slot.will.is_none());
             // Half of the time, so that the other half is left for its exchanges.
-            let waits_for_copies =
-                now_ms + STOP_GRACE_MS_MAX / 2 < end_ms && self.awaits_copies(session);
+            let waits_for_copies = now_ms + STOP_GRACE_MS_MAX / 2 < end_ms
+                && (!has_sent_all || self.awaits_copies(session));
             if now_ms < end_ms
                 && (waits_for_wills || waits_for_copies || self.has_open_exchange(session))
             {
@@ -79,7 +89,11 @@ impl Shard {
                 self.settle();
             }
         }
-        self.stopping = Some(Stopping { end_ms, due_ms: has_more.then_some(now_ms + STEP_MS) });
+        self.stopping =
+            Some(Stopping { end_ms, last_seq, due_ms: has_more.then_some(now_ms + STEP_MS) });
+        if !has_more {
+            self.begin_handover();
+        }
     }
 
     fn has_open_exchange(&self, session: u32) -> bool {

@@ -45,6 +45,7 @@ impl ShardStats {
         meter.set("mqtt.directory_refused_total", self.directory_refused);
         meter.set("mqtt.sessions_moving", self.sessions_moving);
         meter.set("mqtt.sessions_arrived_total", self.sessions_arrived);
+        meter.set("mqtt.moves_unordered_total", self.moves_unordered);
         meter.set("mqtt.sessions_left_total", self.sessions_left);
         meter.set("mqtt.queued", self.queued);
         meter.set("mqtt.queues_full", self.queues_full);

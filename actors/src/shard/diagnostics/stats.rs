@@ -77,6 +77,8 @@ pub struct ShardStats {
     pub rules_epochs: Vec<(NodeId, u64)>,
     /// Sessions that came from other nodes.
     pub sessions_arrived: u64,
+    /// Times that a moving session has stopped waiting for older messages.
+    pub moves_unordered: u64,
     /// Sessions that went to other nodes.
     pub sessions_left: u64,
     /// Sessions that migrate, and migrated ones with messages still forwarded by their former node.
@@ -229,6 +231,7 @@ impl Shard {
             directory_refused: self.cluster_state.refused(),
             rules_epochs: self.rules_epochs(),
             sessions_arrived: self.takeover.arrived(),
+            moves_unordered: self.takeover.unordered(),
             sessions_left: self.takeover.left(),
             sessions_moving: self.takeover.migrating(),
             queued: self.sessions.iter().map(|(_, s)| s.waiting()).sum::<u64>()

@@ -69,6 +69,7 @@ impl Shard {
         self.recover_subscriptions(&numbers)?;
         self.recover_queues(&numbers)?;
         self.recover_receipts()?;
+        self.recover_parked(&numbers)?;
         self.recover_unsettled()?;
         let is_anything_owed = self.sessions.iter().any(|(_, slot)| slot.queued > 0);
         self.clocks.set_ages_settled(!is_anything_owed);

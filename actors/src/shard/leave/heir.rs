@@ -6,7 +6,7 @@ use outpost_flow::Pressure;
 use outpost_model::NodeId;
 
 use crate::shard::Shard;
-use crate::shard::leave::offers::{Answer, Offer};
+use crate::shard::leave::offers::{Answer, Offer, digest_of};
 use crate::shard::peers::peer::Peer;
 
 /// Sessions of a leaving node that are on their way to its heir at once. Fewer: a leave takes more round trips; more:
@@ -41,7 +41,10 @@ impl Shard {
             if !self.peers.get(*node).is_some_and(Peer::shares_state) {
                 continue;
             }
-            let answer = Answer { has_room: self.room_to_inherit() > 0 };
+            let answer = Answer {
+                has_room: self.room_to_inherit() > 0,
+                serves: Some(self.serves_for_others()),
+            };
             if inheritance.answer != Some(answer) && self.write_answer(*node, answer) {
                 inheritance.answer = Some(answer);
             }
@@ -53,9 +56,12 @@ impl Shard {
     }
 
     fn claim_next(&mut self, node: NodeId, inheritance: &mut Inheritance) {
-        let Inheritance { unclaimed, claimed, .. } = inheritance;
+        let Inheritance { offer, unclaimed, claimed, .. } = inheritance;
+        let is_offered =
+            |id: &String| !offer.kept.iter().flatten().any(|kept| *kept == digest_of(id));
         while claimed.pop_front_if(|client_id| !self.awaits_handover(client_id, node)).is_some() {}
-        let unclaimed = unclaimed.get_or_insert_with(|| self.client_ids_of(node).collect());
+        let unclaimed =
+            unclaimed.get_or_insert_with(|| self.client_ids_of(node).filter(is_offered).collect());
         while claimed.len() < self.room_to_inherit().min(INHERITED_AT_ONCE_MAX)
             && let Some(client_id) = unclaimed.pop()
         {
@@ -65,12 +71,19 @@ impl Shard {
         }
     }
 
+    /// A site is out of the reach of other nodes' clients. A handover must not make this node drop messages.
+    fn serves_for_others(&self) -> bool {
+        let (queued, limits) = (&self.sessions.watermarks().all, self.node_queue_limits());
+        let has_room = queued.messages() < limits.messages / 2 && queued.bytes() < limits.bytes / 2;
+        has_room && !self.config.is_site && self.departures.redirecting.is_none()
+    }
+
     /// The number of sessions that this node would take. A tenth of `sessions_max` stays free for its own devices.
     fn room_to_inherit(&self) -> usize {
         let is_full = self.budget.pressure() >= Pressure::Refuse
             || self.sessions.is_node_queue_full()
             || self.journal.stalled().is_some();
-        if is_full || self.leaves_cluster() {
+        if is_full || self.leaves_cluster() || self.stopping.is_some() {
             return 0;
         }
         let sessions_max = self.config.sessions_max;

@@ -12,6 +12,7 @@
 mod heir;
 mod offers;
 mod remaining;
+mod restart;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use outpost_store::{ReadError, Space};
 
 pub use heir::INHERITED_AT_ONCE_MAX;
 pub use remaining::{Remaining, Wait};
+pub use restart::{HANDOVER_BYTES_MAX, HANDOVER_MS_MAX, HANDOVER_PAUSE_MS_MAX};
 pub use steps::{FORCED_PAUSE_MS_MAX, LEAVE_WILL_WAIT_MS_MAX};
 
 use crate::record;
@@ -80,6 +82,7 @@ pub(crate) struct Departures {
     pub(crate) redirecting: Option<Redirecting>,
     pub(crate) orders: ForgetOrders,
     leaving: Option<Leaving>,
+    handover: Option<restart::Handover>,
     /// The other nodes that leave.
     inheritances: BTreeMap<NodeId, Inheritance>,
 }
@@ -191,15 +194,17 @@ impl Shard {
     pub(crate) fn departure_timeout(&mut self) {
         self.redirect_timeout();
         self.leave_timeout();
+        self.handover_timeout();
     }
 
     pub(crate) fn departure_due_ms(&self) -> Option<u64> {
-        let Departures { redirecting, orders, leaving, .. } = &self.departures;
-        if redirecting.is_none() {
+        let Departures { redirecting, orders, leaving, handover, .. } = &self.departures;
+        if redirecting.is_none() && handover.is_none() {
             return orders.due_ms();
         }
         let step_ms = leaving.as_ref().and_then(Leaving::due_ms);
-        [self.redirect_due_ms(), step_ms, orders.due_ms()].into_iter().flatten().min()
+        let handover_ms = handover.as_ref().map(|handover| handover.due_ms);
+        [self.redirect_due_ms(), step_ms, handover_ms, orders.due_ms()].into_iter().flatten().min()
     }
 
     fn begin_leave(&mut self, leave: Leave, phase: DrainPhase) {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
+use outpost_membership::TopicId;
 use outpost_model::NodeId;
 
 use crate::record;
@@ -17,7 +18,7 @@ const OFFER: &str = "leaving/";
 /// Prefix of the key of an [`Answer`]; the ids of the leaving and of the answering node follow.
 const ANSWER: &str = "heir/";
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Offer {
     /// The node that is asked to claim the sessions.
     #[n(0)]
@@ -28,6 +29,9 @@ pub(super) struct Offer {
     /// The leaving node accepts no events any more.
     #[n(2)]
     pub(super) is_closed: bool,
+    /// The sessions that stay where they are, by [`digest_of`] their client ids.
+    #[n(3)]
+    pub(super) kept: Option<Vec<u64>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -35,6 +39,14 @@ pub(super) struct Answer {
     /// The answering node stays in the cluster, and has room for more sessions.
     #[n(0)]
     pub(super) has_room: bool,
+    /// The clients of the offering node may reach the answering one, and its queues have room for those of a restart. Earlier
+    /// releases leave this out.
+    #[n(1)]
+    pub(super) serves: Option<bool>,
+}
+
+pub(super) fn digest_of(client_id: &str) -> u64 {
+    TopicId::of(client_id).0
 }
 
 fn offer_key(node: NodeId) -> String {
@@ -46,7 +58,7 @@ fn answer_key(leaving: NodeId, answering: NodeId) -> String {
 }
 
 impl Shard {
-    /// Whether a node, this one or another, has begun to leave the cluster.
+    /// Whether a node, this one or another, offers its sessions, because it leaves the cluster or stops.
     pub fn is_leaving_cluster(&self, node: NodeId) -> bool {
         self.offer_of(node).is_some()
     }
@@ -60,9 +72,14 @@ impl Shard {
         record::decode("answer", self.cluster_state.get(&answer_key(self.config.node, peer))?).ok()
     }
 
-    pub(super) fn write_offer(&mut self, offer: Offer) {
-        if self.offer_of(self.config.node) != Some(offer) {
-            self.write_state(&offer_key(self.config.node), Some(record::encode(&offer)));
+    /// See [`Answer::serves`].
+    pub(crate) fn serves_clients(&self, peer: NodeId) -> Option<bool> {
+        self.answer_of(peer)?.serves
+    }
+
+    pub(super) fn write_offer(&mut self, offer: &Offer) {
+        if self.offer_of(self.config.node).as_ref() != Some(offer) {
+            self.write_state(&offer_key(self.config.node), Some(record::encode(offer)));
         }
     }
 
@@ -73,7 +90,7 @@ impl Shard {
 
     /// Removes the offer of this node, and the order to forget this node.
     pub(super) fn withdraw_departure(&mut self) {
-        self.remove_entry(&offer_key(self.config.node));
+        self.withdraw_offer();
         self.withdraw_forget_order(self.config.node);
     }
 
@@ -100,8 +117,8 @@ impl Shard {
         let node = key.strip_prefix(OFFER).and_then(|id| id.parse().ok());
         let Some(node) = node.map(NodeId) else { return };
         if node == self.config.node {
-            if !self.leaves_cluster() {
-                self.remove_entry(key); // the offer stems from an earlier disk under this name
+            if !self.leaves_cluster() && !self.hands_over() {
+                self.remove_entry(key); // the offer stems from an earlier process
             }
         } else if let Some(offer) = self.offer_of(node) {
             self.departures.inheritances.entry(node).or_default().follow(offer);
@@ -109,6 +126,10 @@ impl Shard {
             self.departures.inheritances.remove(&node);
             self.remove_entry(&answer_key(node, self.config.node));
         }
+    }
+
+    pub(super) fn withdraw_offer(&mut self) {
+        self.remove_entry(&offer_key(self.config.node));
     }
 
     fn remove_entry(&mut self, key: &str) {

@@ -278,6 +278,6 @@ impl Shard {
     }
 }
 
-fn is_of_client(slot: &SessionSlot) -> bool {
+pub(super) fn is_of_client(slot: &SessionSlot) -> bool {
     slot.durable && !is_bound_to_node(&slot.client_id)
 }

@@ -26,7 +26,7 @@ const HOLD_MS: u64 = 500;
 /// data; longer: `outpost drain --leave --force` takes longer.
 pub const FORCED_PAUSE_MS_MAX: u64 = 5_000;
 
-/// Time that a leave waits for delayed wills, which do not move with their sessions and are published after it.
+/// Time that a leave waits for delayed wills, which an heir of an earlier release does not take.
 /// Shorter: the wills of clients that are about to reconnect are published; longer: a leave takes longer.
 pub const LEAVE_WILL_WAIT_MS_MAX: u64 = 10_000;
 
@@ -174,8 +174,9 @@ impl Shard {
         let is_closed = self.is_closed_to_peers();
         let Some(leaving) = &mut self.departures.leaving else { return };
         leaving.heir = heir;
-        let offer = Offer { heir: heir.map(|heir| heir.0), round: leaving.round_ms, is_closed };
-        self.write_offer(offer);
+        let offer =
+            Offer { heir: heir.map(|heir| heir.0), round: leaving.round_ms, is_closed, kept: None };
+        self.write_offer(&offer);
     }
 
     /// The best node that has a link to this one and room. The present heir keeps its place as long as it has both.

@@ -50,6 +50,12 @@ impl Shard {
         retained.is_none_or(|seq| seq > marks.retained) && state.is_none_or(|seq| seq > marks.state)
     }
 
+    /// Whether a peer has stored the cluster state up to this change, or gets none now.
+    pub(crate) fn has_stored_state(&self, id: NodeId, mark: u64) -> bool {
+        let lacking = self.state_confirmed_by(id).and_then(|seq| self.cluster_state.seq_after(seq));
+        lacking.is_none_or(|seq| seq > mark)
+    }
+
     /// Whether a peer is reached without a relay.
     pub(crate) fn has_direct_link(&self, id: NodeId) -> bool {
         self.peers.get(id).is_some_and(|peer| peer.is_up() && peer.relayed_until_ms == 0)

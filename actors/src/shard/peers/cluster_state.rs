@@ -382,6 +382,7 @@ impl Shard {
     pub(crate) fn state_confirmed(&mut self, id: NodeId, feed_seq: u64) {
         if let Some(peer) = self.peers.all.get_mut(&id) {
             peer.state.confirm(feed_seq, self.now.mono_ms);
+            self.takeover.handle_confirmed();
             self.pump_state(id);
         }
     }

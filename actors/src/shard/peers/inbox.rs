@@ -209,7 +209,7 @@ impl Shard {
     fn route_event(&mut self, id: NodeId, event: &Arrived) {
         let is_leaf = self.peers.is_leaf(id);
         if !is_leaf && event.target.as_ref().is_some_and(|target| !target.groups.is_empty()) {
-            self.note_share_event(event.message.id);
+            self.note_single(event.message.id);
         }
         match event.target.as_deref().and_then(|target| target.session.as_deref()) {
             _ if is_leaf => self.route_from_leaf(id, &event.message, event.target.as_deref(), true),

@@ -100,6 +100,12 @@ impl Shard {
         let stamp = retained.and_then(|will| self.retained_stamp(&will.topic));
         let is_leaving = self.session_of(client_id).is_some_and(|session| self.is_leaving(session));
         let is_outdated = stamp.zip(held.retained_upto).is_some_and(|(it, upto)| it.hlc > upto);
+        if is_leaving && !is_outdated && self.is_handed_over(client_id) {
+            // The process has ended before the will could move, and no client has connected since.
+            self.publish_foreign_will(client_id, &held.record);
+            self.delete_will_row(client_id);
+            return self.remove_own_connection(client_id);
+        }
         if is_leaving || is_outdated {
             return self.discard_held_will(client_id);
         }

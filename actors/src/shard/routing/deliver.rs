@@ -156,7 +156,7 @@ impl Shard {
                     }
                 }
                 Recipient::Feed(session) => {
-                    if message.qos == QoS::AtMostOnce || !self.has_been_given(*session, message) {
+                    if message.qos == QoS::AtMostOnce || self.is_new_directly(*session, message) {
                         self.enqueue_feed(*session, message, from);
                     }
                 }

@@ -31,6 +31,7 @@ impl Shard {
         for (filter, _) in filters {
             self.remove_subscription(session, &filter);
         }
+        self.drop_parked(session);
         self.sessions.wheel.cancel(session);
         self.retained.cancel_replays(session);
         let slot = self.sessions.slots.remove(session as usize);

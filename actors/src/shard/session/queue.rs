@@ -176,6 +176,7 @@ impl Shard {
             entry: None,
             is_original: self.is_original(delivery.message.id, progress).then_some(true),
             is_will: self.will_flag(&delivery.message),
+            origin: self.takeover.origin_of(delivery.message.id),
         };
         let slot = &mut self.sessions[session];
         slot.rows_mark = self.journal.mark();

@@ -2,6 +2,7 @@
 //! §3.1.2.5, §3.1.3.2.2).
 
 use bytestring::ByteString;
+use minicbor::bytes::ByteVec;
 use outpost_model::{Hlc, MessageProperties, Role, topic};
 use outpost_mqtt::packet::{Publish, ReasonCode, Will};
 use outpost_store::{ReadError, Space};
@@ -76,6 +77,33 @@ impl Shard {
             self.unwrite_will(session);
             self.settle_presence(session);
         }
+    }
+
+    /// Takes the delayed will out of a session that is handed over. Returns its row, and the time until it is due.
+    pub(crate) fn take_will_to_move(&mut self, session: u32) -> Option<(ByteVec, u64)> {
+        let due_ms = self.sessions[session].will_due_ms().get()?;
+        let record = self.will_record(session, None)?;
+        self.forget_will(session);
+        Some((record::encode(&record).to_vec().into(), due_ms.saturating_sub(self.now.mono_ms)))
+    }
+
+    /// Gives a session the will that has come with it, unless its client has connected meanwhile.
+    pub(crate) fn receive_will(&mut self, session: u32, moved: Option<(ByteVec, u64)>) {
+        let slot = &self.sessions[session];
+        let is_away = slot.conn.is_none() && self.is_handed_over(&slot.client_id);
+        let Some((row, left_ms)) = moved.filter(|_| is_away) else { return };
+        let record = record::decode::<WillRecord>("will", &row).ok();
+        let will = record.as_ref().and_then(WillRecord::will);
+        let Some(will) = will.filter(|will| topic::check_name(&will.topic).is_ok()) else {
+            return self
+                .log(LogLevel::Warn, "a will of a peer cannot be read; it is left out".to_owned());
+        };
+        self.resume_presence(session, record.and_then(|record| record.connected()));
+        let left_ms = left_ms.min(u64::from(will.delay_s.unwrap_or(0)) * 1000);
+        let due_ms = Deadline::at(self.now.mono_ms + left_ms);
+        self.sessions[session].will = Some(Box::new(PendingWill { will, due_ms }));
+        self.rewrite_will(session);
+        self.arm_session(session);
     }
 
     /// Publishes the will, in the batch that deletes its row: exactly once, also over a crash.

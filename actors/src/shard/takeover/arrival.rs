@@ -75,6 +75,7 @@ impl Shard {
             is_over &= self.peers.get(node).is_none_or(|peer| peer.has_passed(number));
         }
         if is_over {
+            self.end_parking(session);
             self.takeover.migrations.remove(session);
         } else if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
             arrived.asked = asked;
@@ -83,6 +84,9 @@ impl Shard {
 
     /// A node has no part of a session, or none any more.
     pub(super) fn handle_absent(&mut self, client_id: &str, node: NodeId) {
+        if let Some(session) = self.session_of(client_id) {
+            self.takeover.parkings.handle_gone(session, node);
+        }
         let Some((owner, claim)) = self.session_claim(client_id) else { return };
         if owner != self.config.node {
             return; // the new owner asks that node itself

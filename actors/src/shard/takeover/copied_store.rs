@@ -40,12 +40,13 @@ impl Shard {
                 None
             }
             // The subscriptions of the session here count.
-            PartKind::End { given, ahead, runs, .. } => Some(PartKind::End {
+            PartKind::End { given, ahead, runs, reports, .. } => Some(PartKind::End {
                 subscriptions: Vec::new(),
                 given,
                 ahead,
                 notified: None,
                 runs,
+                reports,
             }),
             kind => Some(kind),
         }

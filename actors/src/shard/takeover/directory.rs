@@ -230,6 +230,7 @@ impl Shard {
     /// Handles a change of the cluster state by a peer. `before`: the node that wrote the entry last.
     pub(crate) fn state_changed(&mut self, key: &str, before: Option<NodeId>) {
         self.departure_changed(key);
+        self.takeover.pending.recheck();
         if let Some(client_id) = key.strip_prefix(CONNECTION) {
             return self.connection_changed(client_id, before);
         }
@@ -369,6 +370,7 @@ impl Shard {
                 self.keep_receipts(session, [lost], [lost]);
                 self.adopt(session, lost);
             }
+            TakeoverAction::MoveTo(to) if self.awaits_other_claims(client_id, to) => {}
             TakeoverAction::MoveTo(to) => self.migrate_out(session, to),
             TakeoverAction::End(owner) => {
                 let text = "the client has begun anew at another node";
@@ -410,9 +412,10 @@ impl Shard {
     }
 
     pub(crate) fn review_due_ms(&self) -> Option<u64> {
-        let is_due =
-            self.takeover.pending.review_from.is_some() || self.takeover.migrations.is_due();
-        is_due.then_some(self.now.mono_ms)
+        let is_due = self.takeover.pending.review_from.is_some()
+            || self.takeover.migrations.is_due()
+            || self.takeover.pending.is_due;
+        is_due.then_some(self.now.mono_ms).or(self.takeover.parkings.due_ms(self.now.mono_ms))
     }
 
     pub(crate) fn review_timeout(&mut self) {

@@ -72,7 +72,8 @@ impl Shard {
 
     fn begin_arrival(&mut self, part: SessionPart) {
         let SessionPart { client_id, user, kind, node, .. } = part;
-        let PartKind::Begin { expiry_s, next_seq, received, rights, absence, checksums } = kind
+        let PartKind::Begin { expiry_s, next_seq, received, rights, absence, checksums, will } =
+            kind
         else {
             return;
         };
@@ -92,5 +93,7 @@ impl Shard {
         self.write_all_received(session, &received_of(&received, checksums));
         self.receive_absence(session, absence);
         self.keep_receipts_if_delayed(session);
+        self.begin_parking(session);
+        self.receive_will(session, will);
     }
 }

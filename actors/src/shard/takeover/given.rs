@@ -1,31 +1,18 @@
 //! The messages that a session got at its earlier node. Its new node may receive them too, and must not deliver them again.
 
-use std::collections::BTreeMap;
-
-use outpost_membership::{TopicCursors, TopicId};
+use outpost_membership::TopicId;
+use outpost_membership::repeats::{Delivered, Given};
+use outpost_model::NodeId;
 use outpost_model::topic::pattern_matches;
-use outpost_model::{Message, NodeId};
 
 use crate::shard::Shard;
-use crate::shard::takeover::migrations::{Arrived, MigrationState};
 
 /// Topic cursors that move with a session. Fewer: a session that moves during a backlog may get overtaking messages twice; more:
 /// the cursors may not fit a frame.
 const GIVEN_CURSORS_MAX: usize = 65_536;
 
-/// The delivered messages of each node.
-pub(super) type Given = BTreeMap<NodeId, Delivered>;
-
 /// `given` or `ahead` of [`PartKind::End`](crate::record::PartKind::End).
 type Rows = Option<Vec<(u64, u64, u64)>>;
-
-/// The messages of one store: all up to `upto`, and those that overtook.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Delivered {
-    store_id: u64,
-    upto: u64,
-    ahead: TopicCursors,
-}
 
 pub(super) fn given_of(given: Rows, ahead: Rows) -> Given {
     let mut all = Given::new();
@@ -44,20 +31,6 @@ pub(super) fn rows_of(given: &Given) -> Vec<(u64, u64, u64)> {
 }
 
 impl Shard {
-    /// Whether a message was delivered to a session at its earlier node.
-    pub(super) fn was_given(&self, session: u32, message: &Message) -> bool {
-        let Some(MigrationState::Arrived(Arrived { given, .. })) =
-            self.takeover.migrations.all.get(&session)
-        else {
-            return false;
-        };
-        let (node, seq) = (message.id.node, message.id.seq);
-        given.get(&node).is_some_and(|Delivered { store_id, upto, ahead }| {
-            (seq <= *upto || ahead.covers(TopicId::of(&message.topic), seq))
-                && self.peers.get(node).is_some_and(|peer| peer.events_seen().0 == *store_id)
-        })
-    }
-
     /// The messages that were delivered to a session here or before.
     pub(super) fn given_to_send(&self, session: u32) -> (Rows, Rows) {
         let mut before = self.takeover.migrations.given(session);

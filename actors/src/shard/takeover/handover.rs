@@ -11,7 +11,9 @@ use outpost_model::{Hlc, LwwEntry, NodeId};
 
 use crate::record::{self, SessionClaimRecord};
 use crate::shard::Shard;
+use crate::shard::peers::peer::Peer;
 use crate::shard::takeover::directory::{SESSION, session_key};
+use crate::shard::takeover::migrations::MigrationState;
 
 fn decode(entry: &LwwEntry<Bytes>) -> Option<SessionClaimRecord> {
     record::decode("session claim", entry.value.as_ref()?).ok()
@@ -72,21 +74,81 @@ impl Shard {
                 .is_some_and(|(owner, claim)| owner == me && claim.from.contains(&leaving))
     }
 
+    /// Whether a leaving session still forwards the messages of one of these nodes, or has parts to send.
+    pub(crate) fn forwards_for(&self, session: u32, is_awaited: impl Fn(NodeId) -> bool) -> bool {
+        match self.takeover.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(it)) => {
+                is_awaited(it.to) && it.senders.keys().any(|node| is_awaited(*node))
+            }
+            _ => false,
+        }
+    }
+
     /// Whether the owner of a session has claimed it without a CONNECT.
     pub(crate) fn is_handed_over(&self, client_id: &str) -> bool {
         self.cluster_state.entry(&session_key(client_id)).is_some_and(is_handover)
     }
 
     /// Prepares a session that is about to migrate. After a handover the client is still away, so the session keeps
-    /// the rest of its expiry interval, and its delayed will is not canceled.
-    pub(crate) fn prepare_handover(&mut self, session: u32) {
+    /// the rest of its expiry interval, and its delayed will is not canceled. Returns whether the will moves along.
+    pub(crate) fn prepare_handover(&mut self, session: u32, heir: NodeId) -> bool {
         let slot = &self.sessions[session];
-        let Some(expires_ms) = slot.expires_ms.get() else { return };
-        if self.is_handed_over(&slot.client_id) {
+        if !self.is_handed_over(&slot.client_id) {
+            return false;
+        }
+        if let Some(expires_ms) = slot.expires_ms.get() {
             let left_s = expires_ms.saturating_sub(self.now.mono_ms).div_ceil(1_000);
-            self.publish_will(session);
             self.set_expiry(session, u32::try_from(left_s).unwrap_or(u32::MAX).max(1));
         }
+        let takes_wills = self.serves_clients(heir).is_some();
+        if !takes_wills {
+            self.publish_will(session);
+        }
+        takes_wills
+    }
+
+    /// Whether a session that an heir has claimed still stays here, until the other nodes that serve clients know the claim. One
+    /// of them may have claimed the session for its client at the same moment, and the queue would take two ways.
+    pub(super) fn awaits_other_claims(&mut self, client_id: &str, heir: NodeId) -> bool {
+        let is_new = self.session_of(client_id).is_some_and(|session| !self.is_leaving(session));
+        if !is_new || !self.is_handed_over(client_id) {
+            self.takeover.pending.handovers.remove(client_id);
+            return false;
+        }
+        let all = &mut self.takeover.pending.handovers;
+        let mark = *all.entry(client_id.to_owned()).or_insert(self.cluster_state.last_seq());
+        let lacks_claim = |node| {
+            node != heir
+                && self.serves_clients(node) == Some(true)
+                && !self.has_stored_state(node, mark)
+        };
+        let waits = self.peers.ids().any(lacks_claim);
+        if !waits {
+            self.takeover.pending.handovers.remove(client_id);
+        }
+        waits
+    }
+
+    /// Whether the heir of a session is still getting it from a linked node.
+    pub(super) fn is_being_handed_over(&self, client_id: &str) -> bool {
+        let claim = self.session_claim(client_id).filter(|_| self.is_handed_over(client_id));
+        let Some((heir, claim)) = claim else { return false };
+        let is_linked = |node: &NodeId| self.peers.get(*node).is_some_and(Peer::shares_state);
+        let is_reached = |node: &NodeId| *node == self.config.node || is_linked(node);
+        let migration = self.migration(heir, client_id);
+        // The earlier node keeps forwarding for as long as a member is away.
+        let awaits_only_absent = |node: &NodeId| {
+            migration.as_ref().is_some_and(|it| {
+                it.received_from.contains(node)
+                    && self.peers.ids().any(|peer| !is_linked(&peer))
+                    && self.peers.ids().filter(is_linked).all(|peer| it.known_by.contains(&peer))
+            })
+        };
+        let mut expected = takeover::expected_from(&claim, migration.as_ref()).into_iter();
+        is_reached(&heir)
+            && expected.any(|node| {
+                is_linked(&node) && self.is_leaving_cluster(node) && !awaits_only_absent(&node)
+            })
     }
 
     /// Whether the new owner of a leaving session has all of it, and these nodes send its messages there.

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use outpost_membership::repeats::{Evidence, Given, Verdict};
 use outpost_membership::takeover::may_take_over;
-use outpost_model::{Message, MessageId, NodeId, QoS, TopicFilter};
+use outpost_model::{Message, NodeId, QoS, TopicFilter};
 use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
@@ -18,7 +19,7 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::queue::queue_key;
-use crate::shard::takeover::given::{Given, given_of};
+use crate::shard::takeover::given::given_of;
 use crate::shard::takeover::migrations::{Arrived, Leaving, MigrationState};
 use crate::shard::{LogLevel, NAME_BYTES_MAX, Shard};
 
@@ -39,7 +40,7 @@ impl Shard {
         let is_delivery = matches!(part.kind, PartKind::Delivery { .. });
         if is_delivery {
             self.ledger.accept(true, false, false);
-            self.takeover.absences.last_part = Some(message.id);
+            self.takeover.absences.last_part = Some((message.id, None));
         }
         // The claim of a clean start may be that of the lost session, whose messages were requested.
         let is_requested = self.is_of_request(&part);
@@ -67,6 +68,11 @@ impl Shard {
             }
             (_, PartKind::Gone) if from != NodeId(part.node) => {} // the owner asks that node itself
             (_, PartKind::Gone) => self.handle_absent(&part.client_id, from),
+            (None, PartKind::Parked | PartKind::Senders { .. }) => {}
+            (Some(session), PartKind::Parked) => self.handle_parked(session, from),
+            (Some(session), PartKind::Senders { nodes }) => {
+                self.takeover.parkings.handle_report(session, from, &nodes);
+            }
             (None, kind) => {
                 self.receive_without_session(from, SessionPart { kind, ..part }, message)
             }
@@ -120,7 +126,8 @@ impl Shard {
         message: &Arc<Message>,
     ) {
         match kind {
-            PartKind::Begin { received, checksums, next_seq, absence, .. } => {
+            PartKind::Begin { received, checksums, next_seq, absence, will, .. } => {
+                self.receive_will(session, will);
                 self.receive_absence(session, absence);
                 // If the session goes back there, no packet id may be used that its client still holds.
                 let slot = &mut self.sessions[session];
@@ -130,34 +137,21 @@ impl Shard {
             PartKind::Absent
             | PartKind::Gone
             | PartKind::Wanted { .. }
-            | PartKind::Served { .. } => {}
+            | PartKind::Served { .. }
+            | PartKind::Parked
+            | PartKind::Senders { .. } => {}
             PartKind::Delivery { seq, record } => {
-                // With another packet id, the client would accept the message again and never release the old id.
-                let holds_id = holds_id(seq, &record);
-                if self.is_copy(session, &record, &message.topic) && !holds_id {
+                let number = self.sessions[session].number;
+                if seq == 0 && self.park_forwarded((session, from), &record, message) {
                     return;
                 }
-                if record.is_will.is_some() {
-                    self.retained.note_will(message.id);
+                if self.slot_of(session, number).is_none() {
+                    return self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
                 }
-                if self.feeds.contains(session) {
-                    self.enqueue_feed(session, message, None);
-                } else if self.has_left(session) {
-                    if self.was_seen(session, &record) && !holds_id {
-                        return self.ledger.drop_unqueued(DropReason::Looped, 1);
-                    }
-                    self.forward_delivery(session, if holds_id { seq } else { 0 }, record, message);
-                } else if record.share.is_none()
-                    && self.is_second_copy(session, NodeId(record.node), message)
-                {
-                    self.ledger.drop_unqueued(DropReason::Looped, 1);
-                } else if self.keeps_seq(session, seq) || (holds_id && self.is_free(session, seq)) {
-                    self.insert_delivery(session, seq, &record, message);
-                } else {
-                    self.append_delivery(session, (&record, seq != 0), message);
-                }
+                self.receive_delivery(session, seq, record, message);
             }
-            PartKind::End { subscriptions, given, ahead, notified, runs } => {
+            PartKind::End { subscriptions, given, ahead, notified, runs, reports } => {
+                self.takeover.parkings.handle_end(session, from, reports == Some(true));
                 self.add_notified(session, &notified.unwrap_or_default());
                 self.receive_receipts(session, runs);
                 self.arrive(session, (via, from), subscriptions, given_of(given, ahead));
@@ -167,6 +161,44 @@ impl Shard {
                     self.remove_subscription(session, &filter);
                 }
             }
+        }
+    }
+
+    /// `seq`: the sequence number at the earlier node, or 0 for a forwarded message.
+    pub(super) fn receive_delivery(
+        &mut self,
+        session: u32,
+        seq: u64,
+        record: DeliveryRecord,
+        message: &Arc<Message>,
+    ) {
+        let origin = record.is_original.map(|_| (record.node, record.seq));
+        self.takeover.absences.last_part = Some((message.id, origin));
+        // With another packet id, the client would accept the message again and never release the old id.
+        let holds_id = holds_id(seq, &record);
+        let is_repeat = match self.decide_forwarded(session, &record, &message.topic, holds_id) {
+            Verdict::Repeat(Evidence::Receipt) => return, // it has a counter of its own
+            Verdict::Repeat(_) => return self.ledger.drop_unqueued(DropReason::Looped, 1),
+            verdict => verdict == Verdict::ReleaseOnly,
+        };
+        if record.is_will.is_some() {
+            self.retained.note_will(message.id);
+        }
+        if self.feeds.contains(session) {
+            self.enqueue_feed(session, message, None);
+        } else if self.has_left(session) {
+            self.forward_delivery(session, if holds_id { seq } else { 0 }, record, message);
+        } else if record.share.is_none()
+            && self.is_second_copy(session, NodeId(record.node), message)
+        {
+            self.ledger.drop_unqueued(DropReason::Looped, 1);
+        } else if self.keeps_seq(session, seq) || (holds_id && self.is_free(session, seq)) {
+            let record = if is_repeat { record.at(SendProgress::Released) } else { record };
+            self.insert_delivery(session, seq, &record, message);
+        } else if is_repeat {
+            self.ledger.drop_unqueued(DropReason::Looped, 1);
+        } else {
+            self.append_delivery(session, (&record, seq != 0), message);
         }
     }
 
@@ -215,14 +247,7 @@ impl Shard {
         let Some(delivery) = delivery_of(seq, record, message) else {
             return self.ledger.drop_unqueued(DropReason::Damaged, 1);
         };
-        // A client may hold two packet ids for one message: it got the message as a retained one too.
-        let is_held_retained = record.retain && holds_id(seq, record);
-        let is_seen = !is_held_retained && self.was_seen(session, record);
-        if is_seen && !holds_id(seq, record) {
-            return self.ledger.drop_unqueued(DropReason::Looped, 1);
-        }
-        // Without its PUBREL, the client would take the next message with this packet id for a repeat.
-        let progress = if is_seen { SendProgress::Released } else { record.progress() };
+        let progress = record.progress();
         self.ledger.owed += 1;
         let cost_bytes = message.cost_bytes() as u64;
         let slot = &mut self.sessions[session];
@@ -260,13 +285,6 @@ impl Shard {
         !is_hot && self.journal.store().get(Space::Queues, &key).is_ok_and(|row| row.is_none())
     }
 
-    /// Whether a delivery has come before by another way. Remembers it.
-    fn was_seen(&mut self, session: u32, record: &DeliveryRecord) -> bool {
-        let source = MessageId { node: NodeId(record.node), seq: record.seq };
-        let stay = self.takeover.migrations.stay(session).filter(|_| record.share.is_none());
-        stay.is_some_and(|stay| !self.takeover.migrations.seen.insert(stay, source))
-    }
-
     /// Whether all of a session was sent to another node.
     fn has_left(&self, session: u32) -> bool {
         matches!(
@@ -301,9 +319,6 @@ impl Shard {
         message: &Arc<Message>,
     ) {
         let (record, _) = part;
-        if self.was_seen(session, record) {
-            return self.ledger.drop_unqueued(DropReason::Looped, 1);
-        }
         let Some(delivery) = delivery_of(0, record, message).filter(|_| !record.released) else {
             // The client has the message, and the connection for the PUBREL is gone.
             self.ledger.owed += 1;
@@ -459,7 +474,11 @@ fn holds_id(seq: u64, record: &DeliveryRecord) -> bool {
     (1..=SEQ_MAX).contains(&seq) && may_be_sent && record.qos == QoS::ExactlyOnce as u8
 }
 
-fn delivery_of(seq: u64, record: &DeliveryRecord, message: &Arc<Message>) -> Option<Delivery> {
+pub(super) fn delivery_of(
+    seq: u64,
+    record: &DeliveryRecord,
+    message: &Arc<Message>,
+) -> Option<Delivery> {
     Some(Delivery {
         seq,
         message: Arc::clone(message),

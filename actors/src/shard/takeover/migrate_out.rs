@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use outpost_membership::Migration;
 use outpost_membership::move_phase::{MoveEvent, MovePhase};
+use outpost_membership::repeats::Given;
 use outpost_model::NodeId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::HOT_BYTES_MAX;
@@ -18,7 +19,6 @@ use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::session::queue::{ReadFailure, seq_of};
 use crate::shard::session::slot::Deadline;
 use crate::shard::takeover::MIGRATED_AT_ONCE;
-use crate::shard::takeover::given::Given;
 use crate::shard::takeover::migrations::{Arrived, Asked, Leaving, MigrationState};
 use crate::shard::{LogLevel, Shard};
 
@@ -75,9 +75,14 @@ impl Shard {
         let Some(session) = self.session_of(&client_id) else {
             return self.send_part(to, &client_id, None, PartKind::Absent, None); // the session ended with the connection
         };
+        self.end_parking(session);
+        if !self.sessions.contains(session) {
+            return self.send_part(to, &client_id, None, PartKind::Absent, None); // its queue was full
+        }
         self.remove_arrival(&client_id);
-        self.prepare_handover(session);
-        self.forget_will(session);
+        if !self.prepare_handover(session, to) {
+            self.forget_will(session);
+        }
         self.sessions.cancel_wake(session);
         self.retained.cancel_replays(session);
         self.sessions[session].expires_ms = Deadline::NEVER;
@@ -103,6 +108,7 @@ impl Shard {
             senders,
             given,
             catch_up,
+            reported: None,
         };
         self.takeover.migrations.all.insert(session, MigrationState::Leaving(leaving));
         self.close_receipts(session);
@@ -174,7 +180,10 @@ impl Shard {
             }
         };
         if !has_begun {
+            let will = self.take_will_to_move(session);
+            let slot = &self.sessions[session];
             let begin = PartKind::Begin {
+                will,
                 expiry_s: slot.expiry_s,
                 next_seq: slot.next_seq,
                 received: received.iter().map(|it| it.id.get()).collect(),
@@ -246,7 +255,10 @@ impl Shard {
         let progress = sent.progress(&delivery, progress, self.now.wall_ms);
         slot.set_sent(sent);
         let record = record::decode::<DeliveryRecord>("delivery", row).expect("just read");
-        let record = record.at(progress);
+        let mut record = record.at(progress);
+        if let Some(origin) = record.origin.take() {
+            ((record.node, record.seq), record.is_original) = (origin, Some(true));
+        }
         let (client_id, user) = (slot.client_id(), slot.user.clone());
         let message = &delivery.message;
         self.take_receipt_back(session, &record, &message.topic);
@@ -278,6 +290,7 @@ impl Shard {
             ahead,
             notified: self.take_notified(session),
             runs: self.receipts_to_send(session),
+            reports: Some(true),
         };
         self.send_part(to, &client_id, user.as_deref(), end, None);
         self.takeover.migrations.advance(session, MoveEvent::LastPartSent);
@@ -344,6 +357,8 @@ impl Shard {
             self.send_part(to, &client_id, user.as_deref(), PartKind::Gone, None);
             self.takeover.migrations.left_total += 1;
             self.end_session(session);
+        } else {
+            self.report_senders(session);
         }
     }
 
@@ -392,6 +407,7 @@ impl Shard {
         let given = if has_gone { Given::new() } else { self.takeover.migrations.given(session) };
         let arrived = Arrived { stay: step, step: Some(step), back, asked: Asked::new(), given };
         self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
+        self.begin_parking(session);
         self.write_absence(session);
         self.write_session(session, Some(self.now.wall_ms));
         self.arm_session(session);

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_membership::SeenMessages;
 use outpost_membership::move_phase::{MoveEvent, MovePhase};
+use outpost_membership::repeats::{Given, SeenMessages, Stay};
 use outpost_model::{Hlc, MessageId, NodeId};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 
-use crate::shard::takeover::given::Given;
 use crate::shard::takeover::notifications::CatchUp;
 use crate::shard::takeover::pacing::Batch;
 
@@ -59,6 +58,8 @@ pub(super) struct Leaving {
     /// Deliveries at the node before this one.
     pub(super) given: Given,
     pub(super) catch_up: CatchUp,
+    /// The new owner has parked messages, and was last sent so many senders. `Some(0)`: it has had no report yet.
+    pub(super) reported: Option<usize>,
 }
 
 /// A session whose deliveries are coming in. Its client may not connect yet.
@@ -98,6 +99,17 @@ impl Leaving {
     /// have an empty queue, and its move would not end.
     pub(super) fn forwards(&self) -> bool {
         self.phase.has_sent_all() || self.laps >= LAPS_MAX
+    }
+}
+
+impl MigrationState {
+    pub(super) fn stay(&self) -> Stay<'_> {
+        static NONE: Given = Given::new();
+        match self {
+            Self::Leaving(Leaving { stay, .. }) => Stay::Leaving { number: *stay },
+            Self::Arriving(Arriving { stay, .. }) => Stay::Arrived { number: *stay, given: &NONE },
+            Self::Arrived(Arrived { stay, given, .. }) => Stay::Arrived { number: *stay, given },
+        }
     }
 }
 

@@ -15,8 +15,10 @@ pub(crate) mod migrate_out;
 pub(crate) mod migrations;
 mod notifications;
 mod pacing;
+pub(crate) mod parking;
 pub(crate) mod pending_connects;
 pub(crate) mod receipts;
+mod repeats;
 pub(crate) mod requests;
 
 use std::sync::Arc;
@@ -31,7 +33,7 @@ use crate::record::{self, DeliveryRecord, PartKind, SessionPart};
 use crate::reserved::is_job_notification;
 use crate::shard::Shard;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::takeover::migrations::{Arrived, Arriving, Asked, MigrationState, Migrations};
+use crate::shard::takeover::migrations::{Asked, MigrationState, Migrations};
 use crate::shard::takeover::pending_connects::PendingConnects;
 use crate::shard::takeover::receipts::Absences;
 
@@ -49,6 +51,7 @@ pub(crate) struct Takeover {
     migrations: Migrations,
     notifications: notifications::Notifications,
     absences: Absences,
+    parkings: parking::Parkings,
 }
 
 impl Takeover {
@@ -75,9 +78,25 @@ impl Takeover {
         self.migrations.left_total
     }
 
+    /// Times that a session has stopped waiting for older messages of its move.
+    pub(crate) fn unordered(&self) -> u64 {
+        self.parkings.unordered
+    }
+
+    /// The id under which the message of the last part was accepted, if this is the id of that part.
+    pub(crate) fn origin_of(&self, id: MessageId) -> Option<(u64, u64)> {
+        self.absences.last_part.filter(|(part, _)| *part == id)?.1
+    }
+
     /// Acknowledgements, barriers or the directory have changed: all migrations are checked at the end of the turn.
     pub(crate) fn recheck(&mut self) {
         self.migrations.recheck();
+        self.pending.recheck();
+    }
+
+    /// A peer has stored more of the cluster state.
+    pub(crate) fn handle_confirmed(&mut self) {
+        self.pending.recheck();
     }
 
     pub(crate) fn forget(&mut self, session: u32) {
@@ -153,24 +172,7 @@ impl Shard {
         let source = outgoing.message.id;
         // Retained messages and messages for a share group may come more than once.
         let once = outgoing.qos > QoS::AtMostOnce && !outgoing.retain && share.is_none();
-        let (to, forwards) = match self.takeover.migrations.all.get_mut(&session) {
-            Some(
-                MigrationState::Arrived(Arrived { stay, .. })
-                | MigrationState::Arriving(Arriving { stay, .. }),
-            ) => {
-                let stay = *stay;
-                if once
-                    && (self.was_given(session, outgoing.message)
-                        || !self.takeover.migrations.seen.insert(stay, source))
-                {
-                    return true;
-                }
-                if once && self.has_been_given(session, outgoing.message) {
-                    return true;
-                }
-                self.reserve_next_seq(session);
-                return false;
-            }
+        let (to, forwards) = match self.takeover.migrations.all.get(&session) {
             Some(MigrationState::Leaving(leaving)) => {
                 if outgoing.qos == QoS::AtMostOnce {
                     return true; // the client is not connected here
@@ -187,15 +189,19 @@ impl Shard {
                 if share.is_none() && !leaving.senders.contains_key(&via) {
                     return true; // the new owner gets the message from that node
                 }
-                let (to, forwards, stay) = (leaving.to, leaving.forwards(), leaving.stay);
-                if once && !self.takeover.migrations.seen.insert(stay, source) {
-                    return true;
-                }
-                (to, forwards)
+                (leaving.to, leaving.forwards())
             }
-            None => return once && self.has_been_given(session, outgoing.message),
+            _ => {
+                let may_wait = outgoing.qos > QoS::AtMostOnce && share.is_none();
+                let is_taken = (may_wait && self.park_direct(session, outgoing))
+                    || (once && !self.is_new_directly(session, outgoing.message));
+                if !is_taken {
+                    self.reserve_next_seq(session);
+                }
+                return is_taken;
+            }
         };
-        if once && self.has_been_given(session, outgoing.message) {
+        if once && !self.is_new_directly(session, outgoing.message) {
             return true;
         }
         let refuses = self.config.when_full(&outgoing.message.topic) == QueueFull::Refuse;
@@ -205,21 +211,7 @@ impl Shard {
         } else if forwards {
             let slot = &self.sessions[session];
             let (client_id, user) = (slot.client_id(), slot.user.clone());
-            let record = DeliveryRecord {
-                node: source.node.0,
-                seq: source.seq,
-                qos: outgoing.qos as u8,
-                retain: outgoing.retain,
-                released: false,
-                subscription_ids: outgoing.ids.to_vec(),
-                share: share.map(ToString::to_string),
-                bytes: None,
-                expires_wall_ms: None,
-                sent: None,
-                entry: None,
-                is_original: Some(true),
-                is_will: self.will_flag(outgoing.message),
-            };
+            let record = self.record_to_forward(outgoing, share);
             let kind = PartKind::Delivery { seq: 0, record };
             self.send_part(to, &client_id, user.as_deref(), kind, Some(outgoing.message));
             if source.node == self.config.node {
@@ -227,6 +219,24 @@ impl Shard {
             }
         }
         forwards
+    }
+
+    fn record_to_forward(
+        &self,
+        outgoing: &Outgoing<'_>,
+        share: Option<&Arc<str>>,
+    ) -> DeliveryRecord {
+        DeliveryRecord {
+            node: outgoing.message.id.node.0,
+            seq: outgoing.message.id.seq,
+            qos: outgoing.qos as u8,
+            retain: outgoing.retain,
+            subscription_ids: outgoing.ids.to_vec(),
+            share: share.map(ToString::to_string),
+            is_original: Some(true),
+            is_will: self.will_flag(outgoing.message),
+            ..DeliveryRecord::default()
+        }
     }
 
     /// Reserves the next sequence number of a session whose earlier deliveries are still coming in.
@@ -242,6 +252,8 @@ impl Shard {
     /// Continues migrations after acknowledgements, barriers or the directory have changed, some at a time.
     pub(crate) fn continue_migrations(&mut self) {
         self.release_notifications();
+        self.continue_parking();
+        self.continue_handovers();
         let Some(from) = self.takeover.migrations.recheck_from.take() else { return };
         let mut all = self.takeover.migrations.all.range(from..).map(|(session, _)| *session);
         let some: Vec<u32> = all.by_ref().take(MIGRATED_AT_ONCE).collect();

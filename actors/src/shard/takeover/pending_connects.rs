@@ -12,12 +12,17 @@ use crate::ports::Identity;
 use crate::record::PartKind;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::peers::peer::Peer;
 use crate::shard::takeover::migrations::Asked;
 use crate::shard::{ConnId, LogLevel, Shard};
 
 /// Time that a CONNECT waits for parts of the session at other linked nodes, milliseconds. Shorter: older messages come after
 /// newer ones more often; longer: clients that wait only five seconds give up and try again.
 pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
+
+/// The part of that time in which a CONNECT lets a handover of its session end first. Shorter: the queue takes two ways more
+/// often, which may change its order; longer: less time is left for the move to the client's node.
+const DEFERRED_MS_MAX: u64 = 2_000;
 
 /// Owners that wait for the answer "no session here", which is delayed while parts may still be coming to this node. Fewer:
 /// under load older messages may come after newer ones; more: memory for each.
@@ -31,6 +36,25 @@ pub(super) struct PendingConnects {
     answers: BTreeMap<String, Answer>,
     /// Sessions from this one on are still to be compared with the directory.
     pub(super) review_from: Option<usize>,
+    /// CONNECTs that have not claimed their sessions yet, because an heir is getting these.
+    deferred: BTreeMap<ByteString, Deferred>,
+    /// Client ids that an heir has claimed, with the change of the cluster state that the other nodes must have first.
+    pub(super) handovers: BTreeMap<String, u64>,
+    /// These two are to be looked at.
+    pub(super) is_due: bool,
+}
+
+impl PendingConnects {
+    pub(super) fn recheck(&mut self) {
+        self.is_due = !self.deferred.is_empty() || !self.handovers.is_empty();
+    }
+}
+
+#[derive(Debug)]
+struct Deferred {
+    conn: ConnId,
+    identity: Identity,
+    connected_ms: u64,
 }
 
 #[derive(Debug)]
@@ -49,6 +73,71 @@ struct Answer {
 }
 
 impl Shard {
+    /// Whether a CONNECT has to wait for the end of a handover. An earlier CONNECT that waits for it is closed.
+    pub(crate) fn must_defer(&mut self, conn: ConnId, client_id: &str, clean: bool) -> bool {
+        if let Some(earlier) = self.takeover.pending.deferred.remove(client_id) {
+            self.close(
+                earlier.conn,
+                ReasonCode::SessionTakenOver,
+                "another connection uses this client id",
+            );
+        }
+        let has_waited = self.connection(conn).is_some_and(Connection::awaits_session);
+        !clean && !has_waited && self.is_being_handed_over(client_id)
+    }
+
+    pub(crate) fn defer_connect(
+        &mut self,
+        conn: ConnId,
+        connect: Box<Connect>,
+        identity: Identity,
+    ) {
+        let client_id = connect.client_id.clone();
+        if self.connections.await_session(conn, connect, self.now.mono_ms + DEFERRED_MS_MAX) {
+            let deferred = Deferred { conn, identity, connected_ms: self.now.wall_ms };
+            self.takeover.pending.deferred.insert(client_id, deferred);
+        }
+    }
+
+    /// Goes on with the handovers and CONNECTs that have waited for each other.
+    pub(super) fn continue_handovers(&mut self) {
+        if !std::mem::take(&mut self.takeover.pending.is_due) {
+            return;
+        }
+        for client_id in self.takeover.pending.handovers.keys().cloned().collect::<Vec<_>>() {
+            let owner = self.session_claim(&client_id).map_or(self.config.node, |(owner, _)| owner);
+            let mark = self.takeover.pending.handovers.get(&client_id).copied();
+            if !self.awaits_other_claims(&client_id, owner) {
+                self.takeover.pending.handovers.extend(mark.map(|mark| (client_id.clone(), mark)));
+                self.review(&client_id);
+                self.takeover.pending.handovers.remove(&client_id);
+            }
+        }
+        let deferred = self.takeover.pending.deferred.keys();
+        let due: Vec<_> = deferred.filter(|id| !self.is_being_handed_over(id)).cloned().collect();
+        for client_id in due {
+            self.resume_deferred(&client_id);
+        }
+        self.settle();
+    }
+
+    fn resume_deferred(&mut self, client_id: &str) {
+        let Some(Deferred { conn, identity, connected_ms }) =
+            self.takeover.pending.deferred.remove(client_id)
+        else {
+            return;
+        };
+        let is_overtaken = self.session_claim(client_id).is_some_and(|(owner, claim)| {
+            let theirs = self.peers.get(owner).and_then(Peer::lead).zip(claim.connected_ms);
+            theirs.is_some_and(|(lead, ms)| !lead.is_before(ms, connected_ms))
+        });
+        if is_overtaken {
+            self.close(conn, ReasonCode::SessionTakenOver, "it has connected to another node");
+        } else {
+            self.enter_again(conn, identity);
+        }
+    }
+
     /// Lets a CONNECT wait for its session, which comes from other nodes or from the disk.
     pub(crate) fn wait_for_session(
         &mut self,
@@ -57,7 +146,9 @@ impl Shard {
         identity: Identity,
         from: BTreeSet<NodeId>,
     ) {
-        let due_ms = self.now.mono_ms + TAKEOVER_WAIT_MS_MAX;
+        let has_waited = self.connection(conn).is_some_and(Connection::awaits_session);
+        let due_ms =
+            self.now.mono_ms + TAKEOVER_WAIT_MS_MAX - if has_waited { DEFERRED_MS_MAX } else { 0 };
         let client_id = connect.client_id.clone();
         if !self.connections.await_session(conn, connect, due_ms) {
             return;
@@ -92,11 +183,15 @@ impl Shard {
     /// Completes a CONNECT: its session is here, or will not come in time.
     pub(crate) fn complete_connect(&mut self, client_id: &str) {
         let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else { return };
-        let connection = self.connection_mut(waiting.conn);
-        if let Some(connect) = connection.and_then(Connection::take_awaiting_connect) {
-            self.enter(waiting.conn, connect, waiting.identity);
+        self.enter_again(waiting.conn, waiting.identity);
+    }
+
+    fn enter_again(&mut self, conn: ConnId, identity: Identity) {
+        if let Some(connect) = self.connection_mut(conn).and_then(Connection::take_awaiting_connect)
+        {
+            self.enter(conn, connect, identity);
             self.run_cells();
-            self.resume(waiting.conn);
+            self.resume(conn);
         }
     }
 
@@ -132,6 +227,9 @@ impl Shard {
     pub(crate) fn pending_connect_timeout(&mut self, conn: ConnId) {
         let waiting = self.connection(conn).and_then(Connection::pending_connect);
         let Some(client_id) = waiting.map(|connect| connect.client_id.clone()) else { return };
+        if self.takeover.pending.deferred.get(&client_id).is_some_and(|it| it.conn == conn) {
+            return self.resume_deferred(&client_id);
+        }
         for node in self.nodes_waited_for(&client_id) {
             let text = format!(
                 "client {client_id:?} is let in without all that it had at node {}, which has not passed it on in time; \
@@ -145,10 +243,12 @@ impl Shard {
 
     pub(crate) fn forget_pending_connect(&mut self, conn: ConnId) {
         self.takeover.pending.waiting.retain(|_, waiting| waiting.conn != conn);
+        self.takeover.pending.deferred.retain(|_, deferred| deferred.conn != conn);
     }
 
     /// The link to a node is down, so no CONNECT waits for that node any more.
     pub(crate) fn stop_waiting_for(&mut self, node: NodeId) {
+        self.takeover.parkings.handle_link_lost(node);
         let waiting = self.takeover.pending.waiting.iter();
         let theirs: Vec<ByteString> = waiting
             .filter(|(_, waiting)| waiting.from.contains(&node))

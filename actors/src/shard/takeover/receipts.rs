@@ -6,11 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_membership::receipts::{Receipts, Recorded, Run, Way};
+use outpost_membership::receipts::{Receipts, Run};
 use outpost_membership::{TopicId, takeover};
-use outpost_model::{Message, MessageId, NodeId};
+use outpost_model::{MessageId, NodeId};
 use outpost_mqtt::window::SendProgress;
-use outpost_shadow::is_notification;
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, AbsenceRecord, DeliveryRecord};
@@ -40,13 +39,13 @@ pub(crate) struct Absences {
     pub(super) due: Option<(u64, u32)>,
     /// Until then, new sessions may be those of a store that this node has replaced.
     pub(super) replaced_until_ms: u64,
-    /// The id of the part that came last.
-    pub(super) last_part: Option<MessageId>,
-    /// The id of the event that came last for a share group.
-    last_shared: Option<MessageId>,
-    runs: usize,
-    refused: u64,
-    repeats: u64,
+    /// The id of the part that came last, and the id under which its message was accepted.
+    pub(super) last_part: Option<(MessageId, Option<(u64, u64)>)>,
+    /// See [`Shard::note_single`].
+    pub(super) last_single: Option<MessageId>,
+    pub(super) runs: usize,
+    pub(super) refused: u64,
+    pub(super) repeats: u64,
 }
 
 /// The state of one session whose earlier nodes may still get messages for it.
@@ -85,7 +84,7 @@ fn number_at(bytes: &[u8], index: usize) -> Option<u64> {
 }
 
 /// Whether the node that gets this delivery compares it with the receipts, and gives it one.
-fn needs_receipt(record: &DeliveryRecord) -> bool {
+pub(super) fn needs_receipt(record: &DeliveryRecord) -> bool {
     record.share.is_none() && !record.retain && record.is_original.is_some()
 }
 
@@ -184,77 +183,19 @@ impl Shard {
         self.keep_receipts(session, nodes, lost);
     }
 
-    /// Like [`Shard::is_repeat`], for a message that comes from the node which accepted it.
-    pub(crate) fn has_been_given(&mut self, session: u32, message: &Message) -> bool {
-        if !self.takeover.absences.all.contains_key(&session) {
-            return false;
-        }
-        // Each node has its own copy of a shadow's notification, which may be held back and queued later.
-        if message.id.node == self.config.node && is_notification(&message.topic) {
-            return false;
-        }
-        if self.is_leaving(session) {
-            return self.has_receipt(session, message.id, &message.topic);
-        }
-        let link = self.peers.get(message.id.node).map_or(0, Peer::link);
-        let is_shared = self.takeover.absences.last_shared == Some(message.id);
-        let way = if is_shared { Way::Forwarded } else { Way::Direct(link) };
-        self.is_repeat(session, message.id, &message.topic, way)
-    }
-
-    /// An event names share groups of this node. Its sender may have chosen other nodes for the messages before and after
-    /// this one, so the message gets a run of its own.
-    pub(crate) fn note_share_event(&mut self, id: MessageId) {
-        self.takeover.absences.last_shared = Some(id);
+    /// A message gets a run of its own, because the session may lack the messages before and after it. For example, its event
+    /// names share groups of this node, and the sender may have chosen other nodes for its neighbours.
+    pub(crate) fn note_single(&mut self, id: MessageId) {
+        self.takeover.absences.last_single = Some(id);
     }
 
     /// Whether the row that is written for a delivery has the id under which the message was accepted. The id of a part lies
     /// between the ids of other messages, so a run may cover it by chance.
     pub(crate) fn is_original(&self, id: MessageId, progress: SendProgress) -> bool {
         let is_first_row = progress == SendProgress::Unsent;
-        is_first_row && !self.peers.is_empty() && self.takeover.absences.last_part != Some(id)
-    }
-
-    /// Whether a delivery from another node is a copy of a message that the session has been given.
-    pub(super) fn is_copy(&mut self, session: u32, record: &DeliveryRecord, topic: &str) -> bool {
-        let id = MessageId { node: NodeId(record.node), seq: record.seq };
-        if !needs_receipt(record) {
-            false
-        } else if self.is_leaving(session) {
-            self.has_receipt(session, id, topic)
-        } else {
-            self.is_repeat(session, id, topic, Way::Forwarded)
-        }
-    }
-
-    /// Whether a session has been given a message before. Otherwise the message gets a receipt.
-    fn is_repeat(&mut self, session: u32, id: MessageId, topic: &str, way: Way) -> bool {
-        let absences = &mut self.takeover.absences;
-        let Some(absence) = absences.all.get_mut(&session) else { return false };
-        let (number, before) = (absence.number, absence.receipts.len());
-        let has_room = absences.runs < NODE_RECEIPT_RUNS_MAX;
-        let recorded = absence.receipts.record(id, TopicId::of(topic), way, has_room);
-        absences.runs += absence.receipts.len() - before;
-        match recorded {
-            Recorded::Repeat => absences.repeats += 1,
-            Recorded::New(run) => self.write_run(number, run),
-            Recorded::Full => {
-                absences.refused += 1;
-                let key = if has_room { "RECEIPT_RUNS_MAX" } else { "NODE_RECEIPT_RUNS_MAX" };
-                let effect = "messages may come twice when an absent node returns or is forgotten";
-                self.log_limit(key, Some(session), effect);
-            }
-        }
-        recorded == Recorded::Repeat
-    }
-
-    /// Like [`Shard::is_repeat`], for a session that leaves: the message gets its receipt at the next node.
-    fn has_receipt(&mut self, session: u32, id: MessageId, topic: &str) -> bool {
-        let absences = &mut self.takeover.absences;
-        let has = |absence: &Absence| absence.receipts.contains(id, TopicId::of(topic));
-        let is_repeat = absences.all.get(&session).is_some_and(has);
-        absences.repeats += u64::from(is_repeat);
-        is_repeat
+        is_first_row
+            && !self.peers.is_empty()
+            && self.takeover.absences.last_part.is_none_or(|(part, _)| part != id)
     }
 
     /// Removes the receipt of a delivery that leaves for another node, where it must not count as a repeat.
@@ -308,7 +249,7 @@ impl Shard {
         added
     }
 
-    fn write_run(&mut self, number: u64, run: Run) {
+    pub(super) fn write_run(&mut self, number: u64, run: Run) {
         self.journal.put(Space::Meta, run_key(number, run), run.last.to_be_bytes().to_vec().into());
     }
 

@@ -313,20 +313,24 @@ impl DataThreadHandle {
         answer.await.map_err(|_| Unavailable)
     }
 
-    /// Disconnects the clients for a stop, and waits until the linked peers have their last messages and their wills.
+    /// Disconnects the clients for a stop, and waits until the linked peers have their sessions, last messages and wills.
     pub async fn disconnect_clients(&self) {
-        let stopped = async {
-            self.with(Shard::stop).await?;
-            while !self.with(|shard, _| shard.has_stopped()).await? {
-                tokio::time::sleep(STOP_POLL).await;
-            }
-            Ok::<(), Unavailable>(())
+        let mut end = tokio::time::Instant::now() + STOP_WAIT_MAX;
+        let step = |shard: &mut Shard, now| {
+            shard.stop(now);
+            (shard.has_stopped(), shard.hands_over())
         };
-        if tokio::time::timeout(STOP_WAIT_MAX, stopped).await.is_err() {
-            tracing::info!(
-                "a peer has not stored everything yet; the rest follows at the next start"
-            );
+        loop {
+            match tokio::time::timeout_at(end, self.with(step)).await {
+                Ok(Ok((true, _)) | Err(Unavailable)) => return,
+                // The handover has limits of its own.
+                Ok(Ok((_, true))) => end = tokio::time::Instant::now() + STOP_WAIT_MAX,
+                Ok(Ok(_)) if tokio::time::Instant::now() < end => {}
+                _ => break,
+            }
+            tokio::time::sleep(STOP_POLL).await;
         }
+        tracing::info!("a peer has not stored everything yet; the rest follows at the next start");
     }
 
     /// Passes a function to the shard if the queue has room.

@@ -1,0 +1,180 @@
+//! A node that stops in order hands its sessions over, and a move keeps the order of a publisher's messages.
+
+use outpost_actors::shard::{HANDOVER_PAUSE_MS_MAX, PARKED_BYTES_MAX, ShardConfig};
+use outpost_membership::parking::PARKED_MS_MAX;
+use outpost_mqtt::packet::Connect;
+
+use crate::takeover::{cluster, cluster_with_client, numbers, resume, send};
+use crate::world::{Client, World, node_id, publish, v5, will};
+
+#[test]
+fn a_client_finds_its_session_while_its_node_restarts() {
+    for returns_to in [1, 2] {
+        let (mut world, _) = cluster_with_client(3, "valve/set", 1);
+        let program = world.connect_to(2, v5("program"));
+        stop(&mut world, 0);
+        world.publish(program, publish("valve/set", "open", 1, 1));
+        let (valve, is_present) = resume(&mut world, returns_to, "c");
+        world.publish(program, publish("valve/set", "close", 1, 2));
+        assert!(is_present);
+        assert_eq!(world.drain(valve), ["open", "close"]);
+        world.relink(0, &[1, 2]);
+        assert_eq!(world.drain(valve), [""; 0]);
+    }
+}
+
+#[test]
+fn rolling_restarts_keep_sessions_and_order_while_a_member_is_away() {
+    let (mut world, client) = cluster_with_client(4, "t", 2);
+    world.cut(client);
+    world.take_down(3);
+    for (round, node) in (0..6).zip([0, 1, 2].into_iter().cycle()) {
+        let others = [(node + 1) % 3, (node + 2) % 3];
+        let sender = world.connect_to(others[0], v5(&format!("s{round}")));
+        send(&mut world, sender, "t", (1, 2), 2);
+        stop(&mut world, node);
+        send(&mut world, sender, "t", (3, 4), 2);
+        let (client, is_present) = resume(&mut world, others[1], "c");
+        send(&mut world, sender, "t", (5, 6), 2);
+        world.relink(node, &others);
+        assert_eq!((is_present, world.drain(client)), (true, numbers(1, 6)), "round {round}");
+        world.cut(client);
+        world.cut(sender);
+    }
+}
+
+#[test]
+fn a_site_neither_gives_nor_takes_sessions() {
+    for site in [0, 1] {
+        let mut world = World::with(2, |config| config.is_site = config.node == node_id(site));
+        world.mesh();
+        world.connect_to(0, v5("c"));
+        assert!(stop(&mut world, 0) < 100);
+        assert!(resume(&mut world, 0, "c").1);
+    }
+}
+
+#[test]
+fn the_longest_queue_stays_and_the_others_move() {
+    let mut world =
+        World::with(2, |config: &mut ShardConfig| config.node_queue_bytes_max = 100_000);
+    world.mesh();
+    for name in ["long", "short"] {
+        let client = world.connect_to(0, v5(name));
+        world.subscribe(client, name, 1);
+        world.cut(client);
+    }
+    let sender = world.connect_to(1, v5("s"));
+    world.publish(sender, publish("long", &"x".repeat(60_000), 1, 1));
+    world.publish(sender, publish("short", "small", 1, 2));
+    world.sync();
+    stop(&mut world, 0);
+    assert!(world.logs.iter().any(|line| line.starts_with("HANDOVER_BYTES_MAX is reached")));
+    let ((short, is_short_there), (long, is_long_here)) =
+        (resume(&mut world, 1, "short"), resume(&mut world, 0, "long"));
+    assert!(is_short_there && is_long_here);
+    assert_eq!((world.drain(short), world.drain(long).len()), (vec!["small".to_owned()], 1));
+}
+
+#[test]
+fn a_peer_that_does_not_answer_delays_the_stop_by_one_pause() {
+    let (mut world, _) = cluster_with_client(2, "t", 1);
+    world.lose_frames();
+    let now = world.now();
+    world.shard_mut(0).stop(now);
+    world.pass(HANDOVER_PAUSE_MS_MAX - 1);
+    assert!(world.shard(0).hands_over());
+    world.pass(20);
+    assert!(!world.shard(0).hands_over());
+    assert!(world.logs.iter().any(|line| line.contains("1 sessions were not handed over")));
+}
+
+#[test]
+fn a_delayed_will_moves_with_its_session() {
+    for returns_to in [None, Some(1), Some(2)] {
+        let mut world = cluster(3);
+        let watcher = world.connect_to(2, v5("watcher"));
+        world.subscribe(watcher, "status", 1);
+        let delayed = will("status", 30);
+        world.connect_to(0, Connect { will: Some(delayed), ..v5("lamp") });
+        stop(&mut world, 0);
+        world.pass(20_000);
+        assert_eq!(world.drain(watcher), [""; 0]);
+        returns_to.inspect(|node| assert!(resume(&mut world, *node, "lamp").1));
+        world.pass(11_000);
+        world.relink(0, &[1, 2]);
+        world.pass(11_000);
+        assert_eq!(world.drain(watcher).len(), usize::from(returns_to.is_none()));
+    }
+}
+
+#[test]
+fn a_parked_message_waits_for_the_older_one() {
+    let (mut world, client, _) = with_parked_message();
+    world.release_events();
+    assert_eq!(world.drain(client), ["older", "newer"]);
+    assert_eq!(world.shard(1).stats().moves_unordered, 0);
+}
+
+#[test]
+fn a_parked_message_survives_a_crash() {
+    let (mut world, ..) = with_parked_message();
+    world.take_down(1);
+    let (client, _) = resume(&mut world, 1, "c");
+    assert_eq!(world.drain(client), ["newer"]);
+}
+
+#[test]
+fn a_parked_message_does_not_wait_for_a_node_that_is_cut_off_or_slow() {
+    let (mut world, client, _) = with_parked_message();
+    world.unlink(0, 1);
+    assert_eq!(world.drain(client), ["newer"]);
+
+    let (mut world, client, _) = with_parked_message();
+    world.pass(PARKED_MS_MAX);
+    assert_eq!(
+        (world.drain(client), world.shard(1).stats().moves_unordered),
+        (vec!["newer".to_owned()], 1)
+    );
+}
+
+#[test]
+fn parked_messages_have_a_limit() {
+    let (mut world, client, sender) = with_parked_message();
+    for number in 0..=16 {
+        world.publish(
+            sender,
+            publish("t", &"x".repeat(PARKED_BYTES_MAX / 16 - 1_000), 1, 3 + number),
+        );
+    }
+    assert_eq!((world.drain(client).len(), world.shard(1).stats().moves_unordered), (18, 1));
+    assert!(
+        world.logs.iter().any(|line| line.starts_with("PARKED_BYTES_MAX is reached by client"))
+    );
+}
+
+/// The client has moved from node 0 to node 1. The publisher's link to node 0 is slow, and has the older message.
+fn with_parked_message() -> (World, Client, Client) {
+    let (mut world, _) = cluster_with_client(3, "t", 1);
+    let sender = world.connect_to(2, v5("s"));
+    world.hold_events(2, 0);
+    world.publish(sender, publish("t", "older", 1, 1));
+    let (client, _) = resume(&mut world, 1, "c");
+    world.publish(sender, publish("t", "newer", 1, 2));
+    assert_eq!((world.drain(client).len(), world.accepted(sender)), (0, vec![1, 2]));
+    (world, client, sender)
+}
+
+/// Stops a node in order, and starts it without links. Returns the milliseconds of the stop.
+fn stop(world: &mut World, node: usize) -> u64 {
+    let now = world.now();
+    world.shard_mut(node).stop(now);
+    world.sync();
+    while !world.shard(node).has_stopped() {
+        world.pass(10);
+        world.sync();
+        assert!(world.now().mono_ms < now.mono_ms + 1_000, "the stop takes too long");
+    }
+    world.take_down(node);
+    world.now().mono_ms - now.mono_ms
+}
