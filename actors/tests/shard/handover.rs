@@ -1,6 +1,7 @@
 //! A node that stops in order hands its sessions over, and a move keeps the order of a publisher's messages.
 
 use outpost_actors::shard::{HANDOVER_PAUSE_MS_MAX, PARKED_BYTES_MAX, ShardConfig};
+use outpost_membership::Lane;
 use outpost_membership::parking::PARKED_MS_MAX;
 use outpost_mqtt::packet::Connect;
 
@@ -151,6 +152,29 @@ fn parked_messages_have_a_limit() {
     assert!(
         world.logs.iter().any(|line| line.starts_with("PARKED_BYTES_MAX is reached by client"))
     );
+}
+
+#[test]
+fn qos_2_arrives_once_at_a_client_that_was_on_both_sides_of_a_long_cut() {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.cut(client);
+    world.take_down(0);
+    let (client, _) = resume(&mut world, 1, "c");
+    world.subscribe(client, "t", 2);
+    world.cut(client);
+    world.pass(1_000);
+    // Node 0 still takes itself for the owner.
+    let client = world.connect_to(0, Connect { keep_alive_s: 0, ..v5("c") });
+    world.pass(600_000);
+    world.hold_lane(2, 0, Lane::Sync);
+    world.link(0, 2);
+    let sender = world.connect_to(2, v5("s"));
+    send(&mut world, sender, "t", (1, 3), 2);
+    assert_eq!(world.drain(client), numbers(1, 3));
+    world.relink(0, &[1]);
+    world.release_events();
+    assert!(world.is_open(client));
+    assert_eq!((world.drain(client), world.shard(1).stats().sessions_moving), (vec![], 0));
 }
 
 /// The client has moved from node 0 to node 1. The publisher's link to node 0 is slow, and has the older message.

@@ -117,6 +117,13 @@ impl<T> Parking<T> {
         self.topics.contains_key(&topic)
     }
 
+    /// Whether this message, or an older one of its node and topic, is parked.
+    pub fn has_upto(&self, topic: TopicId, id: MessageId) -> bool {
+        let mut parked =
+            self.topics.get(&topic).into_iter().flatten().filter_map(|parked| parked.id);
+        parked.find(|other| other.node == id.node).is_some_and(|oldest| oldest.seq <= id.seq)
+    }
+
     /// Parks a message. Without an id, it only keeps its place behind the other messages of its topic.
     pub fn park(&mut self, topic: TopicId, id: Option<MessageId>, item: T, now_ms: u64) {
         let queue = self.topics.entry(topic).or_default();
@@ -222,6 +229,15 @@ mod tests {
         parking.handle_gone(SECOND);
         assert_eq!(parking.poll_released(), [4, 5, 6, 7, 0]);
         assert!(parking.is_over());
+    }
+
+    #[test]
+    fn a_message_stays_behind_that_of_another_publisher() {
+        let mut parking = forwarded_by(&[EARLIER]);
+        parking.park(TOPIC, Some(MessageId { node: SECOND, seq: 1 }), 1, 0);
+        park(&mut parking, &[5]);
+        assert_eq!(parking.handle_forwarded(TOPIC, id(6), 0), []);
+        assert!(parking.has_upto(TOPIC, id(6)) && !parking.has_upto(TOPIC, id(4)));
     }
 
     #[test]

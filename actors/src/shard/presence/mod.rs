@@ -63,6 +63,10 @@ impl Presences {
         self.local.values().map(|local| local.since).chain(self.held.stamps())
     }
 
+    pub(crate) fn is_complete(&self, peer: NodeId) -> bool {
+        self.complete.contains(&peer)
+    }
+
     /// A link to a peer begins, or the peer has sent all its cluster state on that link.
     pub(crate) fn set_complete(&mut self, peer: NodeId, is_complete: bool) {
         if is_complete {

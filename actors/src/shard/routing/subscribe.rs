@@ -80,6 +80,9 @@ impl Shard {
             });
         }
         self.raise_subscriptions(session, &added, true);
+        if reasons.contains(&ReasonCode::GrantedQoS2) {
+            self.keep_receipts_if_cut(session);
+        }
         let Some(slot) = self.sessions.get(session) else { return };
         let unanswered = slot.conn.map(|_| request.packet_id);
         let suback = SessionMsg::Subscribed(request.packet_id, reasons, false);

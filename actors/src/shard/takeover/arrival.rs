@@ -13,6 +13,7 @@ impl Shard {
             return;
         }
         self.keep_receipts_if_lost(session);
+        self.keep_receipts_if_cut(session);
         if self.expects_more(&self.sessions[session].client_id) {
             self.expect_more(session);
         }

@@ -141,14 +141,21 @@ impl Shard {
         let is_repeat = self.takeover.has_had(session, &candidate);
         let parking = self.takeover.parkings.all.get_mut(&session);
         let Some(parking) = parking.filter(|_| candidate.way.is_some()) else { return false };
-        if !parking.awaits(candidate.id.node, Some(via)) {
-            let due = parking.handle_forwarded(candidate.topic, candidate.id, self.now.mono_ms);
-            self.unpark(session, due);
-        } else if !is_repeat && !is_notification(&message.topic) {
-            self.park(session, Some(candidate.id), record.clone(), message);
-            return true;
+        let (topic, id) = (candidate.topic, candidate.id);
+        let awaits_others = parking.awaits(id.node, Some(via));
+        let due = if awaits_others {
+            Vec::new()
+        } else {
+            parking.handle_forwarded(topic, id, self.now.mono_ms)
+        };
+        let waits = (awaits_others || parking.has_upto(topic, id))
+            && !is_repeat
+            && !is_notification(&message.topic);
+        if waits {
+            self.park(session, Some(id), record.clone(), message);
         }
-        false
+        self.unpark(session, due);
+        waits
     }
 
     fn park(

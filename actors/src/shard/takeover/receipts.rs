@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_membership::receipts::{Receipts, Run};
 use outpost_membership::{TopicId, takeover};
-use outpost_model::{MessageId, NodeId};
+use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::window::SendProgress;
 use outpost_store::{ReadError, Space};
 
@@ -56,6 +56,8 @@ pub(super) struct Absence {
     pub(super) nodes: BTreeSet<NodeId>,
     /// Those of the nodes whose store is lost.
     pub(super) lost: BTreeSet<NodeId>,
+    /// Nodes at which the client may have been, until their claims are known.
+    pub(super) unheard: BTreeSet<NodeId>,
     pub(super) receipts: Receipts,
     pub(super) requests: Requests,
     /// Monotonic times: the beginning, and the last time that more messages were expected.
@@ -107,6 +109,33 @@ impl Shard {
         if is_delayed && !expected.is_empty() {
             self.keep_receipts(session, expected, []);
         }
+    }
+
+    /// Begins the receipts of a session with a QoS 2 subscription, if its client may have been at a node whose claims are not
+    /// known here. That node would queue the same messages, and pass them on later.
+    pub(crate) fn keep_receipts_if_cut(&mut self, session: u32) {
+        let slot = &self.sessions[session];
+        let unheard = || self.peers.ids().filter(|node| !self.has_claims_of(*node));
+        let is_of_qos_2 =
+            |cell| self.subscription_of(cell).is_some_and(|(it, _)| it.qos == QoS::ExactlyOnce);
+        if slot.durable
+            && unheard().next().is_some()
+            && !self.is_local_client(&slot.client_id)
+            && slot.subscriptions.iter().any(|(_, cell)| is_of_qos_2(*cell))
+        {
+            let unheard: Vec<NodeId> = unheard().collect();
+            let is_new = !self.takeover.absences.all.contains_key(&session);
+            self.keep_receipts(session, [], []);
+            self.takeover.absences.all.entry(session).and_modify(|it| it.unheard.extend(unheard));
+            if is_new {
+                self.write_absence(session);
+            }
+        }
+    }
+
+    /// Whether a peer has sent all its cluster state over the present link.
+    pub(super) fn has_claims_of(&self, node: NodeId) -> bool {
+        self.state_confirmed_by(node).is_some() && self.presence.is_complete(node)
     }
 
     /// Whether a node that has returned is still passing on copies, which only the receipts here can leave out.
@@ -294,10 +323,12 @@ impl Shard {
             self.takeover.recheck();
         }
         let (number, now_ms) = (self.sessions[session].number, self.now.mono_ms);
+        let has_no_nodes = record.nodes.is_empty();
         let absence = Absence {
             number,
             nodes: record.nodes.into_iter().map(NodeId).collect(),
             lost: record.lost.into_iter().map(NodeId).collect(),
+            unheard: self.peers.ids().filter(|_| has_no_nodes).collect(),
             began_ms: now_ms,
             expected_ms: now_ms,
             ..Absence::default()

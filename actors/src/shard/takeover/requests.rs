@@ -94,9 +94,15 @@ impl Shard {
         let is_expected = self.takeover.migrations.all.contains_key(&session)
             || losses.iter().any(|(_, loss)| *loss == Loss::Replaced);
         let now_ms = self.now.mono_ms;
+        let absence = self.takeover.absences.all.get(&session);
+        let is_unheard = |node: &NodeId| self.peers.contains(*node) && !self.has_claims_of(*node);
+        let unheard =
+            absence.iter().flat_map(|it| &it.unheard).copied().filter(is_unheard).collect();
         let Some(absence) = self.takeover.absences.all.get_mut(&session) else { return };
+        absence.unheard = unheard;
         // The former name of this node is no peer, and is not lost until it is forgotten.
         let is_open = !is_served
+            || !absence.unheard.is_empty()
             || absence.nodes.difference(&absence.lost).any(|node| !self.peers.contains(*node));
         if is_expected || (is_open && now_ms < absence.began_ms + REQUEST_WAIT_MS_MAX) {
             absence.expected_ms = now_ms;
