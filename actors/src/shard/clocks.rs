@@ -16,7 +16,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::record::{self, AgesRecord};
 use crate::shard::clocks::leaps::Leaps;
-use crate::shard::peers::peer::Peer;
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{LogLevel, Shard};
 
 /// Key of [`AgesRecord`] in `Space::Meta`.

@@ -8,7 +8,7 @@ use outpost_membership::interest::PEER_FILTERS_MAX;
 use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::session::SessionLimits;
 
-use super::peers::transmit::{PEER_WINDOW_BYTES_MAX, PEER_WINDOW_BYTES_MIN};
+use super::cluster::peers::transmit::{PEER_WINDOW_BYTES_MAX, PEER_WINDOW_BYTES_MIN};
 use super::{FixedInterest, Redirect, SpanConfig};
 use crate::reserved::DeviceTopics;
 

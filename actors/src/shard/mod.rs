@@ -29,28 +29,48 @@ use crate::shard::routing::publish::Audience;
 mod access;
 mod bridge;
 mod clocks;
+mod cluster;
 mod config;
 mod connection;
 mod diagnostics;
 mod durability;
 mod event;
 mod feed;
-mod leave;
 mod memory;
-mod peers;
-mod presence;
 mod reconfigure;
 mod retained;
 mod routing;
 mod scheduler;
 mod session;
 mod signs;
-mod takeover;
 
 pub use access::control::{ControlRequest, ControlTicket};
 pub use access::mount::mounted_name;
 pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
+pub use cluster::leave::{
+    Drain, DrainPhase, FORCED_PAUSE_MS_MAX, HANDOVER_BYTES_MAX, HANDOVER_MS_MAX,
+    HANDOVER_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave, Remaining, Wait,
+};
+pub use cluster::peers::absent_interest::FixedInterest;
+pub use cluster::peers::backlog::PeerBacklog;
+pub use cluster::peers::barriers::PEER_BARRIERS_MAX;
+pub use cluster::peers::cluster_state::STATE_BYTES_MAX;
+pub use cluster::peers::custody::{CustodyStats, FORMER_IDS_MAX, HELD_MS_MAX, SHARE_WAIT_MS};
+pub use cluster::peers::identity::{
+    DRILL, EARLIER_IDS_MAX, LAST_RESTORE_KEY, LIVES_MAX, RESTORED_KEY,
+};
+pub use cluster::peers::leaves::{LEAF_FILTERS_MAX, LeafSpec, LeafStats, LeafTotals};
+pub use cluster::peers::links::{Forgotten, GONE_PEERS_MAX, PEER_EARLY_MAX, STALLED_BYTES_MAX};
+pub use cluster::peers::nodes::{NODE_AWAY_MS_MAX, NodeView, NodesView};
+pub use cluster::peers::send_window::{SEND_WINDOW_BYTES_MAX, SEND_WINDOW_MAX};
+pub use cluster::peers::subacks::SUBACKS_WAITING_MAX;
+pub use cluster::presence::late_wills::WILL_HOLD_MS_MAX;
+pub use cluster::presence::predecessor::PREDECESSOR_WAIT_MS_MAX;
+pub use cluster::takeover::parking::PARKED_BYTES_MAX;
+pub use cluster::takeover::pending_connects::{TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX};
+pub use cluster::takeover::receipts::NODE_RECEIPT_RUNS_MAX;
+pub use cluster::takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};
 pub use config::ShardConfig;
 pub use connection::auth::LATE_CHECK;
 pub(crate) use connection::hand_over::Piece;
@@ -84,23 +104,6 @@ pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
 pub use feed::{EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, is_event_topic};
 pub use feed::{RULE_FEEDS, is_of_each_node};
-pub use leave::{
-    Drain, DrainPhase, FORCED_PAUSE_MS_MAX, HANDOVER_BYTES_MAX, HANDOVER_MS_MAX,
-    HANDOVER_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave, Remaining, Wait,
-};
-pub use peers::absent_interest::FixedInterest;
-pub use peers::backlog::PeerBacklog;
-pub use peers::barriers::PEER_BARRIERS_MAX;
-pub use peers::cluster_state::STATE_BYTES_MAX;
-pub use peers::custody::{CustodyStats, FORMER_IDS_MAX, HELD_MS_MAX, SHARE_WAIT_MS};
-pub use peers::identity::{DRILL, EARLIER_IDS_MAX, LAST_RESTORE_KEY, LIVES_MAX, RESTORED_KEY};
-pub use peers::leaves::{LEAF_FILTERS_MAX, LeafSpec, LeafStats, LeafTotals};
-pub use peers::links::{Forgotten, GONE_PEERS_MAX, PEER_EARLY_MAX, STALLED_BYTES_MAX};
-pub use peers::nodes::{NODE_AWAY_MS_MAX, NodeView, NodesView};
-pub use peers::send_window::{SEND_WINDOW_BYTES_MAX, SEND_WINDOW_MAX};
-pub use peers::subacks::SUBACKS_WAITING_MAX;
-pub use presence::late_wills::WILL_HOLD_MS_MAX;
-pub use presence::predecessor::PREDECESSOR_WAIT_MS_MAX;
 pub use routing::publish::LocalPublish;
 pub use routing::recording::{
     Missed, RECORDED_PAYLOAD_BYTES_MAX, RECORDING, RECORDING_BYTES_MAX, Recorded, Recording,
@@ -108,14 +111,15 @@ pub use routing::recording::{
 pub use routing::service::Service;
 pub use routing::share_groups::PASSING_MAX;
 pub use signs::{Attendee, Parting, SIGNS_BYTES_MAX, SIGNS_SIGNAL, SensorMessage, Sign, Signs};
-pub use takeover::parking::PARKED_BYTES_MAX;
-pub use takeover::pending_connects::{TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX};
-pub use takeover::receipts::NODE_RECEIPT_RUNS_MAX;
-pub use takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};
 
 use access::Access;
 use bridge::Bridges;
 use clocks::Clocks;
+use cluster::leave::Departures;
+use cluster::peers::Peers;
+use cluster::peers::cluster_state::ClusterState;
+use cluster::presence::Presences;
+use cluster::takeover::Takeover;
 #[cfg(debug_assertions)]
 use connection::Connection;
 use connection::Connections;
@@ -126,15 +130,10 @@ use durability::after_sync::{AckTo, AfterSync};
 use durability::journal::Journal;
 use durability::message_ids::MessageIds;
 use feed::Feeds;
-use leave::Departures;
-use peers::Peers;
-use peers::cluster_state::ClusterState;
-use presence::Presences;
 use retained::Retained;
 use routing::Router;
 use scheduler::Scheduler;
 use session::Sessions;
-use takeover::Takeover;
 
 /// Longest client id, topic filter and retained topic, bytes: together with a prefix they are keys of the store.
 pub const NAME_BYTES_MAX: usize = 65_000;

@@ -6,9 +6,9 @@ use outpost_model::NodeId;
 use crate::cell::{CellId, MAILBOX_MAX};
 use crate::ledger::Ledger;
 use crate::shard::Shard;
+use crate::shard::cluster::peers::backlog::PeerBacklog;
+use crate::shard::cluster::peers::custody::CustodyStats;
 use crate::shard::connection::traffic::{ListenerStats, Totals};
-use crate::shard::peers::backlog::PeerBacklog;
-use crate::shard::peers::custody::CustodyStats;
 use crate::shard::scheduler::Cell;
 
 /// An actor as `outpost actors` shows it.
@@ -247,7 +247,7 @@ impl Shard {
             node_queue_full: self.sessions.watermarks().all.is_full(),
             node_queue_marks: self.sessions.watermarks().all_marks,
             bodies: self.journal.bodies(),
-            outbox: peers.clone().map(crate::shard::peers::peer::Peer::owed).sum(),
+            outbox: peers.clone().map(crate::shard::cluster::peers::peer::Peer::owed).sum(),
             outbox_bytes: peers.clone().map(|p| p.quota().bytes()).sum(),
             outboxes_full: self.peers.full_outboxes(),
             outboxes_high: peers.clone().filter(|p| p.quota().level() != Level::Low).count(),

@@ -19,7 +19,7 @@ use outpost_model::{Message, NodeId, QoS};
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::shard::Shard;
-use crate::shard::peers::peer::Peer;
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::retained::unsettled::{SETTLE_MS, Seen, Unsettled, Value, Watcher};
 
 /// Time for which a persistent session waits for a node that is away, when a third node has brought its retained message.

@@ -25,8 +25,8 @@ use outpost_store::Space;
 
 use crate::record::{self, RetainedFloor};
 use crate::shard::Shard;
+use crate::shard::cluster::peers::peer_clocks::stamps_of;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::peers::peer_clocks::stamps_of;
 use crate::shard::retained::expiry::own_due_ms;
 use crate::shard::retained::late_wills::LateWills;
 use crate::shard::retained::replay::Replays;

@@ -9,8 +9,8 @@ use outpost_model::{LwwEntry, LwwStamp, MessageId, NodeId, topic};
 use outpost_store::Space;
 
 use crate::record::{self, RetainedFloor};
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::peers::peer::Peer;
 use crate::shard::retained::{Kept, from_wire, to_wire};
 use crate::shard::{Event, LogLevel, Shard};
 

@@ -18,8 +18,8 @@ use outpost_model::{Message, NodeId, QoS};
 use crate::channel::{ClusterGroup, Destination, Recipient, Source};
 use crate::ledger::DropReason;
 use crate::shard::Shard;
-use crate::shard::peers::links::PEER_WINDOW_BYTES;
-use crate::shard::peers::peer::Peer;
+use crate::shard::cluster::peers::links::PEER_WINDOW_BYTES;
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::channels::Addressed;
 
 /// Times a message is passed on because the node chosen for a share group has no member left. Lower: messages are dropped

@@ -15,9 +15,9 @@ use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::config::ShardConfig;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::peers::peer::Peer;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LogLevel, Shard};

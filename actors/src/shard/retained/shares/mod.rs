@@ -17,9 +17,9 @@ use outpost_membership::{PeerFrame, RetainedEntry, RetainedNote, TopicId};
 use outpost_model::topic::pattern_matches;
 use outpost_model::{LwwEntry, LwwMap, Message, MessageId, NodeId, QoS, Share, TopicTable};
 
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::peers::send_window::SendWindow;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::peers::peer::Peer;
-use crate::shard::peers::send_window::SendWindow;
 use crate::shard::retained::{Kept, Retained, to_wire};
 use crate::shard::{Event, Shard};
 

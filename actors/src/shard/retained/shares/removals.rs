@@ -6,7 +6,7 @@ use outpost_model::NodeId;
 use outpost_store::Space;
 
 use crate::shard::Shard;
-use crate::shard::peers::peer::Peer;
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::retained::Retained;
 use crate::shard::retained::replication::COLLECTED_AT_ONCE;
 use crate::shard::retained::room::Usage;

@@ -1,0 +1,238 @@
+//! Drains: a node sends its clients away, and may then leave the cluster for good.
+//!
+//! ```text
+//!  Serving ─▶ Draining ──────▶ Moving ─────────▶ Closing ──────────▶ Parting ────────▶ Left
+//!             clients leave    the heir claims   outboxes and feeds  peers store the   the driver ends
+//!             (a plain drain   the sessions      run empty           order to forget   the links
+//!             stays here)                                            this node
+//! ```
+//! The *heir* is the peer that takes the sessions. The two nodes agree through entries of the cluster state
+//! ([`offers`]), and the sessions move as if their clients had connected at the heir ([`crate::shard::cluster::takeover`]).
+
+mod heir;
+mod offers;
+mod remaining;
+mod restart;
+mod steps;
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Encode};
+use outpost_model::{NodeId, Now};
+use outpost_store::{ReadError, Space};
+
+pub use heir::INHERITED_AT_ONCE_MAX;
+pub use remaining::{Remaining, Wait};
+pub use restart::{HANDOVER_BYTES_MAX, HANDOVER_MS_MAX, HANDOVER_PAUSE_MS_MAX};
+pub use steps::{FORCED_PAUSE_MS_MAX, LEAVE_WILL_WAIT_MS_MAX};
+
+use crate::record;
+use crate::shard::cluster::peers::forgotten::ForgetOrders;
+use crate::shard::connection::redirect::{DRAIN_RATE_MAX, Redirect, Redirecting};
+use crate::shard::{Event, LogLevel, Shard};
+use heir::Inheritance;
+use steps::Leaving;
+
+/// Key of the [`LeaveRecord`] in `Space::Meta`.
+const LEAVE_KEY: &[u8] = b"leave";
+
+/// The order to drain a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Drain {
+    /// The server that MQTT 5 clients are referred to.
+    pub to: Option<Redirect>,
+    /// Clients are still served for this time, in which load balancers notice the drain.
+    pub grace_ms: u64,
+    /// Clients that are disconnected in a second, from 1 to [`DRAIN_RATE_MAX`].
+    pub rate: u32,
+    /// Leave the cluster afterwards. `None` does not end a leave that has begun.
+    pub leave: Option<Leave>,
+}
+
+impl Default for Drain {
+    fn default() -> Self {
+        Self { to: None, grace_ms: 0, rate: DRAIN_RATE_MAX, leave: None }
+    }
+}
+
+/// The order to leave the cluster. It survives a restart.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Leave {
+    /// The nodes that may take the sessions, the best first. Empty: any node.
+    pub heirs: Vec<NodeId>,
+    /// Give up the data that cannot move. A restart ends this, because all members are absent at a start.
+    pub force: bool,
+}
+
+/// The progress of a drain; see the module.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DrainPhase {
+    #[default]
+    Serving,
+    Draining,
+    Moving,
+    Closing,
+    Parting,
+    Left,
+}
+
+/// The departure of this node, and its part in the departures of other nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Departures {
+    pub(crate) redirecting: Option<Redirecting>,
+    pub(crate) orders: ForgetOrders,
+    leaving: Option<Leaving>,
+    handover: Option<restart::Handover>,
+    /// The other nodes that leave.
+    inheritances: BTreeMap<NodeId, Inheritance>,
+}
+
+#[derive(Debug, Encode, Decode)]
+struct LeaveRecord {
+    /// The node that leaves. A copy of its store under another name stays.
+    #[n(0)]
+    node: u64,
+    #[n(1)]
+    to: Option<(String, bool)>,
+    #[n(2)]
+    heirs: Vec<u64>,
+    #[n(3)]
+    has_left: bool,
+}
+
+impl Shard {
+    /// Begins a drain, or changes the present one. Clients that are refused already get no new grace.
+    pub fn drain(&mut self, drain: Drain, now: Now) {
+        self.set_now(now);
+        let Drain { to, grace_ms, rate, leave } = drain;
+        let to = to.or_else(|| self.redirect_target().cloned());
+        self.send_clients_away(to, grace_ms, rate);
+        if let Some(leave) = leave {
+            match &mut self.departures.leaving {
+                Some(leaving) => leaving.change(leave, self.now.mono_ms),
+                None => self.begin_leave(leave, DrainPhase::Draining),
+            }
+        }
+        self.write_leave();
+        self.settle();
+    }
+
+    /// Serves clients again and ends a leave. Sessions that have moved stay at the heir until their clients return.
+    pub fn stop_drain(&mut self, now: Now) {
+        self.set_now(now);
+        if self.departures.leaving.take().is_some() {
+            self.journal.delete(Space::Meta, LEAVE_KEY);
+            self.withdraw_departure();
+            self.connections.retry_held_publishes(); // also the events of peers that have waited
+        }
+        self.redirect(None, now);
+    }
+
+    pub fn drain_phase(&self) -> DrainPhase {
+        match (&self.departures.leaving, &self.departures.redirecting) {
+            (Some(leaving), _) => leaving.phase,
+            (None, Some(_)) => DrainPhase::Draining,
+            (None, None) => DrainPhase::Serving,
+        }
+    }
+
+    /// Whether this node leaves the cluster, or has left it.
+    pub fn leaves_cluster(&self) -> bool {
+        self.departures.leaving.is_some()
+    }
+
+    /// The node that takes the sessions of this node. It should take the shadow homes too.
+    pub fn heir(&self) -> Option<NodeId> {
+        self.departures.leaving.as_ref()?.heir
+    }
+
+    /// Reports the data that parts outside the shard have not handed over yet. The driver calls this at intervals,
+    /// and the last two phases of a leave each wait for an empty list.
+    pub fn hold_leave(&mut self, waits: Vec<Wait>, now: Now) {
+        self.set_now(now);
+        if let Some(leaving) = &mut self.departures.leaving {
+            leaving.outside.report(waits);
+        }
+    }
+
+    /// Whether numbered events of peers have to wait.
+    pub(crate) fn holds_events(&self) -> bool {
+        self.departures.leaving.as_ref().is_some_and(|it| it.holds_events)
+            || self.is_closed_to_peers()
+    }
+
+    /// Whether this node accepts no more numbered events. The peers keep them, and pass them on or count them when they
+    /// forget this node.
+    pub(crate) fn is_closed_to_peers(&self) -> bool {
+        self.drain_phase() >= DrainPhase::Closing
+    }
+
+    /// At start: continues a leave, and reads the departures of other nodes.
+    pub(crate) fn recover_departures(&mut self) -> Result<(), ReadError> {
+        let row = self.journal.store().get(Space::Meta, LEAVE_KEY)?;
+        match row.map(|row| record::decode::<LeaveRecord>("leave", &row)) {
+            Some(Ok(record)) if record.node == self.config.node.0 => self.resume_leave(record),
+            Some(Err(error)) => self.log(LogLevel::Warn, format!("{error}; this node stays")),
+            Some(Ok(_)) | None => {}
+        }
+        self.recover_offers();
+        self.recover_forget_orders();
+        Ok(())
+    }
+
+    /// Handles a change of the cluster state by a peer, before the directory does.
+    pub(crate) fn departure_changed(&mut self, key: &str) {
+        self.offer_changed(key);
+        self.forget_order_changed(key);
+    }
+
+    pub(crate) fn end_departure_turn(&mut self) {
+        self.follow_forget_orders();
+        self.inherit();
+    }
+
+    pub(crate) fn departure_timeout(&mut self) {
+        self.redirect_timeout();
+        self.leave_timeout();
+        self.handover_timeout();
+    }
+
+    pub(crate) fn departure_due_ms(&self) -> Option<u64> {
+        let Departures { redirecting, orders, leaving, handover, .. } = &self.departures;
+        if redirecting.is_none() && handover.is_none() {
+            return orders.due_ms();
+        }
+        let step_ms = leaving.as_ref().and_then(Leaving::due_ms);
+        let handover_ms = handover.as_ref().map(|handover| handover.due_ms);
+        [self.redirect_due_ms(), step_ms, handover_ms, orders.due_ms()].into_iter().flatten().min()
+    }
+
+    fn begin_leave(&mut self, leave: Leave, phase: DrainPhase) {
+        let text = match phase {
+            DrainPhase::Left => "this node has left the cluster; its disk may be deleted",
+            _ => "this node leaves the cluster; `outpost drain --stop` ends that",
+        };
+        self.log(LogLevel::Info, text.to_owned());
+        self.departures.leaving = Some(Leaving::new(leave, phase, self.now.mono_ms));
+        self.events.push_back(Event::DrainChanged);
+    }
+
+    fn resume_leave(&mut self, record: LeaveRecord) {
+        let to = record.to.map(|(to, moved)| Redirect { to, moved });
+        self.send_clients_away(to, 0, DRAIN_RATE_MAX);
+        let leave = Leave { heirs: record.heirs.into_iter().map(NodeId).collect(), force: false };
+        let phase = if record.has_left { DrainPhase::Left } else { DrainPhase::Draining };
+        self.begin_leave(leave, phase);
+    }
+
+    fn write_leave(&mut self) {
+        let Some(leaving) = &self.departures.leaving else { return };
+        let record = LeaveRecord {
+            node: self.config.node.0,
+            to: self.redirect_target().map(|to| (to.to.clone(), to.moved)),
+            heirs: leaving.leave.heirs.iter().map(|heir| heir.0).collect(),
+            has_left: leaving.phase == DrainPhase::Left,
+        };
+        self.journal.put(Space::Meta, LEAVE_KEY, record::encode(&record));
+    }
+}

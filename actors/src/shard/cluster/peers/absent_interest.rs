@@ -1,0 +1,216 @@
+//! The interest of nodes that this node has no link to: durable filters that neighbours pass on (see [`Passing`]), and fixed
+//! filters from the configuration.
+//!
+//! Either makes a node a peer before its first link, so messages for it wait in an ordinary outbox.
+//!
+//! [`Passing`]: outpost_membership::interest::Passing
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outpost_membership::PeerFrame;
+use outpost_membership::frame::{InterestSync, NodeFilters};
+use outpost_membership::interest::{INTEREST_FRAME_BYTES, PEER_FILTERS_MAX, compare_versions};
+use outpost_membership::swim::MEMBERS_MAX;
+use outpost_model::{NodeId, TopicFilter};
+
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{LogLevel, Shard};
+
+/// Filters whose messages are kept for a node, whatever that node has announced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FixedInterest {
+    pub node: NodeId,
+    pub name: String,
+    pub filters: Vec<TopicFilter>,
+}
+
+impl Peer {
+    /// The changes that a neighbour's list brings. The list of another store removes nothing while both lists fit: the node may
+    /// have started without its volume, and the clients of the lost store still need their messages.
+    fn changes_to(&self, store_id: u64, mut filters: Vec<String>) -> Vec<PeerFrame> {
+        let known = self.record.store_id;
+        if known != 0 && store_id != 0 && known != store_id {
+            let mut both: BTreeSet<String> = filters.iter().cloned().collect();
+            both.extend(self.interest.durable_filters());
+            if both.len() <= PEER_FILTERS_MAX {
+                filters = both.into_iter().collect();
+            }
+        }
+        self.interest.changes_to_durable(filters)
+    }
+}
+
+impl Shard {
+    /// At start: makes the nodes of `cluster.interest` peers, unless they were forgotten.
+    pub(super) fn add_fixed_peers(&mut self) {
+        for FixedInterest { node, name, .. } in self.config.fixed_interest.clone() {
+            if node == self.config.node || self.peers.hub().is_some() || self.peers.is_leaf(node) {
+                continue;
+            }
+            if !self.peers.contains(node) && self.was_peer(node) {
+                let text = format!(
+                    "cluster.interest names node {name}, which was forgotten; nothing is kept for that node until it is linked again"
+                );
+                self.log(LogLevel::Warn, text);
+                continue;
+            }
+            if self.peers.all.entry(node).or_default().record.store_id == 0 {
+                let text = format!(
+                    "cluster.interest names node {name}, which has not been linked yet; its messages wait here"
+                );
+                self.log(LogLevel::Info, text);
+            }
+            self.name_peer(node, &name);
+            self.apply_fixed_interest(node);
+        }
+    }
+
+    pub(super) fn apply_fixed_interest(&mut self, id: NodeId) {
+        let fixed = self.config.fixed_interest.iter().find(|fixed| fixed.node == id);
+        if let Some((fixed, peer)) = fixed.zip(self.peers.all.get_mut(&id)) {
+            peer.interest.set_fixed(&fixed.filters);
+        }
+    }
+
+    /// The versions that a link begins with. A circuit has only the peer's own, because filters are passed on over links.
+    pub(super) fn first_versions(&self, id: NodeId) -> PeerFrame {
+        let is_all = self.is_neighbour(id);
+        let versions = self.versions().into_iter().filter(|(node, _)| is_all || *node == id);
+        PeerFrame::InterestSync(InterestSync::Versions { is_all, versions: versions.collect() })
+    }
+
+    /// Sends neighbours the version of an absent node's filters. A neighbour with another version answers.
+    pub(crate) fn report_version(&mut self, node: NodeId) {
+        let Some(peer) = self.peers.get(node) else { return };
+        let versions = vec![(node, peer.interest_version)];
+        let frame = PeerFrame::InterestSync(InterestSync::Versions { is_all: false, versions });
+        for id in self.peers.ids().filter(|id| self.is_neighbour(*id)).collect::<Vec<_>>() {
+            self.send_to_peer(id, frame.clone());
+        }
+    }
+
+    /// A peer reports its versions.
+    pub(super) fn peer_versions(&mut self, id: NodeId, is_all: bool, theirs: Vec<(NodeId, u64)>) {
+        let mut theirs: BTreeMap<NodeId, u64> = theirs.into_iter().collect();
+        if let Some(version) = theirs.remove(&self.config.node) {
+            self.peers.own.raise_version(version);
+        }
+        if !self.is_neighbour(id) {
+            return;
+        }
+        let mut ours = self.versions();
+        ours.remove(&id);
+        let mut comparison = compare_versions(&ours, &theirs, is_all);
+        comparison.to_request.retain(|(node, _)| self.takes_filters_of(*node));
+        if !comparison.to_request.is_empty() {
+            let request = InterestSync::Versions { is_all: false, versions: comparison.to_request };
+            self.send_to_peer(id, PeerFrame::InterestSync(request));
+        }
+        if let Some(peer) = self.peers.all.get_mut(&id).filter(|_| self.config.relays) {
+            peer.exchange.passing.queue(comparison.to_send);
+        }
+        self.pass_filters_on(id);
+    }
+
+    /// Sends a neighbour about one frame's worth of the filters that it lacks, and more once it has confirmed those.
+    pub(super) fn pass_filters_on(&mut self, id: NodeId) {
+        let is_ready = self.peers.get(id).is_some_and(|peer| {
+            peer.phase.has_sent_hello()
+                && peer.exchange.confirmation.has_confirmed(peer.exchange.passed_number)
+        });
+        let mut bytes = 0;
+        while is_ready
+            && bytes < INTEREST_FRAME_BYTES
+            && let Some(part) = self.next_filters_part(id)
+        {
+            bytes += size_of_val(&part) + part.filters.iter().map(String::len).sum::<usize>();
+            self.send_to_peer(id, PeerFrame::InterestSync(InterestSync::Filters(part)));
+        }
+        if bytes > 0
+            && let Some(interest) = &mut self.peers.interest
+            && let Some(peer) = self.peers.all.get_mut(&id)
+        {
+            peer.exchange.passed_number = interest.next_number();
+            self.send_check(id);
+        }
+    }
+
+    /// A neighbour sends filters of a third node.
+    pub(super) fn peer_filters(&mut self, id: NodeId, part: NodeFilters) -> Result<(), String> {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+        let list = peer.exchange.passing.handle_part(part).map_err(|error| error.to_string())?;
+        let Some(NodeFilters { node, name, store_id, version, filters, .. }) = list else {
+            return Ok(());
+        };
+        let known = self.peers.get(node).map(|peer| peer.interest_version);
+        if !self.takes_filters_of(node) || version <= known.unwrap_or(0) {
+            return Ok(());
+        }
+        // A node without filters becomes a peer too: it may hold messages for sessions that move away from here.
+        if known.is_none() && !self.add_absent_peer(node) {
+            return Ok(());
+        }
+        if let Some(name) = name {
+            self.name_peer(node, &name);
+        }
+        let changes = self.peers.get(node).map(|peer| peer.changes_to(store_id, filters));
+        for frame in changes.into_iter().flatten() {
+            self.apply_interest(node, &frame)?;
+        }
+        self.store_version(node, version);
+        self.peers.own.lists_learned += 1;
+        self.report_version(node);
+        Ok(())
+    }
+
+    /// Whether a peer has a link, not a circuit.
+    fn is_neighbour(&self, id: NodeId) -> bool {
+        self.peers.get(id).is_some_and(|peer| peer.is_up() && !peer.exchange.is_relayed)
+    }
+
+    fn versions(&self) -> BTreeMap<NodeId, u64> {
+        let all = self.peers.iter().map(|(id, peer)| (id, peer.interest_version));
+        all.filter(|(_, version)| *version > 0).collect()
+    }
+
+    /// A linked node sends its filters itself, and a forgotten node gets no messages. Neither does an earlier name of this node:
+    /// as a peer it would make this store look like a copy.
+    fn takes_filters_of(&self, node: NodeId) -> bool {
+        if let Some(peer) = self.peers.get(node) {
+            return !peer.is_up();
+        }
+        let is_earlier_name =
+            |frame: &PeerFrame| matches!(frame, PeerFrame::PreviousStore(one) if one.node == node);
+        node != self.config.node
+            && !self.was_peer(node)
+            && !self.peers.is_leaf(node)
+            && self.forgotten_by(node).is_none()
+            && !self.earlier_frames(node).iter().any(is_earlier_name)
+    }
+
+    /// False when there is no room for another peer.
+    fn add_absent_peer(&mut self, node: NodeId) -> bool {
+        if self.peers.all.members.len() >= MEMBERS_MAX {
+            self.log_limit("MEMBERS_MAX", None, "nothing is kept for further absent nodes");
+            return false;
+        }
+        self.peers.all.entry(node).or_default();
+        self.write_peer(node);
+        self.assign_packet_ids();
+        self.wait_for_peer(node);
+        self.answer_owners(); // its claims may have come before its filters
+        true
+    }
+
+    fn next_filters_part(&mut self, id: NodeId) -> Option<NodeFilters> {
+        while let Some(node) = self.peers.all.get_mut(&id)?.exchange.passing.poll_due() {
+            let Some(peer) = self.peers.get(node) else { continue };
+            let (version, filters) = (peer.interest_version, peer.interest.durable_filters());
+            let name = self.peers.names.get(&node).cloned();
+            let store_id = peer.record.store_id;
+            let list = NodeFilters { node, name, store_id, version, filters, is_last: true };
+            self.peers.all.get_mut(&id)?.exchange.passing.begin(list);
+        }
+        self.peers.all.get_mut(&id)?.exchange.passing.poll_part()
+    }
+}

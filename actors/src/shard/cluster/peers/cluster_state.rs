@@ -1,0 +1,461 @@
+//! Cluster state: small entries that every node keeps, such as the owner of each session and the access rules in use at each
+//! node. One [`LwwMap`] from keys to bytes, replicated like retained messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_membership::{PeerFrame, StateEntry};
+use outpost_model::lww::was_removed;
+use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, NodeId};
+use outpost_store::{ReadError, Space};
+
+use crate::record::{self, RetainedFloor, StateRecord};
+use crate::shard::cluster::peers::peer_clocks::stamps_of;
+use crate::shard::cluster::presence::directory::CONNECTION;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::retained::replication::COLLECTED_AT_ONCE;
+use crate::shard::{Event, LogLevel, Shard};
+
+/// Longest key and longest value, bytes. Shorter: sessions with long client ids or user names do not follow their clients;
+/// longer: a peer can make every node keep this much for each entry.
+pub const STATE_BYTES_MAX: usize = 4_096;
+
+/// Stamp of an entry that gives way to any other, such as the claim of a session whose client is not connected.
+pub(crate) const OLDEST_STAMP: Hlc = Hlc(1);
+
+/// Before the key of a row in `Space::Meta`.
+const PREFIX: &[u8] = b"state/";
+
+/// Key of the last sequence number and stamp in `Space::Meta`.
+const FLOOR_KEY: &[u8] = b"state_floor";
+
+/// Prefix of the key for a node's access rules; the node id follows.
+const CONFIG: &str = "config/";
+
+#[derive(Debug, Default)]
+pub(crate) struct ClusterState {
+    map: LwwMap<Arc<str>, Bytes>,
+    /// Entries of the directory of connections. They have `limits.directory_max` to themselves.
+    connections: usize,
+    /// Peers that are still sent the backlog of their link, with the last change of that backlog.
+    backlogs: BTreeMap<NodeId, u64>,
+    /// Peers whose changes came in this turn.
+    unconfirmed: BTreeSet<NodeId>,
+    /// Epoch of the access rules that was last written.
+    written_epoch: Option<u64>,
+    /// Entries refused for lack of room.
+    refused: u64,
+}
+
+impl ClusterState {
+    /// Entries, without those of connections.
+    pub(crate) fn len(&self) -> usize {
+        self.map.len() - self.connections
+    }
+
+    pub(crate) fn connections(&self) -> usize {
+        self.connections
+    }
+
+    pub(crate) fn count_refused(&mut self) {
+        self.refused += 1;
+    }
+
+    /// A link to a peer begins.
+    pub(super) fn begin_link(&mut self, peer: NodeId) {
+        self.backlogs.insert(peer, self.map.last_seq());
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.map.is_empty()
+    }
+
+    /// Removals that are remembered because a peer may still need them.
+    pub(crate) fn tombstones(&self) -> usize {
+        self.map.tombstones()
+    }
+
+    /// Entries that were refused because there was no room.
+    pub(crate) fn refused(&self) -> u64 {
+        self.refused
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Bytes> {
+        self.map.get(key)
+    }
+
+    /// An entry with its stamp; it may be a removal.
+    pub(crate) fn entry(&self, key: &str) -> Option<&LwwEntry<Bytes>> {
+        self.map.entry(key)
+    }
+
+    /// Entries whose keys begin with `prefix`, removals included, in order of the keys.
+    pub(crate) fn entries<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a LwwEntry<Bytes>)> {
+        let entries = self.map.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        entries.take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// All entries with their stamps, the oldest first.
+    pub(super) fn stamps(&self) -> Vec<(Hlc, Arc<str>)> {
+        stamps_of(&self.map)
+    }
+
+    /// Sequence number of the last change.
+    pub(crate) fn last_seq(&self) -> u64 {
+        self.map.last_seq()
+    }
+
+    /// Sequence number of the first change after this one.
+    pub(super) fn seq_after(&self, seq: u64) -> Option<u64> {
+        self.map.next_change(seq).map(|(seq, ..)| seq)
+    }
+
+    /// No later change gets this sequence number or a lower one.
+    pub(super) fn raise_seq(&mut self, seq: u64) {
+        self.map.raise_seq(seq);
+    }
+
+    /// Panics when the state contradicts itself at the end of a turn.
+    #[cfg(debug_assertions)]
+    pub(crate) fn check(&self) {
+        assert!(
+            self.unconfirmed.is_empty(),
+            "changes of peers are not confirmed: {:?}",
+            self.unconfirmed
+        );
+    }
+}
+
+fn row_key(key: &str) -> Vec<u8> {
+    [PREFIX, key.as_bytes()].concat()
+}
+
+impl Shard {
+    /// At start, before anything is written. Returns the newest stamp.
+    pub(crate) fn recover_state(&mut self) -> Result<Hlc, ReadError> {
+        let store = self.journal.shared_store();
+        let mut newest = Hlc::default();
+        store.visit(Space::Meta, PREFIX, &mut |key, row| {
+            let key = key.strip_prefix(PREFIX).and_then(|key| std::str::from_utf8(key).ok());
+            let record = record::decode::<StateRecord>("state", row);
+            let (Some(key), Ok(record)) = (key, record) else {
+                let text =
+                    "a record of the cluster state cannot be read; it is left out".to_owned();
+                return self.log(LogLevel::Warn, text);
+            };
+            let stamp = LwwStamp { hlc: Hlc(record.stamp), node: NodeId(record.node) };
+            let value = record.value.map(|value| Vec::from(value).into());
+            newest = newest.max(stamp.hlc);
+            self.cluster_state.map.restore(key.into(), LwwEntry { stamp, value }, record.feed_seq);
+        })?;
+        let connections = self.cluster_state.entries(CONNECTION);
+        self.cluster_state.connections = connections.filter(|(_, it)| it.value.is_some()).count();
+        if let Some(row) = store.get(Space::Meta, FLOOR_KEY)? {
+            match record::decode::<RetainedFloor>("state floor", &row) {
+                Ok(floor) => {
+                    self.cluster_state.map.raise_seq(floor.feed_seq);
+                    newest = newest.max(Hlc(floor.stamp));
+                }
+                Err(error) => self.log(LogLevel::Warn, error.to_string()),
+            }
+        }
+        Ok(newest)
+    }
+
+    /// Writes an entry of this node. False when there is no room.
+    pub(crate) fn write_state(&mut self, key: &str, value: Option<Bytes>) -> bool {
+        let hlc = self.new_stamp();
+        self.write_state_at(hlc, key, value)
+    }
+
+    /// Like [`Shard::write_state`], with a given stamp.
+    pub(crate) fn write_state_at(&mut self, hlc: Hlc, key: &str, value: Option<Bytes>) -> bool {
+        if value.is_some() && !self.has_state_room(key, value.as_ref()) {
+            self.cluster_state.refused += 1;
+            if self.config.directory_max > 0 {
+                let effect = if key.starts_with(CONNECTION) {
+                    "other nodes do not learn of new connections and their wills"
+                } else {
+                    "new sessions do not follow their clients"
+                };
+                self.log_limit("limits.directory_max", None, effect);
+            }
+            return false;
+        }
+        let stamp = LwwStamp { hlc, node: self.config.node };
+        self.merge_state(&key.into(), &LwwEntry { stamp, value })
+    }
+
+    fn has_state_room(&self, key: &str, value: Option<&Bytes>) -> bool {
+        let fits = key.len() <= STATE_BYTES_MAX && value.is_none_or(|v| v.len() <= STATE_BYTES_MAX);
+        let is_there = self.cluster_state.map.get(key).is_some();
+        let state = &self.cluster_state;
+        let used = if key.starts_with(CONNECTION) { state.connections } else { state.len() };
+        fits && (is_there || used < self.config.directory_max)
+    }
+
+    /// Applies an entry if it is newer, writes it, and sends it to the peers once it is durable.
+    fn merge_state(&mut self, key: &Arc<str>, entry: &LwwEntry<Bytes>) -> bool {
+        let Some(joined) = self.cluster_state.map.join(Arc::clone(key), entry.clone()) else {
+            return false;
+        };
+        if key.starts_with(CONNECTION) {
+            self.cluster_state.connections += usize::from(entry.value.is_some());
+            self.cluster_state.connections -= usize::from(joined.replaced.is_some());
+        }
+        self.write_entry(key, entry, joined.seq);
+        true
+    }
+
+    /// Gives an entry another stamp and sends it to the peers like a new one.
+    pub(crate) fn restamp_state(&mut self, key: &Arc<str>, hlc: Hlc) {
+        let Some(entry) = self.cluster_state.map.entry(&**key).cloned() else { return };
+        let entry = LwwEntry { stamp: LwwStamp { hlc, ..entry.stamp }, ..entry };
+        let seq = self.cluster_state.map.last_seq() + 1;
+        self.cluster_state.map.restore(Arc::clone(key), entry.clone(), seq);
+        self.write_entry(key, &entry, seq);
+    }
+
+    /// Sends a removal to the peers again. A peer that has dropped the removal may write the key with an older stamp, such
+    /// as [`OLDEST_STAMP`] or that of a CONNECT. Only the nodes without the removal would keep that entry.
+    fn repeat_removal(&mut self, key: &Arc<str>) {
+        let removal = self.cluster_state.map.entry(&**key).filter(|entry| entry.value.is_none());
+        if let Some(hlc) = removal.map(|entry| entry.stamp.hlc) {
+            self.restamp_state(key, hlc);
+        }
+    }
+
+    fn write_entry(&mut self, key: &str, entry: &LwwEntry<Bytes>, feed_seq: u64) {
+        let record = StateRecord {
+            stamp: entry.stamp.hlc.0,
+            node: entry.stamp.node.0,
+            feed_seq,
+            value: entry.value.as_ref().map(|value| value.to_vec().into()),
+        };
+        self.journal.put(Space::Meta, row_key(key), record::encode(&record));
+        for peer in self.peers.all.keys() {
+            self.journal.hold(AfterSync::State { peer: *peer, feed_seq });
+        }
+    }
+
+    /// A peer sends a change.
+    pub(crate) fn peer_state(
+        &mut self,
+        id: NodeId,
+        feed_seq: u64,
+        entry: StateEntry,
+    ) -> Result<(), String> {
+        if self.has_clock_skew(id) {
+            return Ok(());
+        }
+        let StateEntry { key, stamp, node, value } = entry;
+        if key.len() > STATE_BYTES_MAX
+            || value.as_ref().is_some_and(|value| value.len() > STATE_BYTES_MAX)
+        {
+            return Err(format!("cluster state of more than {STATE_BYTES_MAX} bytes"));
+        }
+        self.observe_stamp(stamp)?;
+        let entry = LwwEntry { stamp: LwwStamp { hlc: stamp, node }, value };
+        let key: Arc<str> = key.into();
+        if self.was_removed_by_mistake(&entry, self.cluster_state.map.entry(&*key)) {
+            let hlc = self.new_stamp();
+            self.restamp_state(&key, hlc);
+        }
+        // The stamp of a handover is older than other writes of its node.
+        let is_handover = self.defend_connection(&key, &entry);
+        let writer = self.peers.get(node).filter(|_| node != id && !is_handover);
+        let is_late = writer.is_some_and(|writer| {
+            was_removed(&self.cluster_state.map, &key, &entry, writer.state.seen_own())
+        });
+        let before = self.cluster_state.map.entry(&*key).map(|entry| entry.stamp.node);
+        let mut is_new = false;
+        let lacks_room = entry.value.is_some() && !self.has_state_room(&key, entry.value.as_ref());
+        if lacks_room && key.starts_with(CONNECTION) {
+            // Not asked for again: the changes behind it would stay unconfirmed, and CONNACKs wait for that.
+            self.cluster_state.refused += 1;
+            self.log_limit("limits.directory_max", None, "connections of other nodes are left out");
+        } else if !is_late {
+            if lacks_room {
+                self.cluster_state.refused += 1;
+                if self.peers.all.get_mut(&id).is_some_and(|peer| peer.state.record_rejected()) {
+                    let text = format!(
+                        "no room for what peer {} tells of sessions; it is left out (limits.directory_max)",
+                        self.peers.name(id)
+                    );
+                    self.log(LogLevel::Warn, text);
+                }
+                return Ok(());
+            }
+            is_new = self.merge_state(&key, &entry);
+            if !is_new && (stamp == OLDEST_STAMP || node == id) && entry.value.is_some() {
+                self.repeat_removal(&key);
+            }
+        }
+        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+        if peer.state.record_seen(id, feed_seq, &entry) {
+            self.cluster_state.unconfirmed.insert(id);
+            self.write_peer(id);
+        }
+        if is_new {
+            self.state_changed(&key, before);
+        }
+        Ok(())
+    }
+
+    /// A peer takes part in the cluster state, and has this node's changes up to `feed_seq`.
+    pub(crate) fn peer_state_hello(&mut self, id: NodeId, feed_seq: u64) {
+        if self.peers.all.get(&id).is_some_and(|peer| peer.has_our_store_id)
+            && !self.issued_state(feed_seq)
+        {
+            return self.renew_store(Some((id, 0)));
+        }
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        peer.supports_state = true;
+        peer.state.progress.handle_hello(peer.has_our_store_id.then_some(feed_seq));
+        self.pump_state(id);
+        self.review_all();
+        self.takeover.recheck();
+    }
+
+    /// Ends a turn: continues migrations, announces new access rules, confirms changes of peers, and drops removals that all
+    /// peers have confirmed.
+    pub(crate) fn end_state_turn(&mut self) {
+        self.continue_presence();
+        self.continue_migrations();
+        if !self.peers.is_empty() && self.cluster_state.written_epoch != Some(self.gate.epoch()) {
+            self.write_epoch();
+        }
+        while let Some(id) = self.cluster_state.unconfirmed.pop_first() {
+            let Some(peer) = self.peers.all.get(&id) else { continue };
+            let frame = PeerFrame::StateSeen { feed_seq: peer.state.seen() };
+            // Sent after the changes that this turn passes on, which were held first.
+            self.journal.hold(AfterSync::Peer(id, frame));
+        }
+        if self.cluster_state.map.tombstones() > 0 {
+            self.collect_state();
+        }
+    }
+
+    fn collect_state(&mut self) {
+        let confirmed = self.peers.all.values().map(|peer| peer.state.progress.confirmed());
+        let confirmed = confirmed.min().unwrap_or(u64::MAX);
+        let max = self.config.directory_max;
+        let gone = self.cluster_state.map.collect_some(confirmed, COLLECTED_AT_ONCE, max);
+        if gone.keys.is_empty() {
+            return;
+        }
+        if gone.too_early > 0 {
+            self.note_forgotten(gone.last_seq, |peer| &mut peer.state);
+        }
+        for key in gone.keys {
+            self.journal.delete(Space::Meta, row_key(&key));
+        }
+        self.write_state_floor();
+    }
+
+    /// Sequence numbers and stamps of dropped entries are not used again.
+    fn write_state_floor(&mut self) {
+        let (feed_seq, stamp) = (self.cluster_state.map.last_seq(), self.clocks.last_stamp().0);
+        let floor = record::encode(&RetainedFloor { feed_seq, stamp, own: None });
+        self.journal.put(Space::Meta, FLOOR_KEY.to_vec(), floor);
+    }
+
+    /// Drops the entries of other nodes without leaving removals. This node has become a leaf.
+    pub(super) fn drop_foreign_state(&mut self) {
+        for (_, key) in self.cluster_state.stamps() {
+            let state = &mut self.cluster_state;
+            if state.map.entry(&*key).is_some_and(|entry| entry.stamp.node != self.config.node) {
+                let had_value = state.map.discard(&key).is_some_and(|entry| entry.value.is_some());
+                state.connections -= usize::from(had_value && key.starts_with(CONNECTION));
+                self.journal.delete(Space::Meta, row_key(&key));
+            }
+        }
+        self.write_state_floor();
+    }
+
+    /// A peer has stored this node's changes up to `feed_seq`.
+    pub(crate) fn state_confirmed(&mut self, id: NodeId, feed_seq: u64) {
+        if let Some(peer) = self.peers.all.get_mut(&id) {
+            peer.state.confirm(feed_seq, self.now.mono_ms);
+            self.takeover.handle_confirmed();
+            self.pump_state(id);
+        }
+    }
+
+    pub(crate) fn state_durable(&mut self, id: NodeId, feed_seq: u64) {
+        if let Some(peer) = self.peers.all.get_mut(&id) {
+            peer.state.mark_durable(feed_seq);
+            self.pump_state(id);
+        }
+    }
+
+    /// Sends changes that the peer lacks, as far as they are durable and the window has room.
+    pub(crate) fn pump_state(&mut self, id: NodeId) {
+        let peer = self.peers.all.get_mut(&id);
+        let Some(peer) = peer.filter(|peer| peer.shares_state() && !peer.has_clock_skew) else {
+            return;
+        };
+        let ends = (self.config.node, id);
+        while let Some((feed_seq, key, entry)) = peer.state.next(ends, &self.cluster_state.map) {
+            let (stamp, node, value) = (entry.stamp.hlc, entry.stamp.node, entry.value.clone());
+            let entry = StateEntry { key: key.to_string(), stamp, node, value };
+            let frame = PeerFrame::State { feed_seq, entry };
+            peer.state.sent(feed_seq, frame.cost_bytes(), self.now.mono_ms);
+            self.events.push_back(Event::Peer(id, frame));
+        }
+        let backlog = self.cluster_state.backlogs.get(&id);
+        if backlog.is_some_and(|last_seq| peer.state.is_drained_upto(*last_seq)) {
+            self.cluster_state.backlogs.remove(&id);
+            self.events.push_back(Event::Peer(id, PeerFrame::StateComplete));
+        }
+        let due_ms = peer.state.due_ms();
+        self.note_feed_due(due_ms);
+    }
+
+    /// The last change of this node that a peer has stored. `None`: the peer takes no cluster state now.
+    pub(crate) fn state_confirmed_by(&self, id: NodeId) -> Option<u64> {
+        let peer = self.peers.get(id).filter(|peer| peer.shares_state() && !peer.has_clock_skew)?;
+        Some(peer.state.progress.confirmed())
+    }
+
+    /// Whether the linked peers have stored all messages and changes that this node has for them.
+    pub(crate) fn have_peers_all(&self) -> bool {
+        let hub = self.peers.hub().and_then(|id| self.peers.all.get(&id));
+        if hub.is_some_and(|hub| hub.is_up() && hub.owed() > 0) {
+            return false;
+        }
+        let mut linked = self.peers.iter().filter(|(_, peer)| peer.takes_retained());
+        linked.all(|(_, peer)| {
+            peer.owed() == 0
+                && peer.retained.is_confirmed(self.retained.last_seq())
+                && (!peer.supports_state || peer.state.is_confirmed(self.cluster_state.last_seq()))
+        })
+    }
+
+    /// Writes the epoch of this node's access rules.
+    fn write_epoch(&mut self) {
+        let epoch = self.gate.epoch();
+        self.cluster_state.written_epoch = Some(epoch);
+        let (key, value) = (format!("{CONFIG}{}", self.config.node.0), epoch.to_be_bytes());
+        if self.cluster_state.map.get(&*key).is_none_or(|announced| announced[..] != value) {
+            self.write_state(&key, Some(Bytes::copy_from_slice(&value)));
+        }
+    }
+
+    /// Epochs of the access rules in use at each node, as far as known here. Nodes with equal epochs use the same rules.
+    pub(crate) fn rules_epochs(&self) -> Vec<(NodeId, u64)> {
+        self.cluster_state
+            .entries(CONFIG)
+            .filter_map(|(key, entry)| {
+                let node = NodeId(key.strip_prefix(CONFIG)?.parse().ok()?);
+                let epoch = entry.value.as_ref()?.as_ref().try_into().ok()?;
+                Some((node, u64::from_be_bytes(epoch)))
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,305 @@
+//! Serves held messages to the sessions that request them. The other side is [`crate::shard::cluster::takeover::requests`].
+//!
+//! Each filter of a client has a cursor on disk, so a repeated request gets no message twice.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytestring::ByteString;
+use outpost_model::topic::pattern_matches;
+use outpost_model::{Message, NodeId, QoS};
+use outpost_store::Space;
+
+use crate::record::{self, DeliveryRecord, HeirRecord, PartKind, SessionPart, WantedRecord};
+use crate::shard::Shard;
+use crate::shard::cluster::peers::custody::held::{FormerStore, Held};
+use crate::shard::cluster::peers::custody::stores::{CLIENT, HEIR, row_key};
+use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
+use crate::shard::routing::subscribe::options_of;
+
+/// Messages in an outbox above which no held messages are added. Lower: a long line is partly idle; higher: new messages wait
+/// behind more old ones.
+const SERVED_AHEAD_MAX: usize = 16_384;
+
+/// The lost node, and the client id.
+type Key = (NodeId, String);
+
+#[derive(Debug, Default)]
+pub(super) struct Heirs {
+    all: BTreeMap<Key, Heir>,
+    /// The heirs with a request that is not served yet.
+    open: BTreeSet<Key>,
+    /// The open request with which the next step begins.
+    next: Option<Key>,
+}
+
+#[derive(Debug, Default)]
+struct Heir {
+    record: HeirRecord,
+    /// The messages that the open request still gets, once they are looked up.
+    due: Option<VecDeque<u64>>,
+}
+
+impl Heirs {
+    pub(super) fn has_open_request(&self, lost: NodeId) -> bool {
+        self.open.range((lost, String::new())..).next().is_some_and(|key| key.0 == lost)
+    }
+}
+
+impl FormerStore {
+    /// The numbers of the messages that a client has not been served, in order.
+    fn find(&self, client_id: &str, wanted: &[WantedRecord]) -> VecDeque<u64> {
+        let of_client = (client_id.to_owned(), 0)..=(client_id.to_owned(), u64::MAX);
+        let mut found: BTreeSet<u64> =
+            self.by_client.range(of_client).map(|(_, seq)| *seq).collect();
+        for WantedRecord { filter, after, .. } in wanted.iter().filter(|it| it.after < u64::MAX) {
+            // Without the last slash, because `a/#` matches `a`.
+            let fixed = filter.split(['+', '#']).next().unwrap_or_default();
+            let prefix = fixed.strip_suffix('/').unwrap_or(fixed);
+            let from = self.by_topic.range((ByteString::from(prefix), 0)..);
+            let near = from.take_while(|(topic, _)| topic.starts_with(prefix));
+            let matching =
+                near.filter(|(topic, seq)| seq > after && pattern_matches(filter, topic));
+            found.extend(matching.map(|(_, seq)| *seq));
+        }
+        found.into_iter().collect()
+    }
+}
+
+/// The delivery of a message for these filters. `None`: it was served for one of them before, or none takes QoS 1.
+fn delivery_for(wanted: &[WantedRecord], message: &Message) -> Option<DeliveryRecord> {
+    let mut record = DeliveryRecord {
+        node: message.id.node.0,
+        seq: message.id.seq,
+        is_original: Some(true),
+        ..DeliveryRecord::default()
+    };
+    for one in wanted.iter().filter(|one| pattern_matches(&one.filter, &message.topic)) {
+        if one.after >= message.id.seq {
+            return None;
+        }
+        let options = options_of(one.subscription.options);
+        record.qos = record.qos.max(options.qos.min(message.qos) as u8);
+        record.retain |= options.retain_as_published && message.retain;
+        record.subscription_ids.extend(one.subscription.id);
+    }
+    (record.qos > QoS::AtMostOnce as u8).then_some(record)
+}
+
+impl Shard {
+    /// A session at this node or at a peer requests the messages that waited for a lost node.
+    pub(crate) fn handle_wanted(&mut self, from: NodeId, part: SessionPart) {
+        let PartKind::Wanted { lost, number, subscriptions, is_local } = part.kind else { return };
+        let key = (NodeId(lost), part.client_id);
+        let heirs = &mut self.peers.custody.heirs;
+        if heirs.all.len() >= self.config.directory_max && !heirs.all.contains_key(&key) {
+            self.log_limit("limits.directory_max", None, "further clients get no held messages");
+            return self.send_served(&key, (from.0, number));
+        }
+        let heir = heirs.all.entry(key.clone()).or_insert_with(|| {
+            let former = self.peers.custody.former.get(&key.0);
+            let after = former.and_then(|it| it.clients.get(&key.1).copied().or(it.record.after));
+            Heir { record: HeirRecord { after, ..HeirRecord::default() }, due: None }
+        });
+        let after = heir.record.after.unwrap_or(0);
+        heir.record.is_known |= is_local && from == key.0;
+        let wanted = &mut heir.record.wanted;
+        let known: BTreeSet<String> = wanted.iter().map(|one| one.filter.clone()).collect();
+        let new = subscriptions.into_iter().filter(|(filter, subscription)| {
+            let is_kept = options_of(subscription.options).qos > QoS::AtMostOnce;
+            is_kept && !filter.starts_with("$share/") && !known.contains(filter)
+        });
+        let room = self.config.subscriptions_max.saturating_sub(known.len());
+        let from_start = |(filter, subscription)| WantedRecord { filter, subscription, after };
+        wanted.extend(new.take(room).map(from_start));
+        (heir.record.user, heir.record.request, heir.due) =
+            (part.user, Some((from.0, number)), None);
+        heirs.open.insert(key.clone());
+        self.write_heir(&key);
+        self.wake_custody(0);
+    }
+
+    /// Goes on with some open requests.
+    pub(super) fn serve_heirs(&mut self) {
+        let heirs = &mut self.peers.custody.heirs;
+        let from = heirs.next.take().unwrap_or((NodeId(0), String::new()));
+        let some: Vec<Key> = heirs.open.range(from..).take(STEP_MESSAGES + 1).cloned().collect();
+        let mut budget = STEP_MESSAGES;
+        for key in some {
+            if budget == 0 {
+                self.peers.custody.heirs.next = Some(key);
+                return self.wake_custody(0);
+            }
+            budget -= 1;
+            if let Err(after_ms) = self.serve_heir(&key, &mut budget) {
+                self.wake_custody(after_ms);
+            }
+        }
+        if !self.peers.custody.heirs.open.is_empty() {
+            self.wake_custody(RETRY_MS);
+        }
+    }
+
+    /// Fails with the milliseconds after which the request goes on.
+    fn serve_heir(&mut self, key: &Key, budget: &mut usize) -> Result<(), u64> {
+        let (lost, client_id) = (key.0, &*key.1);
+        let custody = &mut self.peers.custody;
+        let Some(heir) = custody.heirs.all.get_mut(key) else { return Ok(()) };
+        let Some((to, _)) = heir.record.request else { return Ok(()) };
+        let Some(former) = custody.former.get_mut(&lost) else {
+            // The order to forget the node, or its new store, may not have reached this node yet.
+            if self.peers.get(lost).is_some_and(|peer| !peer.phase.has_received_hello()) {
+                return Err(RETRY_MS);
+            }
+            self.close_request(key, false);
+            return Ok(());
+        };
+        let (is_new, budget_before) = (former.clients.remove(client_id).is_some(), *budget);
+        if is_new {
+            heir.record.is_known = true;
+            self.journal.delete(Space::Peers, row_key(lost, CLIENT, client_id));
+            self.router.receivers_changed();
+        }
+        // Of a forgotten node only its own clients ask, and this node's directory may not have had them all.
+        if !heir.record.is_known && !former.record.is_forgotten {
+            self.close_request(key, false);
+            return Ok(());
+        }
+        let sent = if former.unindexed.is_empty() {
+            heir.due.get_or_insert_with(|| former.find(client_id, &heir.record.wanted));
+            self.send_held(key, NodeId(to), budget)
+        } else {
+            Err(RETRY_MS)
+        };
+        match sent {
+            Ok(()) => self.close_request(key, true),
+            Err(_) if is_new || *budget < budget_before => self.write_heir(key),
+            Err(_) => {}
+        }
+        sent
+    }
+
+    /// Sends the messages that are due, as far as the budget and the outbox allow.
+    fn send_held(&mut self, key: &Key, to: NodeId, budget: &mut usize) -> Result<(), u64> {
+        let lost = key.0;
+        loop {
+            let heir = self.peers.custody.heirs.all.get(key);
+            let Some(&seq) = heir.and_then(|heir| heir.due.as_ref()?.front()) else {
+                return Ok(());
+            };
+            let has_room = to == self.config.node
+                || self.peers.get(to).is_some_and(|peer| {
+                    peer.is_up() && peer.owed() < SERVED_AHEAD_MAX && !peer.quota.is_full()
+                });
+            if !has_room {
+                return Err(RETRY_MS);
+            }
+            *budget = budget.checked_sub(1).ok_or(0_u64)?;
+            let message = self.read_held(lost, seq)?;
+            let is_will = message.as_ref().and_then(|message| self.will_flag(message));
+            let custody = &mut self.peers.custody;
+            let held = custody.former.get(&lost).and_then(|former| former.held.get(&seq));
+            let moving = held.and_then(Held::delivery);
+            let Some(Heir { record, due }) = custody.heirs.all.get_mut(key) else { return Ok(()) };
+            due.as_mut().map(VecDeque::pop_front);
+            let is_moving = moving.is_some();
+            let part = moving.or_else(|| {
+                let delivery = delivery_for(&record.wanted, message.as_ref()?)?;
+                let delivery = DeliveryRecord { is_will, ..delivery };
+                Some(SessionPart {
+                    client_id: key.1.clone(),
+                    user: record.user.clone(),
+                    node: self.config.node.0,
+                    kind: PartKind::Delivery { seq: 0, record: delivery },
+                    copied: None,
+                })
+            });
+            record.wanted.iter_mut().for_each(|one| one.after = one.after.max(seq));
+            let (Some(part), Some(message)) = (part, message) else { continue };
+            custody.handed_over += 1;
+            self.send_or_receive_part(to, &part, Some(&message));
+            if is_moving {
+                self.end_held(lost, seq, None);
+            } else {
+                self.mark_taken(lost, seq);
+            }
+        }
+    }
+
+    /// Answers the open request of an heir. With `keeps` its filters are remembered as served.
+    fn close_request(&mut self, key: &Key, keeps: bool) {
+        let heirs = &mut self.peers.custody.heirs;
+        heirs.open.remove(key);
+        let Some(heir) = heirs.all.get_mut(key) else { return };
+        let request = heir.record.request.take();
+        // Later messages reach the session directly.
+        heir.record.wanted.iter_mut().for_each(|one| one.after = u64::MAX);
+        heir.due = None;
+        if let Some(former) = self.peers.custody.former.get_mut(&key.0).filter(|_| keeps) {
+            former.note_served(&heir.record.wanted);
+        }
+        if !keeps {
+            heirs.all.remove(key);
+        }
+        self.write_heir(key);
+        if let Some(request) = request {
+            self.send_served(key, request);
+        }
+    }
+
+    fn send_served(&mut self, (lost, client_id): &Key, (to, number): (u64, u64)) {
+        let kind = PartKind::Served { lost: lost.0, number };
+        let (client_id, node) = (client_id.clone(), self.config.node.0);
+        let part = SessionPart { client_id, user: None, node, kind, copied: None };
+        self.send_or_receive_part(NodeId(to), &part, None);
+    }
+
+    /// A node has lost another store. The clients that were served before may have had sessions in that store too, so
+    /// their next requests get the messages above `after`.
+    pub(super) fn reopen_heirs(&mut self, lost: NodeId, after: u64) {
+        let of_node = self.peers.custody.heirs.all.range_mut((lost, String::new())..);
+        let mut keys = Vec::new();
+        for (key, heir) in of_node.take_while(|(key, _)| key.0 == lost) {
+            heir.record.wanted.iter_mut().for_each(|one| one.after = one.after.min(after));
+            heir.due = None;
+            keys.push(key.clone());
+        }
+        keys.iter().for_each(|key| self.write_heir(key));
+    }
+
+    /// Nothing is held for a node any more. Open requests are answered in their turn.
+    pub(super) fn end_heirs(&mut self, lost: NodeId) {
+        let Heirs { all, open, .. } = &self.peers.custody.heirs;
+        let of_node = all.range((lost, String::new())..).map(|(key, _)| key);
+        let served = of_node.take_while(|key| key.0 == lost).filter(|key| !open.contains(*key));
+        for key in served.cloned().collect::<Vec<Key>>() {
+            self.close_request(&key, false);
+        }
+    }
+
+    fn write_heir(&mut self, heir: &Key) {
+        let key = row_key(heir.0, HEIR, &heir.1);
+        match self.peers.custody.heirs.all.get(heir) {
+            Some(heir) => self.journal.put(Space::Peers, key, record::encode(&heir.record)),
+            None => self.journal.delete(Space::Peers, key),
+        }
+    }
+
+    pub(super) fn recover_heir(
+        &mut self,
+        lost: NodeId,
+        client_id: String,
+        row: &[u8],
+    ) -> Option<()> {
+        let record: HeirRecord = record::decode("heir", row).ok()?;
+        if let Some(former) =
+            self.peers.custody.former.get_mut(&lost).filter(|_| record.request.is_none())
+        {
+            former.note_served(&record.wanted);
+        }
+        let heirs = &mut self.peers.custody.heirs;
+        heirs.open.extend(record.request.map(|_| (lost, client_id.clone())));
+        heirs.all.insert((lost, client_id), Heir { record, due: None });
+        self.wake_custody(0);
+        Some(())
+    }
+}

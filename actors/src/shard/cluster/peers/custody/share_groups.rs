@@ -1,0 +1,203 @@
+//! Hands the messages of share groups to other members when the chosen node is down or lost.
+//!
+//! A node that is only down may return with messages that it has not acknowledged. Those of QoS 1 go to another member at
+//! the price of a repeat. Those of QoS 2 wait until the node returns or is lost (MQTT-4.8.2-5).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use outpost_membership::EventTarget;
+use outpost_model::{Message, NodeId, QoS};
+use outpost_telemetry::Step;
+
+use crate::channel::Destination;
+use crate::shard::Shard;
+use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
+use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
+use crate::shard::cluster::peers::outbox::Owed;
+
+/// Time without a link after which a peer's messages of share groups go to other members. Shorter: a brief cut repeats
+/// messages of QoS 1; longer: the work of a group waits longer for a node that has failed.
+pub const SHARE_WAIT_MS: u64 = 5_000;
+
+/// Entries of an outbox that one step searches for share groups.
+const SEARCHED_AT_ONCE: usize = 32 * STEP_MESSAGES;
+
+/// The messages of share groups in the outbox of a peer without a link.
+#[derive(Debug, Default)]
+pub(super) struct Stranded {
+    /// When they may go to other members.
+    from_ms: u64,
+    /// The outbox was searched up to this number.
+    searched: u64,
+    /// Numbers of the messages, by group.
+    waiting: BTreeMap<String, BTreeSet<u64>>,
+}
+
+impl Shard {
+    /// The outbox of a peer without a link may have messages of share groups.
+    pub(crate) fn watch_stranded(&mut self, id: NodeId) {
+        let from_ms = self.now.mono_ms + SHARE_WAIT_MS;
+        let custody = &mut self.peers.custody;
+        custody.stranded.entry(id).or_insert_with(|| Stranded { from_ms, ..Stranded::default() });
+        custody.wake_at(from_ms);
+    }
+
+    pub(crate) fn end_stranded(&mut self, id: NodeId) {
+        self.peers.custody.stranded.remove(&id);
+    }
+
+    pub(super) fn hand_over_stranded(&mut self, id: NodeId) {
+        let Some(mut stranded) = self.peers.custody.stranded.remove(&id) else { return };
+        let after_ms = if self.now.mono_ms < stranded.from_ms {
+            Some(stranded.from_ms - self.now.mono_ms)
+        } else {
+            let search = self.search_outbox(id, &mut stranded);
+            let is_cut_short = self.pass_stranded_on(id, &mut stranded);
+            let waits = (!stranded.waiting.is_empty()).then_some(RETRY_MS);
+            [search, is_cut_short.then_some(0), waits].into_iter().flatten().min()
+        };
+        if let Some(after_ms) = after_ms {
+            self.peers.custody.stranded.insert(id, stranded);
+            self.wake_custody(after_ms);
+        }
+    }
+
+    /// Notes the groups of further messages. Returns when to go on, unless the search has reached the end.
+    fn search_outbox(&self, id: NodeId, stranded: &mut Stranded) -> Option<u64> {
+        let outbox = &self.peers.get(id)?.outbox;
+        // A full outbox has dropped its oldest messages.
+        let oldest = outbox.front().map_or(u64::MAX, |owed| owed.seq);
+        stranded.waiting.values_mut().for_each(|seqs| *seqs = seqs.split_off(&oldest));
+        let (mut budget, start) =
+            (SEARCHED_AT_ONCE, outbox.partition_point(|owed| owed.seq <= stranded.searched));
+        for owed in outbox.range(start..) {
+            let has_groups = owed.has_target && !owed.is_part;
+            let cost = if has_groups { SEARCHED_AT_ONCE / STEP_MESSAGES } else { 1 };
+            if !owed.durable || budget < cost {
+                return Some(if owed.durable { 0 } else { SYNC_RETRY_MS });
+            }
+            budget -= cost;
+            stranded.searched = owed.seq;
+            let target = has_groups.then(|| self.target_of_owed(id, owed)).flatten();
+            for group in target.iter().flat_map(|target| &target.groups) {
+                stranded.waiting.entry(group.clone()).or_default().insert(owed.seq);
+            }
+        }
+        None
+    }
+
+    /// Passes some messages to connected members. Returns whether more could go at once.
+    fn pass_stranded_on(&mut self, id: NodeId, stranded: &mut Stranded) -> bool {
+        let (mut budget, mut emptied) = (STEP_MESSAGES, BTreeSet::new());
+        for (group, seqs) in &mut stranded.waiting {
+            while budget > 0
+                && let Some(&seq) = seqs.first()
+            {
+                let Some((message, target)) = self.read_stranded(id, seq) else {
+                    budget -= 1;
+                    seqs.remove(&seq);
+                    continue;
+                };
+                if !self.pass_to_member(group, &message, true) {
+                    break;
+                }
+                budget -= 1;
+                seqs.remove(&seq);
+                let peer = self.peers.get(id);
+                let is_plain =
+                    peer.is_some_and(|peer| peer.interest.wants(&message.topic).is_some());
+                match without_group(&target, group) {
+                    None if target.hops > 0 || !is_plain => drop(emptied.insert(seq)),
+                    rest => self.change_target(id, seq, rest),
+                }
+            }
+        }
+        stranded.waiting.retain(|_, seqs| !seqs.is_empty());
+        if !emptied.is_empty() {
+            for owed in self.take_owed(id, |owed| emptied.contains(&owed.seq)) {
+                self.ledger.delivered += 1;
+                self.span_end(Step::Forward(id), self.own_message(owed.seq));
+                self.journal.release_body(self.own_message(owed.seq));
+            }
+        }
+        budget == 0
+    }
+
+    /// A message of the outbox that another member may get. `None`: it stays for the peer.
+    fn read_stranded(&mut self, id: NodeId, seq: u64) -> Option<(Arc<Message>, Arc<EventTarget>)> {
+        let peer = self.peers.get(id)?;
+        let index = peer.outbox.binary_search_by_key(&seq, |owed: &Owed| owed.seq).ok()?;
+        let (owed, may_have_it) = (&peer.outbox[index], seq <= peer.sent_upto);
+        let target = self.target_of_owed(id, owed)?;
+        let message = match owed.message.clone() {
+            Some(message) => message,
+            None => self.read_owed(id, seq, false).ok()??.0,
+        };
+        (!may_have_it || message.qos < QoS::ExactlyOnce).then_some((message, target))
+    }
+
+    /// Passes some held messages of share groups to members at other nodes.
+    pub(super) fn hand_over_held_groups(&mut self, id: NodeId) {
+        let mut from = String::new();
+        for _ in 0..STEP_MESSAGES {
+            let Some(former) = self.peers.custody.former.get(&id) else { return };
+            let Some((group, seq)) = former.by_group.range((from.clone(), 0)..).next().cloned()
+            else {
+                if !former.by_group.is_empty() {
+                    self.wake_custody(RETRY_MS);
+                }
+                return;
+            };
+            // While the store may return, its members are as good as absent members elsewhere.
+            let must_be_connected = !former.record.is_forgotten;
+            let message = match self.read_held(id, seq) {
+                Ok(Some(message)) => message,
+                Ok(None) => continue,
+                Err(after_ms) => return self.wake_custody(after_ms),
+            };
+            if self.pass_to_member(&group, &message, must_be_connected) {
+                self.remove_held_group(id, seq, group);
+            } else {
+                from = group + "\0"; // the next group
+            }
+        }
+        self.wake_custody(if from.is_empty() { 0 } else { RETRY_MS });
+    }
+
+    fn remove_held_group(&mut self, id: NodeId, seq: u64, group: String) {
+        let Some(former) = self.peers.custody.former.get_mut(&id) else { return };
+        let Some(held) = former.held.get_mut(&seq) else { return };
+        held.target = held.target.as_ref().and_then(|target| without_group(target, &group));
+        former.by_group.remove(&(group, seq));
+        let is_plain = held.topic.clone().is_some_and(|it| former.by_topic.contains(&(it, seq)));
+        if held.target.is_some() || is_plain {
+            self.write_held(id, seq);
+        } else {
+            self.end_held(id, seq, None);
+        }
+    }
+
+    /// Passes a message to a member of a group that has room. False when there is none.
+    fn pass_to_member(&mut self, group: &str, message: &Message, must_be_connected: bool) -> bool {
+        let shared = self.shared(group.into(), &message.topic);
+        match self.choose_with_room(&shared, message, must_be_connected) {
+            Some(Destination::Here(group)) => {
+                // With an id of its own, as the stored body may be under an earlier name of this node.
+                let copy = Arc::new(Message { id: self.next_message_id(), ..message.clone() });
+                self.enqueue_group(group, &copy, true);
+                self.run_cells();
+            }
+            Some(Destination::Peer(peer)) => self.pass_on(peer, vec![group.to_owned()], 1, message),
+            None => return false,
+        }
+        self.peers.custody.handed_over += 1;
+        true
+    }
+}
+
+/// `None` when no group is left.
+fn without_group(target: &EventTarget, group: &str) -> Option<Arc<EventTarget>> {
+    let groups: Vec<String> = target.groups.iter().filter(|it| *it != group).cloned().collect();
+    (!groups.is_empty()).then(|| Arc::new(EventTarget { groups, ..target.clone() }))
+}

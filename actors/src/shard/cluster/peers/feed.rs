@@ -1,0 +1,179 @@
+//! Changes on their way between this node and one peer, of retained messages or of cluster state. Each side sends the changes of
+//! its own copy in order; the other side confirms the changes that are on its disk.
+//!
+//! Links pass on the changes of all nodes. A circuit carries only the sender's own values; otherwise each site would repeat each
+//! value to every other site. Removals go to all peers, because only a peer's confirmation shows that none of its older values
+//! is still on the way.
+
+use outpost_membership::RetainedMark;
+use outpost_model::{Hlc, LwwEntry, LwwMap, LwwPeer, NodeId};
+
+use crate::shard::Shard;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::peers::send_window::SendWindow;
+use crate::shard::retained::questions::Questions;
+
+/// One feed of one peer. See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Feed {
+    /// How far each side has the other's changes.
+    pub(super) progress: LwwPeer,
+    /// Own changes up to this sequence number are on disk and may be sent.
+    durable_seq: u64,
+    pub(super) window: SendWindow,
+    relayed: bool,
+    /// The peer's changes after this one came over circuits, with gaps. The next link continues here.
+    pub(super) gaps_after: Option<u64>,
+    /// The mark of the peer's next change, with the sequence number of that change. For retained messages only.
+    pub(crate) next_mark: Option<(u64, RetainedMark)>,
+    /// The first write of this node's store, as sent on this link. For retained messages only.
+    pub(crate) first_write: Option<Hlc>,
+    /// For retained messages only.
+    pub(crate) questions: Questions,
+}
+
+impl Feed {
+    /// A link or a circuit to the peer begins.
+    pub(super) fn begin_link(&mut self, relayed: bool) {
+        self.relayed = relayed;
+        if let Some(whole) = self.gaps_after.take_if(|_| !relayed) {
+            self.progress.seen = self.progress.seen.min(whole);
+        }
+        self.progress.begin();
+        self.window.clear();
+        (self.next_mark, self.first_write, self.questions) = (None, None, Questions::default());
+    }
+
+    /// The peer sent a change, which is in this node's copy now. True when later changes may be confirmed too.
+    pub(crate) fn record_seen<V>(&mut self, peer: NodeId, seq: u64, entry: &LwwEntry<V>) -> bool {
+        if self.relayed {
+            self.gaps_after = Some(self.progress.seen.min(self.gaps_after.unwrap_or(u64::MAX)));
+        }
+        self.progress.record_seen(peer, seq, entry)
+    }
+
+    /// There was no room for a change of the peer. True when it is the first one on this link.
+    pub(crate) fn record_rejected(&mut self) -> bool {
+        self.progress.record_rejected()
+    }
+
+    /// The peer's changes up to this sequence number are here.
+    pub(crate) fn seen(&self) -> u64 {
+        self.progress.seen
+    }
+
+    /// For a leaf link, whose exchange keeps its own state.
+    pub(crate) fn set_seen(&mut self, seq: u64) {
+        self.progress.seen = seq;
+    }
+
+    /// Entries that the peer itself wrote up to this stamp are here, or were replaced by later ones.
+    pub(crate) fn seen_own(&self) -> Hlc {
+        self.progress.seen_own
+    }
+
+    /// Own changes up to this sequence number are on this node's disk. They may be sent.
+    pub(crate) fn mark_durable(&mut self, seq: u64) {
+        self.durable_seq = self.durable_seq.max(seq);
+    }
+
+    /// Own changes up to this sequence number are on the peer's disk.
+    pub(crate) fn confirm(&mut self, seq: u64, now_ms: u64) {
+        self.progress.confirm(seq);
+        self.window.confirm(seq, now_ms);
+    }
+
+    /// The next own change to send, as far as it is durable and the window has room.
+    pub(crate) fn next<'a, K: Ord + Clone, V: Ord + Clone>(
+        &mut self,
+        (me, peer): (NodeId, NodeId),
+        map: &'a LwwMap<K, V>,
+    ) -> Option<(u64, &'a K, &'a LwwEntry<V>)> {
+        if !self.window.has_room() {
+            return None;
+        }
+        let is_needed =
+            |entry: &LwwEntry<V>| !self.relayed || entry.stamp.node == me || entry.value.is_none();
+        self.progress.next_where(peer, map, self.durable_seq, is_needed)
+    }
+
+    /// After [`Feed::next`] has returned nothing: whether all changes up to this sequence number were sent.
+    pub(crate) fn is_drained_upto(&self, seq: u64) -> bool {
+        self.window.has_room() && self.durable_seq >= seq
+    }
+
+    /// Whether the peer has stored all changes up to this sequence number that it needs.
+    pub(crate) fn is_confirmed(&self, seq: u64) -> bool {
+        self.durable_seq >= seq && self.window.is_empty()
+    }
+
+    pub(crate) fn sent(&mut self, seq: u64, bytes: usize, now_ms: u64) {
+        self.window.push(seq, bytes, now_ms);
+    }
+
+    /// When a full window is sent again if the peer confirms nothing.
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        self.window.due_ms()
+    }
+}
+
+impl Peer {
+    pub(crate) fn is_hello_sent(&self) -> bool {
+        self.phase.has_sent_hello()
+    }
+}
+
+impl Shard {
+    /// A peer names the first retained entry that its present store wrote. Its older entries may come later than that one, or
+    /// only from other nodes, and must not be taken for removed then.
+    pub(crate) fn peer_first_write(&mut self, id: NodeId, first: Hlc) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let (seen, unknown) = (peer.retained.seen_own(), &mut peer.record.retained_unknown);
+        if seen < first && unknown.is_none_or(|(_, before)| before != first.0) {
+            *unknown = Some((seen.0, first.0));
+            self.write_peer(id);
+        }
+    }
+
+    /// Whether a retained entry that a node wrote before its present store may never have been here.
+    pub(crate) fn is_write_unknown(&self, writer: NodeId, stamp: Hlc) -> bool {
+        let linked = self.peers.get(writer).map(|peer| &peer.record);
+        let unknown = linked.or(self.peers.gone.get(&writer)).and_then(|row| row.retained_unknown);
+        unknown.is_some_and(|(after, before)| after < stamp.0 && stamp.0 < before)
+    }
+
+    /// Removals up to this sequence number are forgotten. Peers that have not confirmed them are asked for everything on their
+    /// next link, also when this node restarts before that.
+    pub(crate) fn note_forgotten(&mut self, seq: u64, feed: fn(&mut Peer) -> &mut Feed) {
+        let is_new = |peer: &mut Peer| feed(peer).progress.forget(seq);
+        let peers = self.peers.all.iter_mut().filter_map(|(id, peer)| is_new(peer).then_some(*id));
+        for id in peers.collect::<Vec<_>>() {
+            self.write_peer(id);
+        }
+    }
+
+    /// A window may be full: notes when to send again if nothing is confirmed.
+    pub(crate) fn note_feed_due(&mut self, due_ms: Option<u64>) {
+        self.peers.feed_due_ms = self.peers.feed_due_ms.into_iter().chain(due_ms).min();
+    }
+
+    /// Sends another window to peers that have confirmed nothing in time.
+    pub(crate) fn feed_timeout(&mut self) {
+        let now_ms = self.now.mono_ms;
+        if self.peers.feed_due_ms.is_none_or(|due_ms| due_ms > now_ms) {
+            return;
+        }
+        self.peers.feed_due_ms = None;
+        for id in self.peers.all.keys().copied().collect::<Vec<NodeId>>() {
+            if let Some(peer) = self.peers.all.get_mut(&id) {
+                for feed in [&mut peer.retained, &mut peer.state] {
+                    if feed.due_ms().is_some_and(|due_ms| due_ms <= now_ms) {
+                        feed.window.clear();
+                    }
+                }
+            }
+            self.pump_retained(id);
+            self.pump_state(id);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Orders to forget a node. An order is an entry of the cluster state, so it reaches every node, also one that is away.
+//!
+//! | the named node | each node that has the order |
+//! |---|---|
+//! | has no link here | forgets it |
+//! | greets on a link that began after the order, or answers on an older link | withdraws the order |
+//! | has a link and does not answer, or wrote the order itself to leave | forgets it when the link ends |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use outpost_model::peer_clocks::SKEW_LIMIT_MS;
+use outpost_model::{LwwStamp, NodeId, Now};
+
+use crate::shard::cluster::peers::links::{Forgotten, GONE_PEERS_MAX};
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{DrainPhase, Event, LogLevel, Shard};
+
+/// Prefix of the key of an order; the node id follows. The value is empty.
+const ORDER: &str = "forgotten/";
+
+/// Time after a new link before an outbox is given up. The link first brings the news of where the receivers are now.
+const SETTLE_MS: u64 = 3_000;
+
+/// The orders in force.
+#[derive(Debug, Default)]
+pub(crate) struct ForgetOrders {
+    all: BTreeMap<NodeId, Order>,
+    /// The named nodes that are still peers.
+    open: BTreeSet<NodeId>,
+    /// The number of links at the end of the last turn.
+    links: u64,
+    /// When the newest link has settled.
+    settled_ms: u64,
+    due_ms: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Order {
+    stamp: LwwStamp,
+    /// The number of links when the order came.
+    links: u64,
+    /// The order waits no longer than this for new links to settle.
+    latest_ms: u64,
+    /// The barrier that tests the link to the named node.
+    barrier: Option<u64>,
+}
+
+impl ForgetOrders {
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        self.due_ms
+    }
+}
+
+fn order_key(node: NodeId) -> String {
+    format!("{ORDER}{}", node.0)
+}
+
+impl Shard {
+    /// Forgets a node here, and orders all other nodes to forget it. Nothing happens while it has a link here.
+    /// [`Shard::forgotten_by`] shows whether the directory had room for the order.
+    pub fn forget_everywhere(&mut self, id: NodeId, now: Now) -> Forgotten {
+        self.set_now(now);
+        if id == self.config.node || self.peers.get(id).is_some_and(Peer::is_up) {
+            return Forgotten::Linked;
+        }
+        self.publish_wills_of(id, now);
+        // Written first, so that peers have the order before the removals from the directory.
+        self.write_forget_order(id);
+        self.obey(id)
+    }
+
+    /// The node that gave the order to forget a node, while that order is in force.
+    pub fn forgotten_by(&self, id: NodeId) -> Option<NodeId> {
+        self.departures.orders.all.get(&id).map(|order| order.stamp.node)
+    }
+
+    pub fn is_peer(&self, id: NodeId) -> bool {
+        self.peers.contains(id)
+    }
+
+    /// The nodes that are forgotten here, also those that never were peers of this node.
+    pub fn forgotten_nodes(&self) -> BTreeSet<NodeId> {
+        let ordered = self.departures.orders.all.keys().copied();
+        let ordered = ordered.filter(|id| *id != self.config.node && !self.peers.contains(*id));
+        ordered.chain(self.forgotten_peers()).collect()
+    }
+
+    /// Writes an order. Above [`GONE_PEERS_MAX`] orders the oldest is removed.
+    pub(crate) fn write_forget_order(&mut self, id: NodeId) {
+        let all = &self.departures.orders.all;
+        let oldest = all.iter().min_by_key(|(_, order)| order.stamp).map(|(id, _)| *id);
+        if let Some(oldest) = oldest.filter(|_| all.len() >= GONE_PEERS_MAX) {
+            self.withdraw_forget_order(oldest);
+        }
+        self.write_state(&order_key(id), Some(Bytes::new()));
+        self.read_order(id);
+    }
+
+    pub(crate) fn withdraw_forget_order(&mut self, id: NodeId) {
+        if self.departures.orders.all.contains_key(&id) {
+            self.write_state(&order_key(id), None);
+            self.read_order(id);
+        }
+    }
+
+    pub(crate) fn recover_forget_orders(&mut self) {
+        let keys: Vec<_> = self.cluster_state.entries(ORDER).map(|(key, _)| key.clone()).collect();
+        for key in keys {
+            self.forget_order_changed(&key);
+        }
+    }
+
+    pub(crate) fn forget_order_changed(&mut self, key: &str) {
+        let id = key.strip_prefix(ORDER).and_then(|id| id.parse().ok());
+        let Some(id) = id.map(NodeId) else { return };
+        self.read_order(id);
+        if id == self.config.node {
+            if self.drain_phase() < DrainPhase::Parting {
+                self.withdraw_forget_order(id);
+            }
+        } else if self.forgotten_by(id).is_some() && !self.peers.contains(id) {
+            self.obey(id);
+        }
+    }
+
+    /// Called when the directory has lost the owner of a session. If the session was moving to a node that is about to
+    /// be forgotten, that node is forgotten now, and the session stays here instead of ending.
+    pub(crate) fn forget_lost_owner(&mut self, client_id: &str) {
+        let to = self.session_of(client_id).and_then(|session| self.leaving_record(session).0);
+        let to = to.map(NodeId).filter(|to| self.departures.orders.open.contains(to));
+        if let Some(to) = to.filter(|_| self.session_claim(client_id).is_none()) {
+            self.obey(to);
+        }
+    }
+
+    /// Ends a turn: carries out or withdraws the orders that name peers.
+    pub(crate) fn follow_forget_orders(&mut self) {
+        let (orders, peers) = (&mut self.departures.orders, &self.peers);
+        orders.due_ms = None;
+        if orders.links != peers.links {
+            (orders.links, orders.settled_ms) = (peers.links, self.now.mono_ms + SETTLE_MS);
+            orders.open = orders.all.keys().copied().filter(|id| peers.contains(*id)).collect();
+        }
+        if !orders.open.is_empty() {
+            for id in orders.open.clone() {
+                self.follow_order(id);
+            }
+        }
+    }
+
+    fn follow_order(&mut self, id: NodeId) {
+        let orders = &mut self.departures.orders;
+        let (Some(order), Some(peer)) = (orders.all.get(&id).copied(), self.peers.get(id)) else {
+            orders.open.remove(&id);
+            return;
+        };
+        let leaves = order.stamp.node == id;
+        let has_answered = order.barrier.is_some_and(|number| peer.has_passed(number));
+        // The two stamps come from different clocks, so the last write of a dead node may look a little later.
+        let has_written_since =
+            !leaves && peer.state.seen_own().ms() > order.stamp.hlc.ms() + SKEW_LIMIT_MS;
+        let due_ms = orders.settled_ms.min(order.latest_ms);
+        // A relay may offer a circuit to a dead node for a moment, so only a hello counts.
+        let has_returned = peer.link > order.links && peer.phase.has_received_hello();
+        if has_returned || has_answered || has_written_since {
+            let text = format!("node {} is alive, and is not forgotten", self.peers.name(id));
+            self.log(LogLevel::Info, text);
+            self.withdraw_forget_order(id);
+        } else if peer.is_up() {
+            if !leaves && order.barrier.is_none() {
+                let barrier = Some(self.send_barrier(id));
+                self.departures.orders.all.insert(id, Order { barrier, ..order });
+            }
+        } else if peer.owed() > 0 && self.now.mono_ms < due_ms {
+            orders.due_ms = Some(orders.due_ms.map_or(due_ms, |other| other.min(due_ms)));
+        } else {
+            self.obey(id);
+        }
+    }
+
+    fn obey(&mut self, id: NodeId) -> Forgotten {
+        let forgotten = self.forget_peer(id, self.wall_now());
+        if forgotten != Forgotten::Linked {
+            self.departures.orders.open.remove(&id);
+            self.remove_offer_of(id);
+            // The order for a member that has become a leaf must not end the leaf.
+            if !self.peers.is_leaf(id) {
+                self.events.push_back(Event::Forgotten(id));
+            }
+        }
+        forgotten
+    }
+
+    /// Copies an order, or its removal, from the cluster state.
+    fn read_order(&mut self, id: NodeId) {
+        let orders = &mut self.departures.orders;
+        let entry = self.cluster_state.entry(&order_key(id)).filter(|it| it.value.is_some());
+        let Some(entry) = entry else {
+            orders.all.remove(&id);
+            orders.open.remove(&id);
+            return;
+        };
+        let (links, latest_ms) = (self.peers.links, self.now.mono_ms + 2 * SETTLE_MS);
+        orders.all.insert(id, Order { stamp: entry.stamp, links, latest_ms, barrier: None });
+        if id != self.config.node && self.peers.contains(id) {
+            orders.open.insert(id);
+        }
+    }
+}

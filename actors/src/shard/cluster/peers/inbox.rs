@@ -1,0 +1,278 @@
+//! Events from a peer: each is routed once, waits if a local queue is full, and is acknowledged when it is durable.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use outpost_flow::QueueFull;
+use outpost_membership::{EventTarget, PeerFrame};
+use outpost_model::{Message, NodeId, QoS, TopicFilter, topic};
+
+use crate::channel::Source;
+use crate::shard::Shard;
+use crate::shard::cluster::peers::links::{PEER_WINDOW, STALLED_BYTES_MAX};
+use crate::shard::durability::after_sync::AfterSync;
+
+/// An event that came from a peer.
+#[derive(Debug, Clone)]
+pub(super) struct Arrived {
+    pub(super) seq: u64,
+    pub(super) message: Arc<Message>,
+    pub(super) target: Option<Arc<EventTarget>>,
+    /// It overtakes the peer's backlog.
+    pub(super) is_ahead: bool,
+}
+
+/// The receiving side of one link.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    in_order: Incoming,
+    ahead: Incoming,
+}
+
+/// The numbered events of one lane.
+#[derive(Debug, Default)]
+struct Incoming {
+    /// Events that wait for the hello, or for room in a local queue.
+    stalled: VecDeque<Arrived>,
+    stalled_bytes: usize,
+    /// Events that were routed or were duplicates.
+    handled: u64,
+    is_ack_due: bool,
+    /// The first so many stalled events came before the hello, and still have the time of the peer's clock.
+    early: usize,
+}
+
+impl Inbox {
+    fn lane(&mut self, is_ahead: bool) -> &mut Incoming {
+        if is_ahead { &mut self.ahead } else { &mut self.in_order }
+    }
+
+    fn is_stalled(&self) -> bool {
+        !self.in_order.stalled.is_empty() || !self.ahead.stalled.is_empty()
+    }
+
+    #[cfg(debug_assertions)]
+    pub(super) fn check(&self, id: NodeId) {
+        for Incoming { stalled, stalled_bytes, is_ack_due, .. } in [&self.in_order, &self.ahead] {
+            assert_eq!(stalled.is_empty(), *stalled_bytes == 0, "stalled events of peer {id}");
+            assert!(!is_ack_due, "events of peer {id} were stored without their cursor");
+        }
+    }
+}
+
+impl Incoming {
+    /// Fails above the peer's window, because a dropped event would be acknowledged with the next one.
+    fn stall(&mut self, event: Arrived, is_adaptive: bool) -> Result<(), String> {
+        let (events, bytes) = (self.stalled.len(), self.stalled_bytes);
+        let is_full = if is_adaptive {
+            bytes >= 2 * STALLED_BYTES_MAX
+        } else {
+            bytes >= STALLED_BYTES_MAX || events >= PEER_WINDOW
+        };
+        if is_full {
+            return Err(format!("{events} events, {bytes} bytes, that are not acknowledged"));
+        }
+        self.stalled_bytes += event.message.cost_bytes();
+        self.stalled.push_back(event);
+        Ok(())
+    }
+}
+
+impl Shard {
+    pub(super) fn peer_event(&mut self, id: NodeId, mut event: Arrived) -> Result<(), String> {
+        // A wrong event of a leaf is dropped in its turn, so that the cursor passes it.
+        let is_leaf = self.peers.is_leaf(id);
+        if !is_leaf {
+            check_event(id, &event.message, event.target.as_deref())?;
+        }
+        // An event may overtake the peer's clock, which comes with the hello on another lane.
+        let is_early = event.seq > 0
+            && self.peers.all.get(&id).is_some_and(|it| !it.phase.has_received_hello());
+        if !is_early {
+            self.take_age(id, &mut event.message);
+        }
+        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+        if event.seq == 0 {
+            peer.traffic.events_in += 1;
+            if is_leaf {
+                self.route_from_leaf(id, &event.message, event.target.as_deref(), false);
+            } else {
+                self.route_from_peer(id, &event.message, event.target.as_deref(), false);
+            }
+            return Ok(());
+        }
+        let is_adaptive = peer.reported_cursors.is_some();
+        if peer.inbox.lane(event.is_ahead).stalled.is_empty() && self.try_event(id, &event) {
+            return Ok(());
+        }
+        if self.peers.has_leaf_link(id) {
+            self.peers.leaves.stalled.insert(id);
+        }
+        let Some(lane) = self.incoming(id, event.is_ahead) else { return Ok(()) };
+        lane.stall(event, is_adaptive)?;
+        lane.early += usize::from(is_early);
+        Ok(())
+    }
+
+    /// Whether events of a peer or a leaf wait to be handled.
+    pub(crate) fn has_stalled_events(&self) -> bool {
+        !self.peers.leaves.stalled.is_empty()
+            || self.peers.iter().any(|(_, peer)| peer.inbox.is_stalled())
+    }
+
+    /// Local queues have room again: handles events that waited for it.
+    pub(crate) fn retry_stalled_events(&mut self) {
+        let stalled = self.peers.iter().filter(|(_, peer)| peer.inbox.is_stalled());
+        let stalled = stalled.map(|(id, _)| id).chain(self.peers.leaves.stalled.iter().copied());
+        for id in stalled.collect::<Vec<NodeId>>() {
+            for is_ahead in [true, false] {
+                while self.retry_first(id, is_ahead).is_some() {
+                    self.settle();
+                }
+            }
+            if self.peers.all.get(&id).is_none_or(|peer| !peer.inbox.is_stalled()) {
+                self.peers.leaves.stalled.remove(&id);
+            }
+        }
+        self.acknowledge_events();
+    }
+
+    /// Writes the peers' cursors and holds one acknowledgement for each lane. Must precede each commit, so that a crash cannot
+    /// separate a cursor from the rows of its messages.
+    pub(crate) fn acknowledge_events(&mut self) {
+        while let Some(id) = self.peers.acks_due.pop_first() {
+            let Some(peer) = self.peers.all.get_mut(&id) else { continue };
+            let Inbox { in_order, ahead } = &mut peer.inbox;
+            if std::mem::take(&mut ahead.is_ack_due) {
+                let count = ahead.handled;
+                self.journal.hold(AfterSync::Peer(id, PeerFrame::AheadAck { count }));
+            }
+            if std::mem::take(&mut in_order.is_ack_due) {
+                let seq = peer.record.events_seen;
+                if !ahead.stalled.is_empty() {
+                    self.connections.retry_held_publishes(); // the backlog may have reached them
+                }
+                self.remove_topic_cursors(id, seq);
+                self.write_peer(id);
+                self.journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq }));
+            }
+        }
+    }
+
+    fn incoming(&mut self, id: NodeId, is_ahead: bool) -> Option<&mut Incoming> {
+        Some(self.peers.all.get_mut(&id)?.inbox.lane(is_ahead))
+    }
+
+    /// Returns the first stalled event of a lane, if it could be handled now.
+    fn retry_first(&mut self, id: NodeId, is_ahead: bool) -> Option<Arrived> {
+        let lane = self.incoming(id, is_ahead)?;
+        let mut event = lane.stalled.front()?.clone();
+        if lane.early > 0 {
+            self.take_age(id, &mut event.message);
+        }
+        self.try_event(id, &event).then_some(())?;
+        let lane = self.incoming(id, is_ahead)?;
+        lane.early = lane.early.saturating_sub(1);
+        lane.stalled_bytes -= event.message.cost_bytes();
+        lane.stalled.pop_front()
+    }
+
+    /// Routes an event, unless it is a duplicate. False when the event has to wait.
+    fn try_event(&mut self, id: NodeId, event: &Arrived) -> bool {
+        // Only the hello names the store that the event's number belongs to.
+        let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.phase.has_received_hello())
+        else {
+            return false;
+        };
+        let topic = &event.message.topic;
+        let is_new = event.seq > peer.record.events_seen && !peer.ahead.covers(topic, event.seq);
+        if is_new {
+            if (event.is_ahead && !peer.ahead.has_room_for(topic)) || !self.has_room_for(id, event)
+            {
+                self.review_pace();
+                return false;
+            }
+            self.route_event(id, event);
+        }
+        let Some(peer) = self.peers.all.get_mut(&id) else { return true };
+        peer.traffic.events_in += u64::from(is_new);
+        peer.traffic.duplicates_in += u64::from(!is_new);
+        if !event.is_ahead {
+            peer.record.events_seen = peer.record.events_seen.max(event.seq);
+        }
+        let lane = peer.inbox.lane(event.is_ahead);
+        (lane.handled, lane.is_ack_due) = (lane.handled + 1, true);
+        self.peers.acks_due.insert(id);
+        true
+    }
+
+    fn route_event(&mut self, id: NodeId, event: &Arrived) {
+        let is_leaf = self.peers.is_leaf(id);
+        if !is_leaf && event.target.as_ref().is_some_and(|target| !target.groups.is_empty()) {
+            self.note_single(event.message.id);
+        }
+        match event.target.as_deref().and_then(|target| target.session.as_deref()) {
+            _ if is_leaf => self.route_from_leaf(id, &event.message, event.target.as_deref(), true),
+            Some(part) => self.receive_part(id, part, &event.message),
+            None if self.receive_entry(&event.message) => {}
+            None => self.route_from_peer(id, &event.message, event.target.as_deref(), true),
+        }
+        if event.is_ahead {
+            self.advance_topic_cursor(id, &event.message.topic, event.seq);
+        }
+    }
+
+    fn has_room_for(&mut self, id: NodeId, event: &Arrived) -> bool {
+        let message = &event.message;
+        if self.holds_events() {
+            return false;
+        }
+        if message.qos > QoS::AtMostOnce && self.journal.stalled().is_some() {
+            return false; // not acknowledged, so the peer keeps the message
+        }
+        let is_part = event.target.as_ref().is_some_and(|target| target.session.is_some());
+        if !self.has_full_receiver() || message.qos == QoS::AtMostOnce || is_part {
+            return true; // a session that arrives may exceed the limit: two full queues become one
+        }
+        if self.peers.is_leaf(id) {
+            return self.config.when_full(&message.topic) != QueueFull::Refuse
+                || self.outside_share(id, message, event.target.as_deref()).is_some()
+                || !self
+                    .address_event(&message.topic, Source::Leaf(id))
+                    .recipients
+                    .iter()
+                    .any(|r| self.is_full(r));
+        }
+        if self.refuses_entry(message) {
+            return false;
+        }
+        if self.config.when_full(&message.topic) != QueueFull::Refuse {
+            return true;
+        }
+        let (here, away) = self.receivers_of_event(message, event.target.as_deref());
+        !here.recipients.iter().any(|r| self.is_full(r) && !self.may_pass_on(r))
+            && !away.iter().any(|share| self.is_passing_full(share, message))
+    }
+}
+
+/// Checks that an event was accepted by the peer itself, and that a client could have published to its topic.
+fn check_event(
+    from: NodeId,
+    message: &Message,
+    target: Option<&EventTarget>,
+) -> Result<(), String> {
+    if message.id.node != from {
+        return Err(format!("an event of node {} that came from {from}", message.id.node));
+    }
+    topic::check_name(&message.topic).map_err(|error| format!("an event whose topic {error}"))?;
+    let wants = |group: &String| {
+        TopicFilter::new(group.as_str())
+            .is_ok_and(|f| f.share_group().is_some() && f.matches(&message.topic))
+    };
+    match target {
+        Some(target) if !target.groups.iter().all(wants) => {
+            Err("an event for a share group that does not want its topic".to_owned())
+        }
+        _ => Ok(()),
+    }
+}

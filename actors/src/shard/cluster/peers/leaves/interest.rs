@@ -1,0 +1,254 @@
+//! Which leaves get the messages of a topic.
+//!
+//! One topic table has the `down` filters of all shares. A leaf found there gets a message if one of its own filters matches too.
+//! A leaf sends only the filters that can match its share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use outpost_membership::interest::LocalInterest;
+use outpost_membership::{Interest, PeerFrame};
+use outpost_model::share::thing_of_crossing_topic;
+use outpost_model::{NodeId, Share, TopicFilter, TopicTable};
+
+use crate::channel::Recipient;
+use crate::shard::Shard;
+use crate::shard::cluster::peers::Peers;
+use crate::shard::cluster::peers::peer::Peer;
+
+/// Filters of one leaf that its hub keeps. Above the limit the leaf gets all messages of its share, until its next link. Lower:
+/// more unwanted messages cross the link; higher: each leaf can take more memory at the hub. Metric:
+/// `outpost_peers_leaf_filters_widened_total`.
+pub const LEAF_FILTERS_MAX: usize = 512;
+
+/// A longer filter counts as one above the limit.
+const FILTER_BYTES: usize = 512;
+
+/// The filters that stand for all further ones. The group name keeps them apart from the leaf's own filters.
+const ALL_DOWN: &str = "$share/$all/#";
+const ALL_THINGS: &str = "$share/$all/$aws/things/+/shadow/#";
+
+/// The shares of all leaves.
+#[derive(Default)]
+pub(super) struct Routes {
+    down: TopicTable<NodeId>,
+    /// By the patterns of things, without the final `*`.
+    things: BTreeMap<Arc<str>, BTreeSet<NodeId>>,
+}
+
+impl Peer {
+    /// Whether a subscriber at a leaf wants a topic; `Some(true)`: even while the link is down. A share group of a leaf is a group
+    /// of its own, so it counts like any other subscriber.
+    fn leaf_wants(&self, topic: &str) -> Option<bool> {
+        let mut found = self.interest.wants(topic);
+        self.interest.shares(topic, |_, group| found = found.max(Some(group.durable)));
+        found
+    }
+
+    fn shadow_filters(&self, share: &Share) -> Vec<(String, bool)> {
+        let all = self.interest.all().into_iter();
+        let of_things = all.filter(|one| share.filter_meets_things(&one.pattern));
+        of_things
+            .map(|one| (TopicFilter::pattern_of(&one.pattern).to_owned(), one.durable))
+            .collect()
+    }
+}
+
+impl Peers {
+    /// Adds the leaves that want a topic, or the hub if the topic goes up.
+    pub(crate) fn find_leaf_links(&self, topic: &str, found: &mut Vec<Recipient>) {
+        if let Some(hub) = self.leaves.hub {
+            let goes_up = self.share_of(hub).is_some_and(|share| share.goes_up(topic));
+            return found
+                .extend(goes_up.then_some(Recipient::LeafLink { peer: hub, durable: true }));
+        }
+        for id in self.leaves_of(topic) {
+            if let Some(durable) = self.all.outer.get(&id).and_then(|peer| peer.leaf_wants(topic)) {
+                found.push(Recipient::LeafLink { peer: id, durable });
+            }
+        }
+    }
+
+    /// Whether an absent leaf may have subscribers of a topic that this hub does not know of.
+    pub(crate) fn may_go_down(&self, topic: &str) -> bool {
+        !self.leaves_of(topic).is_empty()
+    }
+
+    /// The leaves whose share lets a topic go down.
+    fn leaves_of(&self, topic: &str) -> BTreeSet<NodeId> {
+        let (routes, mut found) = (&self.leaves.routes, BTreeSet::new());
+        routes.down.matches(topic, |id| _ = found.insert(*id));
+        if let Some(thing) = thing_of_crossing_topic(topic).filter(|_| !routes.things.is_empty()) {
+            let ends = 0..=thing.len().min(outpost_model::share::SHARE_ENTRY_BYTES_MAX);
+            let near = ends.filter_map(|end| routes.things.get(thing.get(..end)?)).flatten();
+            found.extend(
+                near.filter(|id| self.share_of(**id).is_some_and(|it| it.has_thing(thing))),
+            );
+        }
+        found
+    }
+
+    /// Whether a filter of this node matters to its peers. At a leaf, most filters are local.
+    pub(in crate::shard::peers) fn is_announced(&self, filter: &str) -> bool {
+        let share = self.leaves.hub.and_then(|hub| self.share_of(hub));
+        share.is_none_or(|share| meets(share, filter))
+    }
+
+    /// A frame of interest without the local filters of a leaf. `None`: nothing is left.
+    pub(in crate::shard::peers) fn announced_part(
+        &self,
+        mut frame: PeerFrame,
+    ) -> Option<PeerFrame> {
+        let is_left = match &mut frame {
+            _ if self.leaves.hub.is_none() => true,
+            PeerFrame::InterestAll(all) => {
+                all.retain(|one| self.is_announced(&one.pattern));
+                true
+            }
+            // An empty one ends the list.
+            PeerFrame::InterestAdd(more) if !more.is_empty() => {
+                more.retain(|one| self.is_announced(&one.pattern));
+                !more.is_empty()
+            }
+            PeerFrame::InterestRemove(gone) => {
+                gone.retain(|filter| self.is_announced(filter));
+                !gone.is_empty()
+            }
+            _ => true,
+        };
+        is_left.then_some(frame)
+    }
+
+    /// Counts what members send to this hub for its leaves, when the hub begins to count its interest.
+    pub(in crate::shard::peers) fn count_leaf_interest(&mut self, interest: &mut LocalInterest) {
+        for peer in self.all.outer.values_mut() {
+            let Some(link) = peer.leaf.as_deref().filter(|link| !link.is_hub) else { continue };
+            let of_shadows = peer.shadow_filters(&link.share);
+            for filter in link.share.down() {
+                interest.add(filter, true);
+            }
+            for (filter, durable) in &of_shadows {
+                interest.add(filter, *durable);
+            }
+            if let Some(link) = &mut peer.leaf {
+                link.shadow_filters = of_shadows;
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// Enters the share of a leaf or hub into the tables.
+    pub(super) fn route_share(&mut self, id: NodeId) {
+        let Some(link) = self.peers.leaf_link(id) else { return };
+        let (share, is_hub) = (Arc::clone(&link.share), link.is_hub);
+        self.router.receivers_changed();
+        self.retained.add_share(id, &share, is_hub);
+        if is_hub {
+            return;
+        }
+        for filter in share.down() {
+            self.peers.leaves.routes.down.insert(&filter.as_str().into(), id);
+            self.change_interest(|interest| interest.add(filter, true));
+        }
+        for pattern in share.things() {
+            let start = pattern.trim_end_matches('*').into();
+            self.peers.leaves.routes.things.entry(start).or_default().insert(id);
+        }
+        self.announce_shadow_filters(id, &share);
+    }
+
+    /// Undoes [`Shard::route_share`].
+    pub(super) fn unroute_share(&mut self, id: NodeId) {
+        let Some(link) = self.peers.leaf_link(id) else { return };
+        let (share, is_hub) = (Arc::clone(&link.share), link.is_hub);
+        self.router.receivers_changed();
+        self.retained.remove_share(id);
+        if is_hub {
+            return;
+        }
+        for filter in share.down() {
+            self.peers.leaves.routes.down.remove(filter, &id);
+            self.change_interest(|interest| interest.remove(filter, true));
+        }
+        let things = &mut self.peers.leaves.routes.things;
+        for start in share.things().iter().map(|pattern| pattern.trim_end_matches('*')) {
+            if things.get_mut(start).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+                things.remove(start);
+            }
+        }
+        self.announce_shadow_filters(id, &Share::default());
+    }
+
+    /// A leaf sends its filters, or a change of them.
+    pub(super) fn leaf_interest(&mut self, id: NodeId, mut frame: PeerFrame) -> Result<(), String> {
+        let Some(share) = self.peers.share_of(id).cloned() else { return Ok(()) };
+        match &mut frame {
+            PeerFrame::InterestAll(all) => self.admit_filters(id, &share, all),
+            PeerFrame::InterestAdd(more) if !more.is_empty() => {
+                self.admit_filters(id, &share, more);
+                if more.is_empty() {
+                    return Ok(());
+                }
+            }
+            _ => {}
+        }
+        self.apply_interest(id, &frame)?;
+        self.announce_shadow_filters(id, &share);
+        Ok(())
+    }
+
+    /// Leaves the filters that the hub keeps. Those within `down` become durable: a device with a clean session stays connected
+    /// to its leaf while the link is down, and expects its commands.
+    fn admit_filters(&mut self, id: NodeId, share: &Share, filters: &mut Vec<Interest>) {
+        let Some(peer) = self.peers.all.outer.get(&id) else { return };
+        let mut room = LEAF_FILTERS_MAX.saturating_sub(peer.interest.len());
+        let (mut has_outside, mut wide) = (false, BTreeSet::new());
+        filters.retain_mut(|one| {
+            let is_down = share.filter_meets_down(&one.pattern);
+            if !is_down && !share.filter_meets_things(&one.pattern) {
+                has_outside = true;
+                return false;
+            }
+            one.durable |= is_down;
+            let is_known = peer.interest.share(&one.pattern).is_some();
+            let fits = is_known || (room > 0 && one.pattern.len() <= FILTER_BYTES);
+            room -= usize::from(fits && !is_known);
+            wide.extend((!fits).then_some(if is_down { ALL_DOWN } else { ALL_THINGS }));
+            fits
+        });
+        if wide.iter().any(|filter| !peer.interest.is_durable(filter)) {
+            self.peers.leaves.totals.widened += 1;
+            let effect = format!("leaf {} gets all messages of its share", self.peers.name(id));
+            self.log_limit("LEAF_FILTERS_MAX", None, &effect);
+        }
+        for filter in wide {
+            filters.push(Interest { pattern: filter.to_owned(), durable: true, live: false });
+        }
+        if has_outside {
+            self.note_outside(id, "a subscription".to_owned());
+        }
+    }
+
+    /// Patterns of things are no topic filters, so members are sent the leaf's own filters for the topics of shadows.
+    fn announce_shadow_filters(&mut self, id: NodeId, share: &Share) {
+        let peer = self.peers.all.outer.get(&id).filter(|_| self.peers.counts_interest());
+        let Some(new) = peer.map(|peer| peer.shadow_filters(share)) else { return };
+        let Some(link) = self.peers.leaf_link_mut(id) else { return };
+        let old = std::mem::replace(&mut link.shadow_filters, new.clone());
+        // Both lists are in the same order, and one frame changes little.
+        let same_start = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
+        let (old, new) = (&old[same_start..], &new[same_start..]);
+        let same_end = old.iter().rev().zip(new.iter().rev()).take_while(|(a, b)| a == b).count();
+        for (filter, durable) in &new[..new.len() - same_end] {
+            self.change_interest(|interest| interest.add(filter, *durable));
+        }
+        for (filter, durable) in &old[..old.len() - same_end] {
+            self.change_interest(|interest| interest.remove(filter, *durable));
+        }
+    }
+}
+
+fn meets(share: &Share, filter: &str) -> bool {
+    share.filter_meets_down(filter) || share.filter_meets_things(filter)
+}

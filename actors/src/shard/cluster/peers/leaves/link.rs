@@ -1,0 +1,243 @@
+//! The link between a leaf and its hub: how it begins and ends, and the frames that each end accepts.
+//!
+//! A hub does not trust a leaf. It accepts only the kinds of frames that are listed here, and none of them reaches the cluster
+//! state, the hub's clock or the identity of the hub's store.
+
+use outpost_flow::AdaptiveWindow;
+use outpost_membership::frame::InterestSync;
+use outpost_membership::link_phase::LinkEvent;
+use outpost_membership::{Hello, PeerFrame, RetainedNote};
+use outpost_model::peer_clocks::SKEW_LIMIT_MS;
+use outpost_model::{LwwPeer, NodeId, Now};
+
+use crate::shard::cluster::peers::identity::EARLIER_IDS_MAX;
+use crate::shard::cluster::peers::inbox::{Arrived, Inbox};
+use crate::shard::cluster::peers::interest_sync::Exchange;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::{Event, Incident, IncidentKind, LogLevel, Shard};
+
+impl Shard {
+    /// A link to a leaf of this node is up, or to this node's hub. False: the peer is neither, so close the link.
+    #[must_use]
+    pub fn leaf_link_up(&mut self, id: NodeId, now: Now) -> bool {
+        self.set_now(now);
+        if !self.peers.has_leaf_link(id) {
+            return false;
+        }
+        self.leaf_link_down(id);
+        self.peers.links += 1;
+        let (link, store_id) = (self.peers.links, self.store_id_for(id));
+        let Some(peer) = self.peers.all.outer.get_mut(&id) else { return false };
+        peer.begin_link(link, now.mono_ms, false);
+        peer.exchange = Exchange::default();
+        let hello = Hello {
+            store_id,
+            your_store_id: peer.record.store_id,
+            events_seen: peer.record.events_seen,
+            retained_seen: peer.retained.seen(),
+        };
+        self.journal.hold(AfterSync::Hello { peer: id, link, hello, state_seen: 0 });
+        if self.peers.hub().is_some() {
+            self.begin_counting_interest();
+        }
+        true
+    }
+
+    /// Does nothing for a link that is down.
+    pub(in crate::shard::peers) fn leaf_link_down(&mut self, id: NodeId) {
+        if !self.peers.all.outer.get(&id).is_some_and(Peer::is_up) {
+            return;
+        }
+        self.drop_unsent_frames(id);
+        self.acknowledge_events();
+        let Some(peer) = self.peers.all.outer.get_mut(&id) else { return };
+        peer.phase.handle(LinkEvent::Closed);
+        (peer.inbox, peer.early) = (Inbox::default(), Vec::new());
+        (peer.sent, peer.window) = (0, AdaptiveWindow::default());
+        self.peers.leaves.stalled.remove(&id);
+        if self.peers.is_leaf(id) {
+            self.free_leaf_memory(id);
+        }
+    }
+
+    /// The rest of [`Shard::send_hello`] on a leaf link.
+    pub(in crate::shard::peers) fn send_leaf_hello(&mut self, id: NodeId, hello: Hello) {
+        for frame in self.earlier_frames(id) {
+            if matches!(&frame, PeerFrame::PreviousStore(one) if one.node == self.config.node) {
+                self.send_to_peer(id, frame);
+            }
+        }
+        self.send_to_peer(id, PeerFrame::Hello(hello));
+        if self.peers.hub().is_some() {
+            self.send_filters(id);
+        }
+    }
+
+    /// The rest of [`Shard::peer_frame`] on a leaf link.
+    pub(in crate::shard::peers) fn leaf_link_frame(
+        &mut self,
+        id: NodeId,
+        frame: PeerFrame,
+        now: Now,
+    ) -> Result<(), String> {
+        let is_leaf = self.peers.is_leaf(id);
+        let Some(peer) = self.peers.all.outer.get_mut(&id) else { return Ok(()) };
+        match frame {
+            PeerFrame::Hello(_)
+            | PeerFrame::Clock { .. }
+            | PeerFrame::TopicCursors(_)
+            | PeerFrame::PreviousStore(_)
+                if peer.phase.has_received_hello() =>
+            {
+                return Err("a frame of the greeting after its hello".to_owned());
+            }
+            PeerFrame::Clock { ms, ages_ms } => {
+                self.note_ages(id, ages_ms);
+                if is_leaf { self.leaf_clock(id, ms) } else { self.peer_clock(id, ms) }
+            }
+            PeerFrame::TopicCursors(cursors) => peer.reported_cursors = Some(cursors),
+            PeerFrame::PreviousStore(earlier)
+                if earlier.node == id && peer.earlier.len() < EARLIER_IDS_MAX =>
+            {
+                peer.earlier.push(earlier);
+            }
+            PeerFrame::Hello(hello) => {
+                let early = std::mem::take(&mut peer.early);
+                self.leaf_link_hello(id, &hello)?;
+                for frame in early {
+                    self.peer_frame(id, frame, now)?;
+                }
+            }
+            PeerFrame::Event { seq, message, target } => {
+                self.peer_event(id, Arrived { seq, message, target, is_ahead: false })?;
+            }
+            PeerFrame::EventAhead { seq, message, target } => {
+                self.peer_event(id, Arrived { seq, message, target, is_ahead: true })?;
+            }
+            PeerFrame::AheadAck { count } => {
+                peer.overtaking.handle_ack(count);
+                self.pump(id);
+                self.pump_share(id);
+            }
+            PeerFrame::EventAck { seq } => {
+                self.event_acked(id, seq);
+                self.pump_share(id);
+            }
+            PeerFrame::RetainedSeen { feed_seq } => self.share_confirmed(id, feed_seq),
+            frame if is_leaf => self.frame_of_leaf(id, frame)?,
+            frame => self.frame_of_hub(id, frame)?,
+        }
+        self.settle();
+        Ok(())
+    }
+
+    /// Counts something that a leaf has sent outside its share, and hands it to the audit log.
+    pub(crate) fn note_outside(&mut self, id: NodeId, what: String) {
+        let Some(link) = self.peers.leaf_link_mut(id) else { return };
+        link.outside += 1;
+        self.events.push_back(Event::Audit(Box::new(Incident {
+            kind: IncidentKind::OutsideShare,
+            address: None,
+            listener: "cluster".into(),
+            client_id: link.name.clone().into(),
+            user: bytestring::ByteString::new(),
+            reason: "OutsideShare".into(),
+            detail: what,
+            limit: None,
+        })));
+    }
+
+    pub(crate) fn leaf_ahead_ms(&self, id: NodeId) -> u64 {
+        self.peers.leaf_link(id).map_or(0, |link| link.ahead_ms)
+    }
+
+    fn frame_of_leaf(&mut self, id: NodeId, frame: PeerFrame) -> Result<(), String> {
+        match frame {
+            PeerFrame::InterestAll(_)
+            | PeerFrame::InterestAdd(_)
+            | PeerFrame::InterestRemove(_) => {
+                self.leaf_interest(id, frame)?;
+            }
+            PeerFrame::InterestSync(InterestSync::Check { number, sent_ms, .. }) => {
+                self.answer_check(id, InterestSync::Stored { number, sent_ms });
+            }
+            PeerFrame::Retained { feed_seq, entry } => self.leaf_entry(id, feed_seq, entry),
+            PeerFrame::RetainedNote(RetainedNote::Question { number, topics }) => {
+                self.leaf_question(id, number, &topics);
+            }
+            _ => self.note_outside(id, "a frame that only members may send".to_owned()),
+        }
+        Ok(())
+    }
+
+    fn frame_of_hub(&mut self, id: NodeId, frame: PeerFrame) -> Result<(), String> {
+        match frame {
+            PeerFrame::InterestSync(stored @ InterestSync::Stored { .. }) => {
+                self.peer_interest_sync(id, stored)?;
+            }
+            PeerFrame::Retained { feed_seq, entry } => self.hub_entry(id, feed_seq, entry)?,
+            PeerFrame::RetainedNote(RetainedNote::ListBegins) => self.list_begins(id),
+            PeerFrame::RetainedNote(RetainedNote::ListEnds { feed_seq }) => {
+                self.list_ends(id, feed_seq);
+            }
+            PeerFrame::RetainedNote(
+                note @ (RetainedNote::Question { .. } | RetainedNote::Answer { .. }),
+            ) => self.peer_retained_note(id, note),
+            _ => return Err("a frame for members; the peer is the hub of this node".to_owned()),
+        }
+        Ok(())
+    }
+
+    fn leaf_link_hello(&mut self, id: NodeId, hello: &Hello) -> Result<(), String> {
+        let is_leaf = self.peers.is_leaf(id);
+        if self.peers.all.get(&id).is_some_and(|peer| peer.record.store_id != hello.store_id) {
+            let record = self.record_of(id, hello.store_id);
+            self.inherit_topic_cursors(id, &record);
+            let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+            (peer.record, peer.retained.progress) = (record, LwwPeer::default());
+            self.write_peer(id);
+            self.set_needs_list(id, is_leaf);
+        }
+        let is_ours = hello.your_store_id == self.store_id_for(id);
+        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+        peer.phase.handle(LinkEvent::HelloReceived);
+        peer.has_our_store_id = is_ours;
+        let cursors = peer.reported_cursors.as_deref().filter(|_| is_ours);
+        peer.overtaking.begin_link(cursors.unwrap_or_default());
+        if !self.check_history(id, hello) {
+            let why = "it names messages that this store never sent; its cursors start again";
+            return if is_leaf { Err(why.to_owned()) } else { Ok(()) };
+        }
+        let is_valid = is_ours && self.issued_retained(hello.retained_seen);
+        self.begin_share(id, if is_valid { hello.retained_seen } else { 0 });
+        self.pump(id);
+        if self.peers.leaves.stalled.contains(&id) {
+            self.connections.retry_held_publishes(); // events that came before the hello
+        }
+        Ok(())
+    }
+
+    /// Compares the clock of a leaf with the hub's. The hub's clock never follows it.
+    fn leaf_clock(&mut self, id: NodeId, ms: u64) {
+        let own_ms = self.clocks.stamps().announced_ms(self.wall_now());
+        if let Some(link) = self.peers.leaf_link_mut(id) {
+            link.ahead_ms = if own_ms == 0 { 0 } else { ms.saturating_sub(own_ms) };
+        }
+        if ms == 0 || own_ms == 0 || ms.abs_diff(own_ms) <= SKEW_LIMIT_MS {
+            return;
+        }
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| !peer.has_clock_skew) else {
+            return;
+        };
+        peer.has_clock_skew = true;
+        let text = format!(
+            "the clock of leaf {} says {}, that of this node {} (seconds since 1970): retained messages and shadows are not \
+             exchanged until one of them is set right",
+            self.peers.name(id),
+            ms / 1_000,
+            own_ms / 1_000
+        );
+        self.log(LogLevel::Warn, text);
+    }
+}

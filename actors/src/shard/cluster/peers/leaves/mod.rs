@@ -1,0 +1,386 @@
+//! Leaves and their hub. Each end has an outbox and cursors for the other end, as for a member, and nothing else of a member.
+//!
+//! ```text
+//!  leaf ── all messages of `up` ──▶ hub: one new number ──▶ sessions, members, share groups, other leaves
+//!  leaf ◀── its subscriptions within `down` ── hub ◀── members, which keep all of `down` for the hub
+//! ```
+//! This file has the table of leaves. `link` checks each frame, `interest` finds the leaves of a topic, and `budget` limits all
+//! outboxes together. Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
+
+mod budget;
+mod interest;
+mod link;
+mod names;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use minicbor::{Decode, Encode};
+use outpost_model::{Meter, NodeId, Now, Observe, Share};
+use outpost_store::{ReadError, Space};
+
+use crate::record;
+use crate::shard::cluster::peers::Peers;
+use crate::shard::cluster::peers::links::{interest_key, record_key};
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{LogLevel, Shard};
+pub use interest::LEAF_FILTERS_MAX;
+
+/// Prefix of a node's id in `Space::Meta`, for its [`LinkRecord`].
+const PREFIX: &[u8] = b"leaf_link/";
+
+/// A leaf of this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeafSpec {
+    pub id: NodeId,
+    pub name: String,
+    pub share: Share,
+}
+
+/// The figures of one leaf at its hub, or of the hub at a leaf. Counters begin with each start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeafStats {
+    pub id: NodeId,
+    pub name: String,
+    pub is_linked: bool,
+    /// Messages in the outbox.
+    pub messages: u64,
+    pub bytes: u64,
+    /// Frames of the leaf that were outside its share.
+    pub outside: u64,
+    /// Messages that left the outbox undelivered: for lack of room, expired, or outside a share that has shrunk.
+    pub dropped: u64,
+    pub events_in: u64,
+    pub events_out: u64,
+}
+
+/// The figures of all leaves of a hub.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LeafTotals {
+    pub messages: u64,
+    pub bytes: u64,
+    /// Messages that were dropped because the outboxes of all leaves together were full.
+    pub yielded: u64,
+    /// Times that a leaf had more filters than [`LEAF_FILTERS_MAX`].
+    pub widened: u64,
+}
+
+impl Observe for LeafTotals {
+    fn observe(&self, meter: &mut dyn Meter) {
+        meter.set("peers.leaf_outboxes", self.messages);
+        meter.set("peers.leaf_outboxes_bytes", self.bytes);
+        meter.set("peers.leaf_outboxes_yielded_total", self.yielded);
+        meter.set("peers.leaf_filters_widened_total", self.widened);
+    }
+}
+
+/// The state of all leaf links of this node.
+#[derive(Default)]
+pub(crate) struct Leaves {
+    /// The hub, if this node is a leaf.
+    hub: Option<NodeId>,
+    routes: interest::Routes,
+    lengths: budget::Lengths,
+    totals: LeafTotals,
+    /// The names of the leaves of all hubs.
+    names: BTreeMap<NodeId, String>,
+    /// Links with events that wait for room here.
+    pub(super) stalled: BTreeSet<NodeId>,
+}
+
+/// The part of a [`Peer`] that only a leaf or a hub has.
+#[derive(Debug)]
+pub(crate) struct LeafLink {
+    name: String,
+    pub(super) share: Arc<Share>,
+    /// The peer is this node's hub. Otherwise the peer is a leaf.
+    pub(super) is_hub: bool,
+    /// Not 0: the hub's store has an id of its own for this leaf, so that only the cursors of this leaf start again.
+    pub(super) restarts: u64,
+    /// The leaf may lack removals of retained messages, and gets a complete list on its next link.
+    needs_list: bool,
+    /// How far the leaf's clock was ahead of the hub's when the link began.
+    ahead_ms: u64,
+    /// The leaf's filters for shadow topics, which the hub announces to members. `true`: durable.
+    shadow_filters: Vec<(String, bool)>,
+    /// Messages and bytes of the outbox, as counted in the totals.
+    counted: [u64; 2],
+    outside: u64,
+    pub(super) dropped: u64,
+}
+
+#[derive(Debug, Encode, Decode)]
+struct LinkRecord {
+    #[n(0)]
+    name: String,
+    #[n(1)]
+    up: Vec<String>,
+    #[n(2)]
+    down: Vec<String>,
+    #[n(3)]
+    things: Vec<String>,
+    #[n(4)]
+    is_hub: bool,
+    #[n(5)]
+    restarts: u64,
+    #[n(6)]
+    needs_list: bool,
+}
+
+impl LeafLink {
+    fn new(name: String, share: Share, is_hub: bool) -> Self {
+        Self {
+            name,
+            share: Arc::new(share),
+            is_hub,
+            restarts: 0,
+            ahead_ms: 0,
+            needs_list: !is_hub,
+            shadow_filters: Vec::new(),
+            counted: [0; 2],
+            outside: 0,
+            dropped: 0,
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl Peers {
+    /// The hub, if this node is a leaf.
+    pub(crate) fn hub(&self) -> Option<NodeId> {
+        self.leaves.hub
+    }
+
+    /// Whether this node is a hub or a leaf.
+    pub(crate) fn has_leaf_links(&self) -> bool {
+        !self.all.outer.is_empty()
+    }
+
+    /// Whether a node is a leaf of this node, or this node's hub.
+    pub(crate) fn has_leaf_link(&self, id: NodeId) -> bool {
+        self.all.outer.contains_key(&id)
+    }
+
+    /// Whether a node is a leaf of this node.
+    pub(crate) fn is_leaf(&self, id: NodeId) -> bool {
+        self.leaves.hub.is_none() && self.has_leaf_link(id)
+    }
+
+    /// The last stored event of a leaf or the hub, which may have overtaken a backlog.
+    pub(crate) fn last_event_of(&self, id: NodeId) -> u64 {
+        let Some(peer) = self.all.outer.get(&id) else { return 0 };
+        let ahead = peer.ahead.cursors().iter().map(|(_, seq)| seq);
+        ahead.fold(peer.record.events_seen, u64::max)
+    }
+
+    pub(crate) fn leaf_count(&self) -> usize {
+        if self.leaves.hub.is_some() { 0 } else { self.all.outer.len() }
+    }
+
+    /// The share that applies between this node and a leaf or hub.
+    pub(crate) fn share_of(&self, id: NodeId) -> Option<&Arc<Share>> {
+        self.leaf_link(id).map(|link| &link.share)
+    }
+
+    /// Members, leaves and the hub. Not for work of each turn.
+    pub(crate) fn every(&self) -> impl Iterator<Item = (NodeId, &Peer)> + Clone {
+        self.all.members.iter().chain(&self.all.outer).map(|(id, peer)| (*id, peer))
+    }
+
+    /// The peers that are sent this node's filters: the members, or the hub of a leaf.
+    pub(crate) fn with_our_interest(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+        let hub = self.leaves.hub.and_then(|id| Some((id, self.all.outer.get(&id)?)));
+        self.iter().chain(hub)
+    }
+
+    pub(crate) fn leaf_totals(&self) -> LeafTotals {
+        self.leaves.totals
+    }
+
+    pub(super) fn leaf_link(&self, id: NodeId) -> Option<&LeafLink> {
+        self.all.outer.get(&id)?.leaf.as_deref()
+    }
+
+    pub(super) fn leaf_link_mut(&mut self, id: NodeId) -> Option<&mut LeafLink> {
+        self.all.outer.get_mut(&id)?.leaf.as_deref_mut()
+    }
+}
+
+impl Shard {
+    /// Sets the leaves whose hub this node is. A leaf that is missing is removed, and its outbox is dropped. The link of a
+    /// removed leaf, or of one with another share, counts as down. The table is stored.
+    pub fn set_leaves(&mut self, leaves: Vec<LeafSpec>, now: Now) {
+        self.set_now(now);
+        if self.peers.hub().is_some() && leaves.is_empty() {
+            return;
+        }
+        let named: BTreeSet<NodeId> = leaves.iter().map(|leaf| leaf.id).collect();
+        let is_gone = |id: &NodeId| !named.contains(id) || self.peers.hub() == Some(*id);
+        for id in self.peers.all.outer.keys().copied().filter(is_gone).collect::<Vec<_>>() {
+            self.remove_leaf_link(id);
+        }
+        for LeafSpec { id, name, share } in leaves {
+            if self.peers.contains(id) {
+                self.peer_down(id, now);
+                self.forget_peer(id, now);
+            }
+            if id != self.config.node {
+                self.set_leaf_link(id, LeafLink::new(name, share, false));
+            }
+        }
+        self.index_shares();
+        self.settle();
+    }
+
+    /// Makes this node a leaf of a hub. It forgets all members and the data of other nodes outside the share. The messages for an
+    /// earlier hub go to the new one. With another share, the link to the hub counts as down. Hub and share are stored.
+    pub fn set_hub(&mut self, hub: NodeId, name: &str, share: Share, now: Now) {
+        self.set_now(now);
+        let before = self.peers.share_of(hub).filter(|_| self.peers.hub() == Some(hub)).cloned();
+        if hub == self.config.node || before.as_deref() == Some(&share) {
+            return;
+        }
+        let mut inherited = Vec::new();
+        if before.is_none() {
+            let earlier = self.peers.hub().unwrap_or(hub);
+            self.peer_down(earlier, now);
+            inherited = self.take_owed(earlier, |owed| !owed.has_target);
+            for owed in &mut inherited {
+                (owed.message, owed.durable) = (None, false); // its row is written again
+            }
+            self.leave_members(now);
+        }
+        self.set_leaf_link(hub, LeafLink::new(name.to_owned(), share, true));
+        self.put_back_owed(hub, inherited);
+        self.index_shares();
+        self.fit_retained_to_share(hub, before.as_deref());
+        self.settle();
+    }
+
+    /// The leaves of a hub, or the hub of a leaf.
+    pub fn leaves(&self) -> Vec<LeafStats> {
+        self.peers.all.outer.keys().filter_map(|id| self.leaf(*id)).collect()
+    }
+
+    pub fn leaf(&self, id: NodeId) -> Option<LeafStats> {
+        let peer = self.peers.all.outer.get(&id)?;
+        let link = peer.leaf.as_deref()?;
+        Some(LeafStats {
+            id,
+            name: link.name.clone(),
+            is_linked: peer.is_up(),
+            messages: peer.quota.messages(),
+            bytes: peer.quota.bytes(),
+            outside: link.outside,
+            dropped: link.dropped,
+            events_in: peer.traffic.events_in,
+            events_out: peer.traffic.events_out,
+        })
+    }
+
+    /// At start, before the rows of peers: those rows do not say which peers are members.
+    pub(crate) fn recover_leaf_links(&mut self) -> Result<(), ReadError> {
+        let store = self.journal.shared_store();
+        store.visit(Space::Meta, PREFIX, &mut |key, row| {
+            if self.recover_leaf_link(key, row).is_none() {
+                let text = "the record of a leaf or hub cannot be read; it is left out";
+                self.log(LogLevel::Warn, text.to_owned());
+            }
+        })?;
+        self.index_shares();
+        self.recover_leaf_names()
+    }
+
+    /// Stores whether a leaf needs a complete list of retained messages.
+    pub(crate) fn set_needs_list(&mut self, id: NodeId, needs_list: bool) {
+        let Some(link) = self.peers.leaf_link_mut(id) else { return };
+        if std::mem::replace(&mut link.needs_list, needs_list) != needs_list {
+            self.write_leaf_link(id);
+        }
+    }
+
+    pub(crate) fn needs_list(&self, id: NodeId) -> bool {
+        self.peers.leaf_link(id).is_some_and(|link| link.needs_list)
+    }
+
+    pub(super) fn write_leaf_link(&mut self, id: NodeId) {
+        let Some(link) = self.peers.leaf_link(id) else { return };
+        let record = LinkRecord {
+            name: link.name.clone(),
+            up: link.share.up().to_vec(),
+            down: link.share.down().to_vec(),
+            things: link.share.things().to_vec(),
+            is_hub: link.is_hub,
+            restarts: link.restarts,
+            needs_list: link.needs_list,
+        };
+        self.journal.put(Space::Meta, key(id), record::encode(&record));
+    }
+
+    /// Removes a leaf or the hub with all its rows.
+    pub(super) fn remove_leaf_link(&mut self, id: NodeId) {
+        self.leaf_link_down(id);
+        let dropped = self.drop_outbox(id);
+        self.remove_topic_cursors(id, u64::MAX);
+        self.unroute_share(id);
+        let Some(peer) = self.peers.all.outer.remove(&id) else { return };
+        for filter in peer.interest.durable_filters() {
+            self.journal.delete(Space::Peers, interest_key(id, &filter));
+        }
+        self.journal.delete(Space::Peers, record_key(id));
+        self.journal.delete(Space::Meta, key(id));
+        self.peers.leaves.hub.take_if(|hub| *hub == id);
+        let Some(link) = peer.leaf else { return };
+        let (kind, name) = (if link.is_hub { "hub" } else { "leaf" }, link.name);
+        let level = if dropped > 0 { LogLevel::Warn } else { LogLevel::Info };
+        self.log(level, format!("{kind} {name} is removed; {dropped} messages for it are dropped"));
+    }
+
+    /// Adds a leaf or the hub, or changes its share.
+    fn set_leaf_link(&mut self, id: NodeId, new: LeafLink) {
+        if self.peers.share_of(id) == Some(&new.share) {
+            return;
+        }
+        self.leaf_link_down(id);
+        self.unroute_share(id);
+        self.peers.leaves.hub = new.is_hub.then_some(id);
+        match &mut self.peers.all.outer.entry(id).or_default().leaf {
+            Some(link) => (link.share, link.needs_list) = (new.share, new.needs_list),
+            empty => *empty = Some(Box::new(new)),
+        }
+        self.write_leaf_link(id);
+        self.route_share(id);
+    }
+
+    /// Ends all that this node had as a member, as a hub, or as the leaf of another hub.
+    fn leave_members(&mut self, now: Now) {
+        for id in self.peers.all.outer.keys().copied().collect::<Vec<_>>() {
+            self.remove_leaf_link(id);
+        }
+        for id in self.peers.ids().collect::<Vec<_>>() {
+            self.peer_down(id, now);
+            self.forget_peer(id, now);
+        }
+        self.end_former_stores();
+        self.drop_foreign_state();
+    }
+
+    fn recover_leaf_link(&mut self, key: &[u8], row: &[u8]) -> Option<()> {
+        let id = NodeId(u64::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?));
+        let LinkRecord { name, up, down, things, is_hub, restarts, needs_list } =
+            record::decode("leaf link", row).ok()?;
+        let share = Share::new(up, down, things).ok()?;
+        let link = LeafLink { restarts, needs_list, ..LeafLink::new(name, share, is_hub) };
+        self.peers.all.outer.entry(id).or_default().leaf = Some(Box::new(link));
+        self.peers.leaves.hub = is_hub.then_some(id);
+        self.route_share(id);
+        Some(())
+    }
+}
+
+fn key(id: NodeId) -> Vec<u8> {
+    [PREFIX, &id.0.to_be_bytes()].concat()
+}

@@ -1,0 +1,439 @@
+//! Links to peers: how a link begins and ends, and the frames that come over it.
+
+use outpost_flow::AdaptiveWindow;
+use outpost_membership::link_phase::LinkEvent;
+use outpost_membership::{Hello, Interest, Lane, PeerFrame};
+use outpost_model::{Hlc, LwwPeer, NodeId, Now};
+use outpost_mqtt::packet_id_range::PacketIdRange;
+use outpost_store::Space;
+
+use crate::ledger::DropReason;
+use crate::record::{self, PeerRecord};
+use crate::shard::cluster::peers::custody::{FORMER_IDS_MAX, Loss};
+use crate::shard::cluster::peers::identity::EARLIER_IDS_MAX;
+use crate::shard::cluster::peers::inbox::{Arrived, Inbox};
+use crate::shard::cluster::peers::send_window::SEND_WINDOW_MAX;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::{Event, LogLevel, Shard};
+
+/// Unacknowledged events between this node and a peer of an earlier release, which closes the link above this number.
+pub(crate) const PEER_WINDOW: usize = 1_024;
+
+/// Bytes of these events.
+pub(crate) const PEER_WINDOW_BYTES: usize = 2 * 1024 * 1024;
+
+/// Forgotten nodes whose cursors are kept. Fewer: retained messages that were removed may reappear when a forgotten node comes
+/// back; more: rows on disk that are never used.
+pub const GONE_PEERS_MAX: usize = 1_024;
+
+/// Bytes of a peer's events that wait for room in a local queue, for each lane; twice this with an adaptive window. A correct
+/// peer sends at most half as much. Fewer: large events break the link; more: a faulty peer takes more memory.
+pub const STALLED_BYTES_MAX: usize = 2 * PEER_WINDOW_BYTES;
+
+/// Changes of a peer's cluster state and retained messages that wait for its hello, which takes another lane. Their bytes are
+/// limited by [`STALLED_BYTES_MAX`]. Fewer: a link whose hello is slow breaks; more: a peer that never sends one takes more
+/// memory.
+pub const PEER_EARLY_MAX: usize = 4 * SEND_WINDOW_MAX;
+
+/// Time after the end of a circuit, or of a link on a failing path, in which QoS 1 and 2 are kept even for subscribers without a persistent session. Shorter: they
+/// miss messages while another path is found; longer: more messages wait for a node that is away.
+pub const REROUTE_MS_MAX: u64 = 10_000;
+
+/// Result of [`Shard::forget_peer`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Forgotten {
+    /// The link to the peer is up, so it was not forgotten.
+    Linked,
+    Unknown,
+    Gone {
+        /// Messages for the peer that were dropped at once. The others are held, see [`Shard::held_for`].
+        dropped: usize,
+    },
+}
+
+pub(super) fn record_key(peer: NodeId) -> Vec<u8> {
+    [&peer.0.to_be_bytes()[..], &[0]].concat()
+}
+
+fn gone_key(peer: NodeId) -> Vec<u8> {
+    [&peer.0.to_be_bytes()[..], &[2]].concat()
+}
+
+pub(super) fn interest_key(peer: NodeId, pattern: &str) -> Vec<u8> {
+    [&peer.0.to_be_bytes()[..], &[1], pattern.as_bytes()].concat()
+}
+
+impl Shard {
+    pub fn peer_up(&mut self, id: NodeId, now: Now) {
+        self.peer_reached(id, false, now);
+    }
+
+    /// A link to a member is up, or a circuit over relays. Leaves have [`Shard::leaf_link_up`].
+    pub fn peer_reached(&mut self, id: NodeId, relayed: bool, now: Now) {
+        self.set_now(now);
+        if self.peers.is_leaf(id) {
+            return self.leaf_link_down(id); // a member that has become a leaf has no say any more
+        }
+        if let Some(hub) = self.peers.hub() {
+            self.remove_leaf_link(hub); // this node has joined as a member
+        }
+        self.drop_unsent_frames(id);
+        self.acknowledge_events(); // before the hello, so that no acknowledgement leaves on the new link
+        self.peers.links += 1;
+        let link = self.peers.links;
+        let is_new = !self.peers.contains(id);
+        let peer = self.peers.all.entry(id).or_default();
+        peer.begin_link(link, now.mono_ms, relayed);
+        peer.relayed_until_ms = if relayed { u64::MAX } else { 0 };
+        peer.state.begin_link(relayed);
+        peer.supports_state = false;
+        self.presence.set_complete(id, false);
+        self.cluster_state.begin_link(id);
+        peer.barriers.begin(self.peers.forgotten_barrier);
+        (peer.sent, peer.window) = (0, AdaptiveWindow::default());
+        peer.early.clear();
+        peer.our_former.clear();
+        peer.inbox = Inbox::default();
+        let hello = Hello {
+            store_id: self.peers.identity.store_id(),
+            your_store_id: peer.record.store_id,
+            events_seen: peer.record.events_seen,
+            retained_seen: peer.retained.seen(),
+        };
+        let state_seen = peer.state.seen();
+        self.router.receivers_changed();
+        self.journal.hold(AfterSync::Retained { peer: id, feed_seq: self.retained.last_seq() });
+        self.journal.hold(AfterSync::State { peer: id, feed_seq: self.cluster_state.last_seq() });
+        // Held until the cursors in the hello are on disk: the peer deletes its events up to them.
+        self.journal.hold(AfterSync::Hello { peer: id, link, hello, state_seen });
+        self.begin_interest(id, relayed);
+        self.wait_for_peer(id);
+        self.end_stranded(id);
+        if is_new {
+            self.assign_packet_ids();
+            self.answer_owners(); // its claims may have come through another node
+        }
+    }
+
+    /// Divides the packet ids among all nodes of the cluster.
+    pub(crate) fn assign_packet_ids(&mut self) {
+        let packet_ids = PacketIdRange::of(self.config.node, self.peers.ids());
+        self.takeover.set_packet_ids(packet_ids);
+    }
+
+    pub(crate) fn send_hello(&mut self, id: NodeId, link: u64, hello: Hello, state_seen: u64) {
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.is_up() && p.link == link) else {
+            return;
+        };
+        peer.phase.handle(LinkEvent::HelloSent);
+        let cursors = peer.ahead.cursors().iter().collect();
+        self.send_to_peer(id, PeerFrame::TopicCursors(cursors));
+        self.send_to_peer(id, self.clock_frame());
+        if self.peers.has_leaf_link(id) {
+            return self.send_leaf_hello(id, hello);
+        }
+        self.earlier_frames(id).into_iter().for_each(|frame| self.send_to_peer(id, frame));
+        self.former_frames(id).into_iter().for_each(|frame| self.send_to_peer(id, frame));
+        self.send_to_peer(id, PeerFrame::Hello(hello));
+        self.send_roles(id);
+        self.send_to_peer(id, PeerFrame::StateHello { feed_seq: state_seen });
+        self.send_interest(id);
+        self.repeat_barrier(id);
+    }
+
+    /// Sends a frame to a peer. Before this link's hello nothing is sent, because the hello brings the peer up to date.
+    pub(crate) fn send_to_peer(&mut self, id: NodeId, frame: PeerFrame) {
+        if self.peers.all.get(&id).is_some_and(|p| p.phase.has_sent_hello()) {
+            self.events.push_back(Event::Peer(id, frame));
+        }
+    }
+
+    /// While the link to a peer may move to another path, and for `REROUTE_MS_MAX` after that, QoS 1 and 2 are kept for all
+    /// subscribers of the peer. The end of the link ends this state too.
+    pub fn peer_path_may_change(&mut self, id: NodeId, may_change: bool, now: Now) {
+        self.set_now(now);
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let last_ms = peer.moving_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
+        peer.moving_until_ms = if may_change && peer.is_up() { u64::MAX } else { last_ms };
+    }
+
+    pub fn peer_down(&mut self, id: NodeId, now: Now) {
+        self.peer_path_may_change(id, false, now);
+        if self.peers.has_leaf_link(id) {
+            return self.leaf_link_down(id);
+        }
+        self.drop_unsent_frames(id);
+        self.acknowledge_events();
+        if let Some(peer) = self.peers.all.get_mut(&id) {
+            peer.phase.handle(LinkEvent::Closed);
+            peer.relayed_until_ms = peer.relayed_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
+            peer.inbox = Inbox::default();
+            self.router.receivers_changed();
+            if !peer.outbox.is_empty() {
+                self.watch_stranded(id);
+            }
+            self.takeover.recheck(); // sessions that expect parts need receipts now
+        }
+        self.report_version(id);
+        self.node_lost(id);
+        self.stop_waiting_for(id);
+        self.settle();
+    }
+
+    /// Removes frames for a link that is gone. On the next link they would come before the hello, and the peer would take the
+    /// events that were lost for seen.
+    pub(super) fn drop_unsent_frames(&mut self, id: NodeId) {
+        let mut transient = 0;
+        self.events.retain(|event| {
+            let Event::Peer(peer, frame) = event else { return true };
+            let is_unsent = *peer == id;
+            transient += u32::from(is_unsent && matches!(frame, PeerFrame::Event { seq: 0, .. }));
+            !is_unsent
+        });
+        (0..transient).for_each(|_| self.ledger.not_taken(DropReason::Offline));
+    }
+
+    /// Forgets a node that is gone for good, and holds its outbox for the receivers. Should the node come back, both sides send
+    /// everything; the cursors kept here tell entries removed meanwhile from entries written since.
+    pub fn forget_peer(&mut self, id: NodeId, now: Now) -> Forgotten {
+        self.set_now(now);
+        let Some(peer) = self.peers.get(id) else { return Forgotten::Unknown };
+        if peer.is_up() {
+            return Forgotten::Linked;
+        }
+        let wanted = peer.interest.all().into_iter().filter(|interest| interest.durable);
+        let rows: Vec<Vec<u8>> = wanted.map(|i| interest_key(id, &i.pattern)).collect();
+        self.node_forgotten(id);
+        let before = self.ledger.dropped_all();
+        if id == self.config.node {
+            self.drop_outbox(id); // in a copy of another node's store; that node sends these messages
+        } else {
+            self.hold_outbox(id, Loss::Forgotten);
+        }
+        let dropped = (self.ledger.dropped_all() - before) as usize;
+        self.remove_topic_cursors(id, u64::MAX);
+        self.forget_interest_version(id);
+        for row in rows.into_iter().chain([record_key(id)]) {
+            self.journal.delete(Space::Peers, row);
+        }
+        if let Some(peer) = self.peers.all.members.remove(&id) {
+            self.peers.forgotten_barrier =
+                self.peers.forgotten_barrier.max(peer.barriers.last_asked());
+            self.remember_gone(id, peer.full_record());
+            self.assign_packet_ids();
+        }
+        self.router.receivers_changed();
+        self.forget_session_claims(id);
+        let (name, held) = (self.forget_name(id), self.held_for(id));
+        let text = format!(
+            "peer {name} is forgotten; of the messages that it was owed, {held} are held for their receivers and {dropped} are \
+             dropped"
+        );
+        self.log(LogLevel::Warn, text);
+        self.settle();
+        Forgotten::Gone { dropped }
+    }
+
+    fn remember_gone(&mut self, id: NodeId, record: PeerRecord) {
+        let written = |record: &PeerRecord| record.retained_own;
+        if self.peers.gone.len() >= GONE_PEERS_MAX
+            && let Some(oldest) =
+                self.peers.gone.iter().min_by_key(|(_, r)| written(r)).map(|(id, _)| *id)
+        {
+            self.peers.gone.remove(&oldest);
+            self.journal.delete(Space::Peers, gone_key(oldest));
+        }
+        self.journal.put(Space::Peers, gone_key(id), record::encode(&record));
+        self.peers.gone.insert(id, record);
+    }
+
+    /// Handles a frame from a peer.
+    ///
+    /// # Errors
+    /// The peer's mistake, or a panic. Close the link.
+    pub fn peer_frame(&mut self, id: NodeId, frame: PeerFrame, now: Now) -> Result<(), String> {
+        self.set_now(now);
+        self.guard_link((id, now), |shard| shard.handle_frame(id, frame, now))
+    }
+
+    fn handle_frame(&mut self, id: NodeId, frame: PeerFrame, now: Now) -> Result<(), String> {
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.is_up()) else { return Ok(()) };
+        let is_handshake = matches!(
+            frame,
+            PeerFrame::Hello(_)
+                | PeerFrame::PreviousStore(_)
+                | PeerFrame::FormerStore { .. }
+                | PeerFrame::Clock { .. }
+                | PeerFrame::TopicCursors(_)
+        );
+        if !peer.phase.has_received_hello() && !is_handshake && frame.lane() == Lane::Control {
+            return Err("a control frame before its hello".to_owned());
+        }
+        if !peer.phase.has_received_hello() && frame.lane() == Lane::Sync {
+            let waiting: usize = peer.early.iter().map(PeerFrame::cost_bytes).sum();
+            if peer.early.len() >= PEER_EARLY_MAX || waiting >= STALLED_BYTES_MAX {
+                let frames = peer.early.len();
+                return Err(format!("{frames} frames, {waiting} bytes, before its hello"));
+            }
+            peer.early.push(frame);
+            return Ok(());
+        }
+        if frame.confirms() {
+            self.note_contact(id);
+        }
+        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+        if peer.leaf.is_some() {
+            return self.leaf_link_frame(id, frame, now);
+        }
+        match frame {
+            PeerFrame::Clock { ms, ages_ms } => {
+                self.note_ages(id, ages_ms);
+                self.peer_clock(id, ms);
+            }
+            PeerFrame::PreviousStore(_) if peer.earlier.len() >= EARLIER_IDS_MAX => {
+                return Err(format!("more than {EARLIER_IDS_MAX} earlier ids of its store"));
+            }
+            PeerFrame::PreviousStore(earlier) => peer.earlier.push(earlier),
+            PeerFrame::FormerStore { .. } if peer.our_former.len() >= FORMER_IDS_MAX => {
+                return Err(format!("more than {FORMER_IDS_MAX} former stores of this node"));
+            }
+            PeerFrame::FormerStore { store_id, events_seen } => {
+                peer.our_former.push((store_id, events_seen));
+            }
+            // A second hello would make this node send everything again.
+            PeerFrame::Hello(_) if peer.phase.has_received_hello() => {
+                return Err("a second hello".to_owned());
+            }
+            PeerFrame::Hello(hello) => {
+                self.node_reached(id);
+                self.peer_hello(id, &hello);
+                let early = self.peers.all.get_mut(&id).map(|peer| std::mem::take(&mut peer.early));
+                for frame in early.into_iter().flatten() {
+                    self.peer_frame(id, frame, now)?;
+                }
+            }
+            frame @ (PeerFrame::InterestAll(_)
+            | PeerFrame::InterestAdd(_)
+            | PeerFrame::InterestRemove(_)) => {
+                self.peer_interest(id, &frame)?;
+            }
+            PeerFrame::InterestSync(sync) => self.peer_interest_sync(id, sync)?,
+            PeerFrame::TopicCursors(_) if peer.phase.has_received_hello() => {
+                return Err("topic cursors after its hello".to_owned());
+            }
+            PeerFrame::TopicCursors(cursors) => peer.reported_cursors = Some(cursors),
+            PeerFrame::Event { seq, message, target } => {
+                self.peer_event(id, Arrived { seq, message, target, is_ahead: false })?;
+            }
+            PeerFrame::EventAhead { seq, message, target } => {
+                self.peer_event(id, Arrived { seq, message, target, is_ahead: true })?;
+            }
+            PeerFrame::AheadAck { count } => {
+                peer.overtaking.handle_ack(count);
+                self.pump(id);
+            }
+            PeerFrame::EventAck { seq } => self.event_acked(id, seq),
+            PeerFrame::RuleRoles(roles) => self.peer_roles(id, roles),
+            PeerFrame::Retained { feed_seq, entry } => self.peer_retained(id, feed_seq, entry)?,
+            PeerFrame::RetainedNote(note) => self.peer_retained_note(id, note),
+            PeerFrame::RetainedSeen { feed_seq } => self.retained_confirmed(id, feed_seq),
+            PeerFrame::StateHello { feed_seq } => self.peer_state_hello(id, feed_seq),
+            PeerFrame::State { feed_seq, entry } => self.peer_state(id, feed_seq, entry)?,
+            PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
+            PeerFrame::StateComplete => self.presence.set_complete(id, true),
+            PeerFrame::Barrier { number } => self.peer_barrier(id, number),
+            PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
+            PeerFrame::Shadow(_)
+            | PeerFrame::Registry(_)
+            | PeerFrame::Query(_)
+            | PeerFrame::Health(_)
+            | PeerFrame::Firmware(_) => {
+                return Err("the frame is not for the shard".to_owned());
+            }
+        }
+        self.settle();
+        Ok(())
+    }
+
+    fn peer_hello(&mut self, id: NodeId, hello: &Hello) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let is_first = peer.record.store_id == 0;
+        if peer.record.store_id != hello.store_id {
+            let returned = self.follow_store(id, hello);
+            // Another store, whose numbers start anew, unless it was forgotten here or is an older copy.
+            let gone = self.peers.gone.remove(&id);
+            if gone.is_some() {
+                self.journal.delete(Space::Peers, gone_key(id));
+            }
+            let record = returned
+                .or(gone)
+                .filter(|gone| gone.store_id == hello.store_id)
+                .unwrap_or_else(|| self.record_of(id, hello.store_id));
+            self.inherit_topic_cursors(id, &record);
+            let Some(peer) = self.peers.all.get_mut(&id) else { return };
+            peer.record = record;
+            peer.retained.progress =
+                LwwPeer::from_disk(0, Hlc(peer.record.retained_own.unwrap_or(0)));
+            peer.state.progress = LwwPeer::from_disk(0, Hlc(peer.record.state_own.unwrap_or(0)));
+            self.write_peer(id);
+        }
+        let has_our_store_id = hello.your_store_id == self.peers.identity.store_id();
+        let hello = &self.hello_for_this_store(id, hello, is_first);
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        peer.phase.handle(LinkEvent::HelloReceived);
+        let cursors = peer.reported_cursors.as_deref().filter(|_| has_our_store_id);
+        peer.overtaking.begin_link(cursors.unwrap_or_default());
+        // Sends events already, so the state of this link must be complete.
+        if !self.check_history(id, hello) {
+            return;
+        }
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        peer.has_our_store_id = has_our_store_id;
+        peer.retained.progress.handle_hello(has_our_store_id.then_some(hello.retained_seen));
+        self.pump(id);
+        self.pump_retained(id);
+        self.connections.retry_held_publishes(); // events that came before the hello
+    }
+
+    pub(crate) fn write_peer(&mut self, id: NodeId) {
+        if let Some(peer) = self.peers.all.get(&id) {
+            let row = record::encode(&peer.full_record());
+            self.journal.put(Space::Peers, record_key(id), row);
+        }
+    }
+
+    /// At start: a row of `Space::Peers`.
+    pub(crate) fn recover_peer_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let id = NodeId(u64::from_be_bytes(key.get(..8)?.try_into().ok()?));
+        match key.get(8)? {
+            0 => {
+                let lacks_rows = self.retained.lacks_rows();
+                let peer = self.peers.all.entry(id).or_default();
+                peer.record = record::decode("peer", value).ok()?;
+                let own = |own: Option<u64>| Hlc(own.unwrap_or(0));
+                let PeerRecord { retained_seen, retained_own, state_seen, state_own, .. } =
+                    peer.record;
+                peer.retained.gaps_after = peer.record.retained_gaps_after;
+                peer.state.gaps_after = peer.record.state_gaps_after;
+                if !lacks_rows {
+                    peer.retained.progress = LwwPeer::from_disk(retained_seen, own(retained_own));
+                }
+                peer.state.progress = LwwPeer::from_disk(state_seen.unwrap_or(0), own(state_own));
+            }
+            2 => {
+                let record: PeerRecord = record::decode("peer", value).ok()?;
+                let own = record.retained_own.filter(|_| !self.retained.lacks_rows());
+                self.peers.gone.insert(id, PeerRecord { retained_own: own, ..record });
+            }
+            1 => {
+                let peer = self.peers.all.entry(id).or_default();
+                let pattern = String::from_utf8(key.get(9..)?.to_vec()).ok()?;
+                let interest = Interest { pattern, durable: true, live: false };
+                peer.interest.apply(&PeerFrame::InterestAdd(vec![interest])).ok()?;
+            }
+            3 => self.recover_topic_cursor(id, key, value)?,
+            _ => self.recover_custody_row(id, key, value)?,
+        }
+        Some(())
+    }
+}

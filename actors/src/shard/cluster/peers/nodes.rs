@@ -1,0 +1,243 @@
+//! The other nodes as clients and rules see them: up, down or forgotten, and their roles in the rules that run once.
+//!
+//! A node is down only after [`NODE_AWAY_MS_MAX`] without a path, so a change of the path is no event. The state is stored, so a
+//! restart of this node is no event either.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use outpost_membership::PeerFrame;
+use outpost_model::NodeId;
+use outpost_store::{ReadError, Space};
+
+use crate::shard::cluster::peers::links::REROUTE_MS_MAX;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{DrainPhase, Event, RULE_FEEDS, Shard};
+
+/// Time without a link or circuit after which a node is reported as down. Shorter: a change of the path looks like an outage;
+/// longer: subscribers and rules learn of a lost node later.
+pub const NODE_AWAY_MS_MAX: u64 = 5_000;
+
+/// Prefix of the node's id in `Space::Meta`. The row has one byte for `is_up`, and one for `has_roles`.
+const PREFIX: &[u8] = b"node_state/";
+
+/// This node among the others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodesView {
+    pub me: NodeId,
+    pub phase: DrainPhase,
+    /// The last bytes of [`Shard::announce_roles`].
+    pub roles: Bytes,
+    pub peers: BTreeMap<NodeId, NodeView>,
+    pub forgotten: Vec<NodeId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeView {
+    pub name: String,
+    /// The node was reported as down, or has never had a link to this one.
+    pub is_down: bool,
+    /// The node has a link now, with or without a relay.
+    pub is_linked: bool,
+    /// The node has a link without a relay.
+    pub is_direct: bool,
+    /// The node runs a release that cannot run a rule once in the cluster.
+    pub is_old: bool,
+    /// The roles that the node has announced on the present link.
+    pub roles: Option<Bytes>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Nodes {
+    all: BTreeMap<NodeId, Node>,
+    /// The earliest `down_at_ms`.
+    due_ms: Option<u64>,
+    roles: Bytes,
+}
+
+#[derive(Debug, Default)]
+struct Node {
+    /// The state that was reported last.
+    is_up: Option<bool>,
+    /// The node has announced roles on its last link.
+    has_roles: bool,
+    down_at_ms: Option<u64>,
+    roles: Option<Bytes>,
+}
+
+impl Nodes {
+    fn find_due(&mut self) {
+        self.due_ms = self.all.values().filter_map(|node| node.down_at_ms).min();
+    }
+}
+
+impl Shard {
+    /// The reader of [`RULE_FEEDS`] gets an [`Event::Feed`] when the view of a peer changes.
+    pub fn nodes(&self) -> NodesView {
+        let view = |(id, peer): (NodeId, &Peer)| {
+            let node = self.peers.nodes.all.get(&id);
+            let roles = node
+                .filter(|_| peer.phase.has_received_hello())
+                .and_then(|node| node.roles.clone());
+            // The roles come before the hello of the cluster state.
+            let is_old = roles.is_none()
+                && was_linked(peer)
+                && (peer.shares_state() || !node.is_some_and(|node| node.has_roles));
+            let is_down = !was_linked(peer) || node.is_some_and(|node| node.is_up == Some(false));
+            let is_direct = peer.is_up() && peer.relayed_until_ms == 0;
+            (
+                id,
+                NodeView {
+                    name: self.peer_name(id),
+                    is_down,
+                    is_linked: peer.is_up(),
+                    is_direct,
+                    is_old,
+                    roles,
+                },
+            )
+        };
+        NodesView {
+            me: self.config.node,
+            phase: self.drain_phase(),
+            roles: self.peers.nodes.roles.clone(),
+            peers: self.peers.iter().map(view).collect(),
+            forgotten: self.forgotten_peers(),
+        }
+    }
+
+    /// Sends the roles of this node to all peers, and on each later link. The shard does not read them.
+    pub fn announce_roles(&mut self, roles: Bytes) {
+        self.peers.nodes.roles = roles;
+        for id in self.peers.ids().collect::<Vec<_>>() {
+            self.send_roles(id);
+        }
+    }
+
+    pub(super) fn send_roles(&mut self, id: NodeId) {
+        if self.config.has_rules {
+            self.send_to_peer(id, PeerFrame::RuleRoles(self.peers.nodes.roles.clone()));
+        }
+    }
+
+    pub(super) fn peer_roles(&mut self, id: NodeId, roles: Bytes) {
+        let node = self.peers.nodes.all.entry(id).or_default();
+        node.roles = Some(roles);
+        if !std::mem::replace(&mut node.has_roles, true) {
+            self.write_node(id);
+        }
+        self.wake_rules();
+    }
+
+    /// The hello of a peer has come.
+    pub(super) fn node_reached(&mut self, id: NodeId) {
+        let node = self.peers.nodes.all.entry(id).or_default();
+        (node.down_at_ms, node.roles) = (None, None);
+        self.peers.nodes.find_due();
+        self.report_node(id, true);
+        self.wake_rules();
+    }
+
+    /// The link or circuit to a peer has ended.
+    pub(super) fn node_lost(&mut self, id: NodeId) {
+        let Some(peer) = self.peers.get(id) else { return };
+        let had_handshake = peer.supports_state;
+        let node = self.peers.nodes.all.entry(id).or_default();
+        // A link that ended before its hello does not postpone the report.
+        let was_reached = node.down_at_ms.is_none() && node.is_up != Some(false);
+        if was_reached {
+            node.down_at_ms = Some(self.now.mono_ms + NODE_AWAY_MS_MAX);
+        }
+        let is_downgraded = node.roles.take().is_none() && was_reached && had_handshake;
+        if is_downgraded && std::mem::take(&mut node.has_roles) {
+            self.write_node(id);
+        }
+        self.peers.nodes.find_due();
+        self.wake_rules();
+    }
+
+    /// A peer is about to be forgotten, and still has its name and its outbox.
+    pub(super) fn node_forgotten(&mut self, id: NodeId) {
+        self.take_back_entries(id);
+        // A renamed node may take the name of a former peer.
+        if id != self.config.node {
+            self.report_node(id, false);
+            self.raise_node(&self.peer_name(id), "forgotten");
+        }
+        self.peers.nodes.all.remove(&id);
+        self.peers.nodes.find_due();
+        self.journal.delete(Space::Meta, key(id));
+        self.wake_rules();
+    }
+
+    pub(crate) fn nodes_due_ms(&self) -> Option<u64> {
+        self.peers.nodes.due_ms
+    }
+
+    pub(crate) fn nodes_timeout(&mut self) {
+        let now_ms = self.now.mono_ms;
+        if self.nodes_due_ms().is_none_or(|due_ms| due_ms > now_ms) {
+            return;
+        }
+        let take_due = |(id, node): (&NodeId, &mut Node)| {
+            node.down_at_ms.take_if(|at_ms| *at_ms <= now_ms).map(|_| *id)
+        };
+        let lost: Vec<NodeId> = self.peers.nodes.all.iter_mut().filter_map(take_due).collect();
+        self.peers.nodes.find_due();
+        for id in lost {
+            self.report_node(id, false);
+        }
+        self.wake_rules();
+    }
+
+    /// The name and the reported state of each peer.
+    pub(crate) fn node_states(&self) -> impl Iterator<Item = (String, &'static str)> + '_ {
+        let all = self.peers.nodes.all.iter();
+        all.filter_map(|(id, node)| Some((self.peer_name(*id), state(node.is_up?))))
+    }
+
+    /// At start, after the peers. Peers that must dial this node get more time than after a lost link.
+    pub(crate) fn recover_nodes(&mut self) -> Result<(), ReadError> {
+        let known = self.peers.iter().filter(|(_, peer)| was_linked(peer)).map(|(id, _)| id);
+        for id in known.collect::<Vec<_>>() {
+            let row = self.journal.store().get(Space::Meta, &key(id))?.unwrap_or_default();
+            let flag = |index: usize| row.get(index).map(|byte| *byte != 0);
+            let (is_up, has_roles) = (flag(0), flag(1).unwrap_or(false));
+            let down_at_ms = (is_up != Some(false)).then_some(self.now.mono_ms + REROUTE_MS_MAX);
+            self.peers.nodes.all.insert(id, Node { is_up, has_roles, down_at_ms, roles: None });
+        }
+        self.peers.nodes.find_due();
+        Ok(())
+    }
+
+    fn report_node(&mut self, id: NodeId, is_up: bool) {
+        if self.peers.nodes.all.entry(id).or_default().is_up.replace(is_up) != Some(is_up) {
+            self.write_node(id);
+            self.raise_node(&self.peer_name(id), state(is_up));
+        }
+    }
+
+    fn write_node(&mut self, id: NodeId) {
+        let Some(node) = self.peers.nodes.all.get(&id) else { return };
+        let row = vec![u8::from(node.is_up == Some(true)), u8::from(node.has_roles)];
+        self.journal.put(Space::Meta, key(id), row.into());
+    }
+
+    fn wake_rules(&mut self) {
+        if self.feeds.names(RULE_FEEDS).next().is_some() {
+            self.events.push_back(Event::Feed(RULE_FEEDS.into()));
+        }
+    }
+}
+
+fn was_linked(peer: &Peer) -> bool {
+    peer.record.store_id != 0
+}
+
+fn state(is_up: bool) -> &'static str {
+    if is_up { "up" } else { "down" }
+}
+
+fn key(id: NodeId) -> Vec<u8> {
+    [PREFIX, &id.0.to_be_bytes()].concat()
+}

@@ -1,0 +1,519 @@
+//! The outbox: messages for a peer, from the row on disk to the peer's acknowledgement.
+
+use std::sync::Arc;
+
+use outpost_flow::{AdaptiveWindow, Class, Level, QueueFull, QuotaLimits};
+use outpost_membership::{EventTarget, PeerFrame, TopicId};
+use outpost_model::{Message, NodeId, QoS};
+use outpost_store::Space;
+use outpost_telemetry::{Step, Subject};
+
+use crate::ledger::DropReason;
+use crate::record::{self, OutboxRecord};
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::session::watermarks::log_level;
+use crate::shard::{LogLevel, Shard};
+
+/// Messages of an outbox kept in memory. Later ones are read from disk when their turn comes.
+const OUTBOX_HOT_MAX: usize = 4_096;
+
+/// Bytes of an outbox above which new messages stay on disk only. Lower: more reads; higher: more memory for each absent peer.
+const OUTBOX_HOT_BYTES_MAX: u64 = 16 << 20;
+
+/// Slots that an empty outbox of a leaf link keeps. A hub has a thousand of them.
+const LEAF_SLOTS: usize = 16;
+
+/// A message in the outbox of a peer.
+#[derive(Debug, Clone)]
+pub(crate) struct Owed {
+    pub(crate) seq: u64,
+    /// Bytes it uses of the outbox's quota.
+    pub(crate) bytes: u32,
+    /// Bytes it uses of the window, once it is sent.
+    pub(crate) window_bytes: u32,
+    pub(crate) topic: TopicId,
+    /// Monotonic time from which it counts as backlog.
+    pub(crate) late_ms: u64,
+    /// Absent when the message is on disk only.
+    pub(crate) message: Option<Arc<Message>>,
+    /// Share groups or session that the message is for. Once it can be read from disk, it may be there only.
+    pub(crate) target: Option<Arc<EventTarget>>,
+    /// Without a target the row need not be read.
+    pub(crate) has_target: bool,
+    /// The row is synced, so the message may be sent.
+    pub(crate) durable: bool,
+    /// Part of a session that migrates to the peer. Never dropped.
+    pub(crate) is_part: bool,
+}
+
+/// A message and its target, as read from disk.
+pub(super) type OwedBody = (Arc<Message>, Option<Arc<EventTarget>>);
+
+impl Owed {
+    /// A message whose row is still to be written.
+    pub(super) fn on_disk(
+        seq: u64,
+        bytes: u32,
+        topic: TopicId,
+        target: Option<Arc<EventTarget>>,
+    ) -> Self {
+        Self {
+            seq,
+            bytes,
+            window_bytes: 0,
+            topic,
+            late_ms: 0,
+            message: None,
+            has_target: target.is_some(),
+            durable: false,
+            is_part: target.as_ref().is_some_and(|target| target.session.is_some()),
+            target,
+        }
+    }
+
+    fn row(&self, target: Option<&EventTarget>) -> bytes::Bytes {
+        record::encode(&outbox_record(self.bytes, self.topic, target))
+    }
+}
+
+impl Peer {
+    /// The peer may name this event in its next hello, which is no sign of a restored store then.
+    fn note_withdrawn(&mut self, seq: u64) {
+        self.record.withdrawn = self.record.withdrawn.max((seq <= self.sent_upto).then_some(seq));
+    }
+
+    fn remove_owed(&mut self, index: usize, now_ms: u64) -> Option<Owed> {
+        let owed = self.outbox.remove(index)?;
+        self.overtaking.remove(owed.topic, owed.seq);
+        if index < self.sent {
+            self.sent -= 1;
+            self.window.handle_ack(owed.window_bytes as usize, now_ms);
+        }
+        if self.outbox.is_empty() {
+            self.outbox.shrink_to(if self.leaf.is_some() { LEAF_SLOTS } else { OUTBOX_HOT_MAX });
+        }
+        Some(owed)
+    }
+}
+
+impl Shard {
+    /// Queues or sends a message for a peer. `waits` is as in [`crate::shard::routing::deliver::Outgoing`]: the peer could not
+    /// tell a second copy from the first.
+    pub(crate) fn enqueue_peer(
+        &mut self,
+        id: NodeId,
+        durable: bool,
+        target: Option<Arc<EventTarget>>,
+        waits: bool,
+        message: Arc<Message>,
+    ) {
+        if let Some(node) = self.peers.custody.node_at(id) {
+            return self.hold_new(node, target, &message);
+        }
+        let is_part = target.as_ref().is_some_and(|target| target.session.is_some());
+        if !is_part {
+            self.span_begin(Step::Forward(id), &message);
+        }
+        let limits = self.outbox_limits();
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        // A message that need not be kept may not overtake one that is.
+        let behind_kept = peer.is_up() && !peer.outbox.is_empty();
+        let may_move = self.now.mono_ms < peer.relayed_until_ms.max(peer.moving_until_ms);
+        let may_move = may_move && !peer.quota.is_full();
+        // A peer without members of the share group passes the message on, so it must not get lost on the way.
+        let kept = durable || behind_kept || may_move || target.is_some();
+        // A stop waits for acknowledgements, so the last wills need one.
+        let kept = kept || (self.stopping.is_some() && peer.is_up());
+        if message.qos == QoS::AtMostOnce || !kept {
+            if waits && peer.is_up() {
+                self.journal.hold(AfterSync::Transient { peer: id, message });
+            } else {
+                self.send_transient(id, message, target);
+            }
+            return;
+        }
+        self.ledger.owed += 1;
+        let seq = message.id.seq;
+        let is_leaf = peer.leaf.as_ref().is_some_and(|link| !link.is_hub);
+        let is_cold = is_leaf && !(peer.is_up() && self.has_memory_for_leaves());
+        if (!is_part && !self.make_outbox_room(id, &message.topic))
+            || (is_leaf && !self.make_room_among_leaves(id, &message.topic))
+        {
+            self.count_leaf_drop(id);
+            self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::OutboxFull);
+            return self.ledger.drop(DropReason::OutboxFull, 1);
+        }
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let hot = !is_cold
+            && peer.outbox.len() < OUTBOX_HOT_MAX
+            && peer.quota().bytes() < OUTBOX_HOT_BYTES_MAX;
+        if hot {
+            self.budget.recharge(Class::Peers, 0, message.cost_bytes() as u64);
+        }
+        // Two messages of one turn may come in another order than they were accepted.
+        let index = peer.outbox.partition_point(|owed| owed.seq < seq);
+        let owed = Owed {
+            seq,
+            bytes: message.cost_bytes() as u32,
+            message: hot.then(|| Arc::clone(&message)),
+            target: target.clone(),
+            window_bytes: 0,
+            topic: TopicId::of(&message.topic),
+            late_ms: self.now.mono_ms + self.config.backlog_after_ms,
+            has_target: target.is_some(),
+            durable: false,
+            is_part,
+        };
+        let (row, is_stranded) =
+            (owed.row(target.as_deref()), !peer.is_up() && owed.has_target && !is_part);
+        peer.overtaking.insert(owed.topic, seq);
+        peer.outbox.insert(index, owed);
+        let changed = peer.quota.add(&limits, message.cost_bytes() as u64);
+        self.peers.full += u32::from(changed == Some(Level::Full));
+        self.outbox_changed(id, changed);
+        self.journal.put(Space::Outbox, outbox_key(id, seq), row);
+        self.journal.need_body(&message);
+        if is_stranded {
+            self.watch_stranded(id);
+        }
+        let send = AfterSync::Outbox { peer: id, seq };
+        if hot { self.journal.hold(send) } else { self.journal.hold_for_reading(send) }
+    }
+
+    /// Sends a message that need not be kept. Without a link it is dropped.
+    pub(crate) fn send_transient(
+        &mut self,
+        id: NodeId,
+        message: Arc<Message>,
+        target: Option<Arc<EventTarget>>,
+    ) {
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| peer.is_up()) else {
+            // Only clients that are connected to the peer wanted the message.
+            self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::Offline);
+            return self.ledger.drop_unqueued(DropReason::Offline, 1);
+        };
+        peer.traffic.events_out += 1;
+        peer.has_transient_in_flight |= message.qos > QoS::AtMostOnce;
+        (self.ledger.owed, self.ledger.delivered) =
+            (self.ledger.owed + 1, self.ledger.delivered + 1);
+        self.span_end(Step::Forward(id), message.id);
+        let message = self.for_peer(id, message);
+        self.send_event(id, PeerFrame::Event { seq: 0, message, target });
+    }
+
+    pub(crate) fn outbox_limits(&self) -> QuotaLimits {
+        QuotaLimits {
+            messages: self.config.outbox_messages_max,
+            bytes: self.config.outbox_bytes_max,
+        }
+    }
+
+    /// Counts the new length of an outbox, and logs a new level.
+    fn outbox_changed(&mut self, id: NodeId, changed: Option<Level>) {
+        self.count_leaf_outbox(id);
+        let (Some(level), Some(peer)) = (changed, self.peers.all.get(&id)) else { return };
+        let text = format!(
+            "{} messages, {} bytes wait for peer {} (limits.outbox_messages_max, outbox_bytes_max)",
+            peer.quota.messages(),
+            peer.quota.bytes(),
+            self.peer_name(id)
+        );
+        let crossed = log_level(level, "outbox", &text, |level, text| self.log(level, text));
+        self.sessions.count_outbox_marks(crossed);
+    }
+
+    /// Compares the outboxes with changed limits.
+    pub(crate) fn review_outboxes(&mut self) {
+        for id in self.peers.every().map(|(id, _)| id).collect::<Vec<_>>() {
+            self.release_outbox_quota(id, 0, 0);
+        }
+    }
+
+    /// Gives quota back for messages that left the outbox.
+    fn release_outbox_quota(&mut self, id: NodeId, messages: u64, bytes: u64) {
+        let limits = self.outbox_limits();
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let was_full = peer.quota.is_full();
+        let changed = peer.quota.take(&limits, messages, bytes);
+        if was_full && !peer.quota.is_full() {
+            self.peers.full -= 1;
+            self.connections.retry_held_publishes();
+        }
+        self.outbox_changed(id, changed);
+    }
+
+    /// Makes room for one more message in a peer's outbox by dropping the oldest messages not yet sent on this link, if the
+    /// topic's policy allows. False when the new message is to be dropped.
+    fn make_outbox_room(&mut self, id: NodeId, topic: &str) -> bool {
+        let limits = self.outbox_room(id);
+        loop {
+            let Some(peer) = self.peers.all.get(&id) else { return true };
+            if peer.quota.messages() < limits.messages && peer.quota.bytes() < limits.bytes {
+                return true;
+            }
+            match self.config.when_full(topic) {
+                QueueFull::DropOld => {}
+                QueueFull::Refuse => return true, // the publisher was refused before, or is at another node
+                QueueFull::DropNew | QueueFull::EndSession => return false,
+            }
+            let Some(seq) = self.oldest_droppable(id) else { return false };
+            self.drop_owed(id, seq, DropReason::OutboxFull);
+        }
+    }
+
+    /// The oldest message that may be dropped, among the first [`OUTBOX_HOT_MAX`].
+    pub(super) fn oldest_droppable(&self, id: NodeId) -> Option<u64> {
+        let peer = self.peers.all.get(&id)?;
+        let unsent = peer.outbox.iter().skip(peer.sent).take(OUTBOX_HOT_MAX);
+        let mut may_go = unsent.filter(|owed| !owed.is_part);
+        if !self.config.refuses_any() {
+            return may_go.next().map(|owed| owed.seq);
+        }
+        let refuses = |m: &Arc<Message>| self.config.when_full(&m.topic) == QueueFull::Refuse;
+        may_go.find(|owed| owed.message.as_ref().is_some_and(|m| !refuses(m))).map(|owed| owed.seq)
+    }
+
+    /// Drops a message from an outbox: it cannot be read, or makes room for a newer one.
+    pub(super) fn drop_owed(&mut self, id: NodeId, seq: u64, why: DropReason) {
+        self.count_leaf_drop(id);
+        self.remove_from_outbox(id, seq, Some(why));
+    }
+
+    fn count_leaf_drop(&mut self, id: NodeId) {
+        if let Some(link) = self.peers.leaf_link_mut(id) {
+            link.dropped += 1;
+        }
+    }
+
+    /// Without a reason, the message counts as delivered.
+    pub(super) fn remove_from_outbox(&mut self, id: NodeId, seq: u64, why: Option<DropReason>) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) else { return };
+        let Some(owed) = peer.remove_owed(index, self.now.mono_ms) else { return };
+        peer.note_withdrawn(seq);
+        if seq <= peer.sent_upto {
+            self.peers.identity.acked.insert(id); // writes the peer's row
+        }
+        if why.is_none() || peer.overtaking.is_stored(owed.topic, seq) {
+            self.ledger.delivered += 1;
+            self.span_end(Step::Forward(id), self.own_message(seq));
+        } else if let Some(why) = why {
+            let stored = Subject::stored(self.own_message(seq));
+            self.span_dropped(
+                Step::Forward(id),
+                owed.message.as_deref().map_or(stored, Subject::of),
+                why,
+            );
+            self.ledger.drop(why, 1);
+        }
+        let cost = owed.message.map_or(0, |message| message.cost_bytes());
+        self.budget.recharge(Class::Peers, cost as u64, 0);
+        self.release_outbox_quota(id, 1, owed.bytes.into());
+        self.journal.delete(Space::Outbox, outbox_key(id, seq));
+        self.journal.release_body(self.own_message(seq));
+    }
+
+    pub(super) fn read_owed(
+        &mut self,
+        id: NodeId,
+        seq: u64,
+        has_target: bool,
+    ) -> Result<Option<OwedBody>, outpost_store::ReadError> {
+        let store = self.journal.store();
+        let row = if has_target { store.get(Space::Outbox, &outbox_key(id, seq))? } else { None };
+        let key = self.own_message(seq).to_bytes();
+        let body = store.get(Space::Messages, &key)?;
+        let message = body.ok_or_else(|| "it is not there".to_owned());
+        Ok(
+            match message.and_then(|body| record::decode_message(&body).map_err(|e| e.to_string()))
+            {
+                Ok(mut message) => {
+                    message.id.node = self.config.node; // the node may have had another name then
+                    message.accepted_wall_ms = self.clocks.correct_age(message.accepted_wall_ms);
+                    Some((Arc::new(message), row.and_then(|row| shares_of(&key, &row))))
+                }
+                Err(error) => {
+                    self.log(
+                        LogLevel::Warn,
+                        format!(
+                            "message {seq} for peer {} cannot be read: {error}",
+                            self.peer_name(id)
+                        ),
+                    );
+                    None
+                }
+            },
+        )
+    }
+
+    pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let (mut done, mut bytes) = (Vec::with_capacity(peer.sent.min(64)), 0);
+        // A message that is not durable was never sent, so the peer cannot have acknowledged it.
+        while peer.outbox.front().is_some_and(|owed| owed.seq <= seq && owed.durable) {
+            peer.has_transient_in_flight &= peer.sent == 0;
+            let Some(owed) = peer.remove_owed(0, self.now.mono_ms) else { break };
+            let cost = owed.message.as_ref().map_or(0, |m| m.cost_bytes());
+            self.budget.recharge(Class::Peers, cost as u64, 0);
+            bytes += u64::from(owed.bytes);
+            done.push(owed.seq);
+        }
+        peer.overtaking.handle_backlog_ack(seq);
+        if let Some(last) = done.last() {
+            peer.record.acked = peer.record.acked.max(Some(*last));
+            self.peers.identity.acked.insert(id);
+        }
+        self.release_outbox_quota(id, done.len() as u64, bytes);
+        for seq in done {
+            self.span_end(Step::Forward(id), self.own_message(seq));
+            self.ledger.delivered += 1;
+            self.journal.delete(Space::Outbox, outbox_key(id, seq));
+            self.journal.release_body(self.own_message(seq));
+        }
+        self.pump(id);
+        if !self.peers.has_leaf_link(id) {
+            self.pass_barriers(id);
+            self.takeover.recheck();
+        }
+    }
+
+    /// Takes messages out of the outbox of a peer that has no link, or none with a hello yet. The caller settles the ledger
+    /// and the message bodies.
+    pub(super) fn take_owed(&mut self, id: NodeId, leaves: impl Fn(&Owed) -> bool) -> Vec<Owed> {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return Vec::new() };
+        (peer.sent, peer.window) = (0, AdaptiveWindow::default());
+        let taken: Vec<Owed> = peer.outbox.iter().filter(|owed| leaves(owed)).cloned().collect();
+        peer.outbox.retain(|owed| !leaves(owed));
+        let (mut bytes, mut cost) = (0, 0);
+        for owed in &taken {
+            peer.overtaking.remove(owed.topic, owed.seq);
+            peer.note_withdrawn(owed.seq);
+            bytes += u64::from(owed.bytes);
+            cost += owed.message.as_ref().map_or(0, |message| message.cost_bytes() as u64);
+            self.journal.delete(Space::Outbox, outbox_key(id, owed.seq));
+        }
+        self.budget.recharge(Class::Peers, cost, 0);
+        self.release_outbox_quota(id, taken.len() as u64, bytes);
+        self.write_peer(id);
+        taken
+    }
+
+    /// Adds messages that are owed, and whose bodies are counted, to an outbox of which nothing was sent on this link.
+    pub(super) fn put_back_owed(&mut self, id: NodeId, mut all: Vec<Owed>) {
+        let limits = self.outbox_limits();
+        let Some(peer) = self.peers.all.get(&id) else { return };
+        let is_there =
+            |owed: &mut Owed| peer.outbox.binary_search_by_key(&owed.seq, |it| it.seq).is_ok();
+        for copy in all.extract_if(.., is_there).collect::<Vec<Owed>>() {
+            self.ledger.delivered += 1;
+            self.journal.release_body(self.own_message(copy.seq));
+        }
+        for owed in all {
+            let Some(peer) = self.peers.all.get_mut(&id) else { return };
+            let (seq, row) = (owed.seq, owed.row(owed.target.as_deref()));
+            peer.overtaking.insert(owed.topic, seq);
+            let changed = peer.quota.add(&limits, owed.bytes.into());
+            peer.sent_upto = peer.sent_upto.max(seq);
+            peer.outbox.push_back(owed);
+            self.peers.full += u32::from(changed == Some(Level::Full));
+            self.outbox_changed(id, changed);
+            self.journal.put(Space::Outbox, outbox_key(id, seq), row);
+            self.journal.hold_for_reading(AfterSync::Outbox { peer: id, seq });
+        }
+        if let Some(peer) = self.peers.all.get_mut(&id) {
+            peer.outbox.make_contiguous().sort_by_key(|owed| owed.seq);
+        }
+    }
+
+    /// Changes the share groups of a message in an outbox.
+    pub(super) fn change_target(&mut self, id: NodeId, seq: u64, target: Option<Arc<EventTarget>>) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) else { return };
+        let owed = &mut peer.outbox[index];
+        self.journal.put(Space::Outbox, outbox_key(id, seq), owed.row(target.as_deref()));
+        (owed.has_target, owed.target) = (target.is_some(), target);
+    }
+
+    /// The share groups or the session that a message is for. `None` also when its row cannot be read.
+    pub(super) fn target_of_owed(&self, id: NodeId, owed: &Owed) -> Option<Arc<EventTarget>> {
+        if !owed.has_target || owed.target.is_some() {
+            return owed.target.clone();
+        }
+        let row = self.journal.store().get(Space::Outbox, &outbox_key(id, owed.seq)).ok()??;
+        shares_of(&self.own_message(owed.seq).to_bytes(), &row)
+    }
+
+    /// Drops the whole outbox of a peer. Returns how many messages were in it.
+    pub(crate) fn drop_outbox(&mut self, id: NodeId) -> usize {
+        let owed = self.take_owed(id, |_| true);
+        for owed in &owed {
+            self.journal.release_body(self.own_message(owed.seq));
+        }
+        self.ledger.drop(DropReason::Drained, owed.len() as u64);
+        self.span_queue_ended(Step::Forward(id), owed.len(), DropReason::Drained);
+        owed.len()
+    }
+
+    /// At start: a row of `Space::Outbox`.
+    pub(crate) fn recover_outbox_row(&mut self, key: &[u8], row: &[u8]) -> Option<()> {
+        let id = NodeId(u64::from_be_bytes(key.get(..8)?.try_into().ok()?));
+        let seq = u64::from_be_bytes(key.get(8..16)?.try_into().ok()?);
+        if key.len() > 16 {
+            return self.recover_held_row(id, seq, row);
+        }
+        let record = record::decode::<OutboxRecord>("outbox", row).ok();
+        let bytes = record.as_ref().and_then(|record| record.bytes).unwrap_or(0);
+        let topic = record.as_ref().and_then(|row| row.topic).map_or(TopicId::UNKNOWN, TopicId);
+        let has_groups = record.as_ref().is_some_and(|record| !record.groups.is_empty());
+        let is_part = record.is_some_and(|record| record.session.is_some());
+        let limits = self.outbox_limits();
+        let peer = self.peers.all.entry(id).or_default();
+        peer.overtaking.insert(topic, seq);
+        peer.sent_upto = seq;
+        peer.outbox.push_back(Owed {
+            has_target: is_part || has_groups,
+            durable: true,
+            is_part,
+            ..Owed::on_disk(seq, bytes, topic, None)
+        });
+        let changed = peer.quota.add(&limits, bytes.into());
+        self.peers.full += u32::from(changed == Some(Level::Full));
+        self.outbox_changed(id, changed);
+        self.ledger.owed += 1;
+        self.journal.count_body(self.own_message(seq));
+        if has_groups {
+            self.watch_stranded(id);
+        }
+        Some(())
+    }
+}
+
+pub(super) fn outbox_key(peer: NodeId, seq: u64) -> Vec<u8> {
+    [peer.0.to_be_bytes(), seq.to_be_bytes()].concat()
+}
+
+pub(super) fn outbox_record(
+    bytes: u32,
+    topic: TopicId,
+    target: Option<&EventTarget>,
+) -> OutboxRecord {
+    let EventTarget { groups, hops, session } = target.cloned().unwrap_or_default();
+    let session = session.map(|part| part.to_vec().into());
+    OutboxRecord { groups, hops, bytes: Some(bytes), session, topic: Some(topic.0), taken: None }
+}
+
+/// Rows of earlier releases are the bare message id when there are no groups.
+fn shares_of(id: &[u8], row: &[u8]) -> Option<Arc<EventTarget>> {
+    if row == id {
+        return None;
+    }
+    target_of(record::decode("outbox", row).ok()?)
+}
+
+pub(super) fn target_of(record: OutboxRecord) -> Option<Arc<EventTarget>> {
+    let OutboxRecord { groups, hops, session, .. } = record;
+    let session = session.map(|part| Vec::from(part).into());
+    (!groups.is_empty() || session.is_some())
+        .then(|| Arc::new(EventTarget { groups, hops, session }))
+}

@@ -1,0 +1,178 @@
+//! Sends the events of an outbox: in order within a window, and ahead of a backlog for topics that have none.
+
+use outpost_membership::{PeerFrame, TOPIC_CURSORS_MAX};
+use outpost_model::NodeId;
+use outpost_telemetry::Step;
+
+use crate::ledger::DropReason;
+use crate::shard::cluster::peers::links::{PEER_WINDOW, PEER_WINDOW_BYTES};
+use crate::shard::cluster::peers::outbox::OwedBody;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{LogLevel, Shard};
+
+/// The first window of a link. It holds fewer than [`PEER_WINDOW`] events, the peer's limit before the hello.
+pub(crate) const PEER_WINDOW_BYTES_MIN: usize = 64 * 1024;
+
+/// Bytes of unacknowledged events for one peer; below this the window follows the acknowledged rate. Lower: a fast, distant link
+/// stays partly idle; higher: relays and the peer must hold more.
+pub(crate) const PEER_WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Largest message that overtakes a backlog. Lower: more topics wait; higher: QoS 0 waits longer behind one message.
+const OVERTAKING_BYTES_MAX: u32 = 128 * 1024;
+
+impl Peer {
+    /// Index of the next event in order, if the window has room. Events that the peer has stored ahead are skipped, except the
+    /// last one, which moves the peer's cursor.
+    fn next_in_order(&self, window_bytes: usize) -> Option<usize> {
+        let has_room = match self.reported_cursors {
+            Some(_) => self.window.in_flight() < window_bytes,
+            None => self.window.in_flight() < PEER_WINDOW_BYTES && self.sent < PEER_WINDOW,
+        };
+        let mut next = None;
+        let unsent = self.outbox.range(self.sent..).take_while(|owed| has_room && owed.durable);
+        for (index, owed) in (self.sent..).zip(unsent) {
+            next = Some(index);
+            if !self.overtaking.is_stored(owed.topic, owed.seq) {
+                break;
+            }
+        }
+        next
+    }
+
+    /// Index of the next event to overtake.
+    fn next_ahead(&mut self, window_bytes: usize, now_ms: u64) -> Option<usize> {
+        let is_backlog = self.outbox.front()?.late_ms <= now_ms;
+        if !is_backlog || self.reported_cursors.is_none() || self.has_transient_in_flight {
+            return None;
+        }
+        loop {
+            let (topic, seq) = self.overtaking.poll(self.last_sent(), window_bytes)?;
+            let index = self.outbox.binary_search_by_key(&seq, |owed| owed.seq).ok()?;
+            let owed = &self.outbox[index];
+            if owed.durable && !owed.is_part && owed.bytes <= OVERTAKING_BYTES_MAX {
+                return Some(index);
+            }
+            self.overtaking.withdraw(topic);
+        }
+    }
+
+    fn last_sent(&self) -> u64 {
+        self.sent.checked_sub(1).map_or(0, |last| self.outbox[last].seq)
+    }
+}
+
+impl Shard {
+    /// The row of an event is synced, so the event may be sent.
+    pub(crate) fn outbox_durable(&mut self, id: NodeId, seq: u64) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let found = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq).ok();
+        let topic = found.map(|index| {
+            let owed = &mut peer.outbox[index];
+            owed.durable = true;
+            owed.target.take_if(|_| owed.message.is_none());
+            owed.topic
+        });
+        while self.send_in_order(id).is_some() {}
+        let behind =
+            self.peers.all.get_mut(&id).filter(|peer| peer.is_up() && peer.last_sent() < seq);
+        if let (Some(peer), Some(topic)) = (behind, topic) {
+            peer.overtaking.nominate(topic);
+            while self.send_ahead(id).is_some() {}
+        }
+    }
+
+    /// Sends what the windows of all peers allow.
+    pub(crate) fn pump_all(&mut self) {
+        let all: Vec<NodeId> = self.peers.every().map(|(id, _)| id).collect();
+        all.into_iter().for_each(|id| self.pump(id));
+    }
+
+    /// Sends what the window allows.
+    pub(crate) fn pump(&mut self, id: NodeId) {
+        while self.send_in_order(id).is_some() {}
+        while self.send_ahead(id).is_some() {}
+    }
+
+    /// Sends one event. `None`: nothing can be sent now.
+    fn send_in_order(&mut self, id: NodeId) -> Option<()> {
+        let (index, (message, target)) =
+            self.load_next(id, |peer, size| peer.next_in_order(size))?;
+        let peer = self.peers.all.get_mut(&id)?;
+        peer.outbox.range_mut(peer.sent..index).for_each(|skipped| skipped.window_bytes = 0);
+        let owed = &mut peer.outbox[index];
+        owed.window_bytes = message.cost_bytes() as u32;
+        peer.window.handle_sent(message.cost_bytes(), self.now.mono_ms);
+        (peer.sent, peer.sent_upto) = (index + 1, peer.sent_upto.max(owed.seq));
+        peer.traffic.events_out += 1;
+        let seq = owed.seq;
+        self.send_event(id, PeerFrame::Event { seq, message, target });
+        Some(())
+    }
+
+    /// Sends one event ahead of the backlog. `None`: nothing can be sent now.
+    fn send_ahead(&mut self, id: NodeId) -> Option<()> {
+        let now_ms = self.now.mono_ms;
+        let (index, (message, target)) =
+            self.load_next(id, |peer, size| peer.next_ahead(size, now_ms))?;
+        let peer = self.peers.all.get_mut(&id)?;
+        let (topic, seq) = (peer.outbox[index].topic, peer.outbox[index].seq);
+        peer.overtaking.handle_sent(topic, seq, message.cost_bytes());
+        peer.sent_upto = peer.sent_upto.max(seq);
+        peer.traffic.events_out += 1;
+        peer.traffic.ahead_out += 1;
+        if peer.overtaking.topics() >= TOPIC_CURSORS_MAX && peer.cursors_full_link != peer.link {
+            peer.cursors_full_link = peer.link;
+            let text = format!(
+                "further topics wait behind the backlog for peer {} (TOPIC_CURSORS_MAX)",
+                self.peer_name(id)
+            );
+            self.log(LogLevel::Warn, text);
+        }
+        self.send_event(id, PeerFrame::EventAhead { seq, message, target });
+        Some(())
+    }
+
+    /// Index and body of the event that `choose` picks for the size of the window. Damaged events are dropped.
+    fn load_next(
+        &mut self,
+        id: NodeId,
+        choose: impl Fn(&mut Peer, usize) -> Option<usize>,
+    ) -> Option<(usize, OwedBody)> {
+        loop {
+            let peer =
+                self.peers.all.get_mut(&id).filter(|peer| peer.phase.has_received_hello())?;
+            let size = peer.window.size(&self.config.peer_window_bytes, self.now.mono_ms);
+            let index = choose(peer, size)?;
+            let owed = &peer.outbox[index];
+            let (seq, has_target, is_part) = (owed.seq, owed.has_target, owed.is_part);
+            let body = if let Some(message) = owed.message.clone() {
+                Ok(Some((message, owed.target.clone())))
+            } else {
+                let target = owed.target.clone(); // newer than the row, if it is there
+                let body = self.read_owed(id, seq, has_target && target.is_none());
+                body.map(|body| body.map(|(message, stored)| (message, target.or(stored))))
+            };
+            match body {
+                Ok(Some((message, target))) => {
+                    if let Some(why) = self.is_void_for_leaf(id, &message) {
+                        self.drop_owed(id, seq, why);
+                        continue;
+                    }
+                    if !is_part {
+                        self.span_resume(Step::Forward(id), &message);
+                    }
+                    return Some((index, (self.for_peer(id, message), target)));
+                }
+                Ok(None) => self.drop_owed(id, seq, DropReason::Damaged),
+                // The message stays in the outbox and is read again with the next event or link.
+                Err(error) => {
+                    self.log(
+                        LogLevel::Warn,
+                        format!("events for peer {} stay on disk: {error}", self.peer_name(id)),
+                    );
+                    return None;
+                }
+            }
+        }
+    }
+}

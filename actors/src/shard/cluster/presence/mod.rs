@@ -1,0 +1,117 @@
+//! Presence in a cluster: a client id is connected once, and a will never follows a later connection of its client.
+//!
+//! ```text
+//!   CONNECT at B ─▶ B's entry replaces A's in the directory ─▶ A closes its connection and publishes the will
+//!                                                             └▶ A confirms the entry ─▶ B sends the CONNACK
+//! ```
+//! When A learns of the later connection only after a crash, a cut or a stall, B has not waited, and A skips the will.
+//! [`outpost_membership::presence`] has the decisions.
+
+pub(crate) mod directory;
+pub(crate) mod late_wills;
+pub(crate) mod predecessor;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use outpost_membership::presence::Rivals;
+use outpost_model::{Hlc, NodeId};
+
+use crate::shard::Shard;
+use crate::shard::cluster::presence::late_wills::HeldWills;
+use crate::shard::cluster::presence::predecessor::WaitingConnack;
+
+#[derive(Debug, Default)]
+pub(crate) struct Presences {
+    /// Sessions with a connection or a pending will. Empty on a node without peers.
+    local: hashbrown::HashMap<u32, Local>,
+    /// Connections that enter the directory if they last: when, the session, and the stamp of the CONNECT.
+    unannounced: VecDeque<(u64, u32, Hlc)>,
+    /// CONNACKs by the node that has to close an earlier connection, the oldest first.
+    waiting: BTreeMap<NodeId, VecDeque<WaitingConnack>>,
+    /// Peers that have sent all their cluster state on the present link.
+    complete: BTreeSet<NodeId>,
+    held: HeldWills,
+    rivals: Rivals,
+    wills_skipped: u64,
+}
+
+/// The connection of a session here.
+#[derive(Debug, Clone, Copy)]
+struct Local {
+    /// Stamp of the CONNECT.
+    since: Hlc,
+    is_announced: bool,
+    /// The client may have moved. Holds the bytes received until then; a further packet ends the doubt.
+    doubt: Option<u64>,
+    /// A later connection has replaced this one in the directory.
+    has_met: bool,
+}
+
+impl Presences {
+    /// Wills that were not published because their client had connected again.
+    pub(crate) fn wills_skipped(&self) -> u64 {
+        self.wills_skipped
+    }
+
+    /// The stamp of a session's last CONNECT.
+    pub(crate) fn since(&self, session: u32) -> Option<Hlc> {
+        self.local.get(&session).map(|local| local.since)
+    }
+
+    /// The stamps that are kept outside the directory.
+    pub(crate) fn stamps(&self) -> impl Iterator<Item = Hlc> {
+        self.local.values().map(|local| local.since).chain(self.held.stamps())
+    }
+
+    pub(crate) fn is_complete(&self, peer: NodeId) -> bool {
+        self.complete.contains(&peer)
+    }
+
+    /// A link to a peer begins, or the peer has sent all its cluster state on that link.
+    pub(crate) fn set_complete(&mut self, peer: NodeId, is_complete: bool) {
+        if is_complete {
+            self.complete.insert(peer);
+        } else {
+            self.complete.remove(&peer);
+        }
+    }
+
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        let announcement = self.unannounced.front().map(|(due_ms, ..)| *due_ms);
+        if announcement.is_none() && self.waiting.is_empty() {
+            return self.held.due_ms();
+        }
+        let connacks = self.waiting.values().filter_map(|all| Some(all.front()?.due_ms));
+        connacks.chain(announcement).chain(self.held.due_ms()).min()
+    }
+}
+
+impl Shard {
+    /// Corrects [`Presences::stamps`] after a clock that was ahead, also in the rows of wills.
+    pub(crate) fn correct_presence(&mut self, right: impl Fn(Hlc) -> Hlc) {
+        for (_, _, since) in &mut self.presence.unannounced {
+            *since = right(*since);
+        }
+        let mut corrected = BTreeSet::new();
+        for (session, local) in &mut self.presence.local {
+            if right(local.since) != local.since {
+                local.since = right(local.since);
+                corrected.insert(*session);
+            }
+        }
+        for session in corrected {
+            self.rewrite_will(session);
+        }
+        self.correct_held_wills(right);
+    }
+
+    /// Continues whatever waits for a time or for a peer.
+    pub(crate) fn continue_presence(&mut self) {
+        if self.presence.due_ms().is_some() {
+            self.announce_due();
+            self.release_connacks();
+            self.release_wills();
+            self.settle();
+        }
+    }
+}

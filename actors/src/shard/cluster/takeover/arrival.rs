@@ -1,0 +1,148 @@
+//! The time after a session has arrived, while other nodes may still forward its messages. See [`crate::shard::cluster::takeover`].
+
+use outpost_model::NodeId;
+
+use crate::record::PartKind;
+use crate::shard::Shard;
+use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState};
+
+impl Shard {
+    /// A client has connected whose session was at another node, which may still send parts.
+    pub(crate) fn expect_after_connect(&mut self, session: u32) {
+        if self.is_alone() {
+            return;
+        }
+        self.keep_receipts_if_lost(session);
+        self.keep_receipts_if_cut(session);
+        if self.expects_more(&self.sessions[session].client_id) {
+            self.expect_more(session);
+        }
+    }
+
+    pub(crate) fn expect_more(&mut self, session: u32) {
+        let stay = self.takeover.migrations.next_step();
+        let arrived = Arrived { stay, ..Arrived::default() };
+        self.takeover.migrations.all.entry(session).or_insert(MigrationState::Arrived(arrived));
+        self.keep_receipts_if_delayed(session);
+        self.takeover.recheck();
+    }
+
+    /// Sends barriers to nodes that may not know the subscriptions of an arrived session yet, and writes to the directory which
+    /// nodes do.
+    pub(crate) fn announce_arrival(&mut self, session: u32, barriers: &mut Asked) {
+        let Some(slot) = self.sessions.get(session) else { return };
+        let client_id = slot.client_id();
+        if !self.expects_more(&client_id) {
+            return self.end_arrival(session, barriers);
+        }
+        self.keep_receipts_if_delayed(session);
+        let migration = self.migration(self.config.node, &client_id);
+        let Some(mut migration) = migration.filter(|migration| !migration.received_from.is_empty())
+        else {
+            return;
+        };
+        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
+        let mut asked = std::mem::take(&mut arrived.asked);
+        let nodes = self.peers.ids().filter(|node| !migration.known_by.contains(node));
+        let mut changed = false;
+        for node in nodes.collect::<Vec<NodeId>>() {
+            let number =
+                *asked.entry(node).or_insert_with(|| self.send_barrier_once(node, barriers));
+            if self.peers.get(node).is_some_and(|peer| peer.has_passed(number)) {
+                migration.known_by.insert(node);
+                changed = true;
+            }
+        }
+        if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+            arrived.asked = asked;
+        }
+        if changed {
+            self.write_migration(&client_id, &migration);
+        }
+    }
+
+    /// No node forwards messages to an arrived session any more. Forwarded messages may still come again from their publishers'
+    /// nodes, so they are remembered until each node has passed a barrier.
+    fn end_arrival(&mut self, session: u32, barriers: &mut Asked) {
+        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
+        if arrived.step.is_some() {
+            return; // its deliveries are not read yet
+        }
+        let mut asked = std::mem::take(&mut arrived.asked);
+        let mut is_over = true;
+        for node in self.peers.ids().collect::<Vec<NodeId>>() {
+            let number =
+                *asked.entry(node).or_insert_with(|| self.send_barrier_once(node, barriers));
+            is_over &= self.peers.get(node).is_none_or(|peer| peer.has_passed(number));
+        }
+        if is_over {
+            self.end_parking(session);
+            self.takeover.migrations.remove(session);
+        } else if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+            arrived.asked = asked;
+        }
+    }
+
+    /// A node has no part of a session, or none any more.
+    pub(super) fn handle_absent(&mut self, client_id: &str, node: NodeId) {
+        if let Some(session) = self.session_of(client_id) {
+            self.takeover.parkings.handle_gone(session, node);
+        }
+        let Some((owner, claim)) = self.session_claim(client_id) else { return };
+        if owner != self.config.node {
+            return; // the new owner asks that node itself
+        }
+        let mut migration = self.migration(owner, client_id).unwrap_or_default();
+        let had_some = migration.received_from.remove(&node);
+        if (migration.gone.insert(node) && claim.from.contains(&node)) || had_some {
+            if migration.received_from.is_empty() {
+                migration.known_by.clear();
+            }
+            self.write_migration(client_id, &migration);
+        }
+        if !self.expects_more(client_id) {
+            match self.session_of(client_id) {
+                Some(session) => {
+                    if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+                        arrived.asked.clear();
+                        self.takeover.recheck();
+                    }
+                }
+                None if !self.is_waiting(client_id) => return self.leave_directory(client_id),
+                None => {}
+            }
+        }
+        self.stop_waiting_for_nodes(client_id, [node; 2]);
+        self.admit_waiting(client_id);
+    }
+
+    /// A node is gone for good, with its parts of sessions.
+    pub(crate) fn expect_nothing_of(&mut self, node: NodeId) {
+        let arriving =
+            self.takeover.migrations.all.keys().filter(|session| !self.is_leaving(**session));
+        let sessions = arriving.filter_map(|session| self.sessions.get(*session));
+        let client_ids: Vec<_> =
+            sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
+        for client_id in client_ids {
+            if let Some(session) = self.session_of(&client_id) {
+                self.keep_receipts_if_delayed(session);
+            }
+            self.handle_absent(&client_id, node);
+        }
+    }
+
+    /// Sends an unsubscription to nodes that still forward messages to an arrived session.
+    pub(crate) fn send_unsubscribed(&mut self, session: u32, filter: &str) {
+        self.close_receipts(session);
+        if self.takeover.migrations.arrived_mut(session).is_none() {
+            return;
+        }
+        let slot = &self.sessions[session];
+        let (client_id, user) = (slot.client_id(), slot.user.clone());
+        let migration = self.migration(self.config.node, &client_id);
+        for node in migration.into_iter().flat_map(|migration| migration.received_from) {
+            let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
+            self.send_part(node, &client_id, user.as_deref(), kind, None);
+        }
+    }
+}

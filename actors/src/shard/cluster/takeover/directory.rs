@@ -1,0 +1,455 @@
+//! The directory: which node owns the session of a client id. Its entries are part of the cluster state, so a client can
+//! continue its session at any node. See [`outpost_membership::takeover`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_membership::{Migration, SessionClaim, TakeoverAction, takeover};
+use outpost_model::peer_clocks::SKEW_LIMIT_MS;
+use outpost_model::{Hlc, LwwStamp, NodeId};
+use outpost_mqtt::packet::ReasonCode;
+
+use crate::ports::Identity;
+use crate::record::{self, MigrationRecord, PartKind, SessionClaimRecord};
+use crate::shard::cluster::peers::cluster_state::OLDEST_STAMP;
+use crate::shard::cluster::peers::custody::LOST;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::presence::directory::CONNECTION;
+use crate::shard::feed::shadow_readers::SHADOW_READER;
+use crate::shard::{LogLevel, Shard};
+
+/// Sessions compared with the directory in one turn. More: a turn takes longer; fewer: the comparison takes longer after a
+/// first link.
+const REVIEWED_AT_ONCE: usize = 512;
+
+/// Prefix of the key for a session's owner; the client id follows.
+pub(super) const SESSION: &str = "session/";
+
+/// Prefix of the key for a [`Migration`]; the owner's node id and the client id follow.
+const MIGRATION: &str = "arrival/";
+
+pub(super) fn session_key(client_id: &str) -> String {
+    format!("{SESSION}{client_id}")
+}
+
+fn migration_key(owner: NodeId, client_id: &str) -> String {
+    format!("{MIGRATION}{}/{client_id}", owner.0)
+}
+
+fn encode(claim: &SessionClaim) -> Bytes {
+    let SessionClaim { user, discards, from, replaces, seq_below, connected_ms } = claim.clone();
+    let (moved, from) = (!from.is_empty(), Some(numbers(&from)));
+    let (replaces, seq_below) = (Some(replaces), Some(seq_below));
+    record::encode(&SessionClaimRecord {
+        user,
+        discards,
+        moved,
+        from,
+        replaces,
+        seq_below,
+        handed_over: None,
+        connected_ms,
+    })
+}
+
+fn numbers(nodes: &BTreeSet<NodeId>) -> Vec<u64> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
+fn nodes(numbers: Vec<u64>) -> BTreeSet<NodeId> {
+    numbers.into_iter().map(NodeId).collect()
+}
+
+impl Shard {
+    /// The owner of a client id's session, as far as known here.
+    pub(crate) fn session_claim(&self, client_id: &str) -> Option<(NodeId, SessionClaim)> {
+        self.stored_claim(client_id).filter(|_| !self.is_local_client(client_id))
+    }
+
+    /// The claim in the directory, even if it does not apply here because the client id is local.
+    fn stored_claim(&self, client_id: &str) -> Option<(NodeId, SessionClaim)> {
+        if self.cluster_state.is_empty() {
+            return None;
+        }
+        let entry = self.cluster_state.entry(&session_key(client_id))?;
+        let record: SessionClaimRecord =
+            record::decode("session claim", entry.value.as_ref()?).ok()?;
+        let SessionClaimRecord { user, discards, from, replaces, seq_below, connected_ms, .. } =
+            record;
+        let from = nodes(from.unwrap_or_default());
+        let (replaces, seq_below) = (replaces.unwrap_or(false), seq_below.unwrap_or(0));
+        Some((
+            entry.stamp.node,
+            SessionClaim { user, discards, from, replaces, seq_below, connected_ms },
+        ))
+    }
+
+    /// The first kept sessions of another node whose client ids begin with `prefix`, with their users.
+    pub fn sessions_at(
+        &self,
+        node: NodeId,
+        prefix: &str,
+        limit: usize,
+    ) -> Vec<(String, Option<String>)> {
+        let prefix = session_key(prefix);
+        let theirs =
+            self.cluster_state.entries(&prefix).filter(|(_, entry)| entry.stamp.node == node);
+        let client_ids = theirs.filter_map(|(key, _)| key.strip_prefix(SESSION));
+        let with_user = |id: &str| Some((id.to_owned(), self.session_claim(id)?.1.user));
+        client_ids.filter_map(with_user).take(limit).collect()
+    }
+
+    /// The client ids whose sessions a node owns, and with `or_had` those that came from there.
+    pub(crate) fn clients_with_sessions_at(&self, node: NodeId, or_had: bool) -> Vec<String> {
+        let all =
+            self.cluster_state.entries(SESSION).filter_map(|(key, _)| key.strip_prefix(SESSION));
+        let is_theirs = |client_id: &&str| {
+            let claim = self.session_claim(client_id);
+            claim.is_some_and(|(owner, claim)| {
+                owner == node || (or_had && claim.from.contains(&node))
+            })
+        };
+        all.filter(is_theirs).map(ToOwned::to_owned).collect()
+    }
+
+    /// Stamp of the owner's claim.
+    pub(crate) fn claimed_at(&self, client_id: &str) -> Option<Hlc> {
+        self.cluster_state.entry(&session_key(client_id)).map(|entry| entry.stamp.hlc)
+    }
+
+    /// Progress of a migration, as the session's new owner has written it.
+    pub(crate) fn migration(&self, owner: NodeId, client_id: &str) -> Option<Migration> {
+        let row = self.cluster_state.get(&migration_key(owner, client_id))?;
+        let record: MigrationRecord = record::decode("migration", row).ok()?;
+        let MigrationRecord { received_from, known_by, gone, seq_below } = record;
+        let (gone, seq_below) = (nodes(gone.unwrap_or_default()), seq_below.unwrap_or(0));
+        Some(Migration {
+            received_from: nodes(received_from),
+            known_by: nodes(known_by),
+            gone,
+            seq_below,
+        })
+    }
+
+    pub(crate) fn write_migration(&mut self, client_id: &str, migration: &Migration) {
+        let Migration { received_from, known_by, gone, seq_below } = migration;
+        let next_seq = self.session_of(client_id).map(|s| self.sessions[s].next_seq);
+        let seq_below = Some(next_seq.unwrap_or(0).max(*seq_below));
+        let (received_from, known_by) = (numbers(received_from), numbers(known_by));
+        let gone = Some(numbers(gone));
+        let row = record::encode(&MigrationRecord { received_from, known_by, gone, seq_below });
+        self.write_state(&migration_key(self.config.node, client_id), Some(row));
+    }
+
+    pub(crate) fn remove_arrival(&mut self, client_id: &str) {
+        let key = migration_key(self.config.node, client_id);
+        if self.cluster_state.get(&key).is_some() {
+            self.write_state(&key, None);
+        }
+    }
+
+    /// Whether this node owns a session and another node may still send parts of it.
+    pub(crate) fn expects_more(&self, client_id: &str) -> bool {
+        let me = self.config.node;
+        self.session_claim(client_id).is_some_and(|(owner, claim)| {
+            let migration = self.migration(me, client_id);
+            owner == me && !takeover::expected_from(&claim, migration.as_ref()).is_empty()
+        })
+    }
+
+    /// Claims a client id for this node. False when the directory is full.
+    pub(crate) fn write_session_claim(&mut self, client_id: &str, claim: &SessionClaim) -> bool {
+        self.write_state(&session_key(client_id), Some(encode(claim)))
+    }
+
+    /// Claims the session of an authenticated client. Returns the linked nodes that may have parts of the session, for which
+    /// the CONNECT waits.
+    pub(crate) fn claim(
+        &mut self,
+        identity: &Identity,
+        clean: bool,
+        stays: bool,
+    ) -> BTreeSet<NodeId> {
+        let (me, client_id) = (self.config.node, &identity.client_id);
+        let no_nodes = BTreeSet::new();
+        if self.is_alone() || self.is_local_client(client_id) {
+            return no_nodes;
+        }
+        let before = self.session_claim(client_id);
+        if clean && !self.cancel_connect(client_id).is_empty() && !stays {
+            self.leave_directory(client_id);
+            return no_nodes;
+        }
+        let from = match &before {
+            Some((owner, claim))
+                if *owner == me
+                    && !clean
+                    && claim.user.as_deref() == identity.user.as_deref()
+                    && !self.is_handed_over(client_id)
+                    // The session of that clean start was lost with the disk.
+                    && (!claim.discards || self.session_of(client_id).is_some()) =>
+            {
+                return self.nodes_waited_for(client_id);
+            }
+            None if !stays => return no_nodes,
+            Some((owner, claim)) if !clean => {
+                let migration = self.migration(*owner, client_id);
+                takeover::sources(me, (*owner, claim), migration.as_ref())
+            }
+            _ => BTreeSet::new(),
+        };
+        let user = identity.user.as_deref().map(ToOwned::to_owned);
+        let replaces = clean && self.gate.owns_client_id(identity);
+        let seq_below = before.map_or(0, |(owner, claim)| {
+            let migration = self.migration(owner, client_id);
+            migration.map_or(0, |migration| migration.seq_below).max(claim.seq_below)
+        });
+        let connected_ms = Some(self.now.wall_ms);
+        let claim = SessionClaim { user, discards: clean, from, replaces, seq_below, connected_ms };
+        self.remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
+        self.takeover.recheck();
+        if !self.write_session_claim(client_id, &claim) {
+            return no_nodes; // the directory is full: the client gets the session of this node
+        }
+        let from = claim.from.into_iter();
+        from.filter(|node| self.peers.get(*node).is_some_and(Peer::shares_state)).collect()
+    }
+
+    /// Removes the entries of a session that has ended here.
+    pub(crate) fn leave_directory(&mut self, client_id: &str) {
+        if self.cluster_state.is_empty() {
+            return; // a node without peers has no directory
+        }
+        if self.stored_claim(client_id).is_some_and(|(owner, _)| owner == self.config.node) {
+            self.write_state(&session_key(client_id), None);
+        }
+        self.remove_arrival(client_id);
+    }
+
+    /// Handles a change of the cluster state by a peer. `before`: the node that wrote the entry last.
+    pub(crate) fn state_changed(&mut self, key: &str, before: Option<NodeId>) {
+        self.departure_changed(key);
+        self.takeover.pending.recheck();
+        if let Some(client_id) = key.strip_prefix(CONNECTION) {
+            return self.connection_changed(client_id, before);
+        }
+        if key.starts_with(SHADOW_READER) {
+            return self.shadow_reader_changed(key);
+        }
+        if key.starts_with(LOST) {
+            if self.cluster_state.get(key).is_some() {
+                self.repeat_requests();
+            }
+            return self.review_all(); // the claims of that node may have come first
+        }
+        self.repeat_entry(key);
+        if let Some(key) = key.strip_prefix(MIGRATION) {
+            self.takeover.recheck();
+            return self.check_arrival(key);
+        }
+        let Some(client_id) = key.strip_prefix(SESSION) else { return };
+        self.forget_lost_owner(client_id);
+        let me = self.config.node;
+        let elsewhere = self.stored_claim(client_id).filter(|(owner, _)| *owner != me);
+        let Some((owner, claim)) = elsewhere else { return self.review(client_id) };
+        if self.is_local_client(client_id) {
+            if claim.from.contains(&me) {
+                self.answer_absent(client_id, owner, BTreeSet::new());
+            }
+            return;
+        }
+        if self.overrule_late_claim(client_id, owner, &claim) {
+            return;
+        }
+        let waited_for = self.cancel_connect(client_id);
+        self.remove_arrival(client_id);
+        if self.session_of(client_id).is_some() {
+            return self.review(client_id);
+        }
+        if !claim.discards && (claim.from.contains(&me) || before == Some(me)) {
+            self.answer_absent(client_id, owner, waited_for);
+        }
+    }
+
+    /// Repeats an entry that a peer sent back, written by this node in a lost life. The answers to it are lost too; with a new
+    /// stamp the other nodes answer again.
+    fn repeat_entry(&mut self, key: &str) {
+        let me = self.config.node;
+        let entry = self.cluster_state.entry(key);
+        if entry.is_none_or(|entry| entry.stamp.node != me || entry.value.is_none()) {
+            return;
+        }
+        let claim = key.strip_prefix(SESSION).and_then(|client_id| self.session_claim(client_id));
+        let expects = claim.is_some_and(|(_, claim)| !claim.from.is_empty());
+        if expects || key.starts_with(&*migration_key(me, "")) {
+            let hlc = self.new_stamp();
+            self.restamp_state(&key.into(), hlc);
+        }
+    }
+
+    /// Checks a migration to another node, and answers an owner that expects parts which this node
+    /// lacks.
+    fn check_arrival(&mut self, key: &str) {
+        let Some((owner, client_id)) = key.split_once('/') else { return };
+        let Ok(owner) = owner.parse().map(NodeId) else { return };
+        let migration = self.migration(owner, client_id).unwrap_or_default();
+        if owner == self.config.node || !migration.received_from.contains(&self.config.node) {
+            return;
+        }
+        let session = self.session_of(client_id);
+        let leaving = session.and_then(|session| self.takeover.migrations.leaving_mut(session));
+        if leaving.is_none_or(|leaving| leaving.to != owner) {
+            self.send_part(owner, client_id, None, PartKind::Gone, None);
+        }
+    }
+
+    /// Answers owners that expect a session this node does not have. An answer may have been lost with the process, or its
+    /// owner was no peer yet.
+    pub(crate) fn answer_owners(&mut self) {
+        let me = self.config.node;
+        let all = self.cluster_state.entries(SESSION);
+        let waits = |client_id: &str| {
+            let (owner, claim) = self.session_claim(client_id)?;
+            let migration = self.migration(owner, client_id);
+            let is_expected = takeover::expected_from(&claim, migration.as_ref()).contains(&me);
+            let is_here = claim.discards || self.session_of(client_id).is_some();
+            (is_expected && !is_here).then(|| (owner, client_id.to_owned()))
+        };
+        let client_ids = all.filter_map(|(key, _)| key.strip_prefix(SESSION));
+        for (owner, client_id) in client_ids.filter_map(waits).collect::<Vec<_>>() {
+            self.send_part(owner, &client_id, None, PartKind::Absent, None);
+        }
+    }
+
+    /// Compares a session with the directory, and keeps, claims, migrates or ends it.
+    pub(crate) fn review(&mut self, client_id: &str) {
+        let Some(session) = self.session_of(client_id) else { return };
+        if self.peers.is_empty() {
+            return;
+        }
+        if self.is_local_client(client_id) {
+            return self.leave_directory(client_id); // claimed before the id became local
+        }
+        self.review_presence(session);
+        let slot = &self.sessions[session];
+        let (user, is_durable, is_here) = (slot.user.clone(), slot.durable, slot.conn.is_some());
+        let entry = self.session_claim(client_id);
+        let entry = entry.as_ref().map(|(owner, claim)| (*owner, claim));
+        let action = match takeover::action_for(self.config.node, user.as_deref(), entry) {
+            // A new node finds the clean start of a lost node, which is older than the connection here.
+            TakeoverAction::End(owner) if is_here && is_durable && !self.peers.contains(owner) => {
+                TakeoverAction::Claim
+            }
+            // The same after the client has left. The session waits until that node is linked or forgotten.
+            TakeoverAction::End(owner) if !self.was_peer(owner) && self.may_be_newer(session) => {
+                TakeoverAction::MoveTo(owner)
+            }
+            action => action,
+        };
+        if let TakeoverAction::MoveTo(node) | TakeoverAction::End(node) = action {
+            let hlc = self.claimed_at(client_id).unwrap_or_default();
+            self.skip_will_before_claim(session, LwwStamp { hlc, node });
+        }
+        match action {
+            TakeoverAction::Keep if self.expects_more(client_id) => self.expect_more(session),
+            TakeoverAction::Keep => {}
+            TakeoverAction::Claim if self.is_leaving(session) => self.end_session(session),
+            TakeoverAction::Claim if is_durable => {
+                // When two nodes meet for the first time, the session belongs to the node that the client is connected to.
+                let hlc = if is_here { self.new_stamp() } else { OLDEST_STAMP };
+                let user = user.as_deref().map(ToOwned::to_owned);
+                let seq_below = self.sessions[session].next_seq;
+                let claim = SessionClaim { user, seq_below, ..SessionClaim::default() };
+                self.write_state_at(hlc, &session_key(client_id), Some(encode(&claim)));
+            }
+            // A new node has served the client before it had the directory.
+            TakeoverAction::MoveTo(lost)
+                if is_durable && self.is_forgotten(lost) && !self.is_leaving(session) =>
+            {
+                self.keep_receipts(session, [lost], [lost]);
+                self.adopt(session, lost);
+            }
+            TakeoverAction::MoveTo(to) if self.awaits_other_claims(client_id, to) => {}
+            TakeoverAction::MoveTo(to) => self.migrate_out(session, to),
+            TakeoverAction::End(owner) => {
+                let text = "the client has begun anew at another node";
+                self.log(
+                    LogLevel::Info,
+                    format!("client {client_id:?} ends here: {text} ({owner})"),
+                );
+                self.close_session(session, text);
+                if let Some(session) = self.session_of(client_id) {
+                    self.end_session(session);
+                }
+            }
+            TakeoverAction::Claim | TakeoverAction::OtherUser(_) => {}
+        }
+    }
+
+    /// Whether the client of a waiting session may have been here after the claim in the directory.
+    fn may_be_newer(&self, session: u32) -> bool {
+        let slot = &self.sessions[session];
+        let Some(expires_ms) = slot.expires_ms.get() else { return false };
+        let away_ms =
+            (self.now.mono_ms + u64::from(slot.expiry_s) * 1_000).saturating_sub(expires_ms);
+        let left_ms = self.wall_now().wall_ms.saturating_sub(away_ms);
+        self.claimed_at(&slot.client_id).is_some_and(|stamp| stamp.ms() < left_ms + SKEW_LIMIT_MS)
+    }
+
+    /// Closes the connection of a session that another node has taken over.
+    pub(crate) fn close_session(&mut self, session: u32, why: &'static str) {
+        if let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) {
+            self.report_takeover(conn, why);
+            self.close(conn, ReasonCode::SessionTakenOver, why);
+            self.run_cells();
+        }
+    }
+
+    /// Begins to compare all sessions with the directory, some at a time.
+    pub(crate) fn review_all(&mut self) {
+        self.takeover.pending.review_from = (!self.sessions.is_empty()).then_some(0);
+    }
+
+    pub(crate) fn review_due_ms(&self) -> Option<u64> {
+        let is_due = self.takeover.pending.review_from.is_some()
+            || self.takeover.migrations.is_due()
+            || self.takeover.pending.is_due;
+        is_due.then_some(self.now.mono_ms).or(self.takeover.parkings.due_ms(self.now.mono_ms))
+    }
+
+    pub(crate) fn review_timeout(&mut self) {
+        let Some(from) = self.takeover.pending.review_from else { return };
+        let upto = (from + REVIEWED_AT_ONCE).min(self.sessions.end() as usize);
+        for index in from..upto {
+            if let Some(slot) = self.sessions.get(index as u32) {
+                let client_id = slot.client_id();
+                self.review(&client_id);
+                self.run_cells();
+            }
+        }
+        self.takeover.pending.review_from = (upto < self.sessions.end() as usize).then_some(upto);
+    }
+
+    /// Removes the directory entries of a node that is gone for good.
+    pub(crate) fn forget_session_claims(&mut self, node: NodeId) {
+        let keeps_sessions = self.holds_for(node); // their clients still get the held messages
+        let of_node = format!("{MIGRATION}{}/", node.0);
+        let is_theirs = |key: &str, writer| {
+            let is_session =
+                key.starts_with(&*of_node) || (key.starts_with(SESSION) && writer == node);
+            let is_of_node = key.starts_with(CONNECTION) || key.starts_with(SHADOW_READER);
+            (is_session && !keeps_sessions) || (is_of_node && writer == node)
+        };
+        let all = self.cluster_state.entries("").filter(|(_, entry)| entry.value.is_some());
+        let theirs = all.filter(|(key, entry)| is_theirs(key, entry.stamp.node));
+        let theirs: Vec<Arc<str>> = theirs.map(|(key, _)| Arc::clone(key)).collect();
+        for key in theirs {
+            self.remove_in_place(&key);
+        }
+        self.keep_sessions_of(node);
+        self.expect_nothing_of(node);
+        self.takeover.recheck();
+        self.review_all();
+    }
+}

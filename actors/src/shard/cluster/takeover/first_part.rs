@@ -1,0 +1,99 @@
+//! Parts of a session that this node does not have yet. See [`crate::shard::cluster::takeover`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use outpost_membership::takeover::may_take_over;
+use outpost_model::{Message, NodeId};
+
+use crate::ports::Identity;
+use crate::record::{PartKind, SessionPart};
+use crate::shard::Shard;
+use crate::shard::cluster::takeover::migrate_in::{SEQ_MAX, received_of};
+use crate::shard::cluster::takeover::migrations::{Arriving, MigrationState};
+use crate::shard::session::slot::Deadline;
+
+impl Shard {
+    /// Handles a part of a session that is not here: it begins, went to another node, or has ended.
+    pub(super) fn receive_without_session(
+        &mut self,
+        via: NodeId,
+        part: SessionPart,
+        message: &Arc<Message>,
+    ) {
+        let owner = self.session_claim(&part.client_id).map(|(owner, _)| owner);
+        match (owner, &part.kind) {
+            (_, PartKind::Unsubscribed { .. }) => {}
+            (Some(owner), kind) if owner != self.config.node => {
+                let of = matches!(kind, PartKind::Delivery { .. }).then_some(&**message);
+                self.send_whole_part(owner, &part, of);
+            }
+            (Some(_), PartKind::Begin { .. }) => self.begin_arrival(part),
+            // The claim was lost with this node's earlier store, and the peer's copy of the claim may come after the parts.
+            (None, PartKind::Begin { .. }) if self.is_of_lost_store(&part) => {
+                self.begin_arrival(part)
+            }
+            (_, PartKind::Delivery { .. }) => self.reject_part(&part.kind, message),
+            (_, PartKind::End { .. }) => {
+                self.stop_waiting_for_nodes(&part.client_id, [via, NodeId(part.node)]);
+                self.admit_waiting(&part.client_id);
+            }
+            _ => {}
+        }
+    }
+
+    /// Opens the session for a delivery whose first part went on to another node before the client came back here.
+    /// The session has the longest expiry interval until the client's CONNECT completes.
+    pub(super) fn open_without_begin(&mut self, part: &SessionPart) {
+        let (client_id, user) = (&*part.client_id, part.user.as_deref());
+        if self.session_of(client_id).is_some() {
+            return;
+        }
+        let Some((owner, claim)) = self.session_claim(client_id) else { return };
+        if owner != self.config.node
+            || claim.discards
+            || !may_take_over(user, claim.user.as_deref())
+        {
+            return;
+        }
+        let roles = self.roles_of_waiting(client_id);
+        let session = self.new_session(&Identity {
+            client_id: client_id.into(),
+            user: user.map(Into::into),
+            roles,
+        });
+        self.set_expiry(session, self.config.session.session_expiry_s_max.max(1));
+        self.sessions[session].next_seq = claim.seq_below.clamp(1, SEQ_MAX);
+        // The subscriptions that follow lie below the mount point already.
+        let mount = self.gate.mount_point(&self.sessions[session].identity());
+        self.sessions[session].set_mount(mount);
+        self.keep_session(session, false);
+    }
+
+    fn begin_arrival(&mut self, part: SessionPart) {
+        let SessionPart { client_id, user, kind, node, .. } = part;
+        let PartKind::Begin { expiry_s, next_seq, received, rights, absence, checksums, will } =
+            kind
+        else {
+            return;
+        };
+        let (client_id, user) = (client_id.into(), user.map(Into::into));
+        let session = self.new_session(&Identity { client_id, user, roles: Vec::new() });
+        self.sessions[session].restore_rights(rights);
+        let stay = self.takeover.migrations.next_step();
+        let arriving = Arriving { from: NodeId(node), taken: BTreeSet::new(), stay };
+        self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));
+        self.set_expiry(session, expiry_s.max(1));
+        let expires_ms = self.now.mono_ms + u64::from(expiry_s) * 1000;
+        let slot = &mut self.sessions[session];
+        slot.next_seq = next_seq.clamp(1, SEQ_MAX);
+        slot.expires_ms = Deadline::at(expires_ms);
+        self.write_session(session, Some(self.now.wall_ms));
+        self.arm_session(session);
+        self.write_all_received(session, &received_of(&received, checksums));
+        self.receive_absence(session, absence);
+        self.keep_receipts_if_delayed(session);
+        self.begin_parking(session);
+        self.receive_will(session, will);
+    }
+}

@@ -1,0 +1,200 @@
+//! Handovers: the claims by which the heir of a leaving node takes sessions whose clients are away.
+//!
+//! No client has connected, so a handover must lose against every CONNECT. Its stamp lies just above the entry that it
+//! replaces. A node with a slow clock may stamp a CONNECT no higher, and then defends its connection.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_membership::takeover;
+use outpost_model::{Hlc, LwwEntry, NodeId};
+
+use crate::record::{self, SessionClaimRecord};
+use crate::shard::Shard;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::takeover::directory::{SESSION, session_key};
+use crate::shard::cluster::takeover::migrations::MigrationState;
+
+fn decode(entry: &LwwEntry<Bytes>) -> Option<SessionClaimRecord> {
+    record::decode("session claim", entry.value.as_ref()?).ok()
+}
+
+fn is_handover(entry: &LwwEntry<Bytes>) -> bool {
+    decode(entry).is_some_and(|claim| claim.handed_over == Some(true))
+}
+
+impl Shard {
+    /// The client ids whose sessions a node owns. Walks through the whole directory.
+    pub(crate) fn client_ids_of(&self, node: NodeId) -> impl Iterator<Item = String> {
+        let all = self.cluster_state.entries(SESSION);
+        let theirs = all.filter(move |(_, it)| it.stamp.node == node && it.value.is_some());
+        theirs.filter_map(|(key, _)| Some(key.strip_prefix(SESSION)?.to_owned()))
+    }
+
+    /// Claims a session of a leaving node. False when that node is not the owner any more, or when another user has
+    /// the client id here.
+    pub(crate) fn claim_for_handover(&mut self, client_id: &str, leaving: NodeId) -> bool {
+        let before = self.session_claim(client_id).filter(|(owner, _)| *owner == leaving);
+        let (Some((_, before)), Some(stamp)) = (before, self.claimed_at(client_id)) else {
+            return false;
+        };
+        let session = self.session_of(client_id);
+        if session.is_some_and(|session| !self.is_leaving(session)) {
+            return false;
+        }
+        let migration = self.migration(leaving, client_id);
+        let from = takeover::sources(self.config.node, (leaving, &before), migration.as_ref());
+        let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below);
+        let claim = SessionClaimRecord {
+            user: before.user,
+            moved: true,
+            from: Some(from.iter().map(|node| node.0).collect()),
+            seq_below: Some(seq_below),
+            handed_over: Some(true),
+            ..SessionClaimRecord::default()
+        };
+        self.remove_arrival(client_id);
+        let is_claimed =
+            self.write_above(stamp, &session_key(client_id), Some(record::encode(&claim)));
+        if let Some(session) = session.filter(|_| is_claimed) {
+            self.keep_session(session, true);
+        }
+        is_claimed
+    }
+
+    /// Whether this node has claimed a session that the leaving node has not sent completely.
+    pub(crate) fn awaits_handover(&self, client_id: &str, leaving: NodeId) -> bool {
+        let me = self.config.node;
+        let has_answered = self
+            .migration(me, client_id)
+            .is_some_and(|it| it.received_from.contains(&leaving) || it.gone.contains(&leaving));
+        !has_answered
+            && self
+                .session_claim(client_id)
+                .is_some_and(|(owner, claim)| owner == me && claim.from.contains(&leaving))
+    }
+
+    /// Whether a leaving session still forwards the messages of one of these nodes, or has parts to send.
+    pub(crate) fn forwards_for(&self, session: u32, is_awaited: impl Fn(NodeId) -> bool) -> bool {
+        match self.takeover.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(it)) => {
+                is_awaited(it.to) && it.senders.keys().any(|node| is_awaited(*node))
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the owner of a session has claimed it without a CONNECT.
+    pub(crate) fn is_handed_over(&self, client_id: &str) -> bool {
+        self.cluster_state.entry(&session_key(client_id)).is_some_and(is_handover)
+    }
+
+    /// Prepares a session that is about to migrate. After a handover the client is still away, so the session keeps
+    /// the rest of its expiry interval, and its delayed will is not canceled. Returns whether the will moves along.
+    pub(crate) fn prepare_handover(&mut self, session: u32, heir: NodeId) -> bool {
+        let slot = &self.sessions[session];
+        if !self.is_handed_over(&slot.client_id) {
+            return false;
+        }
+        if let Some(expires_ms) = slot.expires_ms.get() {
+            let left_s = expires_ms.saturating_sub(self.now.mono_ms).div_ceil(1_000);
+            self.set_expiry(session, u32::try_from(left_s).unwrap_or(u32::MAX).max(1));
+        }
+        let takes_wills = self.serves_clients(heir).is_some();
+        if !takes_wills {
+            self.publish_will(session);
+        }
+        takes_wills
+    }
+
+    /// Whether a session that an heir has claimed still stays here, until the other nodes that serve clients know the claim. One
+    /// of them may have claimed the session for its client at the same moment, and the queue would take two ways.
+    pub(super) fn awaits_other_claims(&mut self, client_id: &str, heir: NodeId) -> bool {
+        let is_new = self.session_of(client_id).is_some_and(|session| !self.is_leaving(session));
+        if !is_new || !self.is_handed_over(client_id) {
+            self.takeover.pending.handovers.remove(client_id);
+            return false;
+        }
+        let all = &mut self.takeover.pending.handovers;
+        let mark = *all.entry(client_id.to_owned()).or_insert(self.cluster_state.last_seq());
+        let lacks_claim = |node| {
+            node != heir
+                && self.serves_clients(node) == Some(true)
+                && !self.has_stored_state(node, mark)
+        };
+        let waits = self.peers.ids().any(lacks_claim);
+        if !waits {
+            self.takeover.pending.handovers.remove(client_id);
+        }
+        waits
+    }
+
+    /// Whether the heir of a session is still getting it from a linked node.
+    pub(super) fn is_being_handed_over(&self, client_id: &str) -> bool {
+        let claim = self.session_claim(client_id).filter(|_| self.is_handed_over(client_id));
+        let Some((heir, claim)) = claim else { return false };
+        let is_linked = |node: &NodeId| self.peers.get(*node).is_some_and(Peer::shares_state);
+        let is_reached = |node: &NodeId| *node == self.config.node || is_linked(node);
+        let migration = self.migration(heir, client_id);
+        // The earlier node keeps forwarding for as long as a member is away.
+        let awaits_only_absent = |node: &NodeId| {
+            migration.as_ref().is_some_and(|it| {
+                it.received_from.contains(node)
+                    && self.peers.ids().any(|peer| !is_linked(&peer))
+                    && self.peers.ids().filter(is_linked).all(|peer| it.known_by.contains(&peer))
+            })
+        };
+        let mut expected = takeover::expected_from(&claim, migration.as_ref()).into_iter();
+        is_reached(&heir)
+            && expected.any(|node| {
+                is_linked(&node) && self.is_leaving_cluster(node) && !awaits_only_absent(&node)
+            })
+    }
+
+    /// Whether the new owner of a leaving session has all of it, and these nodes send its messages there.
+    pub(crate) fn is_known_at(
+        &self,
+        session: u32,
+        mut nodes: impl Iterator<Item = NodeId>,
+    ) -> bool {
+        let (Some(to), Some(true)) = self.leaving_record(session) else { return false };
+        self.migration(NodeId(to), &self.sessions[session].client_id).is_some_and(|migration| {
+            migration.received_from.contains(&self.config.node)
+                && nodes.all(|node| migration.known_by.contains(&node))
+        })
+    }
+
+    /// Looks at an entry of a peer before it is merged. If it is a handover for a client that is connected here, the
+    /// claim of this node gets a later stamp. Returns whether the entry is a handover.
+    pub(crate) fn defend_connection(&mut self, key: &Arc<str>, entry: &LwwEntry<Bytes>) -> bool {
+        let Some(client_id) = key.strip_prefix(SESSION).filter(|_| is_handover(entry)) else {
+            return false;
+        };
+        let is_connected = self.is_waiting(client_id)
+            || self.session_of(client_id).is_some_and(|s| self.sessions[s].conn.is_some());
+        let ours = self.cluster_state.entry(key).filter(|it| it.stamp.node == self.config.node);
+        let would_lose = ours.is_some_and(|ours| {
+            // A clean start before the last CONNECT at the leaving node must not discard the later session.
+            let is_outdated = ours.stamp.hlc.0.saturating_add(1) < entry.stamp.hlc.0;
+            ours.stamp < entry.stamp && decode(ours).is_some_and(|it| !(it.discards && is_outdated))
+        });
+        if is_connected && would_lose {
+            let hlc = self.new_stamp();
+            self.restamp_state(key, hlc);
+        }
+        true
+    }
+
+    /// Removes an entry with a stamp just above its own, so that a later write that is still on its way wins.
+    pub(crate) fn remove_in_place(&mut self, key: &str) {
+        let entry = self.cluster_state.entry(key).filter(|entry| entry.value.is_some());
+        if let Some(stamp) = entry.map(|entry| entry.stamp.hlc) {
+            self.write_above(stamp, key, None);
+        }
+    }
+
+    fn write_above(&mut self, stamp: Hlc, key: &str, value: Option<Bytes>) -> bool {
+        self.new_stamp(); // the next stamp of this node must be later than this write
+        self.write_state_at(Hlc(stamp.0.saturating_add(1)), key, value)
+    }
+}

@@ -1,0 +1,490 @@
+//! Migration of sessions from other nodes. See [`crate::shard::cluster::takeover`].
+
+use std::sync::Arc;
+
+use outpost_membership::repeats::{Evidence, Given, Verdict};
+use outpost_membership::takeover::may_take_over;
+use outpost_model::{Message, NodeId, QoS, TopicFilter};
+use outpost_mqtt::packet::PacketId;
+use outpost_mqtt::received::ReceivedId;
+use outpost_mqtt::session::Session;
+use outpost_mqtt::window::{Delivery, Outbound, SendProgress, packet_id_of};
+use outpost_store::Space;
+
+use crate::ledger::DropReason;
+use crate::ports::is_bound_to_node;
+use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
+use crate::session::SessionMsg;
+use crate::shard::cluster::takeover::given::given_of;
+use crate::shard::cluster::takeover::migrations::{Arrived, Leaving, MigrationState};
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::routing::deliver::Outgoing;
+use crate::shard::routing::subscribe::options_of;
+use crate::shard::session::queue::queue_key;
+use crate::shard::{LogLevel, NAME_BYTES_MAX, Shard};
+
+/// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
+/// above.
+pub(super) const SEQ_MAX: u64 = 1 << 62;
+
+impl Shard {
+    /// Handles a part of a session from another node.
+    pub(crate) fn receive_part(&mut self, from: NodeId, bytes: &[u8], message: &Arc<Message>) {
+        let part: SessionPart = match record::decode("session part", bytes) {
+            Ok(part) => part,
+            Err(error) => {
+                return self
+                    .log(LogLevel::Warn, format!("from peer {}: {error}", self.peers.name(from)));
+            }
+        };
+        let is_delivery = matches!(part.kind, PartKind::Delivery { .. });
+        if is_delivery {
+            self.ledger.accept(true, false, false);
+            self.takeover.absences.last_part = Some((message.id, None));
+        }
+        // The claim of a clean start may be that of the lost session, whose messages were requested.
+        let is_requested = self.is_of_request(&part);
+        let is_bound = is_bound_to_node(&part.client_id) && !is_requested;
+        if part.client_id.len() > NAME_BYTES_MAX || is_bound {
+            if is_delivery {
+                self.ledger.drop_unqueued(DropReason::Refused, 1);
+            }
+            let text = format!(
+                "peer {} passes on a session no client can have; it is left out",
+                self.peers.name(from)
+            );
+            return self.log(LogLevel::Warn, text);
+        }
+        if is_delivery {
+            self.open_without_begin(&part);
+        }
+        match (self.session_of(&part.client_id), part.kind) {
+            (_, PartKind::Absent) => self.handle_absent(&part.client_id, from),
+            (_, kind @ PartKind::Wanted { .. }) => {
+                self.handle_wanted(from, SessionPart { kind, ..part });
+            }
+            (_, PartKind::Served { lost, number }) => {
+                self.handle_served(&part.client_id, (from, NodeId(lost)), number);
+            }
+            (_, PartKind::Gone) if from != NodeId(part.node) => {} // the owner asks that node itself
+            (_, PartKind::Gone) => self.handle_absent(&part.client_id, from),
+            (None, PartKind::Parked | PartKind::Senders { .. }) => {}
+            (Some(session), PartKind::Parked) => self.handle_parked(session, from),
+            (Some(session), PartKind::Senders { nodes }) => {
+                self.takeover.parkings.handle_report(session, from, &nodes);
+            }
+            (None, kind) => {
+                self.receive_without_session(from, SessionPart { kind, ..part }, message)
+            }
+            (Some(session), kind) => {
+                let client_id = &part.client_id;
+                let user = self.sessions[session].user.as_deref();
+                if !may_take_over(part.user.as_deref(), user) {
+                    self.reject_part(&kind, message);
+                    return self.log(LogLevel::Warn, format!("peer {} passes on a session of client {client_id:?}, which is another user's here; it is left out", self.peers.name(from)));
+                }
+                if self.is_discarded(session) && !is_requested {
+                    return self.reject_part(&kind, message);
+                }
+                let node = NodeId(part.node);
+                let kind = match part.copied {
+                    Some(true) => self.without_copies((node, session), kind, message),
+                    _ => Some(kind),
+                };
+                let Some(kind) = kind else { return };
+                self.receive_for(session, (from, node), kind, message);
+            }
+        }
+    }
+
+    /// Whether a session began with a clean start, so that parts from other nodes are dropped.
+    fn is_discarded(&self, session: u32) -> bool {
+        match self.session_claim(&self.sessions[session].client_id) {
+            Some((owner, claim)) => owner == self.config.node && claim.discards,
+            None => !self.sessions[session].durable,
+        }
+    }
+
+    /// Drops a part. A delivery that came through a share group goes to another member of the group.
+    pub(super) fn reject_part(&mut self, kind: &PartKind, message: &Arc<Message>) {
+        let PartKind::Delivery { seq, record } = kind else { return };
+        self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
+        // With a sequence number it may have been sent, and a QoS 2 message must not reach a second client.
+        if (*seq == 0 || record.qos < QoS::ExactlyOnce as u8)
+            && let Some(delivery) = delivery_of(0, record, message)
+        {
+            self.reroute(&delivery, true);
+            self.run_cells();
+        }
+    }
+
+    fn receive_for(
+        &mut self,
+        session: u32,
+        (via, from): (NodeId, NodeId),
+        kind: PartKind,
+        message: &Arc<Message>,
+    ) {
+        match kind {
+            PartKind::Begin { received, checksums, next_seq, absence, will, .. } => {
+                self.receive_will(session, will);
+                self.receive_absence(session, absence);
+                // If the session goes back there, no packet id may be used that its client still holds.
+                let slot = &mut self.sessions[session];
+                slot.next_seq = slot.next_seq.max(next_seq.min(SEQ_MAX));
+                self.take_back_received(session, &received_of(&received, checksums));
+            }
+            PartKind::Absent
+            | PartKind::Gone
+            | PartKind::Wanted { .. }
+            | PartKind::Served { .. }
+            | PartKind::Parked
+            | PartKind::Senders { .. } => {}
+            PartKind::Delivery { seq, record } => {
+                let number = self.sessions[session].number;
+                if seq == 0 && self.park_forwarded((session, from), &record, message) {
+                    return;
+                }
+                if self.slot_of(session, number).is_none() {
+                    return self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
+                }
+                self.receive_delivery(session, seq, record, message);
+            }
+            PartKind::End { subscriptions, given, ahead, notified, runs, reports } => {
+                self.takeover.parkings.handle_end(session, from, reports == Some(true));
+                self.add_notified(session, &notified.unwrap_or_default());
+                self.receive_receipts(session, runs);
+                self.arrive(session, (via, from), subscriptions, given_of(given, ahead));
+            }
+            PartKind::Unsubscribed { filter } => {
+                if self.is_leaving(session) {
+                    self.remove_subscription(session, &filter);
+                }
+            }
+        }
+    }
+
+    /// `seq`: the sequence number at the earlier node, or 0 for a forwarded message.
+    pub(super) fn receive_delivery(
+        &mut self,
+        session: u32,
+        seq: u64,
+        record: DeliveryRecord,
+        message: &Arc<Message>,
+    ) {
+        let origin = record.is_original.map(|_| (record.node, record.seq));
+        self.takeover.absences.last_part = Some((message.id, origin));
+        // With another packet id, the client would accept the message again and never release the old id.
+        let holds_id = holds_id(seq, &record);
+        let is_repeat = match self.decide_forwarded(session, &record, &message.topic, holds_id) {
+            Verdict::Repeat(Evidence::Receipt) => return, // it has a counter of its own
+            Verdict::Repeat(_) => return self.ledger.drop_unqueued(DropReason::Looped, 1),
+            verdict => verdict == Verdict::ReleaseOnly,
+        };
+        if record.is_will.is_some() {
+            self.retained.note_will(message.id);
+        }
+        if self.feeds.contains(session) {
+            self.enqueue_feed(session, message, None);
+        } else if self.has_left(session) {
+            self.forward_delivery(session, if holds_id { seq } else { 0 }, record, message);
+        } else if record.share.is_none()
+            && self.is_second_copy(session, NodeId(record.node), message)
+        {
+            self.ledger.drop_unqueued(DropReason::Looped, 1);
+        } else if self.keeps_seq(session, seq) || (holds_id && self.is_free(session, seq)) {
+            let record = if is_repeat { record.at(SendProgress::Released) } else { record };
+            self.insert_delivery(session, seq, &record, message);
+        } else if is_repeat {
+            self.ledger.drop_unqueued(DropReason::Looped, 1);
+        } else {
+            self.append_delivery(session, (&record, seq != 0), message);
+        }
+    }
+
+    /// Stores the unfinished QoS 2 packet ids of a session that comes back, before its client may connect.
+    fn take_back_received(&mut self, session: u32, received: &[ReceivedId]) {
+        let is_here = self.sessions[session].conn.is_some();
+        let step = self.takeover.migrations.next_step();
+        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
+        if is_here || arrived.back.is_none() {
+            return; // the client has begun a new session since
+        }
+        arrived.step = Some(step);
+        self.write_all_received(session, received);
+        self.journal.hold_for_reading(AfterSync::Arrive { session, step });
+    }
+
+    pub(super) fn write_all_received(&mut self, session: u32, received: &[ReceivedId]) {
+        received.iter().for_each(|one| self.write_received_row(session, *one, true));
+    }
+
+    /// Whether a delivery can keep its sequence number: the number is free here, and the session has not been read past it.
+    fn keeps_seq(&mut self, session: u32, seq: u64) -> bool {
+        let slot = &self.sessions[session];
+        if seq == 0 || seq > SEQ_MAX || slot.conn.is_some() {
+            return false;
+        }
+        match self.takeover.migrations.all.get_mut(&session) {
+            Some(MigrationState::Arriving(arriving)) => arriving.taken.insert(seq),
+            Some(MigrationState::Arrived(Arrived { step, back: Some((below, taken)), .. })) => {
+                let body = self.scheduler.session(slot.cell);
+                let is_cold = body.is_some_and(|body| body.outbound.cold().start <= seq);
+                seq < *below && (step.is_some() || is_cold) && taken.insert(seq)
+            }
+            _ => false,
+        }
+    }
+
+    /// Inserts a delivery with its sequence number, and so with its packet id.
+    fn insert_delivery(
+        &mut self,
+        session: u32,
+        seq: u64,
+        record: &DeliveryRecord,
+        message: &Arc<Message>,
+    ) {
+        let Some(delivery) = delivery_of(seq, record, message) else {
+            return self.ledger.drop_unqueued(DropReason::Damaged, 1);
+        };
+        let progress = record.progress();
+        self.ledger.owed += 1;
+        let cost_bytes = message.cost_bytes() as u64;
+        let slot = &mut self.sessions[session];
+        slot.next_seq = slot.next_seq.max(seq + 1);
+        slot.queued += 1;
+        slot.note_qos(delivery.qos);
+        slot.queued_bytes += cost_bytes;
+        let (cell, is_here) = (slot.cell, slot.conn.is_some());
+        self.add_to_node_queue(cost_bytes);
+        self.charge_queue(session);
+        self.mark_queue(session);
+        self.write_delivery(session, &delivery, progress);
+        self.journal.need_body(message);
+        // Later rows may be on disk earlier, so the client waits until all can be read.
+        let step = self.takeover.migrations.next_step();
+        if let Some(arrived) = self.takeover.migrations.arrived_mut(session).filter(|_| !is_here) {
+            arrived.step = Some(step);
+            self.journal.hold_for_reading(AfterSync::Arrive { session, step });
+        } else if !self.is_migrating(session) {
+            self.send(cell, SessionMsg::Restored(delivery, progress));
+            self.run_cells();
+        }
+    }
+
+    /// Whether a sequence number of a session is free, and its packet id not in use.
+    fn is_free(&self, session: u32, seq: u64) -> bool {
+        if matches!(self.takeover.migrations.all.get(&session), Some(MigrationState::Arriving(_))) {
+            return false; // `Shard::keeps_seq` has decided
+        }
+        let slot = &self.sessions[session];
+        let key = queue_key(slot.number, seq);
+        let id = packet_id_of(seq);
+        let has_id = |body: &Session| body.outbound.iter().any(|(d, _)| packet_id_of(d.seq) == id);
+        let is_hot = self.scheduler.session(slot.cell).is_some_and(has_id);
+        !is_hot && self.journal.store().get(Space::Queues, &key).is_ok_and(|row| row.is_none())
+    }
+
+    /// Whether all of a session was sent to another node.
+    fn has_left(&self, session: u32) -> bool {
+        matches!(
+            self.takeover.migrations.all.get(&session),
+            Some(MigrationState::Leaving(Leaving { phase, .. })) if phase.has_sent_all()
+        )
+    }
+
+    /// Forwards a delivery to the new node of a session that has left.
+    fn forward_delivery(
+        &mut self,
+        session: u32,
+        seq: u64,
+        record: DeliveryRecord,
+        message: &Arc<Message>,
+    ) {
+        let Some(to) = self.takeover.migrations.leaving_mut(session).map(|leaving| leaving.to)
+        else {
+            return;
+        };
+        let slot = &self.sessions[session];
+        let (client_id, user) = (slot.client_id(), slot.user.clone());
+        let kind = PartKind::Delivery { seq, record };
+        self.send_part(to, &client_id, user.as_deref(), kind, Some(message));
+    }
+
+    /// Appends a delivery to a session that has later ones already. `part` says whether the delivery was queued.
+    fn append_delivery(
+        &mut self,
+        session: u32,
+        part: (&DeliveryRecord, bool),
+        message: &Arc<Message>,
+    ) {
+        let (record, _) = part;
+        let Some(delivery) = delivery_of(0, record, message).filter(|_| !record.released) else {
+            // The client has the message, and the connection for the PUBREL is gone.
+            self.ledger.owed += 1;
+            self.ledger.delivered += 1;
+            return;
+        };
+        if !self.may_receive(session, &message.topic) {
+            self.ledger.owed += 1; // this node has other access rules
+            return self.drop_message(session, DropReason::Revoked, message);
+        }
+        if !self.admit_late_retained(session, part, message) {
+            return self.ledger.drop_unqueued(DropReason::Looped, 1);
+        }
+        self.reserve_next_seq(session);
+        let outgoing = Outgoing { waits: true, ..Outgoing::of(&delivery) };
+        self.enqueue_here(session, outgoing, delivery.share.clone());
+        self.run_cells();
+    }
+
+    /// The last part from one node: subscribes the session. If the node was the session's last owner, the client may connect.
+    fn arrive(
+        &mut self,
+        session: u32,
+        (via, from): (NodeId, NodeId),
+        subscriptions: Vec<(String, SubscriptionRecord)>,
+        given: Given,
+    ) {
+        self.takeover.migrations.arrived_total += 1;
+        let mut is_more = false;
+        for (filter, record) in subscriptions {
+            is_more |= self.subscribe_again(session, &filter, record);
+        }
+        let (is_last, was_arriving) = match self.takeover.migrations.all.get(&session) {
+            Some(MigrationState::Arriving(arriving)) => {
+                (arriving.from == from, Some(arriving.stay))
+            }
+            Some(MigrationState::Arrived(_)) => (false, None),
+            _ => (true, None),
+        };
+        let client_id = self.sessions[session].client_id();
+        let me = self.config.node;
+        let mut migration = self.migration(me, &client_id).unwrap_or_default();
+        let step = was_arriving.filter(|_| is_last).map(|_| self.takeover.migrations.next_step());
+        if is_last {
+            let stay = was_arriving.unwrap_or_else(|| self.takeover.migrations.next_step());
+            // Parts from other nodes were given other messages.
+            let is_alone = was_arriving.is_some()
+                && migration.received_from.is_empty()
+                && migration.gone.is_empty();
+            let given = if is_alone { given } else { Given::new() };
+            let arrived = Arrived { stay, step, given, ..Arrived::default() };
+            self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
+        } else if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+            arrived.given.clear();
+        }
+        if from != me {
+            migration.received_from.insert(from);
+        }
+        if is_more {
+            migration.known_by.clear();
+        }
+        migration.known_by.insert(me);
+        self.write_migration(&client_id, &migration);
+        self.write_absence(session);
+        if let Some(arrived) = self.takeover.migrations.arrived_mut(session).filter(|_| is_more) {
+            arrived.asked.clear();
+        }
+        self.takeover.recheck();
+        self.stop_waiting_for_nodes(&client_id, [via, from]);
+        if let Some(step) = step {
+            self.journal.hold_for_reading(AfterSync::Arrive { session, step });
+        }
+        self.admit_waiting(&client_id);
+        self.review(&client_id);
+    }
+
+    /// Restores a subscription. True when the session gets more messages than before.
+    fn subscribe_again(&mut self, session: u32, filter: &str, record: SubscriptionRecord) -> bool {
+        let slot = &self.sessions[session];
+        let Ok(parsed) = TopicFilter::new(filter.to_owned()) else { return false };
+        if filter.len() > NAME_BYTES_MAX {
+            return false; // too long for any client
+        }
+        let options = options_of(record.options);
+        if let Some(cell) = slot.subscriptions.get(filter) {
+            // It is unknown which subscription is newer. With the higher QoS no message is lost.
+            let is_higher =
+                self.subscription_of(cell).is_some_and(|(here, _)| here.qos < options.qos);
+            if is_higher {
+                self.change_subscription(session, &parsed, options, record.id);
+                self.write_subscription(session, filter, options, record.id);
+            }
+            return is_higher;
+        }
+        if slot.subscriptions.len() >= self.config.subscriptions_max {
+            self.note_revoked(
+                session,
+                filter,
+                "this node allows fewer (limits.subscriptions_max)".into(),
+            );
+            return false;
+        }
+        self.insert_subscription(session, &parsed, options, record.id);
+        self.write_subscription(session, filter, options, record.id);
+        true
+    }
+
+    /// The deliveries of an arrived session can be read, so its client may connect.
+    pub(crate) fn open_arrived(&mut self, session: u32, step: u64) {
+        if self
+            .takeover
+            .migrations
+            .arrived_mut(session)
+            .is_none_or(|arrived| arrived.step != Some(step))
+        {
+            return;
+        }
+        let slot = &self.sessions[session];
+        let (client_id, cell, number, upto) =
+            (slot.client_id(), slot.cell, slot.number, slot.next_seq);
+        match self.read_received(number) {
+            Ok(received) => {
+                let outbound = Outbound::from_disk(1..upto);
+                let body = Session::from_disk(received, outbound);
+                self.scheduler.revive_session(cell, body);
+                let slot = &mut self.sessions[session];
+                slot.set_loading(None);
+                if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+                    arrived.step = None;
+                }
+                self.takeover.recheck(); // the arrival may be complete
+            }
+            Err(error) => {
+                // The CONNECT runs into its timeout, and the client tries again.
+                let text = format!("client {client_id:?} has to wait: {error}");
+                return self.log(LogLevel::Warn, text);
+            }
+        }
+        self.admit_waiting(&client_id);
+    }
+}
+
+/// The packet ids of a first part, with their checksums.
+pub(super) fn received_of(ids: &[u16], checksums: Option<Vec<Option<u32>>>) -> Vec<ReceivedId> {
+    let checksums = checksums.into_iter().flatten().chain(std::iter::repeat(None));
+    let one = |(id, checksum): (&u16, _)| Some(ReceivedId { id: PacketId::new(*id)?, checksum });
+    ids.iter().zip(checksums).filter_map(one).collect()
+}
+
+/// Whether a client may still hold the packet id of a delivery from another node.
+fn holds_id(seq: u64, record: &DeliveryRecord) -> bool {
+    let may_be_sent = record.progress() != SendProgress::Unsent;
+    (1..=SEQ_MAX).contains(&seq) && may_be_sent && record.qos == QoS::ExactlyOnce as u8
+}
+
+pub(super) fn delivery_of(
+    seq: u64,
+    record: &DeliveryRecord,
+    message: &Arc<Message>,
+) -> Option<Delivery> {
+    Some(Delivery {
+        seq,
+        message: Arc::clone(message),
+        qos: QoS::from_bits(record.qos).filter(|qos| *qos > QoS::AtMostOnce)?,
+        retain: record.retain,
+        subscription_ids: record.subscription_ids.clone(),
+        share: record.share.as_deref().map(Into::into),
+    })
+}

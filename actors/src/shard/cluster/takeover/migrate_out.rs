@@ -1,0 +1,433 @@
+//! Migration of sessions to another node. See [`crate::shard::cluster::takeover`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use outpost_membership::Migration;
+use outpost_membership::move_phase::{MoveEvent, MovePhase};
+use outpost_membership::repeats::Given;
+use outpost_model::NodeId;
+use outpost_mqtt::session::Session;
+use outpost_mqtt::window::HOT_BYTES_MAX;
+use outpost_store::Space;
+
+use crate::channel::Recipient;
+use crate::ledger::DropReason;
+use crate::record::{self, DeliveryRecord, PartKind, SubscriptionRecord};
+use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
+use crate::shard::cluster::takeover::migrations::{Arrived, Asked, Leaving, MigrationState};
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::outage::REREAD_MS;
+use crate::shard::session::queue::{ReadFailure, seq_of};
+use crate::shard::session::slot::Deadline;
+use crate::shard::{LogLevel, Shard};
+
+/// Sequence numbers left free for deliveries that a returning session got at other nodes. Each node uses a few of every 65,535
+/// numbers, so this is enough for about a million deliveries.
+const SEQS_RESERVED: u64 = 1_000 * 65_535;
+
+impl Shard {
+    pub(crate) fn is_leaving(&self, session: u32) -> bool {
+        matches!(self.takeover.migrations.all.get(&session), Some(MigrationState::Leaving(_)))
+    }
+
+    /// Whether a session has left and the outbox to its new node is full.
+    pub(crate) fn is_forwarding_full(&self, session: u32) -> bool {
+        match self.takeover.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(Leaving { to, phase, .. })) if phase.has_sent_all() => {
+                self.is_peer_full(*to, true)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether an event of a peer may be forwarded to a session that has left. Forwarded events have some extra room, see
+    /// [`Shard::is_passing_full`].
+    pub(crate) fn may_pass_on(&self, recipient: &Recipient) -> bool {
+        let Recipient::Session { session, .. } = recipient else { return false };
+        match self.takeover.migrations.all.get(session) {
+            Some(MigrationState::Leaving(Leaving { to, phase, .. })) if phase.has_sent_all() => {
+                self.has_passing_room(*to)
+            }
+            _ => false,
+        }
+    }
+
+    /// Begins to send a session to the node that its client has connected to.
+    pub(crate) fn migrate_out(&mut self, session: u32, to: NodeId) {
+        if !self.peers.contains(to) {
+            return; // not a peer yet: its first link starts a comparison of all sessions
+        }
+        let client_id = self.sessions[session].client_id();
+        let claimed_at = self.claimed_at(&client_id);
+        let leaving = self.takeover.migrations.leaving_mut(session);
+        if leaving.is_some_and(|leaving| (leaving.to, leaving.claimed_at) == (to, claimed_at)) {
+            return self.takeover.recheck();
+        }
+        self.log(
+            LogLevel::Info,
+            format!(
+                "client {client_id:?} is at node {} now: its session follows",
+                self.peers.name(to)
+            ),
+        );
+        self.close_session(session, "the client has connected to another node");
+        let Some(session) = self.session_of(&client_id) else {
+            return self.send_part(to, &client_id, None, PartKind::Absent, None); // the session ended with the connection
+        };
+        self.end_parking(session);
+        if !self.sessions.contains(session) {
+            return self.send_part(to, &client_id, None, PartKind::Absent, None); // its queue was full
+        }
+        self.remove_arrival(&client_id);
+        if !self.prepare_handover(session, to) {
+            self.forget_will(session);
+        }
+        self.sessions.cancel_wake(session);
+        self.retained.cancel_replays(session);
+        self.sessions[session].expires_ms = Deadline::NEVER;
+        self.begin_leaving(session, to, false);
+    }
+
+    fn begin_leaving(&mut self, session: u32, to: NodeId, all_sent: bool) {
+        let senders = self.peers.ids().map(|node| (node, None)).collect();
+        let claimed_at = self.claimed_at(&self.sessions[session].client_id);
+        let (step, given) =
+            (self.takeover.migrations.next_step(), self.takeover.migrations.given(session));
+        let sent = self.sent_mark(session);
+        self.sessions[session].set_sent(sent);
+        let catch_up = self.begin_catch_up(session);
+        let leaving = Leaving {
+            to,
+            claimed_at,
+            stay: self.takeover.migrations.stay(session).unwrap_or(step),
+            step,
+            laps: 0,
+            phase: if all_sent { MovePhase::Forwarding } else { MovePhase::Claimed },
+            is_urgent: false,
+            senders,
+            given,
+            catch_up,
+            reported: None,
+        };
+        self.takeover.migrations.all.insert(session, MigrationState::Leaving(leaving));
+        self.close_receipts(session);
+        self.forget_requests(session);
+        self.write_session(session, None);
+        self.journal.hold_for_reading(AfterSync::Leave { session, step });
+    }
+
+    /// At start: continues a migration.
+    pub(crate) fn recover_leaving(&mut self, session: u32, to: NodeId, all_sent: bool) {
+        self.sessions[session].expires_ms = Deadline::NEVER;
+        self.sessions.cancel_wake(session);
+        // The owner does not have this node's new name.
+        self.begin_leaving(session, to, all_sent && !self.has_new_name());
+    }
+
+    /// Restarts migrations whose new owners may have lost parts, because a store was restored here or there.
+    pub(crate) fn restart_leaving(&mut self, is_affected: impl Fn(NodeId) -> bool) {
+        let leaving = self.takeover.migrations.all.iter().filter_map(|(session, it)| match it {
+            MigrationState::Leaving(leaving) => Some((*session, leaving.to)),
+            _ => None,
+        });
+        for (session, to) in leaving.filter(|(_, to)| is_affected(*to)).collect::<Vec<_>>() {
+            self.begin_leaving(session, to, false);
+        }
+    }
+
+    /// The fields of a session's row about its migration.
+    pub(crate) fn leaving_record(&self, session: u32) -> (Option<u64>, Option<bool>) {
+        match self.takeover.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(leaving)) => {
+                (Some(leaving.to.0), Some(leaving.phase.has_sent_all()))
+            }
+            _ => (None, None),
+        }
+    }
+
+    /// The deliveries of a leaving session can be read: sends some of them, and after the last one the subscriptions.
+    pub(crate) fn send_session(&mut self, session: u32, step: u64) {
+        let Some(leaving) =
+            self.takeover.migrations.leaving_mut(session).filter(|leaving| leaving.step == step)
+        else {
+            return; // the session stays, or goes to another node
+        };
+        if leaving.phase.has_sent_all() {
+            return self.takeover.recheck();
+        }
+        let (to, has_begun) = (leaving.to, leaving.phase != MovePhase::Claimed);
+        if has_begun && self.sessions[session].queued > 0 && !self.has_room_to_move(session, to) {
+            return self.takeover.migrations.advance(session, MoveEvent::NoRoom);
+        }
+        let slot = &self.sessions[session];
+        let (client_id, user, number) = (slot.client_id(), slot.user.clone(), slot.number);
+        let prefix = number.to_be_bytes();
+        let rows = self.read_received(number).and_then(|received| {
+            let rows = self.journal.store().scan(Space::Queues, &prefix, &[], MIGRATED_AT_ONCE)?;
+            Ok((received, rows))
+        });
+        let (received, rows) = match rows {
+            Ok(found) => found,
+            Err(error) => {
+                self.retry_leaving_later(session);
+                return self.log(
+                    LogLevel::Warn,
+                    format!(
+                        "the session of client {client_id:?} stays until the disk answers: {error}"
+                    ),
+                );
+            }
+        };
+        if !has_begun {
+            let will = self.take_will_to_move(session);
+            let slot = &self.sessions[session];
+            let begin = PartKind::Begin {
+                will,
+                expiry_s: slot.expiry_s,
+                next_seq: slot.next_seq,
+                received: received.iter().map(|it| it.id.get()).collect(),
+                checksums: Some(received.iter().map(|it| it.checksum).collect()),
+                rights: slot.rights_record(),
+                absence: self.absence_to_send(session),
+            };
+            self.send_part(to, &client_id, user.as_deref(), begin, None);
+            self.takeover.migrations.advance(session, MoveEvent::FirstPartSent);
+        }
+        if rows.is_empty() {
+            if self.journal.is_synced(self.sessions[session].rows_mark) {
+                return self.send_subscriptions(session, to);
+            }
+            // Some deliveries came meanwhile and are not synced yet.
+            return self.journal.hold_for_reading(AfterSync::Leave { session, step });
+        }
+        let queued_bytes = self.sessions[session].queued_bytes;
+        let mut is_lap = rows.len() < MIGRATED_AT_ONCE && queued_bytes <= HOT_BYTES_MAX as u64;
+        for (key, row) in rows {
+            if self.sessions[session].queued_bytes + (HOT_BYTES_MAX as u64) < queued_bytes {
+                break;
+            }
+            if key.get(8) != Some(&0) {
+                self.journal.delete(Space::Queues, key); // a received packet id, which the first part contains
+            } else if !self.has_room_to_move(session, to) {
+                is_lap = false;
+                break;
+            } else if !self.send_delivery(session, to, &key, &row) {
+                return self.retry_leaving_later(session); // the disk does not answer
+            }
+        }
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.laps = leaving.laps.saturating_add(is_lap.into());
+        }
+        self.journal.hold_for_reading(AfterSync::Leave { session, step });
+    }
+
+    fn retry_leaving_later(&mut self, session: u32) {
+        self.sessions.wake_at(session, self.now.mono_ms + REREAD_MS);
+    }
+
+    /// Tries again to read the deliveries of a leaving session.
+    pub(crate) fn retry_leaving(&mut self, session: u32) {
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.phase.handle(MoveEvent::Retry);
+            let step = leaving.step;
+            self.journal.hold_for_reading(AfterSync::Leave { session, step });
+        }
+    }
+
+    /// Sends one delivery to the new owner. False when the message cannot be read now.
+    fn send_delivery(&mut self, session: u32, to: NodeId, key: &[u8], row: &[u8]) -> bool {
+        let Some(seq) = seq_of(key) else {
+            self.journal.delete(Space::Queues, key.to_vec()); // no delivery has such a key
+            return true;
+        };
+        let (delivery, progress) = match self.read_delivery(seq, row) {
+            Ok(found) => found,
+            Err(ReadFailure::Later) => return false,
+            Err(ReadFailure::Damaged(message, cost_bytes)) => {
+                self.ledger.drop(DropReason::Damaged, 1);
+                self.forget_delivery(session, seq, message, cost_bytes);
+                return true;
+            }
+        };
+        let slot = &mut self.sessions[session];
+        let mut sent = slot.sent();
+        let progress = sent.progress(&delivery, progress, self.now.wall_ms);
+        slot.set_sent(sent);
+        let record = record::decode::<DeliveryRecord>("delivery", row).expect("just read");
+        let mut record = record.at(progress);
+        if let Some(origin) = record.origin.take() {
+            ((record.node, record.seq), record.is_original) = (origin, Some(true));
+        }
+        let (client_id, user) = (slot.client_id(), slot.user.clone());
+        let message = &delivery.message;
+        self.take_receipt_back(session, &record, &message.topic);
+        let kind = PartKind::Delivery { seq, record };
+        self.ledger.owed -= 1; // counted for the peer from now on
+        self.send_part(to, &client_id, user.as_deref(), kind, Some(message));
+        self.count_moved(to, message.cost_bytes() as u64);
+        self.forget_delivery(session, seq, message.id, message.cost_bytes() as u64);
+        true
+    }
+
+    /// Sends the subscriptions after all deliveries, so that no newer message comes before an older one.
+    fn send_subscriptions(&mut self, session: u32, to: NodeId) {
+        let slot = &self.sessions[session];
+        let (client_id, user, cell) = (slot.client_id(), slot.user.clone(), slot.cell);
+        let (given, ahead) = self.given_to_send(session);
+        let mut subscriptions = self.subscriptions_to_send(session);
+        let lost = fit_into_frame(&mut subscriptions);
+        if lost > 0 {
+            self.ledger.refused_subscriptions += lost as u64;
+            let text = format!(
+                "client {client_id:?} moves without {lost} subscriptions (MOVED_FILTER_BYTES_MAX)"
+            );
+            self.log(LogLevel::Warn, text);
+        }
+        let end = PartKind::End {
+            subscriptions,
+            given,
+            ahead,
+            notified: self.take_notified(session),
+            runs: self.receipts_to_send(session),
+            reports: Some(true),
+        };
+        self.send_part(to, &client_id, user.as_deref(), end, None);
+        self.takeover.migrations.advance(session, MoveEvent::LastPartSent);
+        if let Some(body) = self.scheduler.session_mut(cell) {
+            *body = Session::default(); // its deliveries were sent
+            self.sessions[session].set_loading(None);
+        }
+        self.write_session(session, None);
+    }
+
+    pub(super) fn subscriptions_to_send(&self, session: u32) -> Vec<(String, SubscriptionRecord)> {
+        let all = self.sessions[session].subscriptions.iter();
+        let one = |(filter, cell): &(Arc<str>, crate::cell::CellId)| {
+            let (options, id) = self.subscription_of(*cell)?;
+            let options = crate::shard::routing::subscribe::options_byte(options);
+            Some((filter.to_string(), SubscriptionRecord { options, id }))
+        };
+        all.filter_map(one).collect()
+    }
+
+    pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {
+        self.resume_if_room(session);
+        let Some(slot) = self.sessions.get(session) else { return };
+        let client_id = slot.client_id();
+        let Some(leaving) = self
+            .takeover
+            .migrations
+            .leaving_mut(session)
+            .filter(|leaving| leaving.phase.has_sent_all())
+        else {
+            return;
+        };
+        let (to, has_arrived) = (leaving.to, leaving.phase == MovePhase::Confirmed);
+        let me = self.config.node;
+        let has_all = |migration: &Migration| migration.received_from.contains(&me);
+        let migration = self.migration(to, &client_id);
+        if has_arrived && migration.as_ref().is_some_and(|migration| !has_all(migration)) {
+            // The owner was restored, and a peer has given it an entry of its lost life back.
+            return self.begin_leaving(session, to, false);
+        }
+        let Some(migration) = migration.filter(has_all) else { return };
+        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
+        leaving.phase.handle(MoveEvent::OwnerHasAll);
+        let mut senders = std::mem::take(&mut leaving.senders);
+        for (node, asked) in &mut senders {
+            if asked.is_none() && migration.known_by.contains(node) {
+                *asked = Some(self.send_barrier_once(*node, barriers));
+            }
+        }
+        let awaits_shadows = self.awaits_shadows(session, senders.get(&to).copied().flatten());
+        senders.retain(|node, asked| match (self.peers.get(*node), asked) {
+            (None, _) => false,
+            (Some(peer), Some(number)) => {
+                !peer.has_passed(*number) || (awaits_shadows && *node == to)
+            }
+            (Some(_), None) => true,
+        });
+        let is_over = senders.is_empty();
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.senders = senders;
+        }
+        if is_over {
+            let user = self.sessions[session].user.clone();
+            self.send_part(to, &client_id, user.as_deref(), PartKind::Gone, None);
+            self.takeover.migrations.left_total += 1;
+            self.end_session(session);
+        } else {
+            self.report_senders(session);
+        }
+    }
+
+    /// A new peer may send messages for leaving sessions to this node.
+    pub(crate) fn wait_for_peer(&mut self, id: NodeId) {
+        for moving in self.takeover.migrations.all.values_mut() {
+            if let MigrationState::Leaving(leaving) = moving {
+                leaving.senders.entry(id).or_insert(None);
+            }
+        }
+    }
+
+    /// Keeps the sessions that were migrating to a node which is gone for good.
+    pub(crate) fn keep_sessions_of(&mut self, node: NodeId) {
+        let all = self.takeover.migrations.all.iter();
+        let theirs = all
+            .filter(|(_, m)| matches!(m, MigrationState::Leaving(leaving) if leaving.to == node));
+        let theirs: Vec<u32> = theirs.map(|(session, _)| *session).collect();
+        for session in theirs {
+            self.keep_session(session, false);
+            if self.holds_for(node) {
+                self.keep_receipts(session, [node], [node]);
+                self.adopt(session, node);
+                self.review(&self.sessions[session].client_id());
+            }
+        }
+    }
+
+    /// Ends the migration of a session, which stays here. Its deliveries are read from disk. `is_returning`: its deliveries at
+    /// other nodes come back as well.
+    pub(crate) fn keep_session(&mut self, session: u32, is_returning: bool) {
+        self.forget_notified(session);
+        let has_gone = self
+            .takeover
+            .migrations
+            .leaving_mut(session)
+            .is_some_and(|leaving| leaving.phase.has_sent_all());
+        let slot = &mut self.sessions[session];
+        let is_empty = is_returning && has_gone && slot.queued == 0;
+        if is_empty {
+            slot.next_seq += SEQS_RESERVED;
+        }
+        let back = is_empty.then(|| (slot.next_seq, BTreeSet::new()));
+        slot.expires_ms = Deadline::at(self.now.mono_ms + u64::from(slot.expiry_s) * 1000);
+        let step = self.takeover.migrations.next_step();
+        let given = if has_gone { Given::new() } else { self.takeover.migrations.given(session) };
+        let arrived = Arrived { stay: step, step: Some(step), back, asked: Asked::new(), given };
+        self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
+        self.begin_parking(session);
+        self.write_absence(session);
+        self.write_session(session, Some(self.now.wall_ms));
+        self.arm_session(session);
+        self.journal.hold_for_reading(AfterSync::Arrive { session, step });
+    }
+}
+
+/// Bytes of the subscriptions that move with a session. Lower: large sessions lose some; higher: they do not fit a frame,
+/// which stops the link. `outpost_mqtt_subscriptions_refused_total`
+const MOVED_FILTER_BYTES_MAX: usize = 3 << 20;
+
+/// Encoded bytes of a subscription beside its filter.
+const SUBSCRIPTION_BYTES: usize = 16;
+
+/// Returns the number of removed subscriptions.
+pub(super) fn fit_into_frame(subscriptions: &mut Vec<(String, SubscriptionRecord)>) -> usize {
+    let (before, mut bytes) = (subscriptions.len(), 0);
+    subscriptions.retain(|(filter, _)| {
+        bytes += filter.len() + SUBSCRIPTION_BYTES;
+        bytes <= MOVED_FILTER_BYTES_MAX
+    });
+    before - subscriptions.len()
+}

@@ -1,0 +1,178 @@
+//! State of the sessions that migrate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outpost_membership::move_phase::{MoveEvent, MovePhase};
+use outpost_membership::repeats::{Given, SeenMessages, Stay};
+use outpost_model::{Hlc, MessageId, NodeId};
+use outpost_mqtt::packet_id_range::PacketIdRange;
+
+use crate::shard::cluster::takeover::notifications::CatchUp;
+use crate::shard::cluster::takeover::pacing::Batch;
+
+/// All sessions that migrate, by session.
+#[derive(Debug, Default)]
+pub(super) struct Migrations {
+    pub(super) all: BTreeMap<u32, MigrationState>,
+    /// Number of the newest step. Of a session's steps that wait for the disk, only the last one counts.
+    pub(super) last_step: u64,
+    pub(super) arrived_total: u64,
+    pub(super) left_total: u64,
+    /// Messages that arrived sessions were sent since they arrived.
+    pub(super) seen: SeenMessages,
+    /// Messages of this turn that were sent on to other nodes, under other ids.
+    pub(super) forwarded: BTreeSet<MessageId>,
+    /// The deliveries of leaving sessions in the outbox of each peer.
+    pub(super) batches: BTreeMap<NodeId, Batch>,
+    /// Sessions from this one on are to be checked.
+    pub(super) recheck_from: Option<u32>,
+    pub(super) packet_ids: Option<PacketIdRange>,
+}
+
+/// Barriers asked of each node.
+pub(super) type Asked = BTreeMap<NodeId, u64>;
+
+#[derive(Debug)]
+pub(super) enum MigrationState {
+    Leaving(Leaving),
+    Arriving(Arriving),
+    Arrived(Arrived),
+}
+
+#[derive(Debug)]
+pub(super) struct Leaving {
+    pub(super) to: NodeId,
+    /// Stamp of the new owner's claim: the node may have lost the session and got it back in between.
+    pub(super) claimed_at: Option<Hlc>,
+    /// As in [`Arrived`]. A client that moves on at once leaves while copies are still coming.
+    pub(super) stay: u64,
+    pub(super) step: u64,
+    /// Steps that have sent all readable deliveries, while newer ones waited for their sync.
+    pub(super) laps: u8,
+    pub(super) phase: MovePhase,
+    /// The queue was full while events of a peer waited, so the remaining deliveries do not wait for room.
+    pub(super) is_urgent: bool,
+    /// Nodes that may still send messages for the session to this node only, with the barriers asked of them. The new owner is
+    /// one of them, because it accepted messages before it had the subscriptions. Its entry also stands for this node.
+    pub(super) senders: BTreeMap<NodeId, Option<u64>>,
+    /// Deliveries at the node before this one.
+    pub(super) given: Given,
+    pub(super) catch_up: CatchUp,
+    /// The new owner has parked messages, and was last sent so many senders. `Some(0)`: it has had no report yet.
+    pub(super) reported: Option<usize>,
+}
+
+/// A session whose deliveries are coming in. Its client may not connect yet.
+#[derive(Debug)]
+pub(super) struct Arriving {
+    /// The session's last node, whose final part completes it. Other nodes may have parts too.
+    pub(super) from: NodeId,
+    /// Sequence numbers in use so far.
+    pub(super) taken: BTreeSet<u64>,
+    /// As in [`Arrived`].
+    pub(super) stay: u64,
+}
+
+/// A session that has arrived, or stayed, and may get more. The same message can come twice: from its publisher's node, and from
+/// the session's earlier node.
+#[derive(Debug, Default)]
+pub(super) struct Arrived {
+    /// Number of this stay, for [`SeenMessages`]: messages seen in an earlier stay have left with the session.
+    pub(super) stay: u64,
+    /// The session's rows are still to be read from disk.
+    pub(super) step: Option<u64>,
+    /// The session comes back. Its deliveries keep their sequence numbers if these are below the first value and not among
+    /// the taken ones.
+    pub(super) back: Option<(u64, BTreeSet<u64>)>,
+    /// Barriers of the nodes that must learn of the session's subscriptions.
+    pub(super) asked: Asked,
+    /// Deliveries at the earlier node. Empty when the session was at several nodes, which delivered different messages.
+    pub(super) given: Given,
+}
+
+/// Laps after which a busy session stops queuing at the node that it leaves. Fewer: more moves change the order of
+/// messages; more: the CONNECT waits for more syncs.
+const LAPS_MAX: u8 = 3;
+
+impl Leaving {
+    /// Whether new messages go straight to the new owner. Otherwise a session that gets a message with each sync would never
+    /// have an empty queue, and its move would not end.
+    pub(super) fn forwards(&self) -> bool {
+        self.phase.has_sent_all() || self.laps >= LAPS_MAX
+    }
+}
+
+impl MigrationState {
+    pub(super) fn stay(&self) -> Stay<'_> {
+        static NONE: Given = Given::new();
+        match self {
+            Self::Leaving(Leaving { stay, .. }) => Stay::Leaving { number: *stay },
+            Self::Arriving(Arriving { stay, .. }) => Stay::Arrived { number: *stay, given: &NONE },
+            Self::Arrived(Arrived { stay, given, .. }) => Stay::Arrived { number: *stay, given },
+        }
+    }
+}
+
+impl Migrations {
+    pub(super) fn recheck(&mut self) {
+        if !self.all.is_empty() {
+            self.recheck_from = Some(0);
+        }
+    }
+
+    /// Whether sessions are still to be checked.
+    pub(super) fn is_due(&self) -> bool {
+        self.recheck_from.is_some()
+    }
+
+    pub(super) fn remove(&mut self, session: u32) {
+        self.all.remove(&session);
+        if self.all.is_empty() {
+            self.seen = SeenMessages::default();
+        }
+    }
+
+    /// The number of the present stay of a session that migrates.
+    pub(super) fn stay(&self, session: u32) -> Option<u64> {
+        let (MigrationState::Leaving(Leaving { stay, .. })
+        | MigrationState::Arriving(Arriving { stay, .. })
+        | MigrationState::Arrived(Arrived { stay, .. })) = self.all.get(&session)?;
+        Some(*stay)
+    }
+
+    pub(super) fn given(&self, session: u32) -> Given {
+        match self.all.get(&session) {
+            Some(
+                MigrationState::Leaving(Leaving { given, .. })
+                | MigrationState::Arrived(Arrived { given, .. }),
+            ) => given.clone(),
+            Some(MigrationState::Arriving(_)) | None => Given::new(),
+        }
+    }
+
+    pub(super) fn next_step(&mut self) -> u64 {
+        self.last_step += 1;
+        self.last_step
+    }
+
+    pub(super) fn leaving_mut(&mut self, session: u32) -> Option<&mut Leaving> {
+        match self.all.get_mut(&session)? {
+            MigrationState::Leaving(leaving) => Some(leaving),
+            _ => None,
+        }
+    }
+
+    /// Does nothing for a session that does not leave.
+    pub(super) fn advance(&mut self, session: u32, event: MoveEvent) {
+        if let Some(leaving) = self.leaving_mut(session) {
+            leaving.phase.handle(event);
+        }
+    }
+
+    pub(super) fn arrived_mut(&mut self, session: u32) -> Option<&mut Arrived> {
+        match self.all.get_mut(&session)? {
+            MigrationState::Arrived(arrived) => Some(arrived),
+            _ => None,
+        }
+    }
+}

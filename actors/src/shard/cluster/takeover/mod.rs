@@ -1,0 +1,329 @@
+//! Session takeover: a session follows its client from the node that has it to the node the client connects to.
+//!
+//! A session travels as events of the outbox. The row of a delivery is deleted in the same batch that writes the row of its
+//! event, so that a crash leaves exactly one of them, and the receiver takes each event once.
+
+mod arrival;
+pub(crate) mod copied_store;
+pub(crate) mod directory;
+pub(crate) mod first_part;
+pub(crate) mod given;
+mod handover;
+mod late_claim;
+pub(crate) mod migrate_in;
+pub(crate) mod migrate_out;
+pub(crate) mod migrations;
+mod notifications;
+mod pacing;
+pub(crate) mod parking;
+pub(crate) mod pending_connects;
+pub(crate) mod receipts;
+mod repeats;
+pub(crate) mod requests;
+
+use std::sync::Arc;
+
+use outpost_flow::QueueFull;
+use outpost_membership::EventTarget;
+use outpost_model::{Message, MessageId, NodeId, QoS};
+use outpost_mqtt::packet_id_range::PacketIdRange;
+
+use crate::ledger::DropReason;
+use crate::record::{self, DeliveryRecord, PartKind, SessionPart};
+use crate::reserved::is_job_notification;
+use crate::shard::Shard;
+use crate::shard::cluster::takeover::migrations::{Asked, MigrationState, Migrations};
+use crate::shard::cluster::takeover::pending_connects::PendingConnects;
+use crate::shard::cluster::takeover::receipts::Absences;
+use crate::shard::routing::deliver::Outgoing;
+
+/// Deliveries sent, or sessions looked at, in one turn. Lower: more batches until a session has migrated; higher: a turn takes
+/// longer.
+const MIGRATED_AT_ONCE: usize = 512;
+
+/// Topic of the parts that carry no message.
+const TOPIC: &str = "$session";
+
+/// Sessions that migrate between nodes, and the CONNECTs that wait for them.
+#[derive(Debug, Default)]
+pub(crate) struct Takeover {
+    pending: PendingConnects,
+    migrations: Migrations,
+    notifications: notifications::Notifications,
+    absences: Absences,
+    parkings: parking::Parkings,
+}
+
+impl Takeover {
+    /// Whether a session migrates or keeps receipts. Nearly always none does, and nothing else need be asked.
+    pub(crate) fn has_migrations(&self) -> bool {
+        !self.migrations.all.is_empty() || !self.absences.all.is_empty()
+    }
+
+    pub(crate) fn absences(&self) -> &Absences {
+        &self.absences
+    }
+
+    pub(crate) fn migrating(&self) -> usize {
+        self.migrations.all.len()
+    }
+
+    /// Sessions that came from other nodes since the start.
+    pub(crate) fn arrived(&self) -> u64 {
+        self.migrations.arrived_total
+    }
+
+    /// Sessions that went to other nodes since the start.
+    pub(crate) fn left(&self) -> u64 {
+        self.migrations.left_total
+    }
+
+    /// Times that a session has stopped waiting for older messages of its move.
+    pub(crate) fn unordered(&self) -> u64 {
+        self.parkings.unordered
+    }
+
+    /// The id under which the message of the last part was accepted, if this is the id of that part.
+    pub(crate) fn origin_of(&self, id: MessageId) -> Option<(u64, u64)> {
+        self.absences.last_part.filter(|(part, _)| *part == id)?.1
+    }
+
+    /// Acknowledgements, barriers or the directory have changed: all migrations are checked at the end of the turn.
+    pub(crate) fn recheck(&mut self) {
+        self.migrations.recheck();
+        self.pending.recheck();
+    }
+
+    /// A peer has stored more of the cluster state.
+    pub(crate) fn handle_confirmed(&mut self) {
+        self.pending.recheck();
+    }
+
+    pub(crate) fn forget(&mut self, session: u32) {
+        self.migrations.remove(session);
+        self.absences.ended.extend(self.absences.all.remove(&session));
+    }
+
+    pub(crate) fn was_forwarded(&self, id: MessageId) -> bool {
+        self.migrations.forwarded.contains(&id)
+    }
+
+    /// Nothing refers to the messages of this turn any more.
+    pub(crate) fn end_turn(&mut self) {
+        // Clearing an empty tree is not free, and this follows every packet.
+        if !self.migrations.forwarded.is_empty() {
+            self.migrations.forwarded.clear();
+        }
+    }
+
+    /// Packet ids for the deliveries of durable sessions. Each node has its own range, so that a session that migrates never has
+    /// two deliveries with one packet id. `None`: this node is alone.
+    pub(crate) fn packet_ids(&self) -> Option<PacketIdRange> {
+        self.migrations.packet_ids
+    }
+
+    pub(crate) fn set_packet_ids(&mut self, packet_ids: Option<PacketIdRange>) {
+        self.migrations.packet_ids = packet_ids;
+    }
+}
+
+impl Shard {
+    /// Panics when migrating sessions contradict the sessions and peers there are. Looks at a few of them.
+    #[cfg(debug_assertions)]
+    pub(crate) fn check_takeover(&self) {
+        let Migrations { all, forwarded, .. } = &self.takeover.migrations;
+        assert!(forwarded.is_empty(), "publishers wait for a turn that is over");
+        for (session, migration) in all.iter().take(16) {
+            let slot = self.sessions.get(*session).expect("a session that migrates is there");
+            let client_id = &slot.client_id;
+            match migration {
+                MigrationState::Leaving(leaving) => {
+                    assert!(slot.conn.is_none(), "{client_id:?} is connected here and leaves");
+                    assert!(leaving.to != self.config.node, "{client_id:?} leaves to this node");
+                    assert!(self.peers.contains(leaving.to), "{client_id:?} leaves to nowhere");
+                }
+                MigrationState::Arriving(_) => {
+                    assert!(slot.conn.is_none(), "{client_id:?} is connected before it is here");
+                }
+                MigrationState::Arrived(_) => {}
+            }
+        }
+        self.check_pending_connects();
+    }
+}
+
+impl Shard {
+    /// Whether a session's deliveries are still in transit or on disk, so that its client cannot have them yet.
+    pub(crate) fn is_migrating(&self, session: u32) -> bool {
+        match self.takeover.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(_) | MigrationState::Arriving(_)) => true,
+            Some(MigrationState::Arrived(arrived)) => arrived.step.is_some(),
+            None => false,
+        }
+    }
+
+    /// Handles a message for a migrating session. False when the message is to be queued here like any other.
+    pub(crate) fn handle_migrating(
+        &mut self,
+        session: u32,
+        outgoing: &Outgoing<'_>,
+        share: Option<&Arc<str>>,
+    ) -> bool {
+        let source = outgoing.message.id;
+        // Retained messages and messages for a share group may come more than once.
+        let once = outgoing.qos > QoS::AtMostOnce && !outgoing.retain && share.is_none();
+        let (to, forwards) = match self.takeover.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(leaving)) => {
+                if outgoing.qos == QoS::AtMostOnce {
+                    return true; // the client is not connected here
+                }
+                let is_own = source.node == self.config.node;
+                if is_own
+                    && leaving.phase.has_sent_all()
+                    && self.config.serves_jobs
+                    && is_job_notification(&outgoing.message.topic)
+                {
+                    return true; // the new owner publishes its own
+                }
+                let via = if is_own { leaving.to } else { source.node };
+                if share.is_none() && !leaving.senders.contains_key(&via) {
+                    return true; // the new owner gets the message from that node
+                }
+                (leaving.to, leaving.forwards())
+            }
+            _ => {
+                let may_wait = outgoing.qos > QoS::AtMostOnce && share.is_none();
+                let is_taken = (may_wait && self.park_direct(session, outgoing))
+                    || (once && !self.is_new_directly(session, outgoing.message));
+                if !is_taken {
+                    self.reserve_next_seq(session);
+                }
+                return is_taken;
+            }
+        };
+        if once && !self.is_new_directly(session, outgoing.message) {
+            return true;
+        }
+        let refuses = self.config.when_full(&outgoing.message.topic) == QueueFull::Refuse;
+        if forwards && !refuses && self.is_peer_full(to, true) {
+            self.ledger.owed += 1; // parts already in the outbox are never dropped
+            self.drop_message(session, DropReason::QueueFull, outgoing.message);
+        } else if forwards {
+            let slot = &self.sessions[session];
+            let (client_id, user) = (slot.client_id(), slot.user.clone());
+            let record = self.record_to_forward(outgoing, share);
+            let kind = PartKind::Delivery { seq: 0, record };
+            self.send_part(to, &client_id, user.as_deref(), kind, Some(outgoing.message));
+            if source.node == self.config.node {
+                self.takeover.migrations.forwarded.insert(source);
+            }
+        }
+        forwards
+    }
+
+    fn record_to_forward(
+        &self,
+        outgoing: &Outgoing<'_>,
+        share: Option<&Arc<str>>,
+    ) -> DeliveryRecord {
+        DeliveryRecord {
+            node: outgoing.message.id.node.0,
+            seq: outgoing.message.id.seq,
+            qos: outgoing.qos as u8,
+            retain: outgoing.retain,
+            subscription_ids: outgoing.ids.to_vec(),
+            share: share.map(ToString::to_string),
+            is_original: Some(true),
+            is_will: self.will_flag(outgoing.message),
+            ..DeliveryRecord::default()
+        }
+    }
+
+    /// Reserves the next sequence number of a session whose earlier deliveries are still coming in.
+    pub(crate) fn reserve_next_seq(&mut self, session: u32) {
+        let next_seq = self.next_seq(session);
+        if let Some(MigrationState::Arriving(arriving)) =
+            self.takeover.migrations.all.get_mut(&session)
+        {
+            arriving.taken.insert(next_seq);
+        }
+    }
+
+    /// Continues migrations after acknowledgements, barriers or the directory have changed, some at a time.
+    pub(crate) fn continue_migrations(&mut self) {
+        self.release_notifications();
+        self.continue_parking();
+        self.continue_handovers();
+        let Some(from) = self.takeover.migrations.recheck_from.take() else { return };
+        let mut all = self.takeover.migrations.all.range(from..).map(|(session, _)| *session);
+        let some: Vec<u32> = all.by_ref().take(MIGRATED_AT_ONCE).collect();
+        self.takeover.migrations.recheck_from = all.next();
+        // All sessions of this turn share one barrier for each node.
+        let mut asked = Asked::new();
+        for session in some {
+            match self.takeover.migrations.all.get(&session) {
+                Some(MigrationState::Leaving(_)) => self.continue_leaving(session, &mut asked),
+                Some(MigrationState::Arrived(_)) => self.announce_arrival(session, &mut asked),
+                _ => {}
+            }
+        }
+    }
+
+    pub(crate) fn send_barrier_once(&mut self, node: NodeId, asked: &mut Asked) -> u64 {
+        *asked.entry(node).or_insert_with(|| self.send_barrier(node))
+    }
+
+    pub(crate) fn send_part(
+        &mut self,
+        to: NodeId,
+        client_id: &str,
+        user: Option<&str>,
+        kind: PartKind,
+        message: Option<&Message>,
+    ) {
+        let session = self.session_of(client_id);
+        let copied = session.map(|session| self.is_copied(session)).filter(|is| *is);
+        let (client_id, user) = (client_id.to_owned(), user.map(Into::into));
+        let node = self.config.node.0;
+        let part = SessionPart { client_id, user, node, kind, copied };
+        self.send_whole_part(to, &part, message);
+    }
+
+    pub(crate) fn send_whole_part(
+        &mut self,
+        to: NodeId,
+        part: &SessionPart,
+        message: Option<&Message>,
+    ) {
+        let message = self.message_of_part(message);
+        let target = EventTarget { session: Some(record::encode(part)), ..EventTarget::default() };
+        let target = Some(Arc::new(target));
+        if self.peers.contains(to) {
+            self.enqueue_peer(to, true, target, false, message);
+        } else if matches!(part.kind, PartKind::Delivery { .. }) {
+            if self.holds_for(to) {
+                self.hold_new(to, target, &message);
+            } else {
+                self.reject_part(&part.kind, &message);
+            }
+        }
+    }
+
+    /// The event that carries a part, with a new id of this node.
+    fn message_of_part(&mut self, message: Option<&Message>) -> Arc<Message> {
+        let id = self.next_message_id();
+        Arc::new(match message {
+            Some(message) => Message { id, ..message.clone() },
+            None => Message {
+                id,
+                topic: TOPIC.into(),
+                payload: bytes::Bytes::new(),
+                qos: QoS::AtLeastOnce,
+                retain: false,
+                properties: None,
+                accepted_wall_ms: self.now.wall_ms,
+                expiry_s: None,
+            },
+        })
+    }
+}

@@ -1,0 +1,317 @@
+//! The rows, limits and parts behind [`outpost_membership::parking`].
+//!
+//! A parked message is acknowledged like a queued one, so it has a row. A start queues these rows at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use outpost_membership::parking::Parking;
+use outpost_membership::{TopicId, takeover};
+use outpost_model::{Message, MessageId, NodeId};
+use outpost_shadow::is_notification;
+use outpost_store::{ReadError, Space};
+
+use crate::ledger::DropReason;
+use crate::record::{self, DeliveryRecord, ParkedRecord, PartKind};
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::takeover::migrate_in::delivery_of;
+use crate::shard::cluster::takeover::repeats::forwarded;
+use crate::shard::routing::deliver::Outgoing;
+use crate::shard::{LogLevel, Shard};
+
+/// Bytes of the parked messages of all sessions. Lower: busy sessions lose their order in a move; higher: memory.
+/// `outpost_mqtt_moves_unordered_total`
+pub const PARKED_BYTES_MAX: usize = 16 << 20;
+
+/// Before the session number in `Space::Meta`.
+const PREFIX: &[u8] = b"parked/";
+
+#[derive(Debug, Default)]
+pub(super) struct Parkings {
+    all: BTreeMap<u32, Parking<Parked>>,
+    /// Sessions that are looked at before the turn ends.
+    changed: BTreeSet<u32>,
+    /// No session has an earlier timeout.
+    due_ms: Option<u64>,
+    bytes: usize,
+    last_row: u64,
+    /// Times that a session has stopped waiting for older messages.
+    pub(super) unordered: u64,
+}
+
+#[derive(Debug)]
+struct Parked {
+    row: u64,
+    record: DeliveryRecord,
+    message: Arc<Message>,
+}
+
+impl Parkings {
+    pub(super) fn due_ms(&self, now_ms: u64) -> Option<u64> {
+        if self.changed.is_empty() { self.due_ms } else { Some(now_ms) }
+    }
+
+    pub(super) fn handle_end(&mut self, session: u32, node: NodeId, reports: bool) {
+        self.change(session, |it| if reports { it.handle_end(node) } else { it.handle_gone(node) });
+    }
+
+    pub(super) fn handle_report(&mut self, session: u32, node: NodeId, senders: &[u64]) {
+        self.change(session, |it| {
+            it.handle_report(node, senders.iter().copied().map(NodeId).collect())
+        });
+    }
+
+    pub(super) fn handle_gone(&mut self, session: u32, node: NodeId) {
+        self.change(session, |it| it.handle_gone(node));
+    }
+
+    /// No session waits for a node without a link.
+    pub(super) fn handle_link_lost(&mut self, node: NodeId) {
+        self.all.values_mut().for_each(|parking| parking.handle_gone(node));
+        self.changed.extend(self.all.keys());
+    }
+
+    fn change(&mut self, session: u32, change: impl FnOnce(&mut Parking<Parked>)) {
+        if let Some(parking) = self.all.get_mut(&session) {
+            change(parking);
+            self.changed.insert(session);
+        }
+    }
+
+    fn handle_timeout(&mut self, now_ms: u64) -> Vec<u32> {
+        let mut late = Vec::new();
+        if self.due_ms.take_if(|due_ms| *due_ms <= now_ms).is_some() {
+            for (session, parking) in &mut self.all {
+                if parking.poll_timeout().is_some_and(|due_ms| due_ms <= now_ms) {
+                    late.extend(parking.handle_timeout(now_ms).then_some(*session));
+                    self.changed.insert(*session);
+                }
+            }
+            self.due_ms = self.all.values().filter_map(Parking::poll_timeout).min();
+        }
+        self.unordered += late.len() as u64;
+        late
+    }
+}
+
+fn row_key(number: u64, row: u64) -> Vec<u8> {
+    [PREFIX, &number.to_be_bytes(), &row.to_be_bytes()].concat()
+}
+
+impl Shard {
+    /// A session arrives: its messages wait for the linked nodes that have parts of it.
+    pub(super) fn begin_parking(&mut self, session: u32) {
+        let (me, client_id) = (self.config.node, &self.sessions[session].client_id);
+        let claim = self.session_claim(client_id).filter(|(owner, _)| *owner == me);
+        let Some((_, claim)) = claim else { return };
+        for node in takeover::expected_from(&claim, self.migration(me, client_id).as_ref()) {
+            if self.peers.get(node).is_some_and(Peer::shares_state) {
+                self.takeover.parkings.all.entry(session).or_default().expect(node);
+            }
+        }
+    }
+
+    /// Parks a message from the node that accepted it, if older ones may still be on their way. False: it is not parked.
+    pub(super) fn park_direct(&mut self, session: u32, outgoing: &Outgoing<'_>) -> bool {
+        let Some(parking) = self.takeover.parkings.all.get(&session) else { return false };
+        let message = outgoing.message;
+        // Notifications of shadows have their own order. A retained message is not forwarded under its id.
+        let waits = !outgoing.retain && parking.awaits(message.id.node, None);
+        let candidate = self.direct(message);
+        if is_notification(&message.topic)
+            || !(waits || parking.has_topic(candidate.topic))
+            || (!outgoing.retain && self.takeover.has_had(session, &candidate))
+        {
+            return false;
+        }
+        let record = self.record_to_forward(outgoing, None);
+        self.park(session, (!outgoing.retain).then_some(message.id), record, message);
+        self.takeover.migrations.forwarded.insert(message.id); // its acknowledgement waits for the row
+        true
+    }
+
+    /// Like [`Shard::park_direct`], for a message that an earlier node of the session has forwarded.
+    pub(super) fn park_forwarded(
+        &mut self,
+        (session, via): (u32, NodeId),
+        record: &DeliveryRecord,
+        message: &Arc<Message>,
+    ) -> bool {
+        let candidate = forwarded(record, &message.topic);
+        let is_repeat = self.takeover.has_had(session, &candidate);
+        let parking = self.takeover.parkings.all.get_mut(&session);
+        let Some(parking) = parking.filter(|_| candidate.way.is_some()) else { return false };
+        let (topic, id) = (candidate.topic, candidate.id);
+        let awaits_others = parking.awaits(id.node, Some(via));
+        let due = if awaits_others {
+            Vec::new()
+        } else {
+            parking.handle_forwarded(topic, id, self.now.mono_ms)
+        };
+        let waits = (awaits_others || parking.has_upto(topic, id))
+            && !is_repeat
+            && !is_notification(&message.topic);
+        if waits {
+            self.park(session, Some(id), record.clone(), message);
+        }
+        self.unpark(session, due);
+        waits
+    }
+
+    fn park(
+        &mut self,
+        session: u32,
+        id: Option<MessageId>,
+        record: DeliveryRecord,
+        message: &Arc<Message>,
+    ) {
+        let parkings = &mut self.takeover.parkings;
+        let Some(parking) = parkings.all.get_mut(&session) else { return };
+        parkings.last_row += 1;
+        parkings.bytes += message.cost_bytes();
+        let stored = ParkedRecord {
+            delivery: record,
+            message: record::encode_message(message).to_vec().into(),
+        };
+        let (row, key) =
+            (parkings.last_row, row_key(self.sessions[session].number, parkings.last_row));
+        self.journal.put(Space::Meta, key, record::encode(&stored));
+        let parked = Parked { row, record: stored.delivery, message: Arc::clone(message) };
+        parking.park(TopicId::of(&message.topic), id, parked, self.now.mono_ms);
+        parkings.due_ms = parkings.due_ms.into_iter().chain(parking.poll_timeout()).min();
+        parkings.changed.insert(session);
+        if parkings.bytes > PARKED_BYTES_MAX {
+            parking.give_up();
+            parkings.unordered += 1;
+            self.log_limit(
+                "PARKED_BYTES_MAX",
+                Some(session),
+                "its messages may change their order in its move",
+            );
+        }
+    }
+
+    /// Queues the messages that need not wait any more, and asks earlier nodes about the others.
+    pub(super) fn continue_parking(&mut self) {
+        for session in self.takeover.parkings.handle_timeout(self.now.mono_ms) {
+            let effect = "its earlier node is too slow, and older messages may follow newer ones";
+            self.log_limit("PARKED_MS_MAX", Some(session), effect);
+        }
+        while let Some(session) = self.takeover.parkings.changed.pop_first() {
+            let Some(parking) = self.takeover.parkings.all.get_mut(&session) else { continue };
+            let (released, unasked) = (parking.poll_released(), parking.poll_questions());
+            if parking.is_over() {
+                self.takeover.parkings.all.remove(&session);
+            }
+            let client_id = self.sessions[session].client_id();
+            for node in unasked {
+                self.send_part(node, &client_id, None, PartKind::Parked, None);
+            }
+            self.unpark(session, released);
+        }
+    }
+
+    /// A session leaves: its parked messages enter the queue.
+    pub(super) fn end_parking(&mut self, session: u32) {
+        let released = self.take_parked(session);
+        self.unpark(session, released);
+    }
+
+    /// A session ends.
+    pub(crate) fn drop_parked(&mut self, session: u32) {
+        for parked in self.take_parked(session) {
+            self.delete_parked(self.sessions[session].number, &parked);
+            self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
+        }
+    }
+
+    fn take_parked(&mut self, session: u32) -> Vec<Parked> {
+        let Some(mut parking) = self.takeover.parkings.all.remove(&session) else {
+            return Vec::new();
+        };
+        parking.give_up();
+        parking.poll_released()
+    }
+
+    fn delete_parked(&mut self, number: u64, parked: &Parked) {
+        self.takeover.parkings.bytes -= parked.message.cost_bytes();
+        self.journal.delete(Space::Meta, row_key(number, parked.row));
+    }
+
+    fn unpark(&mut self, session: u32, released: Vec<Parked>) {
+        let number = self.sessions[session].number;
+        for parked in released {
+            self.delete_parked(number, &parked);
+            if self.slot_of(session, number).is_some() {
+                self.queue_parked(session, parked.record, &parked.message);
+            } else {
+                self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
+            }
+        }
+    }
+
+    fn queue_parked(&mut self, session: u32, record: DeliveryRecord, message: &Arc<Message>) {
+        if (record.node, record.seq) != (message.id.node.0, message.id.seq) {
+            return self.receive_delivery(session, 0, record, message);
+        }
+        let Some(delivery) = delivery_of(0, &record, message) else { return };
+        self.note_single(message.id);
+        if record.retain || self.is_new_directly(session, message) {
+            self.reserve_next_seq(session);
+            self.enqueue_here(session, Outgoing { waits: true, ..Outgoing::of(&delivery) }, None);
+            self.run_cells();
+        }
+    }
+
+    /// The new owner of a leaving session has parked messages.
+    pub(super) fn handle_parked(&mut self, session: u32, owner: NodeId) {
+        if let Some(leaving) =
+            self.takeover.migrations.leaving_mut(session).filter(|it| it.to == owner)
+        {
+            leaving.reported = Some(0);
+            self.takeover.recheck();
+        }
+    }
+
+    /// Sends the new owner the nodes whose messages are still forwarded, if it has asked and they have changed.
+    pub(super) fn report_senders(&mut self, session: u32) {
+        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
+        if leaving.reported.is_some_and(|count| count != leaving.senders.len()) {
+            leaving.reported = Some(leaving.senders.len());
+            let (to, nodes) = (leaving.to, leaving.senders.keys().map(|node| node.0).collect());
+            self.send_part(
+                to,
+                &self.sessions[session].client_id(),
+                None,
+                PartKind::Senders { nodes },
+                None,
+            );
+        }
+    }
+
+    /// At start, after the receipts.
+    pub(crate) fn recover_parked(
+        &mut self,
+        sessions: &hashbrown::HashMap<u64, u32>,
+    ) -> Result<(), ReadError> {
+        let store = self.journal.shared_store();
+        store.visit(Space::Meta, PREFIX, &mut |key, row| {
+            self.journal.delete(Space::Meta, key.to_vec());
+            let number = crate::shard::durability::recover::number_of(&key[PREFIX.len()..]);
+            let session = number.and_then(|number| sessions.get(&number).copied());
+            let parked = record::decode::<ParkedRecord>("parked message", row)
+                .and_then(|it| Ok((record::decode_message(&it.message)?, it.delivery)));
+            match (session.filter(|session| self.sessions.contains(*session)), parked) {
+                (Some(session), Ok((mut message, record))) => {
+                    message.accepted_wall_ms = self.clocks.correct_age(message.accepted_wall_ms);
+                    self.queue_parked(session, record, &Arc::new(message));
+                }
+                (None, Ok(_)) => self.ledger.drop_unqueued(DropReason::SessionEnded, 1),
+                (_, Err(error)) => {
+                    self.ledger.drop_unqueued(DropReason::Damaged, 1);
+                    self.log(LogLevel::Warn, format!("{error}; it is left out"));
+                }
+            }
+        })
+    }
+}

@@ -1,0 +1,319 @@
+//! CONNECTs that wait for a session to come from another node or from the disk, and answers that other nodes wait for.
+//! See [`outpost_membership::takeover`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytestring::ByteString;
+use outpost_membership::PeerFrame;
+use outpost_model::{NodeId, Role};
+use outpost_mqtt::packet::{Connect, ReasonCode};
+
+use crate::ports::Identity;
+use crate::record::PartKind;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::takeover::migrations::Asked;
+use crate::shard::connection::Connection;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::{ConnId, LogLevel, Shard};
+
+/// Time that a CONNECT waits for parts of the session at other linked nodes, milliseconds. Shorter: older messages come after
+/// newer ones more often; longer: clients that wait only five seconds give up and try again.
+pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
+
+/// The part of that time in which a CONNECT lets a handover of its session end first. Shorter: the queue takes two ways more
+/// often, which may change its order; longer: less time is left for the move to the client's node.
+const DEFERRED_MS_MAX: u64 = 2_000;
+
+/// Owners that wait for the answer "no session here", which is delayed while parts may still be coming to this node. Fewer:
+/// under load older messages may come after newer ones; more: memory for each.
+pub const TAKEOVER_ANSWERS_MAX: usize = 4_096;
+
+#[derive(Debug, Default)]
+pub(super) struct PendingConnects {
+    /// CONNECTs that wait for a session, by client id.
+    waiting: BTreeMap<ByteString, Waiting>,
+    /// Answers to owners whose sessions this node does not have, by client id.
+    answers: BTreeMap<String, Answer>,
+    /// Sessions from this one on are still to be compared with the directory.
+    pub(super) review_from: Option<usize>,
+    /// CONNECTs that have not claimed their sessions yet, because an heir is getting these.
+    deferred: BTreeMap<ByteString, Deferred>,
+    /// Client ids that an heir has claimed, with the change of the cluster state that the other nodes must have first.
+    pub(super) handovers: BTreeMap<String, u64>,
+    /// These two are to be looked at.
+    pub(super) is_due: bool,
+}
+
+impl PendingConnects {
+    pub(super) fn recheck(&mut self) {
+        self.is_due = !self.deferred.is_empty() || !self.handovers.is_empty();
+    }
+}
+
+#[derive(Debug)]
+struct Deferred {
+    conn: ConnId,
+    identity: Identity,
+    connected_ms: u64,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    conn: ConnId,
+    identity: Identity,
+    /// Nodes that may have parts of the session. Empty when the session is read from this node's disk.
+    from: BTreeSet<NodeId>,
+}
+
+/// An answer that waits until the parts that other nodes sent here have been forwarded.
+#[derive(Debug)]
+struct Answer {
+    to: NodeId,
+    asked: Asked,
+}
+
+impl Shard {
+    /// Whether a CONNECT has to wait for the end of a handover. An earlier CONNECT that waits for it is closed.
+    pub(crate) fn must_defer(&mut self, conn: ConnId, client_id: &str, clean: bool) -> bool {
+        if let Some(earlier) = self.takeover.pending.deferred.remove(client_id) {
+            self.close(
+                earlier.conn,
+                ReasonCode::SessionTakenOver,
+                "another connection uses this client id",
+            );
+        }
+        let has_waited = self.connection(conn).is_some_and(Connection::awaits_session);
+        !clean && !has_waited && self.is_being_handed_over(client_id)
+    }
+
+    pub(crate) fn defer_connect(
+        &mut self,
+        conn: ConnId,
+        connect: Box<Connect>,
+        identity: Identity,
+    ) {
+        let client_id = connect.client_id.clone();
+        if self.connections.await_session(conn, connect, self.now.mono_ms + DEFERRED_MS_MAX) {
+            let deferred = Deferred { conn, identity, connected_ms: self.now.wall_ms };
+            self.takeover.pending.deferred.insert(client_id, deferred);
+        }
+    }
+
+    /// Goes on with the handovers and CONNECTs that have waited for each other.
+    pub(super) fn continue_handovers(&mut self) {
+        if !std::mem::take(&mut self.takeover.pending.is_due) {
+            return;
+        }
+        for client_id in self.takeover.pending.handovers.keys().cloned().collect::<Vec<_>>() {
+            let owner = self.session_claim(&client_id).map_or(self.config.node, |(owner, _)| owner);
+            let mark = self.takeover.pending.handovers.get(&client_id).copied();
+            if !self.awaits_other_claims(&client_id, owner) {
+                self.takeover.pending.handovers.extend(mark.map(|mark| (client_id.clone(), mark)));
+                self.review(&client_id);
+                self.takeover.pending.handovers.remove(&client_id);
+            }
+        }
+        let deferred = self.takeover.pending.deferred.keys();
+        let due: Vec<_> = deferred.filter(|id| !self.is_being_handed_over(id)).cloned().collect();
+        for client_id in due {
+            self.resume_deferred(&client_id);
+        }
+        self.settle();
+    }
+
+    fn resume_deferred(&mut self, client_id: &str) {
+        let Some(Deferred { conn, identity, connected_ms }) =
+            self.takeover.pending.deferred.remove(client_id)
+        else {
+            return;
+        };
+        let is_overtaken = self.session_claim(client_id).is_some_and(|(owner, claim)| {
+            let theirs = self.peers.get(owner).and_then(Peer::lead).zip(claim.connected_ms);
+            theirs.is_some_and(|(lead, ms)| !lead.is_before(ms, connected_ms))
+        });
+        if is_overtaken {
+            self.close(conn, ReasonCode::SessionTakenOver, "it has connected to another node");
+        } else {
+            self.enter_again(conn, identity);
+        }
+    }
+
+    /// Lets a CONNECT wait for its session, which comes from other nodes or from the disk.
+    pub(crate) fn wait_for_session(
+        &mut self,
+        conn: ConnId,
+        connect: Box<Connect>,
+        identity: Identity,
+        from: BTreeSet<NodeId>,
+    ) {
+        let has_waited = self.connection(conn).is_some_and(Connection::awaits_session);
+        let due_ms =
+            self.now.mono_ms + TAKEOVER_WAIT_MS_MAX - if has_waited { DEFERRED_MS_MAX } else { 0 };
+        let client_id = connect.client_id.clone();
+        if !self.connections.await_session(conn, connect, due_ms) {
+            return;
+        }
+        let waiting = Waiting { conn, identity, from };
+        if let Some(other) = self.takeover.pending.waiting.insert(client_id, waiting)
+            && other.conn != conn
+        {
+            self.close(
+                other.conn,
+                ReasonCode::SessionTakenOver,
+                "another connection uses this client id",
+            );
+        }
+    }
+
+    /// The nodes that an earlier CONNECT of this client waits for.
+    pub(crate) fn nodes_waited_for(&self, client_id: &str) -> BTreeSet<NodeId> {
+        let waiting = self.takeover.pending.waiting.get(client_id);
+        waiting.map(|waiting| waiting.from.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn roles_of_waiting(&self, client_id: &str) -> Vec<Role> {
+        let waiting = self.takeover.pending.waiting.get(client_id);
+        waiting.map(|waiting| waiting.identity.roles.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn is_waiting(&self, client_id: &str) -> bool {
+        self.takeover.pending.waiting.contains_key(client_id)
+    }
+
+    /// Completes a CONNECT: its session is here, or will not come in time.
+    pub(crate) fn complete_connect(&mut self, client_id: &str) {
+        let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else { return };
+        self.enter_again(waiting.conn, waiting.identity);
+    }
+
+    fn enter_again(&mut self, conn: ConnId, identity: Identity) {
+        if let Some(connect) = self.connection_mut(conn).and_then(Connection::take_awaiting_connect)
+        {
+            self.enter(conn, connect, identity);
+            self.run_cells();
+            self.resume(conn);
+        }
+    }
+
+    /// Closes the connection of a CONNECT that waits, because the client has connected again. Returns the nodes it waited for.
+    pub(crate) fn cancel_connect(&mut self, client_id: &str) -> BTreeSet<NodeId> {
+        let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else {
+            return BTreeSet::new();
+        };
+        let why = "it has connected again, or to another node";
+        self.close(waiting.conn, ReasonCode::SessionTakenOver, why);
+        waiting.from
+    }
+
+    /// Two nodes have sent all their parts of a session, or have none.
+    pub(crate) fn stop_waiting_for_nodes(&mut self, client_id: &str, nodes: [NodeId; 2]) {
+        if let Some(waiting) = self.takeover.pending.waiting.get_mut(client_id) {
+            waiting.from.retain(|node| !nodes.contains(node));
+        }
+    }
+
+    /// Completes a CONNECT that waits for no node and not for the disk.
+    pub(crate) fn admit_waiting(&mut self, client_id: &str) {
+        let waiting = self.takeover.pending.waiting.get(client_id);
+        let has_all_answers = waiting.is_some_and(|waiting| waiting.from.is_empty());
+        if has_all_answers
+            && !self.session_of(client_id).is_some_and(|session| self.is_migrating(session))
+        {
+            self.complete_connect(client_id);
+        }
+    }
+
+    /// A CONNECT has waited for [`TAKEOVER_WAIT_MS_MAX`].
+    pub(crate) fn pending_connect_timeout(&mut self, conn: ConnId) {
+        let waiting = self.connection(conn).and_then(Connection::pending_connect);
+        let Some(client_id) = waiting.map(|connect| connect.client_id.clone()) else { return };
+        if self.takeover.pending.deferred.get(&client_id).is_some_and(|it| it.conn == conn) {
+            return self.resume_deferred(&client_id);
+        }
+        for node in self.nodes_waited_for(&client_id) {
+            let text = format!(
+                "client {client_id:?} is let in without all that it had at node {}, which has not passed it on in time; \
+                 it follows",
+                self.peers.name(node)
+            );
+            self.log(LogLevel::Warn, text);
+        }
+        self.complete_connect(&client_id);
+    }
+
+    pub(crate) fn forget_pending_connect(&mut self, conn: ConnId) {
+        self.takeover.pending.waiting.retain(|_, waiting| waiting.conn != conn);
+        self.takeover.pending.deferred.retain(|_, deferred| deferred.conn != conn);
+    }
+
+    /// The link to a node is down, so no CONNECT waits for that node any more.
+    pub(crate) fn stop_waiting_for(&mut self, node: NodeId) {
+        self.takeover.parkings.handle_link_lost(node);
+        let waiting = self.takeover.pending.waiting.iter();
+        let theirs: Vec<ByteString> = waiting
+            .filter(|(_, waiting)| waiting.from.contains(&node))
+            .map(|(id, _)| id.clone())
+            .collect();
+        for client_id in theirs {
+            self.stop_waiting_for_nodes(&client_id, [node; 2]);
+            if self.nodes_waited_for(&client_id).is_empty() {
+                self.complete_connect(&client_id); // later parts are added to the session
+            }
+        }
+        for answer in self.takeover.pending.answers.values_mut() {
+            answer.asked.remove(&node);
+        }
+        self.send_due_answers();
+    }
+
+    /// Answers an owner that this node does not have the session. If a CONNECT waited for the session here, other nodes may
+    /// have sent parts of it; the answer follows once these have been forwarded.
+    pub(crate) fn answer_absent(
+        &mut self,
+        client_id: &str,
+        owner: NodeId,
+        waited_for: BTreeSet<NodeId>,
+    ) {
+        let earlier = self.takeover.pending.answers.remove(client_id);
+        let mut asked = earlier.map(|answer| answer.asked).unwrap_or_default();
+        if self.takeover.pending.answers.len() < TAKEOVER_ANSWERS_MAX {
+            for node in waited_for.into_iter().filter(|node| *node != owner) {
+                // Sent after the directory change: a node that has received the change sends nothing more here.
+                let number = self.next_barrier(node);
+                self.journal.hold(AfterSync::Peer(node, PeerFrame::Barrier { number }));
+                asked.insert(node, number);
+            }
+        }
+        self.takeover.pending.answers.insert(client_id.to_owned(), Answer { to: owner, asked });
+        self.send_due_answers();
+    }
+
+    /// Sends the answers for which nothing is in transit to this node any more.
+    pub(crate) fn send_due_answers(&mut self) {
+        let peers = &self.peers;
+        let is_due = |answer: &Answer| {
+            answer.asked.iter().all(|(node, number)| {
+                peers.get(*node).is_none_or(|peer| !peer.is_up() || peer.has_passed(*number))
+            })
+        };
+        let due = self.takeover.pending.answers.extract_if(.., |_, answer| is_due(answer));
+        for (client_id, Answer { to, .. }) in due.collect::<Vec<_>>() {
+            // A session that has come here meanwhile answers with its own parts.
+            if !self.session_of(&client_id).is_some_and(|session| self.is_leaving(session)) {
+                self.send_part(to, &client_id, None, PartKind::Absent, None);
+            }
+        }
+    }
+
+    /// Each CONNECT that waits belongs to a connection that waits for it.
+    #[cfg(debug_assertions)]
+    pub(super) fn check_pending_connects(&self) {
+        for (client_id, waiting) in self.takeover.pending.waiting.iter().take(16) {
+            let connection = self.connection(waiting.conn);
+            assert!(
+                connection.is_some_and(Connection::awaits_session),
+                "the CONNECT of {client_id:?} waits for nobody"
+            );
+        }
+    }
+}

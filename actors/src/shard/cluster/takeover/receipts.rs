@@ -1,0 +1,340 @@
+//! The receipts of sessions that go on while a node with an earlier copy of the session is away.
+//!
+//! Publishers' nodes send each message to both nodes. The absent node passes its copies on when it returns, and the
+//! publishers' nodes do so when it is lost. [`Receipts`] show which of these copies the session has been given. They are
+//! on disk and move with the session. A session that moves between linked nodes needs none.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outpost_membership::receipts::{Receipts, Run};
+use outpost_membership::{TopicId, takeover};
+use outpost_model::{MessageId, NodeId, QoS};
+use outpost_mqtt::window::SendProgress;
+use outpost_store::{ReadError, Space};
+
+use crate::record::{self, AbsenceRecord, DeliveryRecord};
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::takeover::given::{given_of, rows_of};
+use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState};
+use crate::shard::cluster::takeover::requests::Requests;
+use crate::shard::{LogLevel, Shard};
+
+/// Runs of all sessions together. Fewer: more messages come twice after an outage; more: about 150 bytes of memory each.
+/// `outpost_mqtt_receipts_refused_total`
+pub const NODE_RECEIPT_RUNS_MAX: usize = 500_000;
+
+/// Before the session number in `Space::Meta`. The key of a run goes on with node, topic and first number.
+const PREFIX: &[u8] = b"receipts/";
+
+/// `runs` of [`PartKind::End`](crate::record::PartKind::End).
+type Rows = Option<Vec<(u64, u64, u64, u64)>>;
+
+/// The sessions with receipts.
+#[derive(Debug, Default)]
+pub(crate) struct Absences {
+    pub(super) all: BTreeMap<u32, Absence>,
+    /// Sessions that have ended, until their rows are deleted.
+    pub(super) ended: Vec<Absence>,
+    /// When to look at the sessions again, and the session to begin with.
+    pub(super) due: Option<(u64, u32)>,
+    /// Until then, new sessions may be those of a store that this node has replaced.
+    pub(super) replaced_until_ms: u64,
+    /// The id of the part that came last, and the id under which its message was accepted.
+    pub(super) last_part: Option<(MessageId, Option<(u64, u64)>)>,
+    /// See [`Shard::note_single`].
+    pub(super) last_single: Option<MessageId>,
+    pub(super) runs: usize,
+    pub(super) refused: u64,
+    pub(super) repeats: u64,
+}
+
+/// The state of one session whose earlier nodes may still get messages for it.
+#[derive(Debug, Default)]
+pub(super) struct Absence {
+    /// The session's number on disk.
+    number: u64,
+    pub(super) nodes: BTreeSet<NodeId>,
+    /// Those of the nodes whose store is lost.
+    pub(super) lost: BTreeSet<NodeId>,
+    /// Nodes at which the client may have been, until their claims are known.
+    pub(super) unheard: BTreeSet<NodeId>,
+    pub(super) receipts: Receipts,
+    pub(super) requests: Requests,
+    /// Monotonic times: the beginning, and the last time that more messages were expected.
+    pub(super) began_ms: u64,
+    pub(super) expected_ms: u64,
+}
+
+impl Absences {
+    /// The runs of all sessions, the messages that got no run, and the repeats that were left out.
+    pub(crate) fn figures(&self) -> (usize, u64, u64) {
+        (self.runs, self.refused, self.repeats)
+    }
+}
+
+fn head_key(number: u64) -> Vec<u8> {
+    [PREFIX, &number.to_be_bytes()].concat()
+}
+
+fn run_key(number: u64, run: Run) -> Vec<u8> {
+    let rest = [run.node.0, run.topic.0, run.first].map(u64::to_be_bytes).concat();
+    [head_key(number), rest].concat()
+}
+
+fn number_at(bytes: &[u8], index: usize) -> Option<u64> {
+    bytes.get(index * 8..index * 8 + 8)?.try_into().ok().map(u64::from_be_bytes)
+}
+
+/// Whether the node that gets this delivery compares it with the receipts, and gives it one.
+pub(super) fn needs_receipt(record: &DeliveryRecord) -> bool {
+    record.share.is_none() && !record.retain && record.is_original.is_some()
+}
+
+impl Shard {
+    /// Begins the receipts of a session that expects parts, unless they can come at once.
+    pub(super) fn keep_receipts_if_delayed(&mut self, session: u32) {
+        let (me, slot) = (self.config.node, &self.sessions[session]);
+        let claim = self.session_claim(&slot.client_id).filter(|(owner, _)| *owner == me);
+        let Some((_, claim)) = claim else { return };
+        let migration = self.migration(me, &slot.client_id).unwrap_or_default();
+        let expected = takeover::expected_from(&claim, Some(&migration));
+        let is_late = |node: &NodeId| {
+            !self.peers.contains(*node)
+                || (slot.conn.is_some() && !migration.received_from.contains(node))
+        };
+        // An earlier node forwards messages until every node has confirmed the move.
+        let is_delayed = self.takeover.absences.all.contains_key(&session)
+            || expected.iter().any(is_late)
+            || !self.peers.iter().all(|(_, peer)| Peer::is_up(peer));
+        if is_delayed && !expected.is_empty() {
+            self.keep_receipts(session, expected, []);
+        }
+    }
+
+    /// Begins the receipts of a session with a QoS 2 subscription, if its client may have been at a node whose claims are not
+    /// known here. That node would queue the same messages, and pass them on later.
+    pub(crate) fn keep_receipts_if_cut(&mut self, session: u32) {
+        let slot = &self.sessions[session];
+        let unheard = || self.peers.ids().filter(|node| !self.has_claims_of(*node));
+        let is_of_qos_2 =
+            |cell| self.subscription_of(cell).is_some_and(|(it, _)| it.qos == QoS::ExactlyOnce);
+        if slot.durable
+            && unheard().next().is_some()
+            && !self.is_local_client(&slot.client_id)
+            && slot.subscriptions.iter().any(|(_, cell)| is_of_qos_2(*cell))
+        {
+            let unheard: Vec<NodeId> = unheard().collect();
+            let is_new = !self.takeover.absences.all.contains_key(&session);
+            self.keep_receipts(session, [], []);
+            self.takeover.absences.all.entry(session).and_modify(|it| it.unheard.extend(unheard));
+            if is_new {
+                self.write_absence(session);
+            }
+        }
+    }
+
+    /// Whether a peer has sent all its cluster state over the present link.
+    pub(super) fn has_claims_of(&self, node: NodeId) -> bool {
+        self.state_confirmed_by(node).is_some() && self.presence.is_complete(node)
+    }
+
+    /// Whether a node that has returned is still passing on copies, which only the receipts here can leave out.
+    pub(crate) fn awaits_copies(&self, session: u32) -> bool {
+        let is_linked = |node: &NodeId| self.peers.get(*node).is_some_and(Peer::is_up);
+        let absence = self.takeover.absences.all.get(&session);
+        absence.is_some_and(|absence| absence.nodes.iter().any(is_linked))
+            && self.expects_more(&self.sessions[session].client_id)
+    }
+
+    /// Begins the receipts of a new session whose client had a session in a store that is lost.
+    pub(super) fn keep_receipts_if_lost(&mut self, session: u32) {
+        let (me, slot) = (self.config.node, &self.sessions[session]);
+        if slot.subscriptions.len() > 0 {
+            return;
+        }
+        let claim = self.session_claim(&slot.client_id).filter(|(_, claim)| !claim.discards);
+        let local = || self.is_local_client(&slot.client_id).then(BTreeSet::new);
+        let Some(from) = claim.map(|(_, claim)| claim.from).or_else(local) else { return };
+        let mut lost: Vec<NodeId> = from.into_iter().chain([me]).collect();
+        let is_replacement = self.now.mono_ms < self.takeover.absences.replaced_until_ms;
+        lost.retain(|node| self.loss_of(*node).is_some() || (*node == me && is_replacement));
+        if !lost.is_empty() {
+            self.keep_receipts(session, lost.clone(), lost);
+        }
+    }
+
+    /// Begins the receipts of a session, or adds nodes to them.
+    pub(super) fn keep_receipts(
+        &mut self,
+        session: u32,
+        nodes: impl IntoIterator<Item = NodeId>,
+        lost: impl IntoIterator<Item = NodeId>,
+    ) {
+        let (number, now_ms) = (self.sessions[session].number, self.now.mono_ms);
+        let absences = &mut self.takeover.absences;
+        let new =
+            || Absence { number, began_ms: now_ms, expected_ms: now_ms, ..Absence::default() };
+        let absence = absences.all.entry(session).or_insert_with(new);
+        let before = absence.nodes.len() + absence.lost.len();
+        absence.nodes.extend(nodes);
+        absence.lost.extend(lost);
+        if absence.nodes.len() + absence.lost.len() > before {
+            self.write_absence(session);
+        }
+        self.takeover.absences.due.get_or_insert((now_ms, 0));
+    }
+
+    /// Writes the nodes of a session's receipts, and the deliveries at its earlier node.
+    pub(super) fn write_absence(&mut self, session: u32) {
+        let Some(mut record) = self.absence_to_send(session) else { return };
+        record.given = Some(rows_of(&self.takeover.migrations.given(session)));
+        let key = head_key(self.sessions[session].number);
+        self.journal.put(Space::Meta, key, record::encode(&record));
+    }
+
+    pub(super) fn absence_to_send(&self, session: u32) -> Option<AbsenceRecord> {
+        let absence = self.takeover.absences.all.get(&session)?;
+        let numbers = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
+        Some(AbsenceRecord {
+            nodes: numbers(&absence.nodes),
+            lost: numbers(&absence.lost),
+            given: None,
+        })
+    }
+
+    pub(super) fn receive_absence(&mut self, session: u32, record: Option<AbsenceRecord>) {
+        let Some(AbsenceRecord { nodes, lost, .. }) = record else { return };
+        let known = |numbers: Vec<u64>| -> Vec<NodeId> {
+            let is_known = |node: &NodeId| self.was_peer(*node) || self.loss_of(*node).is_some();
+            numbers.into_iter().map(NodeId).filter(is_known).collect()
+        };
+        let (nodes, lost) = (known(nodes), known(lost));
+        self.keep_receipts(session, nodes, lost);
+    }
+
+    /// A message gets a run of its own, because the session may lack the messages before and after it. For example, its event
+    /// names share groups of this node, and the sender may have chosen other nodes for its neighbours.
+    pub(crate) fn note_single(&mut self, id: MessageId) {
+        self.takeover.absences.last_single = Some(id);
+    }
+
+    /// Whether the row that is written for a delivery has the id under which the message was accepted. The id of a part lies
+    /// between the ids of other messages, so a run may cover it by chance.
+    pub(crate) fn is_original(&self, id: MessageId, progress: SendProgress) -> bool {
+        let is_first_row = progress == SendProgress::Unsent;
+        is_first_row
+            && !self.peers.is_empty()
+            && self.takeover.absences.last_part.is_none_or(|(part, _)| part != id)
+    }
+
+    /// Removes the receipt of a delivery that leaves for another node, where it must not count as a repeat.
+    /// A delivery that gets no new receipt there keeps the old one.
+    pub(super) fn take_receipt_back(&mut self, session: u32, record: &DeliveryRecord, topic: &str) {
+        let absence = self.takeover.absences.all.get_mut(&session);
+        let Some(absence) = absence.filter(|_| needs_receipt(record)) else { return };
+        let (number, id) =
+            (absence.number, MessageId { node: NodeId(record.node), seq: record.seq });
+        match absence.receipts.take_back(id, TopicId::of(topic)) {
+            Some((_, Some(rest))) => self.write_run(number, rest),
+            Some((run, None)) => {
+                self.takeover.absences.runs -= 1;
+                self.journal.delete(Space::Meta, run_key(number, run));
+            }
+            None => {}
+        }
+    }
+
+    /// The session unsubscribes or leaves, so it may miss the next messages.
+    pub(super) fn close_receipts(&mut self, session: u32) {
+        if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
+            absence.receipts.close();
+        }
+    }
+
+    pub(super) fn receipts_to_send(&self, session: u32) -> Rows {
+        let runs = self.takeover.absences.all.get(&session)?.receipts.iter();
+        Some(runs.map(|run| (run.node.0, run.topic.0, run.first, run.last)).collect())
+    }
+
+    pub(super) fn receive_receipts(&mut self, session: u32, rows: Rows) {
+        let number = self.sessions[session].number;
+        for (node, topic, first, last) in rows.into_iter().flatten() {
+            let run = Run { node: NodeId(node), topic: TopicId(topic), first, last };
+            for run in self.merge_run(session, run) {
+                self.write_run(number, run);
+            }
+        }
+    }
+
+    fn merge_run(&mut self, session: u32, run: Run) -> Vec<Run> {
+        let absences = &mut self.takeover.absences;
+        let Some(absence) = absences.all.get_mut(&session) else { return Vec::new() };
+        if absences.runs >= NODE_RECEIPT_RUNS_MAX {
+            absences.refused += 1;
+            return Vec::new();
+        }
+        let added = absence.receipts.merge(run);
+        absences.runs += added.len();
+        added
+    }
+
+    pub(super) fn write_run(&mut self, number: u64, run: Run) {
+        self.journal.put(Space::Meta, run_key(number, run), run.last.to_be_bytes().to_vec().into());
+    }
+
+    pub(super) fn delete_receipts(&mut self, absence: &Absence) {
+        self.takeover.absences.runs -= absence.receipts.len();
+        for run in absence.receipts.iter() {
+            self.journal.delete(Space::Meta, run_key(absence.number, run));
+        }
+        self.journal.delete(Space::Meta, head_key(absence.number));
+    }
+
+    /// At start, after the sessions. Rows of sessions that have ended are deleted.
+    pub(crate) fn recover_receipts(&mut self) -> Result<(), ReadError> {
+        let mut sessions: Option<BTreeMap<u64, u32>> = None;
+        let store = self.journal.shared_store();
+        store.visit(Space::Meta, PREFIX, &mut |key, row| {
+            let all =
+                || self.sessions.iter().map(|(session, slot)| (slot.number, session)).collect();
+            let sessions = sessions.get_or_insert_with(all);
+            let rest = &key[PREFIX.len()..];
+            let session = number_at(rest, 0).and_then(|number| sessions.get(&number).copied());
+            if session.and_then(|session| self.recover_receipt_row(session, rest, row)).is_none() {
+                self.journal.delete(Space::Meta, key.to_vec());
+            }
+        })
+    }
+
+    fn recover_receipt_row(&mut self, session: u32, key: &[u8], row: &[u8]) -> Option<()> {
+        if key.len() > 8 {
+            let (node, topic) = (NodeId(number_at(key, 1)?), TopicId(number_at(key, 2)?));
+            let run = Run { node, topic, first: number_at(key, 3)?, last: number_at(row, 0)? };
+            return (!self.merge_run(session, run).is_empty()).then_some(());
+        }
+        let record = record::decode::<AbsenceRecord>("receipts", row);
+        let record = record.map_err(|error| self.log(LogLevel::Warn, error.to_string())).ok()?;
+        let (given, stay) = (given_of(record.given, None), self.takeover.migrations.next_step());
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.given = given;
+        } else {
+            let arrived = Arrived { stay, given, ..Arrived::default() };
+            self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
+            self.takeover.recheck();
+        }
+        let (number, now_ms) = (self.sessions[session].number, self.now.mono_ms);
+        let has_no_nodes = record.nodes.is_empty();
+        let absence = Absence {
+            number,
+            nodes: record.nodes.into_iter().map(NodeId).collect(),
+            lost: record.lost.into_iter().map(NodeId).collect(),
+            unheard: self.peers.ids().filter(|_| has_no_nodes).collect(),
+            began_ms: now_ms,
+            expected_ms: now_ms,
+            ..Absence::default()
+        };
+        self.takeover.absences.all.insert(session, absence);
+        self.takeover.absences.due = Some((now_ms, 0));
+        Some(())
+    }
+}

@@ -1,0 +1,104 @@
+//! Asks [`outpost_membership::repeats`] whether a message is new to a session, and stores and counts the outcome.
+
+use outpost_membership::TopicId;
+use outpost_membership::receipts::{Recorded, Way};
+use outpost_membership::repeats::{Candidate, Evidence, Stay, Verdict};
+use outpost_model::{Message, MessageId, NodeId};
+use outpost_shadow::is_notification;
+
+use crate::record::DeliveryRecord;
+use crate::shard::Shard;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::takeover::Takeover;
+use crate::shard::cluster::takeover::migrations::MigrationState;
+use crate::shard::cluster::takeover::receipts::{NODE_RECEIPT_RUNS_MAX, needs_receipt};
+
+impl Takeover {
+    /// Whether a session has had a message during its present stay, or at its earlier node.
+    pub(super) fn has_had(&self, session: u32, candidate: &Candidate) -> bool {
+        let state = self.migrations.all.get(&session);
+        state.is_some_and(|state| state.stay().has_had(candidate, &self.migrations.seen))
+    }
+
+    fn admit(&mut self, session: u32, candidate: &Candidate) -> Verdict {
+        let stay = self.migrations.all.get(&session).map_or(Stay::Settled, MigrationState::stay);
+        let absences = &mut self.absences;
+        let has_room = absences.runs < NODE_RECEIPT_RUNS_MAX;
+        let mut receipts = absences.all.get_mut(&session).map(|absence| &mut absence.receipts);
+        let before = receipts.as_ref().map_or(0, |receipts| receipts.len());
+        let verdict =
+            stay.admit(candidate, &mut self.migrations.seen, receipts.as_deref_mut(), has_room);
+        absences.runs += receipts.map_or(0, |receipts| receipts.len()) - before;
+        absences.repeats += u64::from(verdict == Verdict::Repeat(Evidence::Receipt));
+        absences.refused += u64::from(verdict == Verdict::New(Some(Recorded::Full)));
+        verdict
+    }
+}
+
+impl Shard {
+    /// Decides on a message that comes from the node which accepted it.
+    pub(crate) fn is_new_directly(&mut self, session: u32, message: &Message) -> bool {
+        !self.takeover.has_migrations()
+            || matches!(self.decide(session, &self.direct(message)), Verdict::New(_))
+    }
+
+    pub(super) fn direct(&self, message: &Message) -> Candidate {
+        let (id, peer) = (message.id, self.peers.get(message.id.node));
+        let way = if self.takeover.absences.last_single == Some(id) {
+            Way::Forwarded
+        } else {
+            Way::Direct(peer.map_or(0, Peer::link))
+        };
+        // Each node has its own copy of a shadow's notification, which may be held back and queued later.
+        let is_own_notification = id.node == self.config.node && is_notification(&message.topic);
+        Candidate {
+            id,
+            topic: TopicId::of(&message.topic),
+            store_id: peer.map(|peer| peer.events_seen().0),
+            way: (!is_own_notification).then_some(way),
+            holds_id: false,
+        }
+    }
+
+    /// Decides on a delivery from another node of the session.
+    pub(super) fn decide_forwarded(
+        &mut self,
+        session: u32,
+        record: &DeliveryRecord,
+        topic: &str,
+        holds_id: bool,
+    ) -> Verdict {
+        // A client may hold two packet ids for one message: it got the message as a retained one too.
+        if record.share.is_some() || (record.retain && holds_id) {
+            return Verdict::New(None);
+        }
+        self.decide(session, &Candidate { holds_id, ..forwarded(record, topic) })
+    }
+
+    fn decide(&mut self, session: u32, candidate: &Candidate) -> Verdict {
+        let has_room = self.takeover.absences.runs < NODE_RECEIPT_RUNS_MAX;
+        let verdict = self.takeover.admit(session, candidate);
+        match verdict {
+            Verdict::New(Some(Recorded::New(run))) => {
+                self.write_run(self.sessions[session].number, run)
+            }
+            Verdict::New(Some(Recorded::Full)) => {
+                let key = if has_room { "RECEIPT_RUNS_MAX" } else { "NODE_RECEIPT_RUNS_MAX" };
+                let effect = "messages may come twice when an absent node returns or is forgotten";
+                self.log_limit(key, Some(session), effect);
+            }
+            _ => {}
+        }
+        verdict
+    }
+}
+
+pub(super) fn forwarded(record: &DeliveryRecord, topic: &str) -> Candidate {
+    Candidate {
+        id: MessageId { node: NodeId(record.node), seq: record.seq },
+        topic: TopicId::of(topic),
+        store_id: None,
+        way: needs_receipt(record).then_some(Way::Forwarded),
+        holds_id: false,
+    }
+}

@@ -1,0 +1,271 @@
+//! Requests of a session for the messages that waited for its earlier node, whose store is lost.
+//!
+//! ```text
+//!  the client connects and subscribes ─▶ Wanted, to each node ─▶ that node sends matching held messages, then Served
+//! ```
+//! The other side is [`crate::shard::cluster::peers::custody`]. A request may be repeated: each filter is served once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use outpost_membership::{SessionClaim, takeover};
+use outpost_model::{Message, NodeId};
+
+use crate::record::{self, PartKind, SessionPart};
+use crate::shard::Shard;
+use crate::shard::cluster::peers::custody::Loss;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
+use crate::shard::cluster::takeover::migrate_out::fit_into_frame;
+use crate::shard::cluster::takeover::migrations::MigrationState;
+use crate::shard::session::slot::SessionSlot;
+
+/// Interval at which sessions with receipts are looked at. Shorter: more work while a node is away; longer: held messages
+/// come later.
+const LOOK_EVERY_MS: u64 = 1_000;
+
+/// Time that receipts are kept after the last expected message. Subscriptions in this time get held messages too. Shorter: a
+/// client that subscribes late misses them; longer: each delivery writes a second row for longer.
+pub const RECEIPTS_LINGER_MS: u64 = 60_000;
+
+/// Time that a session waits for a node to serve its request. Shorter: a site that returns later drops its held messages;
+/// longer: a node of an earlier release, which never answers, makes each delivery write a second row for longer.
+pub const REQUEST_WAIT_MS_MAX: u64 = 30 * 24 * 3_600_000;
+
+/// The requests of one session. They are not kept over a restart.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    /// The filters of the session when it was last looked at.
+    filters: Vec<Arc<str>>,
+    /// By the node that was asked, and the lost node.
+    sent: BTreeMap<(NodeId, NodeId), Request>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Request {
+    /// Absent once the request is served.
+    number: Option<u64>,
+    /// The filters have not changed since, and no store was lost.
+    is_current: bool,
+}
+
+impl Shard {
+    pub(crate) fn receipts_due_ms(&self) -> Option<u64> {
+        self.takeover.absences.due.map(|(due_ms, _)| due_ms)
+    }
+
+    /// Looks at some sessions with receipts: sends their requests, and ends receipts that are not needed any more.
+    pub(crate) fn receipts_timeout(&mut self) {
+        let now_ms = self.now.mono_ms;
+        let due = self.takeover.absences.due.filter(|(due_ms, _)| *due_ms <= now_ms);
+        let Some((_, from)) = due else { return };
+        for absence in std::mem::take(&mut self.takeover.absences.ended) {
+            self.delete_receipts(&absence);
+        }
+        let mut all = self.takeover.absences.all.range(from..).map(|(session, _)| *session);
+        let some: Vec<u32> = all.by_ref().take(MIGRATED_AT_ONCE).collect();
+        let next = all.next();
+        for session in some {
+            self.look_at_absence(session);
+        }
+        let absences = &mut self.takeover.absences;
+        let has_work = !absences.all.is_empty() || !absences.ended.is_empty();
+        let later = has_work.then_some((now_ms + LOOK_EVERY_MS, 0));
+        absences.due = next.map(|session| (now_ms, session)).or(later);
+    }
+
+    fn look_at_absence(&mut self, session: u32) {
+        let Some(absence) = self.takeover.absences.all.get(&session) else { return };
+        let losses = absence.nodes.iter().filter_map(|node| Some((*node, self.loss_of(*node)?)));
+        let losses: Vec<(NodeId, Loss)> = losses.collect();
+        self.keep_receipts(session, [], losses.iter().map(|(node, _)| *node));
+        if self.is_arriving_or_leaving(session) {
+            return self.forget_requests(session);
+        }
+        let client_id = self.sessions[session].client_id();
+        for (node, _) in &losses {
+            if self.is_forgotten(*node) {
+                self.adopt(session, *node);
+                self.handle_absent(&client_id, *node);
+            }
+        }
+        let is_served = self.send_requests(session);
+        // A replaced store may return with its copies.
+        let is_expected = self.takeover.migrations.all.contains_key(&session)
+            || losses.iter().any(|(_, loss)| *loss == Loss::Replaced);
+        let now_ms = self.now.mono_ms;
+        let absence = self.takeover.absences.all.get(&session);
+        let is_unheard = |node: &NodeId| self.peers.contains(*node) && !self.has_claims_of(*node);
+        let unheard =
+            absence.iter().flat_map(|it| &it.unheard).copied().filter(is_unheard).collect();
+        let Some(absence) = self.takeover.absences.all.get_mut(&session) else { return };
+        absence.unheard = unheard;
+        // The former name of this node is no peer, and is not lost until it is forgotten.
+        let is_open = !is_served
+            || !absence.unheard.is_empty()
+            || absence.nodes.difference(&absence.lost).any(|node| !self.peers.contains(*node));
+        if is_expected || (is_open && now_ms < absence.began_ms + REQUEST_WAIT_MS_MAX) {
+            absence.expected_ms = now_ms;
+        } else if now_ms >= absence.expected_ms + RECEIPTS_LINGER_MS
+            && let Some(absence) = self.takeover.absences.all.remove(&session)
+        {
+            self.delete_receipts(&absence);
+        }
+    }
+
+    fn is_arriving_or_leaving(&self, session: u32) -> bool {
+        let state = self.takeover.migrations.all.get(&session);
+        matches!(state, Some(MigrationState::Leaving(_) | MigrationState::Arriving(_)))
+    }
+
+    /// The session moves. Its next node repeats the requests, and gets the answers.
+    pub(super) fn forget_requests(&mut self, session: u32) {
+        if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
+            absence.requests = Requests::default();
+        }
+    }
+
+    /// A node may have lost the requests that it has not served yet, so they are sent again.
+    pub(crate) fn forget_open_requests(&mut self, at: NodeId) {
+        for absence in self.takeover.absences.all.values_mut() {
+            absence.requests.sent.retain(|(to, _), request| *to != at || request.number.is_none());
+        }
+    }
+
+    /// A node may have lost another store. The answers to earlier requests lack the messages for that store.
+    pub(crate) fn repeat_requests(&mut self) {
+        let sent = self.takeover.absences.all.values_mut().map(|it| &mut it.requests.sent);
+        sent.flat_map(BTreeMap::values_mut).for_each(|request| request.is_current = false);
+    }
+
+    /// Claims a session that is here, if the directory has it at a forgotten node.
+    pub(super) fn adopt(&mut self, session: u32, forgotten: NodeId) {
+        let slot = &self.sessions[session];
+        let (client_id, next_seq) = (slot.client_id(), slot.next_seq);
+        let user = slot.user.as_deref().map(ToOwned::to_owned);
+        let before = self.session_claim(&client_id).filter(|(owner, _)| *owner == forgotten);
+        let Some((_, before)) = before else { return };
+        let migration = self.migration(forgotten, &client_id);
+        let from = takeover::sources(self.config.node, (forgotten, &before), migration.as_ref());
+        let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below).max(next_seq);
+        let claim = SessionClaim { user, from, seq_below, ..SessionClaim::default() };
+        if self.write_session_claim(&client_id, &claim) {
+            self.expect_more(session);
+        }
+    }
+
+    /// Sends the requests that are due. Returns whether all nodes have served all filters of the session.
+    fn send_requests(&mut self, session: u32) -> bool {
+        let me = self.config.node;
+        let absence = self.takeover.absences.all.get_mut(&session);
+        let Some(absence) = absence.filter(|absence| !absence.lost.is_empty()) else { return true };
+        let filters = || self.sessions[session].subscriptions.iter().map(|(filter, _)| filter);
+        if filters().next().is_none() {
+            return false;
+        }
+        let requests = &mut absence.requests;
+        if !filters().eq(&requests.filters) {
+            requests.filters = filters().cloned().collect();
+            requests.sent.values_mut().for_each(|request| request.is_current = false);
+        }
+        let (mut due, mut is_served) = (Vec::new(), true);
+        for node in self.peers.ids().chain([me]) {
+            // One request at a time, and only over a link, so that requests do not pile up in an outbox.
+            let is_reached = node == me || self.peers.get(node).is_some_and(Peer::shares_state);
+            for lost in absence.lost.iter().copied().filter(|lost| *lost != node) {
+                match requests.sent.get(&(node, lost)) {
+                    Some(Request { number: None, is_current: true }) => continue,
+                    Some(Request { number: Some(_), .. }) => {}
+                    _ => due.extend(is_reached.then_some((node, lost))),
+                }
+                is_served = false;
+            }
+        }
+        for (node, lost) in due {
+            self.send_request(session, node, lost);
+        }
+        is_served
+    }
+
+    fn send_request(&mut self, session: u32, to: NodeId, lost: NodeId) {
+        let number = self.next_message_id().seq;
+        if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
+            let request = Request { number: Some(number), is_current: true };
+            absence.requests.sent.insert((to, lost), request);
+        }
+        let mut subscriptions = self.subscriptions_to_send(session);
+        fit_into_frame(&mut subscriptions);
+        let slot = &self.sessions[session];
+        let part = SessionPart {
+            client_id: slot.client_id.to_string(),
+            user: slot.user.as_deref().map(Into::into),
+            node: self.config.node.0,
+            kind: PartKind::Wanted {
+                lost: lost.0,
+                number,
+                subscriptions,
+                is_local: self.is_local_client(&slot.client_id),
+            },
+            copied: None,
+        };
+        self.send_or_receive_part(to, &part, None);
+    }
+
+    /// A node has sent all its held messages for a request.
+    pub(super) fn handle_served(&mut self, client_id: &str, key: (NodeId, NodeId), number: u64) {
+        let session = self.session_of(client_id);
+        let absence = session.and_then(|session| self.takeover.absences.all.get_mut(&session));
+        if let Some(request) = absence.and_then(|absence| absence.requests.sent.get_mut(&key)) {
+            request.number.take_if(|sent| *sent == number);
+        }
+    }
+
+    /// Passes a part to a peer, or to the session here.
+    pub(crate) fn send_or_receive_part(
+        &mut self,
+        to: NodeId,
+        part: &SessionPart,
+        message: Option<&Message>,
+    ) {
+        if to == self.config.node {
+            let message = self.message_of_part(message);
+            self.receive_part(to, &record::encode(part), &message);
+        } else {
+            self.send_whole_part(to, part, message);
+        }
+    }
+
+    /// Every persistent session here may have had messages waiting for this node's earlier store, or for its earlier name.
+    pub(crate) fn expect_held_messages(&mut self, node: NodeId) {
+        let is_mine = node == self.config.node;
+        if is_mine {
+            self.takeover.absences.replaced_until_ms = self.now.mono_ms + RECEIPTS_LINGER_MS;
+        }
+        let is_kept =
+            |(session, slot): &(u32, &SessionSlot)| slot.durable && !self.feeds.is_local(*session);
+        let sessions = self.sessions.iter().filter(is_kept);
+        for session in sessions.map(|(session, _)| session).collect::<Vec<u32>>() {
+            self.keep_receipts(session, [node], is_mine.then_some(node));
+        }
+    }
+
+    /// Rules and sinks may start only after the first link of a new store.
+    pub(crate) fn expect_held_for_feed(&mut self, session: u32) {
+        if self.now.mono_ms < self.takeover.absences.replaced_until_ms
+            && !self.feeds.is_local(session)
+        {
+            self.keep_receipts(session, [self.config.node], [self.config.node]);
+        }
+    }
+
+    /// Whether a part belongs to a request for held messages. Feeds and bridges take no other parts.
+    pub(super) fn is_of_request(&self, part: &SessionPart) -> bool {
+        let session = self.session_of(&part.client_id);
+        let absence = session.and_then(|session| self.takeover.absences.all.get(&session));
+        match part.kind {
+            PartKind::Wanted { .. } | PartKind::Served { .. } => true,
+            PartKind::Delivery { seq: 0, .. } => absence.is_some_and(|it| !it.lost.is_empty()),
+            _ => false,
+        }
+    }
+}
