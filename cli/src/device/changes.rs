@@ -5,7 +5,7 @@ use outpost_api::features::devices::{
     RotateDeviceKey, ShowDevice,
 };
 use outpost_api::{Route as _, to_json};
-use outpost_fleet::{FleetError, Source};
+use outpost_devices::{FleetError, Source};
 use outpost_node::auth::devices::describe;
 use outpost_node::auth::devices::{check_no_user, new_key};
 use outpost_node::config::read_psk_file;

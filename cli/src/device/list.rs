@@ -4,7 +4,7 @@ use outpost_api::features::devices::{
     DeviceInfo, DevicePage, DevicePageQuery, ExportDevices, ListDevices, ShowDevice,
 };
 use outpost_api::{Route as _, to_json};
-use outpost_fleet::Source;
+use outpost_devices::Source;
 use outpost_node::auth::devices::describe;
 use outpost_security::devices::{Device, DeviceFile, KeyId};
 use serde_json::Value;

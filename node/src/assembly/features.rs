@@ -47,8 +47,8 @@ const DECLARED: &[Declared] = &[
     Declared::of::<features::firmware::hawkbit::HawkbitFeature>(),
     #[cfg(feature = "firmware")]
     Declared::of::<features::firmware::esp::EspFeature>(),
-    Declared::of::<features::fleet::FleetFeature>(),
-    Declared::of::<features::things::ThingsFeature>(),
+    Declared::of::<features::devices::DevicesFeature>(),
+    Declared::of::<features::device_health::DeviceHealthFeature>(),
     Declared::of::<features::sites::SitesFeature>(),
 ];
 
@@ -134,8 +134,8 @@ impl Builder {
             all.push(Arc::new(hawkbit::HawkbitFeature::new(node, &rollouts, &images)));
             all.push(Arc::new(firmware::esp::EspFeature::new(node, &rollouts, &images)));
         }
-        all.push(Arc::new(features::fleet::FleetFeature::new(node)));
-        all.push(Arc::new(features::things::ThingsFeature::new(node)));
+        all.push(Arc::new(features::devices::DevicesFeature::new(node)));
+        all.push(Arc::new(features::device_health::DeviceHealthFeature::new(node)));
         let backups = features::backup::Backups::new(node, &all);
         all.push(Arc::new(backups));
         let sites = features::sites::SitesFeature::new(node, &all);

@@ -2,9 +2,10 @@
 
 pub mod backup;
 pub mod bridge;
+pub mod device_health;
+pub mod devices;
 #[cfg(feature = "firmware")]
 pub mod firmware;
-pub mod fleet;
 #[cfg(feature = "gateways")]
 pub mod gateways;
 #[cfg(feature = "hardware")]
@@ -16,5 +17,4 @@ pub mod rules;
 #[cfg(feature = "sinks")]
 pub mod sinks;
 pub(crate) mod sites;
-pub mod things;
 pub mod tracing;

@@ -47,7 +47,7 @@ impl Registry {
         let copies =
             below(COPIES).map(|(key, mark)| (key, Copied::from_bytes(&mark).expect("a mark")));
         let mut peers = Peers::default();
-        outpost_fleet::DOWN.into_iter().for_each(|down| peers.send_down(down));
+        outpost_devices::DOWN.into_iter().for_each(|down| peers.send_down(down));
         peers.take_up(REPORTS);
         Self {
             table: Table::new(rows.collect()).with_copies(copies.collect()),

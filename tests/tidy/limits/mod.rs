@@ -73,11 +73,11 @@ const SECTIONS: [(&str, &[&str]); 16] = [
     (
         "Heartbeats and the health of devices",
         &[
-            "core/fleet/",
+            "core/devices/",
             "core/health/",
             "actors/src/shard/signs",
             "node/src/things",
-            "node/src/features/things/",
+            "node/src/features/device_health/",
             "node/src/features/heartbeat/",
         ],
     ),

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use outpost_api::features::devices::DeviceInfo;
-use outpost_fleet::{Fleet, PREFIX, Source};
+use outpost_devices::{Fleet, PREFIX, Source};
 use outpost_security::devices::{Device, DeviceFile, format_date, key_from};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -42,7 +42,7 @@ struct Inner {
 
 impl Devices {
     pub fn new(registry: &Registry) -> Self {
-        outpost_fleet::DOWN.into_iter().for_each(|down| registry.send_down(down));
+        outpost_devices::DOWN.into_iter().for_each(|down| registry.send_down(down));
         Self(Arc::new(Inner {
             registry: registry.clone(),
             node: OnceLock::new(),
@@ -161,6 +161,6 @@ pub fn check_no_user(config: &Config, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn with_bytes(changes: Vec<outpost_fleet::Change>) -> Vec<Change> {
+pub(crate) fn with_bytes(changes: Vec<outpost_devices::Change>) -> Vec<Change> {
     changes.into_iter().map(|(key, value)| (key, value.map(Into::into))).collect()
 }

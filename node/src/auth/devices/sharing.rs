@@ -6,7 +6,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outpost_fleet::{Before, Change, Fleet};
+use outpost_devices::{Before, Change, Fleet};
 use outpost_security::devices::DeviceFile;
 use outpost_store::{DiskStore, Op, Space, Store as _};
 use tokio::task::JoinError;

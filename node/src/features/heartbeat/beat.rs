@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::web::{Bytes, Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use outpost_fleet::presence::Beat;
+use outpost_devices::presence::Beat;
 use outpost_security::devices::check_name;
 use outpost_security::text;
 use outpost_shadow::{RequestKind, ShadowKey};

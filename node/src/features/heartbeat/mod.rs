@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use actix_web::web::{self, Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
-use outpost_fleet::presence::{GroupRates, Presence, Status};
+use outpost_devices::presence::{GroupRates, Presence, Status};
 use outpost_flow::log_limit::LimitNotices;
 use outpost_model::{Meter, Observe};
 use outpost_store::disk::DiskStore;

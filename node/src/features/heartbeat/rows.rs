@@ -1,6 +1,6 @@
 //! The status of devices on disk. A row has a byte of flags, the time of the change and the topic.
 
-use outpost_fleet::presence::{Entry, Presence, Status};
+use outpost_devices::presence::{Entry, Presence, Status};
 use outpost_model::Now;
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, Space, Store};

@@ -14,7 +14,7 @@ use outpost_api::features::heartbeats::{
     DevicePresence, DevicePresenceChange, WatchDeviceStatusQuery,
 };
 use outpost_api::to_json;
-use outpost_fleet::presence::{Change, Presence, Status};
+use outpost_devices::presence::{Change, Presence, Status};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Refusal, Tracker};

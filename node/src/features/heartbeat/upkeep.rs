@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use outpost_actors::broker::Broker;
 use outpost_actors::shard::LocalPublish;
-use outpost_fleet::presence::Entry;
+use outpost_devices::presence::Entry;
 use outpost_model::{Message, MessageProperties, TopicFilter};
 use outpost_mqtt::packet::ReasonCode;
 use outpost_store::Store;

@@ -18,18 +18,18 @@ use crate::http::BoxFuture;
 use crate::http::policy::Policy;
 use routes::Admin;
 
-pub(crate) struct FleetFeature {
+pub(crate) struct DevicesFeature {
     devices: Devices,
     admin: Data<Admin>,
     sharing: Arc<Mutex<Sharing>>,
     tasks: TaskGroup,
 }
 
-impl Configured for FleetFeature {
+impl Configured for DevicesFeature {
     const POLICIES: &'static [Policy] = policy::POLICIES;
 }
 
-impl FleetFeature {
+impl DevicesFeature {
     pub fn new(node: &Context<'_>) -> Self {
         let devices = node.devices.clone();
         if node.config.cluster.is_some() {
@@ -44,7 +44,7 @@ impl FleetFeature {
     }
 }
 
-impl Feature for FleetFeature {
+impl Feature for DevicesFeature {
     fn name(&self) -> &'static str {
         "fleet"
     }

@@ -12,7 +12,7 @@ use outpost_api::features::devices::{
     ImportedDevices, ListDevices, NewDevice, Removal, RemoveDevice, RotateDeviceKey,
     SetDeviceRoles, ShowDevice, ShowDeviceEndpoint, ShowDeviceFile,
 };
-use outpost_fleet::{Change, Fleet, FleetError, Imported, Source};
+use outpost_devices::{Change, Fleet, FleetError, Imported, Source};
 use outpost_security::devices::{Device, DeviceFile, KeyHash, check_name};
 use outpost_security::text;
 

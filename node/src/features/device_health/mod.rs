@@ -50,7 +50,7 @@ use crate::system::{clock, random};
 use crate::things::{Fact, Judge, Things};
 use watches::Watches;
 
-pub(crate) struct ThingsFeature {
+pub(crate) struct DeviceHealthFeature {
     supervisor: Arc<Supervisor>,
     tasks: TaskGroup,
 }
@@ -81,7 +81,7 @@ struct Supervisor {
     frames_sent: AtomicU64,
 }
 
-impl Configured for ThingsFeature {
+impl Configured for DeviceHealthFeature {
     const POLICIES: &'static [Policy] = policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
@@ -89,7 +89,7 @@ impl Configured for ThingsFeature {
     }
 }
 
-impl ThingsFeature {
+impl DeviceHealthFeature {
     pub fn new(node: &Context<'_>) -> Self {
         let (name, settings) = (node.config.node.name.clone(), watches::settings(node.config));
         let supervisor = Arc::new(Supervisor {
@@ -122,7 +122,7 @@ impl ThingsFeature {
     }
 }
 
-impl Feature for ThingsFeature {
+impl Feature for DeviceHealthFeature {
     fn name(&self) -> &'static str {
         "things"
     }
