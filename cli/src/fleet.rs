@@ -222,15 +222,7 @@ pub fn find(api: &Api, name: &str) -> Option<ThingDetail> {
 }
 
 fn seconds(text: &str) -> Result<u32, String> {
-    let (number, unit) =
-        text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let units = [("", 1), ("s", 1), ("m", 60), ("min", 60), ("h", 3_600), ("d", 86_400)];
-    let unit = units.into_iter().find(|(name, _)| *name == unit.trim());
-    let seconds = number
-        .parse::<u32>()
-        .ok()
-        .zip(unit)
-        .and_then(|(number, (_, size))| number.checked_mul(size));
+    let seconds = outpost_model::duration::parse_s(text).and_then(|s| s.try_into().ok());
     seconds.ok_or_else(|| "a time looks like 90s, 15m, 2h or 7d".to_owned())
 }
 

@@ -126,11 +126,8 @@ pub fn lifetime_s(text: &str) -> Result<u32, &'static str> {
     if text == "never" {
         return Ok(0);
     }
-    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400), ('y', 365 * 86_400)];
-    let seconds = |(unit, factor): (char, u32)| {
-        text.strip_suffix(unit)?.parse::<u32>().ok()?.checked_mul(factor)
-    };
-    let lifetime_s = units.into_iter().find_map(seconds).filter(|seconds| *seconds > 0);
+    let lifetime_ms = outpost_model::duration::parse_ms(text);
+    let lifetime_s = lifetime_ms.and_then(|ms| u32::try_from(ms / 1_000).ok()).filter(|s| *s > 0);
     lifetime_s.ok_or("give 1s to 136y with the unit s, m, h, d or y, or `never`")
 }
 

@@ -97,20 +97,10 @@ struct Show {
     api: Api,
 }
 
-/// Parses `90`, `90s`, `10m`, `2h`.
-fn seconds(text: &str) -> Result<u64, String> {
-    let (number, unit) = match text.find(|c: char| !c.is_ascii_digit()) {
-        Some(end) => text.split_at(end),
-        None => (text, "s"),
-    };
-    let factor = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        _ => return Err("a number with s, m or h behind it".to_owned()),
-    };
-    let number: u64 = number.parse().map_err(|_| "it begins with a number".to_owned())?;
-    number.checked_mul(factor).filter(|s| *s > 0).ok_or_else(|| "out of range".to_owned())
+fn seconds(text: &str) -> Result<u64, &'static str> {
+    let seconds =
+        outpost_model::duration::parse_s(text).filter(|s| (1..=u32::MAX.into()).contains(s));
+    seconds.ok_or("a time looks like 90s, 15m or 2h")
 }
 
 impl Trace {
@@ -205,7 +195,8 @@ mod tests {
         assert_eq!(seconds("90"), Ok(90));
         assert_eq!(seconds("10m"), Ok(600));
         assert_eq!(seconds("2h"), Ok(7_200));
-        for wrong in ["", "m", "10d", "0", "-1", "99999999999999999999s"] {
+        assert_eq!(seconds("1d"), Ok(86_400));
+        for wrong in ["", "m", "0", "-1", "99999999999999999999s"] {
             assert!(seconds(wrong).is_err(), "{wrong}");
         }
     }

@@ -9,22 +9,16 @@ const LAST_MS: u64 = 253_402_300_799_999;
 /// A smaller number is rather seconds since 1970, or a span without its unit. As milliseconds it would be before 1974.
 const FIRST_PLAIN_MS: u64 = 100_000_000_000;
 
-const UNITS_S: [(&str, u64); 6] =
-    [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400), ("w", 604_800), ("y", 31_536_000)];
-
 /// Reads `now`, a span before now such as `6h`, milliseconds since 1970, or a date with an optional time. A time without
 /// an offset is UTC. The error is a sentence for the user.
 pub fn parse_time_ms(text: &str, now_ms: u64) -> Result<u64, String> {
     let text = text.trim();
-    let ago = |(unit, unit_s): (&str, u64)| {
-        let count: u64 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(now_ms.saturating_sub(count.saturating_mul(unit_s * 1_000)))
-    };
+    let ago = || outpost_model::duration::parse_ms(text).map(|ms| now_ms.saturating_sub(ms));
     // A node without a clock lives in 1970, and its own times must be accepted.
     let is_plausible = |ms: &u64| *ms == 0 || *ms >= FIRST_PLAIN_MS || now_ms < FIRST_PLAIN_MS;
     let plain = text.parse().ok().filter(is_plausible);
     let found = (text == "now").then_some(now_ms).or(plain);
-    let found = found.or_else(|| UNITS_S.into_iter().find_map(ago)).or_else(|| date_ms(text));
+    let found = found.or_else(ago).or_else(|| date_ms(text));
     found.filter(|ms| *ms <= LAST_MS).ok_or_else(|| {
         format!(
             "{:?} is no time; write a span such as 90s, 15m, 6h or 7d, a time such as 2026-01-31T12:00:00Z, or milliseconds since 1970",

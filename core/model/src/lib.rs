@@ -5,6 +5,7 @@
 pub mod age_clock;
 pub mod clock_discipline;
 pub mod datagram;
+pub mod duration;
 pub mod ids;
 pub mod lww;
 pub mod message;

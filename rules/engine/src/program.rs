@@ -229,10 +229,7 @@ fn ingested(topic: &str) -> Option<&str> {
 }
 
 fn period_ms(text: &str) -> Option<u64> {
-    let (count, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
-    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-    let (_, unit_ms) = units.into_iter().find(|(name, _)| *name == unit)?;
-    count.parse::<u64>().ok()?.checked_mul(unit_ms).filter(|ms| PERIODS_MS.contains(ms))
+    outpost_model::duration::parse_ms(text).filter(|ms| PERIODS_MS.contains(ms))
 }
 
 #[cfg(test)]

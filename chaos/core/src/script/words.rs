@@ -8,8 +8,7 @@ use crate::dice::Dice;
 
 /// Characters of a word that a message repeats.
 const SHOWN_CHARS_MAX: usize = 40;
-const UNITS: [(&str, u64); 5] =
-    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+const LONG_UNITS: [(&str, u64); 3] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000)];
 
 /// A line with at least one word.
 #[derive(Debug)]
@@ -91,23 +90,12 @@ pub fn duration(word: &str) -> Result<Duration, String> {
             shown(word)
         )
     };
-    let (mut rest, mut millis) = (word, 0.0);
-    while !rest.is_empty() {
-        let (number, tail) = rest.split_at(rest.find(char::is_alphabetic).ok_or_else(wrong)?);
-        let (unit, tail) =
-            tail.split_at(tail.find(|it: char| !it.is_alphabetic()).unwrap_or(tail.len()));
-        let unit = if unit == "min" { "m" } else { unit };
-        let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
-        let is_plain = number.starts_with(|it: char| it.is_ascii_digit());
-        let number: f64 = number.parse().ok().filter(|_| is_plain).ok_or_else(wrong)?;
-        millis += number * *factor as f64;
-        rest = tail;
-    }
+    let millis = outpost_model::duration::parse_ms(word).ok_or_else(wrong)?;
     // A hundred years keep all sums of times far from an overflow.
-    if !(1.0..=3.2e12).contains(&millis) {
+    if !(1..=3_200_000_000_000).contains(&millis) {
         return Err(format!("{} is not a time from 1ms to 100 years", shown(word)));
     }
-    Ok(Duration::from_millis(millis.round() as u64))
+    Ok(Duration::from_millis(millis))
 }
 
 /// Reads a time, or draws one from a range such as `2s..10s`.
@@ -125,7 +113,7 @@ pub fn drawn_duration(word: &str, dice: &mut Dice) -> Result<Duration, String> {
 pub fn duration_text(time: Duration) -> String {
     let millis = time.as_millis() as u64;
     let (seconds, rest) = (millis / 1_000, millis % 1_000);
-    match UNITS[..3].iter().find(|(_, factor)| millis > 60_000 && millis.is_multiple_of(*factor)) {
+    match LONG_UNITS.iter().find(|(_, factor)| millis > 60_000 && millis.is_multiple_of(*factor)) {
         Some((unit, factor)) => format!("{}{unit}", millis / factor),
         None if seconds == 0 => format!("{rest}ms"),
         None => {
