@@ -99,7 +99,10 @@ pub(super) fn csv(things: &[Thing]) -> String {
             thing.roles.join(" "),
             labels.join(" "),
         ];
-        out.extend([cells.map(|text| cell(&text)).join(",").as_str(), "\r\n"]);
+        outpost_history::write_row(
+            cells.map(|text| one_line(&text)).iter().map(String::as_str),
+            &mut out,
+        );
     }
     out
 }
@@ -176,21 +179,6 @@ fn ago(wall_ms: u64) -> String {
     format!("{} ago", since(wall_ms))
 }
 
-/// A spreadsheet would run a cell that begins like a formula.
-fn cell(text: &str) -> String {
-    let text = one_line(text);
-    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
-    // With `;` as the separator of a locale, a formula could also begin behind a semicolon.
-    let text = ['=', '+', '-', '@']
-        .iter()
-        .fold(text, |text, sign| text.replace(&format!(";{sign}"), &format!(";'{sign}")));
-    if text.contains([',', '"', ';']) {
-        format!("\"{guard}{}\"", text.replace('"', "\"\""))
-    } else {
-        format!("{guard}{text}")
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -199,7 +187,11 @@ mod tests {
     fn a_hostile_name_stays_text_in_a_shell_and_in_a_spreadsheet() {
         assert_eq!(quoted("hall-1:boiler"), "hall-1:boiler");
         assert_eq!(quoted("a'; reboot #"), r"'a'\''; reboot #'");
-        assert_eq!(cell("=cmd|' /C calc'!A0"), "'=cmd|' /C calc'!A0");
-        assert_eq!(cell("a;=1,\"b\""), "\"a;'=1,\"\"b\"\"\"");
+        let thing = Thing {
+            name: "=cmd|' /C calc'!A0".into(),
+            kind: "a;=1,\"b\"".into(),
+            ..Thing::default()
+        };
+        assert!(csv(&[thing]).contains("\r\n'=cmd|' /C calc'!A0,\"a;'=1,\"\"b\"\"\","));
     }
 }

@@ -92,7 +92,8 @@ fn text_of(message: &RecordedMessage) -> &str {
     message.payload.as_deref().unwrap_or_default()
 }
 
-fn write_row<'a>(cells: impl Iterator<Item = &'a str>, out: &mut String) {
+/// Appends one row, in which no cell can run as a formula.
+pub fn write_row<'a>(cells: impl Iterator<Item = &'a str>, out: &mut String) {
     for (index, cell) in cells.enumerate() {
         if index > 0 {
             out.push(',');

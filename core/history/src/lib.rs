@@ -29,7 +29,7 @@ mod values;
 mod when;
 
 pub use bytes::MAGIC;
-pub use csv::Csv;
+pub use csv::{Csv, write_row};
 pub use files::{Folder, Room, Settings};
 pub use gaps::{Cause, Gap};
 pub use query::{
