@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use outpost_actors::cell::Cells;
+use outpost_actors::cell::{self, Cells};
 use outpost_flow::RestartPolicy;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
@@ -84,16 +84,24 @@ fn per_message(before: Duration) -> f64 {
     cpu().saturating_sub(before).as_nanos() as f64 / MESSAGES as f64
 }
 
+struct Sum(u64);
+
+impl cell::Actor for Sum {
+    fn restart(&mut self) {
+        self.0 = 0;
+    }
+}
+
 fn cells() -> (f64, f64) {
     let before = resident_bytes();
-    let mut cells: Cells<u64, u64, ()> = Cells::new(RestartPolicy::default());
-    let ids: Vec<_> = (0..ACTORS).map(|_| cells.spawn((), 0)).collect();
+    let mut cells: Cells<Sum, u64> = Cells::new(RestartPolicy::default());
+    let ids: Vec<_> = (0..ACTORS).map(|_| cells.spawn(Sum(0))).collect();
     let bytes = per_actor(before);
     let before = cpu();
     for n in 0..MESSAGES {
         cells.send(ids[7], n).expect("it is handled at once");
         let (to, n) = cells.next_message().expect("just sent");
-        cells.turn(to, 0, |sum| *sum += n);
+        cells.turn(to, 0, |sum| sum.0 += n);
     }
     (bytes, per_message(before))
 }

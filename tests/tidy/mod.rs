@@ -7,6 +7,7 @@ use std::process::Command;
 
 use crate::support::repository;
 
+mod doc_tests;
 mod install;
 mod limits;
 mod modules;

@@ -29,7 +29,11 @@ impl History {
                 };
                 let payload = match (&message.payload, &message.payload_hex) {
                     (Some(text), _) => text.clone().into_bytes(),
-                    (None, hex) => bytes_of(hex.as_deref().unwrap_or_default()),
+                    (None, hex) => {
+                        hex::decode(hex.as_deref().unwrap_or_default()).map_err(|why| {
+                            Failure::new(format!("a recorded payload cannot be read: {why}"))
+                        })?
+                    }
                 };
                 self.api.call(Publish::call().query(&query).bytes(payload))?;
                 count += 1;
@@ -56,9 +60,4 @@ fn checked(prefix: &str) -> Result<String, String> {
         return Err("leads to topics from which devices take commands".to_owned());
     }
     Ok(format!("{name}/"))
-}
-
-fn bytes_of(hex: &str) -> Vec<u8> {
-    let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-    (0..hex.len()).step_by(2).filter_map(byte).collect()
 }

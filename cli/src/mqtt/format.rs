@@ -1,7 +1,5 @@
 //! The output formats of `outpost sub`: `-v`, `-F` with mosquitto's letters, `%j` and `%J`.
 
-use std::fmt::Write;
-
 use chrono::{DateTime, FixedOffset};
 
 use super::json;
@@ -199,8 +197,8 @@ fn field(
     let text = match letter {
         't' => message.topic.clone(),
         'p' => return Ok(with_room(&[&message.payload[..]])),
-        'x' => hex(&message.payload, false),
-        'X' => hex(&message.payload, true),
+        'x' => hex::encode(&message.payload),
+        'X' => hex::encode_upper(&message.payload),
         'l' => message.payload.len().to_string(),
         'q' => message.qos.to_string(),
         'r' => u8::from(message.retain).to_string(),
@@ -252,13 +250,6 @@ fn time(letter: char, arrived: Arrived) -> String {
         'Z' if arrived.offset().local_minus_utc() == 0 => "UTC".to_owned(),
         _ => arrived.format(&format!("%{letter}")).to_string(),
     }
-}
-
-fn hex(bytes: &[u8], upper: bool) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        let _ = if upper { write!(text, "{byte:02X}") } else { write!(text, "{byte:02x}") };
-        text
-    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Answers a query from the files of one node, as they were when the query came.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
 
@@ -420,10 +419,6 @@ pub(crate) fn rank(stamp: u64, newest_first: bool) -> u64 {
 fn shown(payload: Vec<u8>) -> (Option<String>, Option<String>) {
     match String::from_utf8(payload) {
         Ok(text) => (Some(text), None),
-        Err(error) => {
-            let mut hex = String::new();
-            error.as_bytes().iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
-            (None, Some(hex))
-        }
+        Err(error) => (None, Some(hex::encode(error.as_bytes()))),
     }
 }

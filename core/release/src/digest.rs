@@ -24,11 +24,9 @@ impl FromStr for Digest {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if !is_hex(text, 64) {
-            return Err("a SHA-256 digest has 64 hexadecimal digits");
-        }
-        let byte = |at: usize| u8::from_str_radix(&text[2 * at..][..2], 16).expect("checked above");
-        Ok(Self(std::array::from_fn(byte)))
+        hex::FromHex::from_hex(text)
+            .map(Self)
+            .map_err(|_| "a SHA-256 digest has 64 hexadecimal digits")
     }
 }
 
@@ -48,7 +46,7 @@ impl From<Digest> for String {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 

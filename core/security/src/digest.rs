@@ -1,15 +1,11 @@
 //! SHA-256 as text, for audit lines and random secrets.
 
-use std::fmt::Write;
-
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{SHA256, digest};
 
 /// The digest as `sha256sum` prints it.
 pub fn sha256(bytes: impl AsRef<[u8]>) -> String {
-    let mut text = String::with_capacity(64);
-    digest(&SHA256, bytes.as_ref()).as_ref().iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-    text
+    hex::encode(digest(&SHA256, bytes.as_ref()))
 }
 
 /// Whether a secret has this digest. The comparison takes constant time.

@@ -1,6 +1,5 @@
 //! Computes the digests of a file for its release.
 
-use std::fmt::Write as _;
 use std::io::{self, Read};
 
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
@@ -24,16 +23,9 @@ pub fn describe(name: &str, content: &mut dyn Read) -> io::Result<File> {
         name: name.to_owned(),
         size,
         sha256: Digest(sha256.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")),
-        sha1: hex(sha1.finish().as_ref()),
-        md5: hex(&md5.finalize()),
+        sha1: hex::encode(sha1.finish()),
+        md5: hex::encode(md5.finalize()),
         public: false,
         pieces,
-    })
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
     })
 }

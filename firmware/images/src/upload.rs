@@ -9,7 +9,6 @@ use outpost_release::catalog::{RELEASE_ROWS, TICKET_DIGITS, ticket_key};
 use outpost_release::{Digest, Envelope, PIECE_BYTES, Release};
 
 use crate::blob::Blob;
-use crate::describe::hex;
 use crate::{Error, Images, blocking};
 
 /// Releases that wait for their files, and files being uploaded (`outpost_firmware_refused_total`). Higher: 1 MiB more
@@ -87,7 +86,7 @@ impl Images {
             let mut ticket = [0; TICKET_DIGITS / 2];
             aws_lc_rs::rand::fill(&mut ticket).expect("the operating system has entropy");
             rows.push((
-                ticket_key(file.sha256, &hex(&ticket)),
+                ticket_key(file.sha256, &hex::encode(ticket)),
                 Some(wall_ms.to_be_bytes().to_vec().into()),
             ));
         }

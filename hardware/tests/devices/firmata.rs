@@ -83,7 +83,7 @@ impl Firmware {
 
     #[track_caller]
     fn has_received(&self, bytes: &str) {
-        assert_eq!(hex::encode(&self.received.lock().split_off(0)), bytes.replace(' ', ""));
+        assert_eq!(hex::encode(self.received.lock().split_off(0)), bytes.replace(' ', ""));
     }
 }
 

@@ -1,7 +1,5 @@
 //! A message outside of a feed: the input of a trial, or a message that is kept aside.
 
-use std::fmt::Write as _;
-
 use minicbor::{Decode, Encode};
 use outpost_api::features::rules::{RuleMessage, RulePayload};
 use outpost_rule_sql::{Event, Value as Raw};
@@ -131,9 +129,7 @@ pub(crate) fn shown_payload(bytes: &[u8]) -> RulePayload {
     if let Ok(text) = str::from_utf8(bytes) {
         return RulePayload { payload: Some(text.to_owned()), ..RulePayload::default() };
     }
-    let mut hex = String::new();
-    bytes.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
-    RulePayload { payload_hex: Some(hex), ..RulePayload::default() }
+    RulePayload { payload_hex: Some(hex::encode(bytes)), ..RulePayload::default() }
 }
 
 /// The first bytes, without half a character at the cut.
@@ -149,10 +145,8 @@ pub(crate) fn beginning(bytes: &[u8], count: usize) -> Vec<u8> {
 
 fn payload(json: &Value, content: &Raw<'_>) -> Result<Vec<u8>, String> {
     if let Some(hex) = json["payload_hex"].as_str() {
-        let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-        let bytes: Option<_> = (0..hex.len()).step_by(2).map(byte).collect();
-        return bytes
-            .ok_or_else(|| "payload_hex has two hexadecimal digits for each byte".to_owned());
+        return hex::decode(hex)
+            .map_err(|_| "payload_hex has two hexadecimal digits for each byte".to_owned());
     }
     Ok(match (content, content.elements()) {
         (Raw::Null, _) => Vec::new(),

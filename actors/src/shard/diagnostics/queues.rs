@@ -252,7 +252,7 @@ impl Page {
             retain: delivery.retain,
             accepted_wall_ms: clocks.to_wall(message.accepted_wall_ms),
             expires_in_s: message.expiry_left_s(clocks.time(now).wall_ms),
-            payload_hex: payload.is_err().then(|| hex(&message.payload)),
+            payload_hex: payload.is_err().then(|| hex::encode(&message.payload)),
             payload: payload.ok(),
         });
     }
@@ -261,13 +261,4 @@ impl Page {
         let next = self.messages.last().map(|m| m.seq).filter(|_| self.full);
         QueuePage { messages: self.messages, next }
     }
-}
-
-/// Lower-case hexadecimal.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a String does not fail");
-        text
-    })
 }

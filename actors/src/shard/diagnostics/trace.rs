@@ -9,7 +9,6 @@ use outpost_mqtt::packet::{Ack, Packet, PacketId, Publish};
 use serde::Serialize;
 
 use crate::reserved::is_control;
-use crate::shard::diagnostics::queues::hex;
 use crate::shard::diagnostics::refusals::{Refusal, name};
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{ConnId, Event, Shard};
@@ -303,7 +302,7 @@ impl Fact<'_> {
             reason: self.reason.clone(),
             payload_bytes: self.payload.map(Bytes::len),
             payload: text.map(ToOwned::to_owned),
-            payload_hex: payload.filter(|_| text.is_none()).map(hex),
+            payload_hex: payload.filter(|_| text.is_none()).map(hex::encode),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! `/api/v1/events` and `/api/v1/tail`.
 
 use std::convert::Infallible;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -128,11 +127,7 @@ fn shown(message: &Excerpt) -> TailMessage {
         }
         Err(_) => None,
     };
-    let payload_hex = payload.is_none().then(|| {
-        let mut hex = String::new();
-        bytes.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
-        hex
-    });
+    let payload_hex = payload.is_none().then(|| hex::encode(bytes));
     let topic = topic.clone();
     TailMessage { wall_ms, topic, qos, retain, payload_bytes, truncated, payload, payload_hex }
 }

@@ -3,8 +3,6 @@
 //! A batch is one parameter: a JSON array with an object for each row. The server converts each value to the type of its
 //! column, as it would in an `INSERT`.
 
-use std::io::Write as _;
-
 use super::{NAME_BYTES, Table, quoted};
 use crate::part::{Found, Part, Parts};
 use crate::{Blame, Failure, Record, device_time};
@@ -246,7 +244,9 @@ fn write_text(text: &str, out: &mut Vec<u8>) {
 fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     reserve(2 * bytes.len(), out);
     out.extend(br#""\\x"#);
-    bytes.iter().for_each(|byte| _ = write!(out, "{byte:02x}"));
+    let start = out.len();
+    out.resize(start + 2 * bytes.len(), 0);
+    hex::encode_to_slice(bytes, &mut out[start..]).expect("two digits for each byte");
     out.push(b'"');
 }
 

@@ -25,7 +25,7 @@ pub(super) struct Lengths([BTreeSet<(u64, NodeId)>; 2]);
 impl Shard {
     /// Brings the totals up to date after an outbox has changed.
     #[inline]
-    pub(in crate::shard::peers) fn count_leaf_outbox(&mut self, id: NodeId) {
+    pub(in crate::shard::cluster::peers) fn count_leaf_outbox(&mut self, id: NodeId) {
         if !self.peers.has_leaf_links() {
             return;
         }
@@ -50,7 +50,7 @@ impl Shard {
     }
 
     /// Makes room in the budget for one more message. False when the new message is to be dropped.
-    pub(in crate::shard::peers) fn make_room_among_leaves(
+    pub(in crate::shard::cluster::peers) fn make_room_among_leaves(
         &mut self,
         id: NodeId,
         topic: &str,
@@ -74,7 +74,7 @@ impl Shard {
     }
 
     /// Whether a new message for a leaf may stay in memory.
-    pub(in crate::shard::peers) fn has_memory_for_leaves(&self) -> bool {
+    pub(in crate::shard::cluster::peers) fn has_memory_for_leaves(&self) -> bool {
         self.budget.used(Class::Peers) < HOT_BYTES
     }
 
@@ -90,7 +90,7 @@ impl Shard {
     }
 
     /// Why a message in the outbox of a leaf is not sent any more.
-    pub(in crate::shard::peers) fn is_void_for_leaf(
+    pub(in crate::shard::cluster::peers) fn is_void_for_leaf(
         &self,
         id: NodeId,
         message: &Message,

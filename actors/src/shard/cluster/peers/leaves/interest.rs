@@ -89,13 +89,13 @@ impl Peers {
     }
 
     /// Whether a filter of this node matters to its peers. At a leaf, most filters are local.
-    pub(in crate::shard::peers) fn is_announced(&self, filter: &str) -> bool {
+    pub(in crate::shard::cluster::peers) fn is_announced(&self, filter: &str) -> bool {
         let share = self.leaves.hub.and_then(|hub| self.share_of(hub));
         share.is_none_or(|share| meets(share, filter))
     }
 
     /// A frame of interest without the local filters of a leaf. `None`: nothing is left.
-    pub(in crate::shard::peers) fn announced_part(
+    pub(in crate::shard::cluster::peers) fn announced_part(
         &self,
         mut frame: PeerFrame,
     ) -> Option<PeerFrame> {
@@ -120,7 +120,10 @@ impl Peers {
     }
 
     /// Counts what members send to this hub for its leaves, when the hub begins to count its interest.
-    pub(in crate::shard::peers) fn count_leaf_interest(&mut self, interest: &mut LocalInterest) {
+    pub(in crate::shard::cluster::peers) fn count_leaf_interest(
+        &mut self,
+        interest: &mut LocalInterest,
+    ) {
         for peer in self.all.outer.values_mut() {
             let Some(link) = peer.leaf.as_deref().filter(|link| !link.is_hub) else { continue };
             let of_shadows = peer.shadow_filters(&link.share);

@@ -45,7 +45,7 @@ impl Shard {
     }
 
     /// Does nothing for a link that is down.
-    pub(in crate::shard::peers) fn leaf_link_down(&mut self, id: NodeId) {
+    pub(in crate::shard::cluster::peers) fn leaf_link_down(&mut self, id: NodeId) {
         if !self.peers.all.outer.get(&id).is_some_and(Peer::is_up) {
             return;
         }
@@ -62,7 +62,7 @@ impl Shard {
     }
 
     /// The rest of [`Shard::send_hello`] on a leaf link.
-    pub(in crate::shard::peers) fn send_leaf_hello(&mut self, id: NodeId, hello: Hello) {
+    pub(in crate::shard::cluster::peers) fn send_leaf_hello(&mut self, id: NodeId, hello: Hello) {
         for frame in self.earlier_frames(id) {
             if matches!(&frame, PeerFrame::PreviousStore(one) if one.node == self.config.node) {
                 self.send_to_peer(id, frame);
@@ -75,7 +75,7 @@ impl Shard {
     }
 
     /// The rest of [`Shard::peer_frame`] on a leaf link.
-    pub(in crate::shard::peers) fn leaf_link_frame(
+    pub(in crate::shard::cluster::peers) fn leaf_link_frame(
         &mut self,
         id: NodeId,
         frame: PeerFrame,
