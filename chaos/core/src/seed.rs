@@ -38,6 +38,8 @@ const CARDS: [Card; 17] = [
 const CLOCK_ERRORS: [i64; 8] = [5, -5, 45, -45, 600, -600, 7_200, -86_400];
 /// Seconds for which one fault holds. A node notices a silent peer, and a busy core, within this time.
 const HOLD_S_MAX: u64 = 45;
+/// Seconds of the calm in a long run that outlasts the excuses of the faults before it.
+const LONG_CALM_S: u64 = 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Card {
@@ -74,8 +76,11 @@ pub fn faults(
     let mut draw = Draw { scenario, dice: Dice::new(scenario.seed), deck: Vec::new() };
     let (mut text, mut left) = (String::new(), length.as_secs());
     let hold_max = (left / 6).clamp(2, HOLD_S_MAX);
+    let mut is_long = false;
     while left > 0 {
-        let calm = draw.dice.between(1, hold_max.div_ceil(5)).min(left);
+        let calm = if is_long { LONG_CALM_S } else { draw.dice.between(1, hold_max.div_ceil(5)) };
+        let calm = calm.min(left);
+        is_long = !is_long && hold_max >= LONG_CALM_S;
         let _ = writeln!(text, "wait {calm}s");
         left -= calm;
         left -= draw.round(left, hold_max, possible, &mut text);

@@ -113,19 +113,21 @@ impl<'a> Case<'a> {
         self.members.iter().copied().filter(visited).collect()
     }
 
-    /// Whether a client's session may have moved in that time. A drain moves the sessions of its node.
+    /// Whether a client's session may have moved in that time. A drain or an orderly stop moves the sessions of its node.
     pub fn has_moved(&self, client: ClientIndex, from: Micros, until: Micros) -> bool {
         let places = self.places(client, from, until);
-        let drains = |fault| matches!(fault, Fault::Drain { node, .. } if places.contains(&node) && self.hub(node).is_none());
+        let drains = |fault| matches!(fault, Fault::Drain { node, .. } | Fault::Restart { node } if places.contains(&node) && self.hub(node).is_none());
         places.len() > 1 || self.during(from.saturating_sub(RELINK), until, &drains)
     }
 
-    /// Whether faults may have kept a client's last move open until `at`. A move ends when all members have confirmed it.
-    pub fn is_still_moving(&self, client: ClientIndex, at: Micros) -> bool {
+    /// The time of a client's last move, if that may have been open until `at`. A move ends when all members have confirmed it.
+    pub fn open_move(&self, client: ClientIndex, at: Micros) -> Option<Micros> {
         let connections = &self.record.clients[client].connections;
         let before = &connections[..connections.partition_point(|it| it.opened <= at)];
         let last_move = before.windows(2).rfind(|pair| pair[0].node != pair[1].node);
-        last_move.is_some_and(|pair| at < self.linked_again(&self.members, pair[1].opened))
+        last_move
+            .map(|pair| pair[1].opened)
+            .filter(|moved| at < self.linked_again(&self.members, *moved))
     }
 
     pub fn node(&self, node: NodeIndex) -> &str {

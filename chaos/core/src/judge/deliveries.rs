@@ -73,8 +73,11 @@ impl Flow<'_> {
             if arrival.is_retained_copy || sent.at < case.record.began {
                 continue;
             }
+            let roams =
+                [self.client, sent.client as usize].iter().any(|it| case.record.clients[*it].roams);
             if stream.qos == 2 && is_persistent {
                 if !is_repeat {
+                    verdict.cover(Check::Once, roams, self.excuse_repeat(sent, arrival.at));
                     verdict.right(Check::Once, 1);
                 } else if let Some(excuse) = self.excuse_repeat(sent, arrival.at) {
                     verdict.excuse(Check::Once, excuse);
@@ -93,9 +96,13 @@ impl Flow<'_> {
                 }
                 _ => continue,
             };
+            let excuse = self.excuse_lateness(arrival.number, arrival.at);
+            if check == Check::Order {
+                verdict.cover(check, roams, excuse);
+            }
             if !is_late {
                 verdict.right(check, (check == Check::Order).into());
-            } else if let Some(excuse) = self.excuse_lateness(sent, arrival.at) {
+            } else if let Some(excuse) = excuse {
                 verdict.excuse(check, excuse);
             } else {
                 late.push(arrival.number);
@@ -181,7 +188,8 @@ impl Flow<'_> {
         is_back_early.then_some(Excuse::BackBeforeLink)
     }
 
-    fn excuse_lateness(&self, sent: &Sent, arrived: Micros) -> Option<Excuse> {
+    fn excuse_lateness(&self, number: u32, arrived: Micros) -> Option<Excuse> {
+        let (sent, later) = self.stream.sent[number as usize..].split_first()?;
         let (case, node) = (self.case, self.case.record.clients[self.client].node);
         let sender = sent.client as usize;
         if self.stream.kind == Kind::Presence {
@@ -192,9 +200,16 @@ impl Flow<'_> {
             };
             return case.were_apart(&nodes, sent.at, arrived).then_some(Excuse::LateRetained);
         }
-        if case.has_moved(self.client, sent.at, arrived)
-            || case.has_moved(sender, sent.at, arrived)
-            || case.is_still_moving(self.client, sent.at)
+        let mut sent_meanwhile = later.iter().take_while(|it| it.at <= arrived);
+        if sent_meanwhile.any(|it| it.node != sent.node) {
+            return Some(Excuse::PublisherMoved);
+        }
+        // Planned work keeps the order.
+        let is_accident = |it: Fault| !matches!(it, Fault::Restart { .. } | Fault::Drain { .. });
+        let open_since = case.open_move(self.client, sent.at);
+        let from = open_since.unwrap_or(sent.at).saturating_sub(RELINK);
+        if (open_since.is_some() || case.has_moved(self.client, sent.at, arrived))
+            && case.during(from, arrived, &is_accident)
         {
             return Some(Excuse::SessionMoved);
         }

@@ -17,6 +17,7 @@ pub enum Excuse {
     StopsTooClose,
     BackBeforeLink,
     SessionMoved,
+    PublisherMoved,
     HeldMessages,
     WillSkipped,
     ReplacedWill,
@@ -33,7 +34,7 @@ pub enum Excuse {
 }
 
 impl Excuse {
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::LostDisk,
         Self::UnknownFilter,
         Self::MemoryDurability,
@@ -46,6 +47,7 @@ impl Excuse {
         Self::StopsTooClose,
         Self::BackBeforeLink,
         Self::SessionMoved,
+        Self::PublisherMoved,
         Self::HeldMessages,
         Self::WillSkipped,
         Self::ReplacedWill,
@@ -112,8 +114,11 @@ impl Excuse {
             ),
             Self::SessionMoved => (
                 SUBSCRIPTIONS,
-                "Around the move of a session, new messages may overtake queued ones",
+                "When a fault disturbs the move of a session, new messages may overtake older ones",
             ),
+            Self::PublisherMoved => {
+                (SUBSCRIPTIONS, "Messages of different nodes have no common order")
+            }
             Self::HeldMessages => {
                 ("decisions/0045-messages-belong-to-receivers.md", "may follow newer messages")
             }

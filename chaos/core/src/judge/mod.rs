@@ -25,7 +25,8 @@ use case::Case;
 pub use excuses::Excuse;
 pub use plants::Plant;
 pub use verdict::{
-    Check, Excused, MESSAGES_LISTED_MAX, Outcome, VIOLATIONS_LISTED_MAX, Verdict, Violation,
+    Check, Coverage, Excused, MESSAGES_LISTED_MAX, Outcome, VIOLATIONS_LISTED_MAX, Verdict,
+    Violation,
 };
 
 use crate::record::Record;

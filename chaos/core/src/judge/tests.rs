@@ -186,6 +186,10 @@ fn order_holds_unless_a_session_moves_or_gets_held_messages() {
     run.moves(subscriber, C, 115);
     // The session has waited at B since its client left.
     run.record.clients[subscriber].connections[0].ended = Some(s(50));
+    run.expect(Check::Order, 1, &[]);
+    run.fault(Fault::Restart { node: B }, 112, 114);
+    run.expect(Check::Order, 1, &[]);
+    run.fault(cut(A, B), 113, 116);
     run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
     // A CONNECT without an answer moves the session too.
     let client = &mut run.record.clients[subscriber];
@@ -197,6 +201,24 @@ fn order_holds_unless_a_session_moves_or_gets_held_messages() {
     run.expect(Check::Order, 1, &[]);
     run.fault(cut(A, B), 59, 105);
     run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
+}
+
+#[test]
+fn a_right_delivery_that_would_have_had_an_excuse_is_not_counted_as_judged() {
+    let mut run = Run::new();
+    let (stream, subscriber) = run.flow(A, B, 2);
+    run.arrive_in_time(stream, subscriber, &[0, 1, 2]);
+    run.moves(subscriber, C, 99);
+    let coverage = |run: &Run, check| {
+        super::judge(&run.scenario, &run.timeline, &run.record).of(check).coverage[1]
+    };
+    for check in [Check::Once, Check::Order] {
+        assert_eq!(coverage(&run, check), super::Coverage { judged: 3, excusable: 0 });
+    }
+    run.fault(cut(B, C), 98, 130);
+    assert_eq!(coverage(&run, Check::Once), super::Coverage { judged: 0, excusable: 3 });
+    // No message could overtake the last one, so it needs no excuse.
+    assert_eq!(coverage(&run, Check::Order), super::Coverage { judged: 1, excusable: 2 });
 }
 
 #[test]

@@ -48,8 +48,18 @@ pub struct Outcome {
     /// The violations that the verdict does not list.
     pub left_out: u64,
     pub excused: Vec<Excused>,
+    /// For `once` and `order`: the clients that stay at their nodes, and those that roam.
+    pub coverage: [Coverage; 2],
     /// Why the check does not apply to these nodes. A check that applies and has no evidence is a violation.
     pub not_checked: Option<&'static str>,
+}
+
+/// How many cases a check could have found wrong. A check that would excuse most cases can hardly fail.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Coverage {
+    pub judged: u64,
+    /// An excuse applied, whether or not the case went wrong.
+    pub excusable: u64,
 }
 
 /// The things that would be wrong, if the docs did not state a limit.
@@ -166,6 +176,7 @@ impl Verdict {
             wrong: 0,
             left_out: 0,
             excused: Vec::new(),
+            coverage: Default::default(),
             not_checked: None,
         };
         Self { checks: Check::ALL.map(outcome).into(), violations: Vec::new(), owed: 0 }
@@ -181,6 +192,12 @@ impl Verdict {
 
     pub(super) fn right(&mut self, check: Check, count: usize) {
         self.checks[check as usize].evidence += count as u64;
+    }
+
+    pub(super) fn cover(&mut self, check: Check, roams: bool, excuse: Option<Excuse>) {
+        let coverage = &mut self.checks[check as usize].coverage[usize::from(roams)];
+        coverage.judged += u64::from(excuse.is_none());
+        coverage.excusable += u64::from(excuse.is_some());
     }
 
     pub(super) fn excuse(&mut self, check: Check, excuse: Excuse) {

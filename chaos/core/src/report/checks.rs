@@ -22,6 +22,10 @@ pub struct Check {
     /// The examined things that were wrong. One violation can stand for many.
     pub wrong: u64,
     pub excuses: Vec<Excuse>,
+    /// For `once` and `order`, the cases of clients that stay at their nodes.
+    pub staying: judge::Coverage,
+    /// The same for clients that roam.
+    pub moving: judge::Coverage,
     pub violations: Vec<Violation>,
     pub violations_left_out: u64,
 }
@@ -69,6 +73,8 @@ pub fn rows(scenario: &Scenario, verdict: &Verdict, is_final: bool) -> Vec<Check
                 .unwrap_or(outcome.check.unit()),
             wrong: outcome.wrong,
             excuses: outcome.excused.iter().map(excuse).collect(),
+            staying: outcome.coverage[0],
+            moving: outcome.coverage[1],
             violations: violations
                 .take(VIOLATIONS_SHOWN_MAX)
                 .map(|it| violation(scenario, it))

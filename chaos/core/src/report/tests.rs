@@ -158,8 +158,16 @@ fn a_partition_stands_in_the_lanes_of_both_nodes() {
 /// A verdict with this many equal violations of one check.
 fn failed(listed: usize, left_out: u64, summary: &str, messages: Vec<String>) -> Verdict {
     let (check, excused, clients) = (judge::Check::Delivery, Vec::new(), vec![summary.to_owned()]);
-    let outcome =
-        judge::Outcome { check, evidence: 9, wrong: 0, left_out, excused, not_checked: None };
+    let coverage = [judge::Coverage::default(); 2];
+    let outcome = judge::Outcome {
+        check,
+        evidence: 9,
+        wrong: 0,
+        left_out,
+        excused,
+        not_checked: None,
+        coverage,
+    };
     let violation = judge::Violation {
         check,
         at: 0,

@@ -21,6 +21,16 @@ impl Report {
         for check in &self.checks {
             let (_, result) = check.result();
             put!(out, "  {:<width$}  {result:<14}  {}", check.name, check.examined());
+            for (clients, it) in [("staying", check.staying), ("moving", check.moving)] {
+                if it.excusable > 0 {
+                    put!(
+                        out,
+                        "; {clients}: {} judged, {} excusable",
+                        count(it.judged),
+                        count(it.excusable)
+                    );
+                }
+            }
             match check.excuses.iter().map(|it| it.count).sum() {
                 0 => out.push('\n'),
                 excused => put!(out, "; {} excused\n", count(excused)),

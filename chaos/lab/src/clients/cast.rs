@@ -117,10 +117,12 @@ impl Cast<'_> {
                 roams: true,
                 ..client(name.clone(), number % members, true, &["+/chaos/q1/+", "+/chaos/q2/+"])
             };
+            // The second roamer stays for longer than the excuses of a move last.
+            let stays_ms = if number == 0 { 3_000..=12_000 } else { 30_000..=60_000 };
             let link = self.connect(
                 roamer,
                 true,
-                Some(Habit { presence, stays_ms: 3_000..=12_000, away_ms: 200..=2_000 }),
+                Some(Habit { presence, stays_ms, away_ms: 200..=2_000 }),
             )?;
             self.every(
                 TICK,
