@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  Context (configuration, broker, store) ─▶ feature ─┬─ children ─▶ supervision tree
-//!                                                     ├─ routes, policies, logins ─▶ HTTP API
+//!                                                     ├─ routes, logins ─▶ HTTP API
 //!                                                     ├─ link_part ─▶ links to other nodes
 //!                                                     ├─ observe ──▶ /api/v1/stats, /metrics
 //!                                                     └─ failing, validities ─▶ /healthz, log
@@ -63,9 +63,6 @@ pub struct Context<'a> {
 
 /// The side of a feature that needs no running node. Its keys are declared in `config/sections`.
 pub trait Configured: Feature {
-    /// One for each of its routes.
-    const POLICIES: &'static [Policy] = &[];
-
     /// Reports the mistakes that the form of each single key does not show.
     fn check(_config: &Config, _checks: &mut Checks<'_>) {}
 

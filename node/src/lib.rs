@@ -64,5 +64,5 @@ pub mod telemetry;
 pub mod things;
 pub mod this_build;
 
-pub use assembly::features::POLICIES;
 pub use assembly::{Hooks, Node, StartError};
+pub use http::policy::POLICIES;

@@ -1,8 +1,6 @@
-//! `docs/openapi.json` matches the types of `core/api`, and those match the table of policies.
+//! `docs/openapi.json` matches the types of `core/api`.
 
 use std::collections::BTreeSet;
-
-use outpost_node::POLICIES;
 
 use super::Broken;
 use super::reference::golden;
@@ -44,22 +42,8 @@ fn the_document_is_generated_from_the_types() {
 }
 
 #[test]
-fn every_route_is_in_the_document() {
+fn every_route_has_a_name_of_its_own() {
     let mut broken = Broken::default();
-    let mut routes: Vec<_> = operations().collect();
-    for policy in POLICIES.iter() {
-        let (method, path) = (policy.method, policy.path);
-        match routes.iter().position(|it| it.method == method && it.path == path) {
-            None => broken.add(format!("{method} {path} has a policy, and no type in core/api")),
-            Some(index) if routes.remove(index).details.public != policy.role.is_none() => {
-                broken.add(format!("{method} {path}: `public` differs from the policy"));
-            }
-            Some(_) => {}
-        }
-    }
-    for route in routes {
-        broken.add(format!("{} {} has two types, or no policy", route.method, route.path));
-    }
     let mut names = BTreeSet::new();
     for name in operations().map(|it| it.details.name).filter(|name| !names.insert(*name)) {
         broken.add(format!("two routes have the name {name}"));

@@ -1,4 +1,4 @@
-//! Compares the routes in the node's sources with the table of policies.
+//! Compares the routes in the node's sources with their declarations.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +31,7 @@ fn every_route_has_one_policy() {
         }
     }
     routes.iter().for_each(|route| broken.add(format!("{route} has no policy")));
-    broken.finish(
-        "each route has one line in node/src/http/policy.rs, or in its feature's policy.rs",
-    );
+    broken.finish("each route has one declaration in core/api");
 }
 
 /// The routes in the source text behind `resource(`.

@@ -3,98 +3,93 @@
 routes! {
     "Access";
     /// Shows the caller.
-    GetSession = GET "/api/v1/session" {
+    GetSession = GET "/api/v1/session" for Viewer, devices {
         answer: Caller,
     }
     /// Signs in with a password or with the code of a link, and sets a cookie.
-    SignIn = POST "/api/v1/session" {
+    SignIn = POST "/api/v1/session" for Anyone {
         body: Credentials,
         answer: Caller,
-        public: true,
     }
     /// Signs out.
-    SignOut = DELETE "/api/v1/session" {
+    SignOut = DELETE "/api/v1/session" for Anyone {
         answer: SignedOut,
-        public: true,
     }
     /// Names the provider of OpenID Connect, for the sign-in page.
-    GetProvider = GET "/api/v1/session/provider" {
+    GetProvider = GET "/api/v1/session/provider" for Anyone {
         answer: SignInProvider,
-        public: true,
     }
     /// Begins a sign-in at the provider, and sets a cookie that binds the sign-in to this browser.
-    BeginProviderSignIn = POST "/api/v1/session/provider" {
+    BeginProviderSignIn = POST "/api/v1/session/provider" for Anyone {
         answer: ProviderPage,
         errors: [404],
-        public: true,
     }
     /// Signs in with the code from the provider, and sets the cookie of a session.
-    FinishProviderSignIn = PUT "/api/v1/session/provider" {
+    FinishProviderSignIn = PUT "/api/v1/session/provider" for Anyone {
         body: ProviderCode,
         answer: Caller,
         errors: [404],
-        public: true,
     }
     /// Makes a code that signs in once, with the role of the caller's token.
-    CreateLink = POST "/api/v1/session/link" {
+    CreateLink = POST "/api/v1/session/link" for Viewer {
         answer: SignInLink,
     }
     /// Lists the API keys.
-    ListKeys = GET "/api/v1/keys" {
+    ListKeys = GET "/api/v1/keys" for Admin {
         answer: ApiKeys,
     }
     /// Makes an API key for all nodes of the cluster.
-    AddKey = POST "/api/v1/keys" {
+    AddKey = POST "/api/v1/keys" for Admin {
         query: AddKeyQuery,
         answer: NewApiKey,
         errors: [409],
     }
     /// Revokes an API key.
-    RemoveKey = DELETE "/api/v1/keys" {
+    RemoveKey = DELETE "/api/v1/keys" for Admin {
         query: KeyQuery,
         answer: KeyRemoved,
         errors: [404],
     }
     /// Shows people, roles, access rules and token issuers, without any credentials.
-    GetAccess = GET "/api/v1/access" {
+    GetAccess = GET "/api/v1/access" for Admin {
         answer: AccessOverview,
     }
     /// Adds a person for all nodes of the cluster.
-    AddPerson = POST "/api/v1/people" {
+    AddPerson = POST "/api/v1/people" for Admin {
         body: NewPerson,
         answer: AccessChanged,
         errors: [409],
     }
     /// Replaces the API role and the roles of a stored person.
-    SetPersonRights = PUT "/api/v1/people" {
+    SetPersonRights = PUT "/api/v1/people" for Admin {
         query: PersonQuery,
         body: PersonRights,
         answer: AccessChanged,
         errors: [404, 409],
     }
     /// Removes a stored person, and ends the person's sessions and connections.
-    RemovePerson = DELETE "/api/v1/people" {
+    RemovePerson = DELETE "/api/v1/people" for Admin {
         query: PersonQuery,
         answer: AccessChanged,
         errors: [404, 409],
     }
     /// Changes the password of a stored person or of a user of the configuration.
     /// Sessions and connections with the old password end.
-    SetPassword = POST "/api/v1/people/password" {
+    SetPassword = POST "/api/v1/people/password" for Admin {
         query: PersonQuery,
         body: NewPassword,
         answer: AccessChanged,
         errors: [404, 409],
     }
     /// Adds an access rule for all nodes of the cluster.
-    AddAccessRule = POST "/api/v1/access/rules" {
+    AddAccessRule = POST "/api/v1/access/rules" for Admin {
         query: AddAccessRuleQuery,
         body: NewAccessRule,
         answer: AccessChanged,
         errors: [409],
     }
     /// Removes a stored access rule.
-    RemoveAccessRule = DELETE "/api/v1/access/rules" {
+    RemoveAccessRule = DELETE "/api/v1/access/rules" for Admin {
         query: RemoveAccessRuleQuery,
         answer: AccessChanged,
         errors: [404, 409],

@@ -3,21 +3,21 @@
 routes! {
     "Audit";
     /// Lists lines of the audit log, the newest first.
-    ListAuditLines = GET "/api/v1/audit" {
+    ListAuditLines = GET "/api/v1/audit" for Admin {
         query: AuditQuery,
         answer: AuditLines,
     }
     /// Checks that no line was edited, moved or removed.
-    VerifyAudit = GET "/api/v1/audit/verify" {
+    VerifyAudit = GET "/api/v1/audit/verify" for Admin {
         answer: AuditCheck,
     }
     /// Lists the stored heads of any node of the cluster.
-    ListAuditHeads = GET "/api/v1/audit/heads" {
+    ListAuditHeads = GET "/api/v1/audit/heads" for Admin {
         query: AuditHeadsQuery,
         answer: AuditHeads,
     }
     /// Removes the stored heads of lines that this node has lost.
-    AcceptAuditLoss = DELETE "/api/v1/audit/heads" {
+    AcceptAuditLoss = DELETE "/api/v1/audit/heads" for Admin {
         answer: AuditHeadsRemoved,
     }
 }

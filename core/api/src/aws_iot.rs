@@ -5,7 +5,7 @@ use crate::Binary;
 routes! {
     "AWS IoT";
     /// Publishes the body, with the properties of MQTT 5.
-    AwsPublish = POST "/topics/{topic:.*}" {
+    AwsPublish = POST "/topics/{topic:.*}" for Operator, devices, loopback {
         query: AwsPublishQuery,
         headers: [
             "x-amz-mqtt5-payload-format-indicator",
@@ -17,19 +17,19 @@ routes! {
         answer: AwsPublished,
     }
     /// Lists the topics with a retained message.
-    ListRetainedMessages = GET "/retainedMessage" {
+    ListRetainedMessages = GET "/retainedMessage" for Viewer, loopback {
         query: RetainedMessagesQuery,
         answer: RetainedMessages,
         tolerant: true,
     }
     /// Returns the retained message of a topic.
-    GetRetainedMessage = GET "/retainedMessage/{topic:.*}" {
+    GetRetainedMessage = GET "/retainedMessage/{topic:.*}" for Viewer, devices, loopback {
         answer: RetainedMessage,
         errors: [404],
         tolerant: true,
     }
     /// Disconnects a client.
-    DeleteConnection = DELETE "/connections/{clientId}" {
+    DeleteConnection = DELETE "/connections/{clientId}" for Operator, loopback {
         query: DeleteConnectionQuery,
         answer: ConnectionDeleted,
         errors: [404],

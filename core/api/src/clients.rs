@@ -5,36 +5,36 @@ use std::collections::BTreeMap;
 routes! {
     "Clients";
     /// Lists the clients of this node, connected or away, in no order.
-    ListClients = GET "/api/v1/clients" {
+    ListClients = GET "/api/v1/clients" for Viewer, loopback {
         query: ClientsQuery,
         answer: ClientList,
     }
     /// Shows one client with its subscriptions and recent refusals.
-    GetClient = GET "/api/v1/client" {
+    GetClient = GET "/api/v1/client" for Viewer, loopback {
         query: ClientQuery,
         answer: ClientDetail,
         errors: [404],
     }
     /// Disconnects a client. Its will is published.
-    KickClient = POST "/api/v1/client/kick" {
+    KickClient = POST "/api/v1/client/kick" for Operator, loopback {
         query: KickQuery,
         answer: Kicked,
         errors: [404],
     }
     /// Shows the length and the limits of a client's queue.
-    GetQueue = GET "/api/v1/client/queue" {
+    GetQueue = GET "/api/v1/client/queue" for Viewer, loopback {
         query: ClientQuery,
         answer: ClientQueue,
         errors: [404],
     }
     /// Lists the messages in a client's queue, with payloads.
-    ListQueuedMessages = GET "/api/v1/client/queue/messages" {
+    ListQueuedMessages = GET "/api/v1/client/queue/messages" for Operator, loopback {
         query: QueuedMessagesQuery,
         answer: QueuedMessages,
         errors: [404],
     }
     /// Drops messages from a client's queue.
-    DrainQueue = POST "/api/v1/client/queue/drain" {
+    DrainQueue = POST "/api/v1/client/queue/drain" for Operator, loopback {
         query: DrainQueueQuery,
         answer: QueueDrained,
         errors: [404],

@@ -8,19 +8,19 @@ routes! {
     "Cluster";
     /// Shows the cluster as this node sees it.
     /// A node without a cluster answers 404.
-    GetCluster = GET "/api/v1/cluster" {
+    GetCluster = GET "/api/v1/cluster" for Viewer, loopback {
         answer: ClusterStatus,
         errors: [404],
     }
     /// Makes all nodes forget a node that is permanently gone.
-    ForgetMember = DELETE "/api/v1/cluster/member" {
+    ForgetMember = DELETE "/api/v1/cluster/member" for Admin, loopback {
         query: ForgetQuery,
         answer: Forgotten,
         errors: [404],
     }
     /// Revokes all certificates of a node.
     /// The body is the revocation list as PEM. Without a body, this node signs a list with `cluster.ca_key`.
-    EvictMember = POST "/api/v1/cluster/evict" {
+    EvictMember = POST "/api/v1/cluster/evict" for Admin {
         query: EvictQuery,
         body: Text,
         body_optional: true,

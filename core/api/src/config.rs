@@ -7,26 +7,26 @@ use crate::Text;
 routes! {
     "Configuration";
     /// Shows whether the files are in force, and which nodes have the last push.
-    GetConfig = GET "/api/v1/config" {
+    GetConfig = GET "/api/v1/config" for Viewer {
         answer: ConfigStatus,
     }
     /// Lists each key with its value in force and the source of that value.
-    ListConfigKeys = GET "/api/v1/config/keys" {
+    ListConfigKeys = GET "/api/v1/config/keys" for Admin {
         answer: ConfigKeys,
     }
     /// Reads the configuration and the certificates again.
     /// The status is 200 also when they are rejected.
-    Reload = POST "/api/v1/reload" {
+    Reload = POST "/api/v1/reload" for Admin, loopback {
         answer: Reloaded,
     }
     /// Pushes the TOML in the body to all nodes of the cluster.
-    PushConfig = POST "/api/v1/config/push" {
+    PushConfig = POST "/api/v1/config/push" for Admin {
         query: PushQuery,
         body: Text,
         answer: Pushed,
     }
     /// Withdraws the push, so that all nodes return to their own files.
-    WithdrawConfig = DELETE "/api/v1/config/push" {
+    WithdrawConfig = DELETE "/api/v1/config/push" for Admin {
         query: PushQuery,
         answer: Pushed,
     }

@@ -5,28 +5,26 @@ use crate::{AnyFile, EventStream};
 routes! {
     "Console";
     /// Returns the page of the console.
-    GetConsole = GET "/" {
+    GetConsole = GET "/" for Anyone {
         answer: AnyFile,
         other: [304 => crate::Nothing],
         tolerant: true,
-        public: true,
     }
     /// Returns a file of the console.
-    GetConsoleFile = GET "/console/{file:.*}" {
+    GetConsoleFile = GET "/console/{file:.*}" for Anyone {
         answer: AnyFile,
         other: [304 => crate::Nothing],
         errors: [404],
         tolerant: true,
-        public: true,
     }
     /// Streams the state of all nodes. The answer does not end.
     /// The event `history` comes once. The event `state` comes every second, with the answer of `/api/v1/cluster/nodes`.
-    StreamEvents = GET "/api/v1/events" {
+    StreamEvents = GET "/api/v1/events" for Viewer {
         answer: EventStream,
     }
     /// Streams samples of messages. The answer does not end.
     /// The event `messages` comes every second, with one batch for each filter.
-    StreamMessages = GET "/api/v1/tail" {
+    StreamMessages = GET "/api/v1/tail" for Operator {
         query: TailQuery,
         answer: EventStream,
     }

@@ -5,31 +5,32 @@ use crate::clients::Kicked;
 routes! {
     "Drain";
     /// Shows the progress of a drain.
-    GetDrain = GET "/api/v1/drain" {
+    GetDrain = GET "/api/v1/drain" for Viewer {
         answer: DrainProgress,
     }
     /// Sends the clients away. With `leave`, the node also leaves the cluster permanently.
-    StartDrain = POST "/api/v1/drain" {
+    StartDrain = POST "/api/v1/drain" for Admin {
         query: DrainQuery,
         answer: DrainProgress,
         errors: [404],
     }
     /// Ends a drain or a leave, and serves clients again.
-    StopDrain = DELETE "/api/v1/drain" {
+    StopDrain = DELETE "/api/v1/drain" for Admin {
         answer: DrainProgress,
     }
     /// Shows the progress of a redirect or a drain.
-    GetRedirect = GET "/api/v1/redirect" {
+    GetRedirect = GET "/api/v1/redirect" for Viewer, loopback {
         answer: DrainProgress,
     }
+    // Redirected clients send their credentials to the other server.
     /// Sends all clients, or one client, to another server.
-    StartRedirect = POST "/api/v1/redirect" {
+    StartRedirect = POST "/api/v1/redirect" for Admin, loopback {
         query: RedirectQuery,
         answer: Redirected,
         errors: [404],
     }
     /// Ends a redirect or a drain, and serves clients again.
-    StopRedirect = DELETE "/api/v1/redirect" {
+    StopRedirect = DELETE "/api/v1/redirect" for Admin, loopback {
         answer: DrainProgress,
     }
 }

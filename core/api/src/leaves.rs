@@ -6,13 +6,13 @@ routes! {
     "Leaves";
     /// Show the share of a leaf.
     /// A leaf answers only for itself.
-    ShowLeaf = GET "/api/v1/leaves/{name}" {
+    ShowLeaf = GET "/api/v1/leaves/{name}" for Viewer {
         answer: LeafInfo,
         errors: [404],
     }
     /// Add a leaf, and make the line that sets up its gateway.
     /// A member with this name stays a member until the line is pasted there.
-    AddLeaf = POST "/api/v1/leaves/{name}" {
+    AddLeaf = POST "/api/v1/leaves/{name}" for Admin {
         body: LeafChange,
         body_optional: true,
         answer: LeafChanged,
@@ -20,20 +20,20 @@ routes! {
     }
     /// Change the share, the labels or the hub of a leaf.
     /// Another hub needs a new line, and takes effect when that line is pasted.
-    SetLeaf = PUT "/api/v1/leaves/{name}" {
+    SetLeaf = PUT "/api/v1/leaves/{name}" for Admin {
         body: LeafChange,
         answer: LeafChanged,
         errors: [404, 409],
     }
     /// Remove a leaf, and revoke its certificates.
-    RemoveLeaf = DELETE "/api/v1/leaves/{name}" {
+    RemoveLeaf = DELETE "/api/v1/leaves/{name}" for Admin {
         query: RemoveLeafQuery,
         answer: LeafRemoved,
         errors: [404, 409],
     }
     /// Make a new line for a leaf.
     /// The gateway that runs the line replaces the present gateway, whose certificates are revoked at that moment.
-    NewLeafLine = POST "/api/v1/leaves/{name}/line" {
+    NewLeafLine = POST "/api/v1/leaves/{name}/line" for Admin {
         body: NewLine,
         body_optional: true,
         answer: LeafChanged,

@@ -37,7 +37,7 @@ pub use frame::call::{Call, Request, encoded, to_json};
 pub use frame::content::{AnyFile, Binary, Content, EventStream, Nothing, Text};
 #[cfg(feature = "openapi")]
 pub use frame::openapi;
-pub use frame::operation::{COMMON_ERRORS, Group, Operation, Route};
+pub use frame::operation::{COMMON_ERRORS, Callers, Group, Operation, Role, Route};
 pub use frame::paging::{PAGE_DEFAULT, Page, Paging};
 pub use frame::parameters::Parameters;
 

@@ -7,25 +7,25 @@ routes! {
     "Messages";
     /// Publishes the body, byte for byte.
     /// After a 200 the message is as durable as after a PUBACK.
-    Publish = POST "/api/v1/publish" {
+    Publish = POST "/api/v1/publish" for Operator, devices, loopback {
         query: PublishQuery,
         body: Binary,
         body_optional: true,
         answer: Published,
     }
     /// Lists the topics with a retained message.
-    ListRetained = GET "/api/v1/retained" {
+    ListRetained = GET "/api/v1/retained" for Viewer, loopback {
         query: RetainedQuery,
         answer: RetainedList,
     }
     /// Returns the retained message of a topic, with its payload.
-    GetRetained = GET "/api/v1/retained/message" {
+    GetRetained = GET "/api/v1/retained/message" for Viewer {
         query: TopicQuery,
         answer: RetainedMessage,
         errors: [404],
     }
     /// Clears the retained message of a topic on all nodes.
-    ClearRetained = DELETE "/api/v1/retained" {
+    ClearRetained = DELETE "/api/v1/retained" for Operator, loopback {
         query: TopicQuery,
         answer: RetainedCleared,
         errors: [404],

@@ -11,46 +11,43 @@ routes! {
     "Node";
     /// Shows the health of the node.
     /// The status is 200 while devices are served as promised, else 503. A caller without an API role gets `status` alone.
-    GetHealth = GET "/healthz" {
+    GetHealth = GET "/healthz" for Anyone, loopback {
         answer: HealthAnswer,
         status: [200, 503],
         tolerant: true,
-        public: true,
     }
     /// Checks the health of the node, by the status alone.
-    CheckHealth = HEAD "/healthz" {
+    CheckHealth = HEAD "/healthz" for Anyone {
         status: [200, 503],
         tolerant: true,
-        public: true,
     }
     /// Shows all metrics in the text format of Prometheus.
-    GetMetrics = GET "/metrics" {
+    GetMetrics = GET "/metrics" for Viewer, loopback {
         answer: Text,
         tolerant: true,
     }
     /// Shows all metrics as JSON, nested by subject.
-    GetStats = GET "/api/v1/stats" {
+    GetStats = GET "/api/v1/stats" for Viewer, loopback {
         answer: Value,
     }
     /// Shows the outcome of all messages, and whether the sums agree.
-    GetLedger = GET "/api/v1/ledger" {
+    GetLedger = GET "/api/v1/ledger" for Viewer, loopback {
         answer: Ledger,
     }
     /// Lists the actors and cells, parents before their children.
-    ListActors = GET "/api/v1/actors" {
+    ListActors = GET "/api/v1/actors" for Viewer, loopback {
         query: ActorsQuery,
         answer: ActorList,
     }
     /// Lists the actors, with healthy cells summed by role.
-    ListActorGroups = GET "/api/v1/actors/groups" {
+    ListActorGroups = GET "/api/v1/actors/groups" for Viewer {
         answer: ActorGroups,
     }
     /// Returns this document.
-    GetOpenapiDocument = GET "/api/v1/openapi.json" {
+    GetOpenapiDocument = GET "/api/v1/openapi.json" for Anyone {
         answer: Value,
         other: [304 => crate::Nothing],
         tolerant: true,
-        public: true,
     }
 }
 

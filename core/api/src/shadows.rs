@@ -7,7 +7,7 @@ use serde_json::Value;
 routes! {
     "Shadows";
     /// Returns a shadow.
-    GetShadow = GET "/things/{thing}/shadow" {
+    GetShadow = GET "/things/{thing}/shadow" for Viewer, devices, loopback {
         query: GetShadowQuery,
         answer: Shadow,
         errors: [404],
@@ -15,7 +15,7 @@ routes! {
     }
     /// Merges values into a shadow.
     /// The answer repeats the changes once they are on disk. A `version` that is not the present one gets 409.
-    UpdateShadow = POST "/things/{thing}/shadow" {
+    UpdateShadow = POST "/things/{thing}/shadow" for Operator, devices, loopback {
         query: ShadowQuery,
         body: ShadowUpdate,
         answer: Shadow,
@@ -23,7 +23,7 @@ routes! {
     }
     /// Deletes a shadow.
     /// A body is read like the payload of a delete over MQTT.
-    DeleteShadow = DELETE "/things/{thing}/shadow" {
+    DeleteShadow = DELETE "/things/{thing}/shadow" for Operator, devices, loopback {
         query: ShadowQuery,
         body: ShadowDelete,
         body_optional: true,
@@ -31,35 +31,35 @@ routes! {
         errors: [404, 409, 415, 500],
     }
     /// Lists the named shadows of a thing.
-    ListNamedShadows = GET "/api/things/shadow/ListNamedShadowsForThing/{thing}" {
+    ListNamedShadows = GET "/api/things/shadow/ListNamedShadowsForThing/{thing}" for Viewer, loopback {
         query: NamedShadowsQuery,
         answer: NamedShadows,
         tolerant: true,
     }
     /// Sends the delta of a shadow to its device again.
-    ResendDelta = POST "/api/v1/shadow/resend" {
+    ResendDelta = POST "/api/v1/shadow/resend" for Operator {
         query: ResendDeltaQuery,
         answer: DeltaResent,
         errors: [404],
     }
     /// Lists the shadows of all things.
-    ListShadows = GET "/api/v1/shadows" {
+    ListShadows = GET "/api/v1/shadows" for Viewer, loopback {
         query: ShadowsQuery,
         answer: ShadowList,
     }
     /// Makes this node the home of a shadow.
-    MoveShadow = POST "/api/v1/shadows/home" {
+    MoveShadow = POST "/api/v1/shadows/home" for Operator, loopback {
         query: MoveShadowQuery,
         answer: ShadowHome,
         errors: [404],
     }
     /// Shows the history of a shadow on this node, the newest entry first.
-    GetShadowHistory = GET "/api/v1/shadow/history" {
+    GetShadowHistory = GET "/api/v1/shadow/history" for Viewer, loopback {
         query: HistoryQuery,
         answer: ShadowHistory,
     }
     /// Shows the origin of the values of a shadow.
-    ExplainShadow = GET "/api/v1/shadow/why" {
+    ExplainShadow = GET "/api/v1/shadow/why" for Viewer, loopback {
         query: ExplainShadowQuery,
         answer: ShadowExplanation,
     }

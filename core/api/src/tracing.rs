@@ -3,33 +3,33 @@
 routes! {
     "Tracing";
     /// Lists the running and the finished traces, the oldest first.
-    ListTraces = GET "/api/v1/traces" {
+    ListTraces = GET "/api/v1/traces" for Viewer, loopback {
         answer: TraceList,
     }
     /// Starts a trace of a client or of a topic filter.
-    StartTrace = POST "/api/v1/traces" {
+    StartTrace = POST "/api/v1/traces" for Operator, loopback {
         query: StartTraceQuery,
         answer: TraceStarted,
     }
     /// Reads lines of a trace.
-    ReadTrace = GET "/api/v1/trace" {
+    ReadTrace = GET "/api/v1/trace" for Operator, loopback {
         query: ReadTraceQuery,
         answer: TraceLines,
         errors: [404],
     }
     /// Ends a trace. Its file stays.
-    StopTrace = DELETE "/api/v1/trace" {
+    StopTrace = DELETE "/api/v1/trace" for Operator, loopback {
         query: TraceQuery,
         answer: TraceStopped,
         errors: [404],
     }
     /// Lists the ways of recent messages through all nodes, the newest first.
-    ListWays = GET "/api/v1/ways" {
+    ListWays = GET "/api/v1/ways" for Viewer {
         query: WaysQuery,
         answer: WayList,
     }
     /// Records the ways of all messages of a topic filter for a while, on all nodes.
-    WatchWays = POST "/api/v1/ways/watch" {
+    WatchWays = POST "/api/v1/ways/watch" for Operator {
         query: WatchQuery,
         answer: WatchStarted,
     }

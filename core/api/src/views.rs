@@ -9,29 +9,29 @@ use crate::shadows::{HistoryEntry, HistoryQuery};
 routes! {
     "Views";
     /// Shows the metrics and links of all nodes.
-    ListNodes = GET "/api/v1/cluster/nodes" {
+    ListNodes = GET "/api/v1/cluster/nodes" for Viewer {
         answer: NodeList,
     }
     /// Lists the first clients of all nodes in some order.
-    ListClusterClients = GET "/api/v1/cluster/clients" {
+    ListClusterClients = GET "/api/v1/cluster/clients" for Viewer {
         query: ClusterClientsQuery,
         answer: ClusterClients,
     }
     /// Shows one client of any node.
-    GetClusterClient = GET "/api/v1/cluster/client" {
+    GetClusterClient = GET "/api/v1/cluster/client" for Viewer {
         query: ClusterClientQuery,
         answer: ClientDetail,
         errors: [404],
     }
     /// Disconnects a client of any node. Its will is published.
-    KickClusterClient = POST "/api/v1/cluster/client/kick" {
+    KickClusterClient = POST "/api/v1/cluster/client/kick" for Operator {
         query: ClusterKickQuery,
         answer: Kicked,
         errors: [404],
     }
     /// Shows the history of a shadow on each node.
     /// `limit` is at most 200 here, and 50 when left out.
-    GetClusterShadowHistory = GET "/api/v1/cluster/shadow/history" {
+    GetClusterShadowHistory = GET "/api/v1/cluster/shadow/history" for Viewer {
         query: HistoryQuery,
         answer: ClusterHistory,
     }

@@ -7,7 +7,7 @@ use crate::messages::Retained;
 routes! {
     "Tracing";
     /// Shows everything known about a name: as a client id, a user, an address and a topic.
-    Explain = GET "/api/v1/why" {
+    Explain = GET "/api/v1/why" for Viewer, loopback {
         query: ExplainQuery,
         answer: Explanation,
     }

@@ -63,22 +63,6 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub const fn new(method: &'static str, path: &'static str, role: ApiRole) -> Self {
-        Self { role: Some(role), ..Self::public(method, path) }
-    }
-
-    pub const fn public(method: &'static str, path: &'static str) -> Self {
-        Self { method, path, role: None, devices: false, loopback: false }
-    }
-
-    pub const fn devices(self) -> Self {
-        Self { devices: true, ..self }
-    }
-
-    pub const fn loopback(self) -> Self {
-        Self { loopback: true, ..self }
-    }
-
     pub fn allows(&self, rights: Rights) -> bool {
         self.role.is_none_or(|needed| match rights {
             Rights::Anonymous => false,
@@ -102,10 +86,12 @@ mod tests {
         let [viewer, operator, admin] = ApiRole::ALL.map(Rights::Role);
         let callers = [Rights::Anonymous, Rights::Device, viewer, operator, admin];
         let allowed = |policy: Policy| callers.map(|rights| u8::from(policy.allows(rights)));
-        let needs = |role| Policy::new("GET", "/", role);
-        assert_eq!(allowed(Policy::public("GET", "/")), [1, 1, 1, 1, 1]);
+        let public =
+            Policy { method: "GET", path: "/", role: None, devices: false, loopback: false };
+        let needs = |role| Policy { role: Some(role), ..public };
+        assert_eq!(allowed(public), [1, 1, 1, 1, 1]);
         assert_eq!(allowed(needs(ApiRole::Viewer)), [0, 0, 1, 1, 1]);
-        assert_eq!(allowed(needs(ApiRole::Operator).devices()), [0, 1, 0, 1, 1]);
-        assert_eq!(allowed(needs(ApiRole::Admin).loopback()), [0, 0, 0, 0, 1]);
+        assert_eq!(allowed(Policy { devices: true, ..needs(ApiRole::Operator) }), [0, 1, 0, 1, 1]);
+        assert_eq!(allowed(Policy { loopback: true, ..needs(ApiRole::Admin) }), [0, 0, 0, 0, 1]);
     }
 }

@@ -1,7 +1,7 @@
 //! The list of the node's features. Only this file names them, and it hands one feature the handles of another.
 
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use outpost_actors::shard::ShardConfig;
 
@@ -9,13 +9,7 @@ use super::Hooks;
 use crate::config::{Checks, Config, Sources};
 use crate::feature::{Configured, Context, Feature, Features};
 use crate::features;
-use crate::http::policy::{Policy, SHARED_POLICIES};
 use crate::mqtt::gateway::Gateways;
-
-/// The policies of all routes of this build.
-pub static POLICIES: LazyLock<Vec<Policy>> = LazyLock::new(|| {
-    SHARED_POLICIES.iter().chain(DECLARED.iter().flat_map(|one| one.policies)).copied().collect()
-});
 
 const DECLARED: &[Declared] = &[
     #[cfg(feature = "hardware")]
@@ -162,7 +156,6 @@ pub(super) fn configure_shard(config: &Config, shard: &mut ShardConfig) {
 
 /// The items of [`Configured`] for one feature.
 struct Declared {
-    policies: &'static [Policy],
     check: fn(&Config, &mut Checks<'_>),
     followed_folders: fn(&Config) -> Vec<PathBuf>,
     hide_secrets: fn(&mut Config),
@@ -172,7 +165,6 @@ struct Declared {
 impl Declared {
     const fn of<F: Configured>() -> Self {
         Self {
-            policies: F::POLICIES,
             check: F::check,
             followed_folders: F::followed_folders,
             hide_secrets: F::hide_secrets,

@@ -224,7 +224,7 @@ impl Node {
             audit: self.audit.clone(),
             clock: clock.clone(),
             features: Arc::clone(&self.features),
-            policies: &super::features::POLICIES,
+            policies: &crate::POLICIES,
         }))
     }
 

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::backend::AdminError;
 use super::error::ApiError;
 
 /// Answers the route `R` with 200.
@@ -26,9 +27,40 @@ pub(crate) fn value<R: Route<Answer: Serialize>>(body: &R::Answer) -> Value {
     to_json(body)
 }
 
-/// Reads JSON that the node or a peer has made. JSON of another form counts as empty.
-pub(crate) fn read<T: DeserializeOwned + Default>(json: &Value) -> T {
-    T::deserialize(json).unwrap_or_default()
+/// Reads JSON that the node or a peer has made.
+pub(crate) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, Misfit> {
+    T::deserialize(json).map_err(Misfit)
+}
+
+/// Reads the answers of several nodes. A node whose answer does not fit is added to `unanswered`.
+pub(crate) fn read_each<T: DeserializeOwned>(
+    answers: &[(String, Value)],
+    unanswered: &mut Vec<String>,
+) -> Vec<(String, T)> {
+    let fitting = answers.iter().filter_map(|(node, answer)| {
+        let misfit = |why: &Misfit| {
+            tracing::warn!("node {node:?}: {why}");
+            unanswered.push(node.clone());
+        };
+        Some((node.clone(), read(answer).inspect_err(misfit).ok()?))
+    });
+    fitting.collect()
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("an answer has a form that this release cannot read: {0}")]
+pub(crate) struct Misfit(serde_json::Error);
+
+impl From<Misfit> for ApiError {
+    fn from(why: Misfit) -> Self {
+        Self::unavailable(why)
+    }
+}
+
+impl From<Misfit> for AdminError {
+    fn from(why: Misfit) -> Self {
+        Self::Unavailable(why.to_string())
+    }
 }
 
 /// Reads the body of a request. An unknown field is an error, unless the type is of a foreign protocol.
@@ -48,4 +80,19 @@ fn respond(status: u16, body: &Value) -> HttpResponse {
 
 fn unreadable(why: &serde_json::Error) -> ApiError {
     ApiError::bad_request(format!("the JSON body is not valid: {why}; nothing was done"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_node_whose_answer_does_not_fit_counts_as_unanswered() {
+        let answers = [("a".to_owned(), json!([1])), ("b".to_owned(), json!("one"))];
+        let mut unanswered = Vec::new();
+        assert_eq!(read_each::<Vec<u8>>(&answers, &mut unanswered), [("a".to_owned(), vec![1])]);
+        assert_eq!(unanswered, ["b"]);
+    }
 }

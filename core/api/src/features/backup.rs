@@ -6,7 +6,7 @@ routes! {
     "Backup";
     /// Copy all rows of the store as they are at this moment.
     /// `outpost backup` calls this route, and adds the node's files. An answer that breaks off is no backup.
-    CopyStore = POST "/api/v1/backup/store" {
+    CopyStore = POST "/api/v1/backup/store" for Admin {
         query: CopyStoreQuery,
         answer: Binary,
         errors: [409],

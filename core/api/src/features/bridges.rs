@@ -3,7 +3,7 @@
 routes! {
     "Bridges";
     /// List the bridges of this node with their state, queue and traffic.
-    ListBridges = GET "/api/v1/bridges" {
+    ListBridges = GET "/api/v1/bridges" for Viewer, loopback {
         answer: BridgeList,
     }
 }

@@ -5,71 +5,71 @@ use crate::Text;
 routes! {
     "Devices";
     /// List the devices in the order of their names.
-    ListDevices = GET "/api/v1/devices" {
+    ListDevices = GET "/api/v1/devices" for Viewer {
         query: DevicePageQuery,
         answer: DevicePage,
     }
     /// Show a device.
-    ShowDevice = GET "/api/v1/devices/{name}" {
+    ShowDevice = GET "/api/v1/devices/{name}" for Viewer {
         answer: DeviceInfo,
         errors: [404],
     }
     /// Add a device to the store.
     /// Only this answer has the device's key.
-    AddDevice = POST "/api/v1/devices/{name}" {
+    AddDevice = POST "/api/v1/devices/{name}" for Admin {
         body: NewDevice,
         body_optional: true,
         answer: DeviceWithKey,
         errors: [404, 409],
     }
     /// Remove a device and revoke its key.
-    RemoveDevice = DELETE "/api/v1/devices/{name}" {
+    RemoveDevice = DELETE "/api/v1/devices/{name}" for Admin {
         answer: Removal,
         errors: [404, 409],
     }
     /// Refuse a device until it is enabled again.
-    DisableDevice = POST "/api/v1/devices/{name}/disable" {
+    DisableDevice = POST "/api/v1/devices/{name}/disable" for Admin {
         answer: DeviceInfo,
         errors: [404, 409],
     }
     /// Admit a disabled device again.
-    EnableDevice = POST "/api/v1/devices/{name}/enable" {
+    EnableDevice = POST "/api/v1/devices/{name}/enable" for Admin {
         answer: DeviceInfo,
         errors: [404, 409],
     }
     /// Give a device a new key and revoke the old one.
-    RotateDeviceKey = POST "/api/v1/devices/{name}/rotate" {
+    RotateDeviceKey = POST "/api/v1/devices/{name}/rotate" for Admin {
         answer: DeviceWithKey,
         errors: [404, 409],
     }
     /// Replace the roles of a stored device. Its key stays.
-    SetDeviceRoles = PUT "/api/v1/devices/{name}/roles" {
+    SetDeviceRoles = PUT "/api/v1/devices/{name}/roles" for Admin {
         body: DeviceRoles,
         answer: DeviceWithWarnings,
         errors: [404, 409],
     }
     /// Show the host, port and CA with which a device connects to this node.
-    ShowDeviceEndpoint = GET "/api/v1/fleet/endpoint" {
+    ShowDeviceEndpoint = GET "/api/v1/fleet/endpoint" for Viewer {
         answer: DeviceEndpoint,
         errors: [404],
     }
     /// Show which device file this node reads.
-    ShowDeviceFile = GET "/api/v1/fleet" {
+    ShowDeviceFile = GET "/api/v1/fleet" for Viewer {
         answer: DeviceFileInfo,
     }
     /// Read a changed device file now.
-    ReloadDeviceFile = POST "/api/v1/fleet/reload" {
+    ReloadDeviceFile = POST "/api/v1/fleet/reload" for Admin {
         query: ReloadDeviceFileQuery,
         answer: DeviceFileInfo,
         errors: [409],
     }
     /// List the devices as lines of a device file.
-    ExportDevices = GET "/api/v1/fleet/export" {
+    ExportDevices = GET "/api/v1/fleet/export" for Admin {
         query: DevicePageQuery,
         answer: DeviceLines,
     }
     /// Copy the lines of a device file into the store.
-    ImportDevices = POST "/api/v1/fleet/import" {
+    ImportDevices = POST "/api/v1/fleet/import" for Admin {
         query: ImportDevicesQuery,
         body: Text,
         answer: ImportedDevices,

@@ -8,7 +8,7 @@ routes! {
     "ESP updaters";
     /// Download the image that a rollout offers to a device.
     /// The answer is 304 without an offer. The request may name the device's version in `x-ESP32-version`, `x-ESP8266-version` or the query.
-    CheckForUpdate = GET "/ota/{device}" {
+    CheckForUpdate = GET "/ota/{device}" for Operator, devices {
         query: UpdateCheck,
         headers: ["Range", "If-None-Match", "x-ESP32-version", "x-ESP8266-version"],
         answer: AnyFile,
@@ -17,13 +17,13 @@ routes! {
         tolerant: true,
     }
     /// Get the headers of the offered image.
-    InspectUpdate = HEAD "/ota/{device}" {
+    InspectUpdate = HEAD "/ota/{device}" for Operator, devices {
         query: UpdateCheck,
         status: [200, 206, 304, 416],
         tolerant: true,
     }
     /// Download the offered image at the path that the manifest names.
-    DownloadUpdate = GET "/ota/{device}/firmware.bin" {
+    DownloadUpdate = GET "/ota/{device}/firmware.bin" for Operator, devices {
         query: UpdateCheck,
         headers: ["Range", "If-None-Match", "x-ESP32-version", "x-ESP8266-version"],
         answer: AnyFile,
@@ -32,27 +32,27 @@ routes! {
         tolerant: true,
     }
     /// Get the headers of the offered image at the path that the manifest names.
-    InspectUpdateFile = HEAD "/ota/{device}/firmware.bin" {
+    InspectUpdateFile = HEAD "/ota/{device}/firmware.bin" for Operator, devices {
         query: UpdateCheck,
         status: [200, 206, 304, 416],
         tolerant: true,
     }
     /// Get the MD5 of the offered image, for ESPHome's `md5_url`.
-    GetUpdateMd5 = GET "/ota/{device}/firmware.md5" {
+    GetUpdateMd5 = GET "/ota/{device}/firmware.md5" for Operator, devices {
         query: UpdateCheck,
         answer: Text,
         other: [304 => crate::Nothing],
         tolerant: true,
     }
     /// Get the manifest for ESPHome's `update` platform.
-    GetUpdateManifest = GET "/ota/{device}/manifest.json" {
+    GetUpdateManifest = GET "/ota/{device}/manifest.json" for Operator, devices {
         query: UpdateCheck,
         answer: UpdateManifest,
         tolerant: true,
     }
     /// Download an image at the URL that the node has sent to a Tasmota device.
     /// The ticket replaces credentials. A name with `minimal` selects the release's file with that word.
-    DownloadTasmota = GET "/tasmota/{ticket}/{name}" {
+    DownloadTasmota = GET "/tasmota/{ticket}/{name}" for Viewer {
         headers: ["Range"],
         answer: AnyFile,
         status: [200, 206],

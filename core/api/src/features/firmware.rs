@@ -9,12 +9,12 @@ use crate::{AnyFile, Binary};
 routes! {
     "Firmware";
     /// List the releases with their state on this node.
-    ListReleases = GET "/api/v1/firmware" {
+    ListReleases = GET "/api/v1/firmware" for Viewer {
         answer: ReleaseList,
     }
     /// Add a signed release.
     /// The body is a file from `outpost firmware add --out`. After 202, upload the missing files and send the release again.
-    AddRelease = POST "/api/v1/firmware/releases" {
+    AddRelease = POST "/api/v1/firmware/releases" for Operator {
         body: Value,
         answer: AnnouncedRelease,
         status: [201, 202],
@@ -22,19 +22,19 @@ routes! {
     }
     /// Remove a release and its files from all nodes.
     /// The id is like `pump-os@2.0`.
-    RemoveRelease = DELETE "/api/v1/firmware/releases/{id}" {
+    RemoveRelease = DELETE "/api/v1/firmware/releases/{id}" for Operator {
         answer: RemovedRelease,
         errors: [404, 409, 507],
     }
     /// Address a release to leaves. Leaves that no longer match delete it.
-    SendRelease = PUT "/api/v1/firmware/releases/{id}/sites" {
+    SendRelease = PUT "/api/v1/firmware/releases/{id}/sites" for Operator {
         body: ReleaseSites,
         answer: SentRelease,
         errors: [404],
     }
     /// Upload a missing file of an announced release, or a part of the file.
     /// A part begins and ends at a multiple of 1 MiB, or at the end of the file. Name it in the query or in `Content-Range`.
-    UploadFirmware = PUT "/api/v1/firmware/files/{sha256}" {
+    UploadFirmware = PUT "/api/v1/firmware/files/{sha256}" for Operator {
         query: FirmwareSlice,
         headers: ["Content-Range"],
         body: Binary,
@@ -43,7 +43,7 @@ routes! {
     }
     /// Download a file of a release.
     /// A public file needs no credentials, nor does a URL with the file's ticket.
-    DownloadFirmware = GET "/firmware/{sha256}/{name}" {
+    DownloadFirmware = GET "/firmware/{sha256}/{name}" for Viewer, devices {
         query: FirmwareTicket,
         headers: ["Range", "If-Range", "If-Match", "If-None-Match"],
         answer: AnyFile,
@@ -53,7 +53,7 @@ routes! {
         tolerant: true,
     }
     /// Get the headers of a download.
-    InspectFirmware = HEAD "/firmware/{sha256}/{name}" {
+    InspectFirmware = HEAD "/firmware/{sha256}/{name}" for Viewer, devices {
         query: FirmwareTicket,
         headers: ["Range", "If-Range", "If-Match", "If-None-Match"],
         status: [200, 206, 304, 412, 416],

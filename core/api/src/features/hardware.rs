@@ -5,23 +5,23 @@ use serde_json::Value;
 routes! {
     "Hardware";
     /// List the hardware devices of this node with their values.
-    ListHardware = GET "/api/v1/hardware" {
+    ListHardware = GET "/api/v1/hardware" for Viewer {
         answer: HardwareList,
     }
     /// List the hardware devices of any node.
-    ListNodeHardware = GET "/api/v1/cluster/hardware" {
+    ListNodeHardware = GET "/api/v1/cluster/hardware" for Viewer {
         query: NodeHardwareQuery,
         answer: HardwareList,
         errors: [404],
     }
     /// End the pause or quarantine of a hardware device of any node.
-    RetryNodeHardware = POST "/api/v1/cluster/hardware/retry" {
+    RetryNodeHardware = POST "/api/v1/cluster/hardware/retry" for Operator {
         query: RetryNodeHardwareQuery,
         answer: HardwareRetried,
         errors: [404],
     }
     /// End the pause or quarantine of a hardware device.
-    RetryHardware = POST "/api/v1/hardware/{name}/retry" {
+    RetryHardware = POST "/api/v1/hardware/{name}/retry" for Operator {
         answer: HardwareRetried,
         errors: [404],
     }

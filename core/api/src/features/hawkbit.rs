@@ -10,50 +10,50 @@ routes! {
     "hawkBit";
     /// Ask for the next action of a device.
     /// All tenants have the same devices.
-    HawkbitPoll = GET "/{tenant}/controller/v1/{id}" {
+    HawkbitPoll = GET "/{tenant}/controller/v1/{id}" for Operator, devices {
         answer: HawkbitBase,
         errors: [404],
         tolerant: true,
     }
     /// Report the attributes of a device.
-    HawkbitPutConfigData = PUT "/{tenant}/controller/v1/{id}/configData" {
+    HawkbitPutConfigData = PUT "/{tenant}/controller/v1/{id}/configData" for Operator, devices {
         body: HawkbitConfigData,
         errors: [404],
         tolerant: true,
     }
     /// Get the release that an action installs.
-    HawkbitGetDeployment = GET "/{tenant}/controller/v1/{id}/deploymentBase/{action}" {
+    HawkbitGetDeployment = GET "/{tenant}/controller/v1/{id}/deploymentBase/{action}" for Operator, devices {
         answer: HawkbitDeploymentBase,
         errors: [404, 409, 410],
         tolerant: true,
     }
     /// Report the progress or the result of an action.
-    HawkbitPostFeedback = POST "/{tenant}/controller/v1/{id}/deploymentBase/{action}/feedback" {
+    HawkbitPostFeedback = POST "/{tenant}/controller/v1/{id}/deploymentBase/{action}/feedback" for Operator, devices {
         body: HawkbitFeedback,
         errors: [404, 409, 410],
         tolerant: true,
     }
     /// Get the cancellation of an action.
-    HawkbitGetCancellation = GET "/{tenant}/controller/v1/{id}/cancelAction/{action}" {
+    HawkbitGetCancellation = GET "/{tenant}/controller/v1/{id}/cancelAction/{action}" for Operator, devices {
         answer: HawkbitCancellation,
         errors: [404, 410],
         tolerant: true,
     }
     /// Confirm or reject the cancellation of an action.
-    HawkbitPostCancelFeedback = POST "/{tenant}/controller/v1/{id}/cancelAction/{action}/feedback" {
+    HawkbitPostCancelFeedback = POST "/{tenant}/controller/v1/{id}/cancelAction/{action}/feedback" for Operator, devices {
         body: HawkbitFeedback,
         errors: [404, 409, 410],
         tolerant: true,
     }
     /// List the files of an action.
     /// The answer is an array of artifacts, as in a deployment.
-    HawkbitListArtifacts = GET "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts" {
+    HawkbitListArtifacts = GET "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts" for Operator, devices {
         answer: Value,
         errors: [404],
         tolerant: true,
     }
     /// Download a file of an action, or the file's `.MD5SUM`.
-    HawkbitDownload = GET "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts/{file}" {
+    HawkbitDownload = GET "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts/{file}" for Operator, devices {
         headers: ["Range", "If-Range", "If-Match", "If-None-Match"],
         answer: AnyFile,
         status: [200, 206],
@@ -62,7 +62,7 @@ routes! {
         tolerant: true,
     }
     /// Get the headers of a download.
-    HawkbitInspect = HEAD "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts/{file}" {
+    HawkbitInspect = HEAD "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts/{file}" for Operator, devices {
         headers: ["Range", "If-Range", "If-Match", "If-None-Match"],
         status: [200, 206, 304, 412, 416],
         errors: [404],

@@ -6,7 +6,7 @@ routes! {
     "Heartbeats";
     /// Report that a device is online.
     /// A JSON object in the body updates the device's shadow. It is a whole shadow request, or the content of `reported`.
-    SendHeartbeat = PUT "/api/v1/devices/{name}/heartbeat" {
+    SendHeartbeat = PUT "/api/v1/devices/{name}/heartbeat" for Operator, devices {
         body: Value,
         body_optional: true,
         status: [204],
@@ -15,7 +15,7 @@ routes! {
     /// Follow the status of all devices over a WebSocket.
     /// The first message is like `{"type":"snapshot","seq":7,"devices":[{"id":"lamp","status":"online","since_ms":0}]}`.
     /// Each further one is like `{"type":"change","seq":8,"id":"lamp","status":"offline","since_ms":0}`.
-    WatchDeviceStatus = GET "/ws/status" {
+    WatchDeviceStatus = GET "/ws/status" for Viewer {
         query: WatchDeviceStatusQuery,
         status: [101],
     }

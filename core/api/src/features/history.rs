@@ -7,42 +7,42 @@ use crate::AnyFile;
 routes! {
     "History";
     /// Show the chosen topics and the size of this node's history.
-    ShowHistory = GET "/api/v1/history" {
+    ShowHistory = GET "/api/v1/history" for Viewer {
         answer: HistoryStatus,
     }
     /// List the recorded messages of all nodes.
     /// The list can be the `messages` of a rule's test.
-    ListRecorded = GET "/api/v1/history/messages" {
+    ListRecorded = GET "/api/v1/history/messages" for Operator {
         query: RecordedQuery,
         answer: RecordedMessages,
         errors: [404],
     }
     /// Download the recorded messages as CSV for a spreadsheet.
-    ExportRecorded = GET "/api/v1/history/csv" {
+    ExportRecorded = GET "/api/v1/history/csv" for Operator {
         query: ExportQuery,
         answer: AnyFile,
         errors: [404],
     }
     /// Plot the numbers in the recorded messages.
-    PlotHistory = GET "/api/v1/history/series" {
+    PlotHistory = GET "/api/v1/history/series" for Operator {
         query: PlotQuery,
         answer: HistoryPlot,
         errors: [404],
     }
     /// List the fields that can be plotted.
-    ListHistoryFields = GET "/api/v1/history/fields" {
+    ListHistoryFields = GET "/api/v1/history/fields" for Operator {
         query: HistoryFieldsQuery,
         answer: HistoryFields,
         errors: [404],
     }
     /// Plot one series for each of several devices.
-    PlotDevices = GET "/api/v1/history/overview" {
+    PlotDevices = GET "/api/v1/history/overview" for Operator {
         query: HistoryOverviewQuery,
         answer: HistoryOverview,
         errors: [404],
     }
     /// List the last message of each recorded topic.
-    ListLastValues = GET "/api/v1/history/last" {
+    ListLastValues = GET "/api/v1/history/last" for Operator {
         query: LastValuesQuery,
         answer: LastValues,
         errors: [404],

@@ -9,37 +9,37 @@ use serde_json::Value;
 routes! {
     "Jobs";
     /// List the jobs and rollouts, like `aws iot list-jobs`.
-    ListJobs = GET "/jobs" {
+    ListJobs = GET "/jobs" for Viewer {
         query: ListJobsQuery,
         answer: JobList,
     }
     /// Show a job, like `aws iot describe-job`.
-    DescribeJob = GET "/jobs/{job}" {
+    DescribeJob = GET "/jobs/{job}" for Viewer {
         query: JobDocumentQuery,
         answer: JobDescription,
         errors: [404],
     }
     /// Start a job, like `aws iot create-job`.
-    CreateJob = PUT "/jobs/{job}" {
+    CreateJob = PUT "/jobs/{job}" for Operator {
         body: NewJob,
         answer: JobReceipt,
         errors: [404, 409, 410],
     }
     /// Change a running job, like `aws iot update-job`.
-    UpdateJob = PATCH "/jobs/{job}" {
+    UpdateJob = PATCH "/jobs/{job}" for Operator {
         body: JobChange,
         body_optional: true,
         answer: Value,
         errors: [404, 409],
     }
     /// Remove a job, like `aws iot delete-job`.
-    DeleteJob = DELETE "/jobs/{job}" {
+    DeleteJob = DELETE "/jobs/{job}" for Operator {
         query: ForceJobQuery,
         answer: Value,
         errors: [404, 409, 410],
     }
     /// Cancel a job, like `aws iot cancel-job`.
-    CancelJob = PUT "/jobs/{job}/cancel" {
+    CancelJob = PUT "/jobs/{job}/cancel" for Operator {
         query: ForceJobQuery,
         body: JobCancellation,
         body_optional: true,
@@ -47,13 +47,13 @@ routes! {
         errors: [404, 409, 410],
     }
     /// Show the document of a job, like `aws iot get-job-document`.
-    GetJobDocument = GET "/jobs/{job}/job-document" {
+    GetJobDocument = GET "/jobs/{job}/job-document" for Viewer {
         query: JobDocumentQuery,
         answer: JobDocument,
         errors: [404],
     }
     /// List the executions of a job, like `aws iot list-job-executions-for-job`.
-    ListJobExecutions = GET "/jobs/{job}/things" {
+    ListJobExecutions = GET "/jobs/{job}/things" for Viewer {
         query: JobExecutionsQuery,
         answer: JobExecutionList,
         errors: [404],
@@ -61,21 +61,21 @@ routes! {
     /// List the executions of a thing.
     /// A request that is signed for the service `iot` gets `executionSummaries`, and may have a query.
     /// Every other request gets the pending executions, like `aws iot-jobs-data get-pending-job-executions`.
-    ListThingJobs = GET "/things/{thing}/jobs" {
+    ListThingJobs = GET "/things/{thing}/jobs" for Viewer, devices {
         query: ThingJobsQuery,
         answer: JobExecutionList,
         errors: [404],
     }
     /// Show an execution, like `describe-job-execution` of `aws iot` and of `aws iot-jobs-data`.
     /// For a device, the job `$next` is its first pending one.
-    DescribeJobExecution = GET "/things/{thing}/jobs/{job}" {
+    DescribeJobExecution = GET "/things/{thing}/jobs/{job}" for Viewer, devices {
         query: JobExecutionQuery,
         answer: JobExecutionAnswer,
         errors: [404, 409, 410],
     }
     /// Start the first pending execution, like `aws iot-jobs-data start-next-pending-job-execution`.
     /// The job in the path must be `$next`.
-    StartNextJobExecution = PUT "/things/{thing}/jobs/{job}" {
+    StartNextJobExecution = PUT "/things/{thing}/jobs/{job}" for Operator, devices {
         body: JobStart,
         body_optional: true,
         answer: JobExecutionAnswer,
@@ -83,14 +83,14 @@ routes! {
         tolerant: true,
     }
     /// Report the progress or the result of an execution, like `aws iot-jobs-data update-job-execution`.
-    UpdateJobExecution = POST "/things/{thing}/jobs/{job}" {
+    UpdateJobExecution = POST "/things/{thing}/jobs/{job}" for Operator, devices {
         body: JobUpdate,
         answer: UpdatedJobExecution,
         errors: [404, 409, 410],
         tolerant: true,
     }
     /// Cancel a job on one thing, like `aws iot cancel-job-execution`.
-    CancelJobExecution = PUT "/things/{thing}/jobs/{job}/cancel" {
+    CancelJobExecution = PUT "/things/{thing}/jobs/{job}/cancel" for Operator {
         query: ForceJobQuery,
         body: JobExecutionCancellation,
         body_optional: true,

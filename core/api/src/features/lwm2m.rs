@@ -5,29 +5,30 @@ use serde_json::Value;
 routes! {
     "LwM2M";
     /// List the registrations at this node in the order of their endpoint names.
-    ListRegistrations = GET "/api/v1/lwm2m" {
+    ListRegistrations = GET "/api/v1/lwm2m" for Viewer {
         query: RegistrationPageQuery,
         answer: RegistrationPage,
     }
     /// Show a registration.
-    ShowRegistration = GET "/api/v1/lwm2m/{endpoint}" {
+    ShowRegistration = GET "/api/v1/lwm2m/{endpoint}" for Viewer {
         answer: Registration,
         errors: [404],
     }
+    // A Read costs the device's battery, and can reach objects with secrets.
     /// Read an object, an instance or a resource from a device at any node.
-    ReadResource = POST "/api/v1/lwm2m/{endpoint}/read" {
+    ReadResource = POST "/api/v1/lwm2m/{endpoint}/read" for Operator {
         body: ReadRequest,
         answer: DeviceAnswer,
         errors: [404],
     }
     /// Write a resource of a device at any node.
-    WriteResource = POST "/api/v1/lwm2m/{endpoint}/write" {
+    WriteResource = POST "/api/v1/lwm2m/{endpoint}/write" for Operator {
         body: WriteRequest,
         answer: DeviceAnswer,
         errors: [404],
     }
     /// Execute a resource of a device at any node.
-    ExecuteResource = POST "/api/v1/lwm2m/{endpoint}/execute" {
+    ExecuteResource = POST "/api/v1/lwm2m/{endpoint}/execute" for Operator {
         body: ExecuteRequest,
         answer: DeviceAnswer,
         errors: [404],

@@ -3,13 +3,14 @@
 routes! {
     "Modbus";
     /// Read registers or bits of any unit on the port of a Modbus device.
-    ReadRegisters = GET "/api/v1/hardware/{name}/registers" {
+    ReadRegisters = GET "/api/v1/hardware/{name}/registers" for Operator {
         query: RegisterReadQuery,
         answer: RegistersRead,
         errors: [404, 409],
     }
+    // Such a write passes neither the access rules of topics nor the limits of a register.
     /// Write registers or a coil of any unit on the port of a Modbus device. Limits of declared registers do not apply.
-    WriteRegisters = POST "/api/v1/hardware/{name}/registers" {
+    WriteRegisters = POST "/api/v1/hardware/{name}/registers" for Admin {
         query: RegisterWriteQuery,
         answer: RegistersWritten,
         errors: [404, 409, 502],

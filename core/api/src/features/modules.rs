@@ -6,23 +6,24 @@ use crate::Binary;
 routes! {
     "Modules";
     /// List the modules with their state on this node.
-    ListModules = GET "/api/v1/modules" {
+    ListModules = GET "/api/v1/modules" for Viewer {
         answer: ModuleList,
     }
     /// Show a module.
-    ShowModule = GET "/api/v1/modules/{name}" {
+    ShowModule = GET "/api/v1/modules/{name}" for Viewer {
         answer: ModuleStatus,
         errors: [404],
     }
     /// Add a module on all nodes, or a higher version of the module.
     /// The body is a signed file from `outpost module add --out`.
-    AddModule = PUT "/api/v1/modules/{name}" {
+    AddModule = PUT "/api/v1/modules/{name}" for Operator {
         body: Binary,
         answer: ModuleStatus,
         errors: [404, 409, 507],
     }
+    // A removal ends the module's state, and admits its lower versions again.
     /// Remove a module and its state from all nodes.
-    RemoveModule = DELETE "/api/v1/modules/{name}" {
+    RemoveModule = DELETE "/api/v1/modules/{name}" for Admin {
         answer: Removal,
         errors: [404],
     }

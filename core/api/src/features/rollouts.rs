@@ -7,62 +7,62 @@ use super::devices::Removal;
 routes! {
     "Rollouts";
     /// List the rollouts and jobs, the newest first.
-    ListRollouts = GET "/api/v1/rollouts" {
+    ListRollouts = GET "/api/v1/rollouts" for Viewer {
         answer: RolloutList,
     }
     /// Offer a release to the devices that it suits.
-    StartRollout = POST "/api/v1/rollouts" {
+    StartRollout = POST "/api/v1/rollouts" for Operator {
         body: NewRollout,
         answer: RolloutStatus,
         status: [201],
         errors: [404, 409],
     }
     /// Show the progress of a rollout.
-    ShowRollout = GET "/api/v1/rollouts/{name}" {
+    ShowRollout = GET "/api/v1/rollouts/{name}" for Viewer {
         answer: RolloutStatus,
         errors: [404],
     }
     /// Remove an ended rollout with its results.
-    RemoveRollout = DELETE "/api/v1/rollouts/{name}" {
+    RemoveRollout = DELETE "/api/v1/rollouts/{name}" for Operator {
         answer: Removal,
         errors: [404, 409],
     }
     /// List the devices of a rollout in the order of their names.
-    ListRolloutDevices = GET "/api/v1/rollouts/{name}/devices" {
+    ListRolloutDevices = GET "/api/v1/rollouts/{name}/devices" for Viewer {
         query: RolloutDeviceQuery,
         answer: RolloutDevicePage,
         errors: [404],
     }
     /// Make no more offers. Devices that have started go on.
-    PauseRollout = POST "/api/v1/rollouts/{name}/pause" {
+    PauseRollout = POST "/api/v1/rollouts/{name}/pause" for Operator {
         answer: RolloutStatus,
         errors: [404, 409],
     }
     /// Go on after a pause, or accept the failures behind a stop.
-    ResumeRollout = POST "/api/v1/rollouts/{name}/resume" {
+    ResumeRollout = POST "/api/v1/rollouts/{name}/resume" for Operator {
         answer: RolloutStatus,
         errors: [404, 409],
     }
     /// Open the next wave now.
-    AdvanceRollout = POST "/api/v1/rollouts/{name}/advance" {
+    AdvanceRollout = POST "/api/v1/rollouts/{name}/advance" for Operator {
         answer: RolloutStatus,
         errors: [404, 409],
     }
     /// End a rollout permanently.
-    CancelRollout = POST "/api/v1/rollouts/{name}/cancel" {
+    CancelRollout = POST "/api/v1/rollouts/{name}/cancel" for Operator {
         query: CancelRolloutQuery,
         answer: RolloutStatus,
         errors: [404, 409],
     }
     /// Cancel a rollout, and start one that returns its devices to their earlier release.
-    UndoRollout = POST "/api/v1/rollouts/{name}/undo" {
+    UndoRollout = POST "/api/v1/rollouts/{name}/undo" for Operator {
         query: UndoRolloutQuery,
         answer: RolloutStatus,
         status: [201],
         errors: [404, 409],
     }
     /// Remove a retired device from all rollouts, so that no wave waits for it.
-    ForgetRolloutDevice = DELETE "/api/v1/devices/{name}/rollouts" {
+    ForgetRolloutDevice = DELETE "/api/v1/devices/{name}/rollouts" for Operator {
         answer: Removal,
         errors: [404, 409],
     }

@@ -10,76 +10,76 @@ use super::devices::Removal;
 routes! {
     "Rules";
     /// List the rules with their state on this node.
-    ListRules = GET "/api/v1/rules" {
+    ListRules = GET "/api/v1/rules" for Viewer {
         answer: RuleList,
     }
     /// Show a rule with its versions.
-    ShowRule = GET "/api/v1/rules/{name}" {
+    ShowRule = GET "/api/v1/rules/{name}" for Viewer {
         answer: RuleDetails,
         errors: [404],
     }
     /// Add a rule on all nodes, or a new version of the rule.
-    PutRule = PUT "/api/v1/rules/{name}" {
+    PutRule = PUT "/api/v1/rules/{name}" for Admin {
         query: PutRuleQuery,
         body: RuleDefinition,
         answer: ChangedRule,
         errors: [404, 409],
     }
     /// Remove a rule with its state and its queue.
-    RemoveRule = DELETE "/api/v1/rules/{name}" {
+    RemoveRule = DELETE "/api/v1/rules/{name}" for Admin {
         answer: Removal,
         errors: [404, 409],
     }
     /// Let a disabled rule take messages again.
-    EnableRule = POST "/api/v1/rules/{name}/enable" {
+    EnableRule = POST "/api/v1/rules/{name}/enable" for Admin {
         answer: RuleDetails,
         errors: [404, 409],
     }
     /// Stop a rule. The rule keeps its state and its queue.
-    DisableRule = POST "/api/v1/rules/{name}/disable" {
+    DisableRule = POST "/api/v1/rules/{name}/disable" for Admin {
         answer: RuleDetails,
         errors: [404, 409],
     }
     /// Return to an earlier version of a rule.
-    RollBackRule = POST "/api/v1/rules/{name}/rollback" {
+    RollBackRule = POST "/api/v1/rules/{name}/rollback" for Admin {
         query: RollBackRuleQuery,
         answer: ChangedRule,
         errors: [404, 409],
     }
     /// End the quarantine of a rule on this node.
-    ResumeRule = POST "/api/v1/rules/{name}/resume" {
+    ResumeRule = POST "/api/v1/rules/{name}/resume" for Operator {
         answer: RuleDetails,
         errors: [404],
     }
     /// Run a rule over given messages, without carrying out its actions.
-    TestRule = POST "/api/v1/rules/{name}/test" {
+    TestRule = POST "/api/v1/rules/{name}/test" for Operator {
         body: RuleTest,
         answer: RuleVerdicts,
         errors: [404, 409],
     }
     /// Show the last evaluations of a rule on this node.
-    TraceRule = GET "/api/v1/rules/{name}/trace" {
+    TraceRule = GET "/api/v1/rules/{name}/trace" for Operator {
         answer: RuleTrace,
         errors: [404],
     }
     /// Explain why a rule does not fire for a message.
-    ExplainRule = GET "/api/v1/rules/{name}/why" {
+    ExplainRule = GET "/api/v1/rules/{name}/why" for Operator {
         query: ExplainRuleQuery,
         answer: RuleExplanation,
         errors: [404],
     }
     /// List the messages on which a rule has failed.
-    ListAside = GET "/api/v1/rules/{name}/aside" {
+    ListAside = GET "/api/v1/rules/{name}/aside" for Operator {
         answer: AsideMessages,
         errors: [404],
     }
     /// Put the failed messages into the rule's queue again.
-    RetryAside = POST "/api/v1/rules/{name}/aside" {
+    RetryAside = POST "/api/v1/rules/{name}/aside" for Operator {
         answer: AsideRetried,
         errors: [404],
     }
     /// Delete the failed messages of a rule.
-    DropAside = DELETE "/api/v1/rules/{name}/aside" {
+    DropAside = DELETE "/api/v1/rules/{name}/aside" for Operator {
         answer: AsideDropped,
         errors: [404],
     }

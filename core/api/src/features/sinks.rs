@@ -5,34 +5,34 @@ use super::devices::Removal;
 routes! {
     "Sinks";
     /// List the sinks of this node with their state and queue.
-    ListSinks = GET "/api/v1/sinks" {
+    ListSinks = GET "/api/v1/sinks" for Viewer {
         answer: SinkList,
     }
     /// Delete the messages of a sink that is no longer configured.
-    RemoveSink = DELETE "/api/v1/sinks/{name}" {
+    RemoveSink = DELETE "/api/v1/sinks/{name}" for Admin {
         answer: Removal,
         errors: [404, 409],
     }
     /// Make the first message of a failing sink a dead letter.
-    SkipSinkMessage = POST "/api/v1/sinks/{name}/skip" {
+    SkipSinkMessage = POST "/api/v1/sinks/{name}/skip" for Operator {
         answer: SkippedMessage,
         errors: [404, 409],
     }
     /// List the messages that a sink's server has rejected.
     /// An empty page is the last one.
-    ListDeadLetters = GET "/api/v1/sinks/{name}/dead" {
+    ListDeadLetters = GET "/api/v1/sinks/{name}/dead" for Operator {
         query: DeadLetterPage,
         answer: DeadLetters,
         errors: [404],
     }
     /// Delete dead letters.
-    DropDeadLetters = DELETE "/api/v1/sinks/{name}/dead" {
+    DropDeadLetters = DELETE "/api/v1/sinks/{name}/dead" for Operator {
         query: DeadLetterSelection,
         answer: DeadLettersDropped,
         errors: [404, 409],
     }
     /// Send dead letters again.
-    RetryDeadLetters = POST "/api/v1/sinks/{name}/dead/retry" {
+    RetryDeadLetters = POST "/api/v1/sinks/{name}/dead/retry" for Operator {
         query: DeadLetterSelection,
         answer: DeadLettersRetrying,
         errors: [404, 409],

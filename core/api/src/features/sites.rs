@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 routes! {
     "Sites";
     /// List the leaves of all hubs, the worst first.
-    ListSites = GET "/api/v1/sites" {
+    ListSites = GET "/api/v1/sites" for Viewer {
         query: SitePageQuery,
         answer: SitePage,
     }
     /// Show a leaf with its share and with what it runs.
-    ShowSite = GET "/api/v1/sites/{name}" {
+    ShowSite = GET "/api/v1/sites/{name}" for Viewer {
         answer: SiteDetails,
         errors: [404],
     }

@@ -3,7 +3,7 @@
 routes! {
     "Sources";
     /// List the sources of this node's configuration with their state and lag.
-    ListSources = GET "/api/v1/sources" {
+    ListSources = GET "/api/v1/sources" for Viewer {
         answer: SourceList,
     }
 }

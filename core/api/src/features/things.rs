@@ -10,48 +10,48 @@ routes! {
     "Health of devices";
     /// List the devices with their health, the worst first.
     /// A node, a bus or a gateway is in the list while it is not ok.
-    ListThings = GET "/api/v1/things" {
+    ListThings = GET "/api/v1/things" for Viewer {
         query: ThingsQuery,
         answer: ThingPage,
         errors: [501],
     }
     /// Show a device or a parent: its verdict, the remedy, and what has happened.
-    ShowThing = GET "/api/v1/things/{name}" {
+    ShowThing = GET "/api/v1/things/{name}" for Viewer {
         answer: ThingDetail,
         errors: [404],
     }
     /// Show a device whose name a proxy would change in a path.
-    GetThing = GET "/api/v1/thing" {
+    GetThing = GET "/api/v1/thing" for Viewer {
         query: ThingQuery,
         answer: ThingDetail,
         errors: [404],
     }
     /// Pause the alarms of devices.
-    PauseThings = POST "/api/v1/things/pause" {
+    PauseThings = POST "/api/v1/things/pause" for Operator {
         body: ThingPause,
         answer: ThingsChanged,
         errors: [404, 501],
     }
     /// End the pause of devices.
-    ResumeThings = POST "/api/v1/things/resume" {
+    ResumeThings = POST "/api/v1/things/resume" for Operator {
         body: ThingSelection,
         answer: ThingsChanged,
         errors: [404, 501],
     }
     /// Set or remove labels of devices.
-    LabelThings = POST "/api/v1/things/label" {
+    LabelThings = POST "/api/v1/things/label" for Operator {
         body: ThingLabels,
         answer: ThingsChanged,
         errors: [404, 501],
     }
     /// Make client ids devices, or set the limit of silence of devices.
-    WatchThings = POST "/api/v1/things/watch" {
+    WatchThings = POST "/api/v1/things/watch" for Operator {
         body: ThingWatch,
         answer: ThingsChanged,
         errors: [501],
     }
     /// Drop the labels, the pause, the limit and all that was learned about devices.
-    ForgetThings = POST "/api/v1/things/forget" {
+    ForgetThings = POST "/api/v1/things/forget" for Operator {
         body: ThingSelection,
         answer: ThingsChanged,
         errors: [404, 501],

@@ -2,7 +2,8 @@
 
 /// The routes of a module. Each becomes a type that implements [`crate::Route`], and `GROUP` lists them.
 ///
-/// Every line of a route is optional:
+/// Behind `for` stands the lowest [`crate::Role`], and then the marks `devices` and `loopback` of [`crate::Callers`]. Every
+/// further line of a route is optional:
 ///
 /// | line | meaning | left out |
 /// |---|---|---|
@@ -13,11 +14,10 @@
 /// | `other` | statuses with another content | |
 /// | `errors` | statuses of errors beyond [`crate::COMMON_ERRORS`] | |
 /// | `tolerant` | see [`crate::Operation::tolerant`] | false |
-/// | `public` | the route needs no credentials | false |
 macro_rules! routes {
     ($title:literal; $(
         $(#[doc = $doc:literal])+
-        $name:ident = $method:ident $path:literal {
+        $name:ident = $method:ident $path:literal for $role:ident $(, $mark:ident)* {
             $(query: $query:ty,)?
             $(headers: $headers:expr,)?
             $(body: $body:ty,)?
@@ -27,7 +27,6 @@ macro_rules! routes {
             $(other: [$($other_status:literal => $other:ty),+],)?
             $(errors: $errors:expr,)?
             $(tolerant: $tolerant:literal,)?
-            $(public: $public:literal,)?
         }
     )+) => {
         $(
@@ -43,6 +42,7 @@ macro_rules! routes {
                 const OPERATION: $crate::Operation = $crate::Operation {
                     method: stringify!($method),
                     path: $path,
+                    callers: $crate::Callers::of($crate::Role::$role)$(.$mark())*,
                     parameters: <Self::Query as $crate::Parameters>::names,
                     takes_body: <Self::Body as $crate::Content>::MEDIA_TYPE.is_some(),
                     tolerant: first_value!($($tolerant,)? false,),
@@ -58,7 +58,7 @@ macro_rules! routes {
                         status: &first_value!($($status,)? [200],),
                         other: &[$($(($other_status, $crate::openapi::Media::of::<$other>())),+)?],
                         errors: &first_value!($($errors,)? [],),
-                        public: first_value!($($public,)? false,),
+                        public: matches!($crate::Role::$role, $crate::Role::Anyone),
                     },
                 };
             }

@@ -27,6 +27,7 @@ pub struct Operation {
     pub method: &'static str,
     /// The pattern as the router has it, such as `/api/v1/sinks/{name}`.
     pub path: &'static str,
+    pub callers: Callers,
     /// The names of the query's parameters.
     pub parameters: fn() -> &'static [&'static str],
     pub takes_body: bool,
@@ -34,6 +35,40 @@ pub struct Operation {
     pub tolerant: bool,
     #[cfg(feature = "openapi")]
     pub details: super::openapi::Details,
+}
+
+/// Each role includes the ones before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// The route needs no credentials.
+    Anyone,
+    Viewer,
+    Operator,
+    Admin,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Callers {
+    pub role: Role,
+    /// Devices pass too. The handler must then apply the access rules.
+    pub devices: bool,
+    /// An API on loopback without a token serves the route without credentials. For the routes of version 0.1 only, because a
+    /// reverse proxy makes every visitor local.
+    pub loopback: bool,
+}
+
+impl Callers {
+    pub(crate) const fn of(role: Role) -> Self {
+        Self { role, devices: false, loopback: false }
+    }
+
+    pub(crate) const fn devices(self) -> Self {
+        Self { devices: true, ..self }
+    }
+
+    pub(crate) const fn loopback(self) -> Self {
+        Self { loopback: true, ..self }
+    }
 }
 
 /// The routes of one subject.

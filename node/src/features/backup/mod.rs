@@ -18,7 +18,6 @@ use tracing::{info, warn};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed};
-use crate::http::policy::{Policy, admin};
 use crate::system::blocking::spawn_blocking;
 
 /// A backup that takes no rows for this long is ended. Its snapshot keeps the store from deleting old rows.
@@ -45,9 +44,7 @@ impl Backups {
     }
 }
 
-impl Configured for Backups {
-    const POLICIES: &'static [Policy] = &[admin("POST", "/api/v1/backup/store")];
-}
+impl Configured for Backups {}
 
 impl Feature for Backups {
     fn name(&self) -> &'static str {

@@ -10,7 +10,6 @@ mod agreed;
 mod catching_up;
 mod config;
 mod local;
-mod policy;
 mod reader;
 mod remote;
 mod remote_id;
@@ -37,7 +36,6 @@ use crate::feature::{Configured, Context, Feature};
 use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed, within};
-use crate::http::policy::Policy;
 use crate::http::typed::answer;
 use crate::mqtt::data_thread::{Command, DataThreadHandle};
 use crate::outbound::broker::SettingsError;
@@ -118,8 +116,6 @@ impl Bridges {
 }
 
 impl Configured for Bridges {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config::check(config, checks);
     }

@@ -243,7 +243,8 @@ impl Supervisor {
         let mut found = Vec::new();
         for (places, answers) in remote.values().zip(join_all(asked).await) {
             let answer = answers.ok().and_then(|mut answers| answers.pop()).unwrap_or_default().1;
-            let times: Vec<Option<(Option<u64>, bool)>> = read(&answer);
+            // Without an answer, the rows keep the times that the node has sent last.
+            let Ok(times) = read::<Vec<Option<(Option<u64>, bool)>>>(&answer) else { continue };
             found.extend(places.iter().zip(times).filter_map(|(at, times)| Some((*at, times?))));
         }
         found

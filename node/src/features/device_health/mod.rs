@@ -11,7 +11,6 @@ mod acts;
 mod detail;
 mod links;
 mod list;
-mod policy;
 mod profiles;
 #[cfg_attr(not(feature = "rules"), path = "no_query.rs")]
 mod query;
@@ -40,7 +39,6 @@ use crate::cluster::peers::Peers;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use crate::leaves::Leaves;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
@@ -82,8 +80,6 @@ struct Supervisor {
 }
 
 impl Configured for DeviceHealthFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         watches::check(config, checks);
     }

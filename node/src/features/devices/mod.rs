@@ -1,6 +1,5 @@
 //! Attaches devices to the node: their routes, their figures, and the task that shares the device file.
 
-mod policy;
 mod routes;
 
 use std::future::ready;
@@ -15,7 +14,6 @@ use crate::auth::devices::Devices;
 use crate::auth::devices::sharing::Sharing;
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use routes::Admin;
 
 pub(crate) struct DevicesFeature {
@@ -25,9 +23,7 @@ pub(crate) struct DevicesFeature {
     tasks: TaskGroup,
 }
 
-impl Configured for DevicesFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-}
+impl Configured for DevicesFeature {}
 
 impl DevicesFeature {
     pub fn new(node: &Context<'_>) -> Self {

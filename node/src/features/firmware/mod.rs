@@ -5,7 +5,6 @@ pub mod esp;
 pub mod hawkbit;
 pub mod jobs;
 mod link;
-mod policy;
 pub mod rollouts;
 mod routes;
 mod sites;
@@ -39,6 +38,9 @@ use crate::reload::LiveConfig;
 use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
 
+/// The guard also admits a request without credentials here, if the file is public or the URL has its ticket.
+const FIRMWARE_FILES: &str = "/firmware/{sha256}/{name}";
+
 const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const MEASURE_MQTT_FOR: Duration = Duration::from_millis(200);
 
@@ -62,8 +64,6 @@ struct Releases {
 }
 
 impl Configured for FirmwareFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config.firmware.check(checks);
     }
@@ -108,7 +108,7 @@ impl Feature for FirmwareFeature {
     }
 
     fn is_public(&self, policy: &Policy, request: &HttpRequest) -> bool {
-        policy.path == policy::FIRMWARE_FILES && routes::has_ticket(request)
+        policy.path == FIRMWARE_FILES && routes::has_ticket(request)
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

@@ -10,11 +10,10 @@ use outpost_gateway_coap::{Figures, Gateway};
 use outpost_model::{Meter, Observe};
 
 use super::ProtocolSource;
-use super::lwm2m::{self, Lwm2mServers};
+use super::lwm2m::Lwm2mServers;
 use crate::config::{Checks, Config, Listener, Transport};
 use crate::feature::{Configured, Context, Feature, ShadowForm};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use crate::system::random::random_u64;
 
 pub struct Coap {
@@ -24,8 +23,6 @@ pub struct Coap {
 }
 
 impl Configured for Coap {
-    const POLICIES: &'static [Policy] = lwm2m::policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config.lwm2m.check(checks);
     }

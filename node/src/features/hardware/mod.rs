@@ -6,7 +6,6 @@ mod config;
 mod edgex;
 mod export;
 mod health;
-mod policy;
 mod registers;
 mod remote;
 mod shadow;
@@ -28,7 +27,6 @@ use tracing::warn;
 use crate::config::{Checks, Config, OwnDrivers};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use crate::reload::LiveConfig;
 use crate::system::blocking::spawn_blocking;
 use crate::things::Things;
@@ -53,8 +51,6 @@ pub struct Devices {
 }
 
 impl Configured for Devices {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config::check(config, checks);
         edgex::check(&config::with_faults(config).1, checks);

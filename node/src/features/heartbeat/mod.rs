@@ -7,7 +7,6 @@
 
 mod beat;
 mod config;
-mod policy;
 mod rows;
 mod socket;
 mod upkeep;
@@ -31,7 +30,6 @@ use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::error::method_not_allowed;
-use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::reload::LiveConfig;
 use crate::system::clock;
@@ -71,8 +69,6 @@ enum Refusal {
 const REFUSALS: [&str; 5] = ["rate", "full", "unavailable", "reader", "publish"];
 
 impl Configured for Heartbeats {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config.heartbeat.check(checks);
     }

@@ -6,7 +6,6 @@
 //! The shard never waits for the history, and all work with files runs on blocking threads.
 
 mod folder;
-mod policy;
 mod readers;
 mod recorder;
 mod routes;
@@ -26,7 +25,6 @@ use crate::cluster::peers::Peers;
 use crate::config::{Checks, Config, LiveConfig};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 
 const NAME: &str = "history";
@@ -54,8 +52,6 @@ struct Shared {
 }
 
 impl Configured for HistoryFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         let (key, topics) = ("history.topics", &config.history.topics);
         if topics.len() > HISTORY_TOPICS_MAX {

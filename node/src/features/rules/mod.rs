@@ -8,7 +8,6 @@
 
 mod edit;
 pub mod modules;
-mod policy;
 mod remedies;
 mod rounds;
 mod routes;
@@ -37,7 +36,6 @@ use crate::cluster::peers::Peers;
 use crate::config::Config;
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use crate::leaves::Leaves;
 use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::registry::Registry;
@@ -80,9 +78,7 @@ struct Running {
     waiting: Vec<oneshot::Sender<()>>,
 }
 
-impl Configured for RuleFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-}
+impl Configured for RuleFeature {}
 
 impl RuleFeature {
     pub(crate) fn new(node: &Context<'_>, modules: &modules::Modules) -> Self {

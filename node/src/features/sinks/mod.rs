@@ -1,6 +1,5 @@
 //! Attaches [`Sinks`] to the configuration, the shard, the supervision tree and the HTTP API.
 
-mod policy;
 mod proxy;
 mod routes;
 mod settings;
@@ -26,7 +25,6 @@ use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::clock::{self, CertificateClock};
 use crate::system::random;
@@ -47,8 +45,6 @@ pub struct SinkFeature {
 }
 
 impl Configured for SinkFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         settings::check(config, checks);
         proxy::check(config, checks);

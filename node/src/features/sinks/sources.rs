@@ -19,7 +19,6 @@ use crate::feature::{Configured, Context, Feature};
 use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
 use crate::http::error::method_not_allowed;
-use crate::http::policy::{Policy, viewer};
 use crate::http::typed::answer;
 use crate::system::clock::CertificateClock;
 
@@ -39,8 +38,6 @@ pub struct SourceFeature {
 }
 
 impl Configured for SourceFeature {
-    const POLICIES: &'static [Policy] = &[viewer("GET", "/api/v1/sources")];
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         source_settings::check(config, checks);
     }

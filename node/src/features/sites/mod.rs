@@ -21,7 +21,6 @@ use parking_lot::Mutex;
 use crate::cluster::peers::Peers;
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::{Policy, viewer};
 use crate::leaves::Leaves;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
@@ -47,10 +46,7 @@ struct Sites {
     peers: Peers,
 }
 
-impl Configured for SitesFeature {
-    const POLICIES: &'static [Policy] =
-        &[viewer("GET", "/api/v1/sites"), viewer("GET", "/api/v1/sites/{name}")];
-}
+impl Configured for SitesFeature {}
 
 impl SitesFeature {
     pub fn new(node: &Context<'_>, features: &[Arc<dyn Feature>]) -> Self {

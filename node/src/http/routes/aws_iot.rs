@@ -140,7 +140,7 @@ pub(super) async fn list_retained(
     let every = TopicFilter::new("#".to_owned())
         .map_err(|why| ApiError::new(500, format!("the filter # {why}")))?;
     let request = AdminRequest::Retained(every, next_token.unwrap_or_default(), limit);
-    let page: RetainedList = read(&admin::ask(&backend, request).await?);
+    let page: RetainedList = read(&admin::ask(&backend, request).await?)?;
     let summary = |entry: Retained| RetainedTopic {
         topic: entry.topic,
         payload_size: entry.payload_bytes,
@@ -166,7 +166,7 @@ pub(super) async fn retained(
     let message = admin::ask(&backend, AdminRequest::RetainedMessage(whole.clone()))
         .await
         .map_err(unmounted)?;
-    Ok(answer::<GetRetainedMessage>(&RetainedMessage { topic, ..read(&message) }))
+    Ok(answer::<GetRetainedMessage>(&RetainedMessage { topic, ..read(&message)? }))
 }
 
 /// `DELETE /connections/{clientId}?cleanSession=&preventWillMessage=`.
@@ -181,7 +181,7 @@ pub(super) async fn disconnect(
     }
     let client = client.into_inner();
     let done = admin::ask(&backend, AdminRequest::Kick(client.clone(), clean_session)).await?;
-    if !read::<Kicked>(&done).disconnected && !clean_session {
+    if !read::<Kicked>(&done)?.disconnected && !clean_session {
         return Err(ApiError::new(404, format!("{client:?} is not connected")));
     }
     Ok(answer::<DeleteConnection>(&ConnectionDeleted {}))

@@ -197,7 +197,7 @@ fn start(http: &ListenHttp, node: Arc<SmallNode>) -> Result<HttpServer, HttpErro
         audit: Audit::new(data, 1 << 20),
         clock: CertificateClock::default(),
         features: Arc::default(),
-        policies: crate::http::policy::SHARED_POLICIES,
+        policies: &crate::http::policy::POLICIES,
     });
     HttpServer::start(
         http,

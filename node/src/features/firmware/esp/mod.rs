@@ -1,6 +1,5 @@
 //! The updaters of ESP32 and ESP8266, and Tasmota, as a feature of the node.
 
-mod policy;
 mod routes;
 
 use std::sync::Arc;
@@ -23,6 +22,9 @@ use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::reload::LiveConfig;
 
+/// The guard admits a request without credentials here if the path has the ticket of a file.
+const TASMOTA_FILES: &str = "/tasmota/{ticket}/{name}";
+
 const NEEDED: &str = "this needs the device's name and the key from `outpost device add` as Basic credentials, the key as ?key=, or a client certificate";
 
 const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -38,8 +40,6 @@ struct Server {
 }
 
 impl Configured for EspFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         let Some(full_topic) = &config.firmware.tasmota_topic else { return };
         if let Err(why) = Topics::new(full_topic) {
@@ -83,8 +83,7 @@ impl Feature for EspFeature {
 
     fn is_public(&self, policy: &Policy, request: &HttpRequest) -> bool {
         let ticket = || request.match_info().as_str().split('/').nth(2).unwrap_or_default();
-        policy.path == policy::TASMOTA_FILES
-            && self.0.images.catalog().with_ticket(ticket()).is_some()
+        policy.path == TASMOTA_FILES && self.0.images.catalog().with_ticket(ticket()).is_some()
     }
 
     /// The handler compares the caller with the device in the path.

@@ -1,6 +1,5 @@
 //! hawkBit's device API as a feature of the node.
 
-mod policy;
 mod routes;
 
 use std::future::ready;
@@ -34,8 +33,6 @@ struct Server {
 }
 
 impl Configured for HawkbitFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         if let Some(file) = &config.hawkbit.gateway_token_file
             && let Err(why) = TokenFile::default().load(file)

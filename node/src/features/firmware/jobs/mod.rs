@@ -1,6 +1,5 @@
 //! AWS IoT Jobs as a feature of the node.
 
-mod policy;
 mod routes;
 
 use std::future::ready;
@@ -20,7 +19,6 @@ use outpost_update_clients::jobs::{Bus, Inbox, Jobs, Service};
 use crate::config::{BridgeDirection, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use crate::mqtt::data_thread::{Command, DataThreadHandle, Request};
 use crate::system::clock;
 
@@ -51,8 +49,6 @@ pub struct JobsFeature {
 }
 
 impl Configured for JobsFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-
     fn configure_shard(config: &Config, shard: &mut ShardConfig) {
         shard.serves_jobs = serves_mqtt(config);
     }

@@ -3,7 +3,6 @@
 mod api;
 mod connections;
 mod host;
-mod policy;
 mod routes;
 mod sites;
 
@@ -22,7 +21,6 @@ pub(crate) use host::open;
 
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::things::Fact;
 use connections::Watcher;
@@ -35,9 +33,7 @@ pub struct RolloutFeature {
     sites: sites::Sites,
 }
 
-impl Configured for RolloutFeature {
-    const POLICIES: &'static [Policy] = policy::POLICIES;
-}
+impl Configured for RolloutFeature {}
 
 impl RolloutFeature {
     pub(crate) fn new(node: &Context<'_>, rollouts: &Rollouts) -> Self {

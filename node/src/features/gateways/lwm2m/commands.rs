@@ -16,7 +16,7 @@ use outpost_shadow::ShadowKey;
 use serde_json::{Value, json};
 
 use crate::http::error::{ApiError, method_not_allowed};
-use crate::http::typed::{answer, json, read};
+use crate::http::typed::{Misfit, answer, json, read};
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::random::random_u64;
 
@@ -116,7 +116,7 @@ impl Commands {
             }
         };
         let found = tokio::time::timeout(Duration::from_secs(wait_s.into()), awaited).await;
-        found.ok().flatten().ok_or_else(|| {
+        found.ok().flatten().transpose()?.ok_or_else(|| {
             let why = format!(
                 "{endpoint} has not answered within {wait_s} s. The command may have reached it, but is not sent later. \
                  For a device that sleeps, set desired in its shadow, or publish the command to {topics}/dn"
@@ -147,11 +147,11 @@ impl Commands {
     }
 }
 
-fn shown(data: &Value) -> DeviceAnswer {
-    DeviceAnswer {
-        code: read(&data["code"]),
-        code_name: read(&data["codeMsg"]),
-        reason: read(&data["reason"]),
-        values: read(&data["content"]),
-    }
+fn shown(data: &Value) -> Result<DeviceAnswer, Misfit> {
+    Ok(DeviceAnswer {
+        code: read(&data["code"])?,
+        code_name: read::<Option<_>>(&data["codeMsg"])?.unwrap_or_default(),
+        reason: read(&data["reason"])?,
+        values: read::<Option<_>>(&data["content"])?.unwrap_or_default(),
+    })
 }

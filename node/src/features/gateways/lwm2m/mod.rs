@@ -3,7 +3,6 @@
 mod commands;
 mod config;
 mod directory;
-pub(super) mod policy;
 mod routes;
 #[cfg(feature = "firmware")]
 mod updates;

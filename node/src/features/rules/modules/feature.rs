@@ -13,13 +13,10 @@ use super::{LOADED_ROWS, Modules, routes};
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Feature};
 use crate::http::BoxFuture;
-use crate::http::policy::Policy;
 
 const ROLE: &str = "modules";
 
 impl Configured for Modules {
-    const POLICIES: &'static [Policy] = super::policy::POLICIES;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         if let Err(why) = config.modules.read().keys {
             checks.absent("modules.keys_file", why);

@@ -7,7 +7,6 @@
 
 mod config;
 mod feature;
-mod policy;
 mod routes;
 
 use std::sync::Arc;

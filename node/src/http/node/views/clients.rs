@@ -16,7 +16,7 @@ use super::{NodeBackend, Query};
 use crate::audit::Act;
 use crate::http::AdminError;
 use crate::http::convert::IntoApi;
-use crate::http::typed::read;
+use crate::http::typed::{read, read_each};
 use crate::system::clock;
 
 /// Clients in the list of all nodes, and in the last list kept of each peer. Higher: more memory, and more bytes on the links.
@@ -87,14 +87,16 @@ impl NodeBackend {
         self.last_seen.clients.lock().retain(|name, _| names.contains(name));
         names.extend(search.node.clone().filter(|node| self.links.leaves().is_hub_of(node)));
         names.retain(|name| search.node.as_ref().is_none_or(|node| node == name));
-        let (answers, unanswered) = self.ask_each(names, &Query::Clients(search.clone())).await;
+        let (answers, mut unanswered) = self.ask_each(names, &Query::Clients(search.clone())).await;
         let mut all = List::<ClusterClient>::default();
-        for (node, answer) in answers {
+        let lists = read_each::<List<Client>>(&answers, &mut unanswered);
+        for (node, answer) in answers.into_iter().filter(|(node, _)| !unanswered.contains(node)) {
             if node != self.name && search.prefix.is_empty() && search.connected.is_none() {
                 let last = (clock::now().mono_ms, answer.to_string());
                 self.last_seen.clients.lock().insert(node.clone(), last);
             }
-            let List { rows, total } = read::<List<Client>>(&answer);
+        }
+        for (node, List { rows, total }) in lists {
             let rows = rows.into_iter().map(|(measures, client)| {
                 let state = if client.connection.is_some() { "connected" } else { "away" };
                 listed(measures, client, &node, state, 0)
@@ -113,7 +115,7 @@ impl NodeBackend {
 
     pub(super) async fn client_at(&self, node: &str, id: &str) -> Result<ClientDetail, AdminError> {
         let silence = format!("node {node:?} does not answer");
-        Ok(read(&self.about_client(node, id, &Query::Client(id.to_owned()), silence).await?))
+        Ok(read(&self.about_client(node, id, &Query::Client(id.to_owned()), silence).await?)?)
     }
 
     pub(super) async fn kick_at(&self, node: &str, kick: Kick) -> Result<Kicked, AdminError> {
@@ -121,7 +123,7 @@ impl NodeBackend {
             "node {node:?} does not answer, or is too old for this request; the client may still be connected"
         );
         let id = kick.id.clone();
-        Ok(read(&self.about_client(node, &id, &Query::Kick(kick), silence).await?))
+        Ok(read(&self.about_client(node, &id, &Query::Kick(kick), silence).await?)?)
     }
 
     /// A request of another node is recorded here too, because the audit log of that node may be out of reach.

@@ -30,7 +30,7 @@ pub use ways::WATCH_S_MAX;
 use super::NodeBackend;
 use crate::cluster::queries::Responder;
 use crate::http::convert::IntoApi;
-use crate::http::typed::{read, value};
+use crate::http::typed::{read_each, value};
 use crate::http::{AdminError, BoxFuture};
 use crate::mqtt::data_thread::SHARD;
 use crate::system::blocking::spawn_blocking;
@@ -122,9 +122,10 @@ impl NodeBackend {
         ShadowKey { thing, name }: ShadowKey,
         limit: usize,
     ) -> ClusterHistory {
-        let (answers, unanswered) = self.ask_all(&Query::History { thing, name, limit }).await;
-        let nodes =
-            answers.into_iter().map(|(name, all)| NodeHistory { name, history: read(&all) });
+        let (answers, mut unanswered) = self.ask_all(&Query::History { thing, name, limit }).await;
+        let nodes = read_each(&answers, &mut unanswered)
+            .into_iter()
+            .map(|(name, history)| NodeHistory { name, history });
         ClusterHistory { nodes: nodes.collect(), unanswered }
     }
 

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{NodeBackend, Query};
-use crate::http::typed::read;
+use crate::http::typed::{read, read_each};
 
 /// Seconds of a watch. Higher: a forgotten watch keeps all messages off the fast path.
 pub const WATCH_S_MAX: u64 = 3_600;
@@ -17,8 +17,12 @@ impl NodeBackend {
     pub(super) async fn ways(&self, search: Search) -> WayList {
         let limit = search.limit;
         let (answers, mut unanswered) = self.ask_all(&Query::Search(search)).await;
-        let ids = ways::newest(found(&answers), limit).into_iter().map(|(id, _)| id).collect();
-        let names = answers.into_iter().map(|(name, _)| name).collect();
+        let (names, found): (_, Vec<Vec<Found>>) =
+            read_each(&answers, &mut unanswered).into_iter().unzip();
+        let ids = ways::newest(found.into_iter().flatten(), limit)
+            .into_iter()
+            .map(|(id, _)| id)
+            .collect();
         let (answers, missing) = self.ask_each(names, &Query::Spans(ids)).await;
         unanswered.extend(missing);
         let watch = self.data_thread.with(|shard, now| {
@@ -39,14 +43,13 @@ impl NodeBackend {
     }
 }
 
-fn found(answers: &[(String, Value)]) -> impl Iterator<Item = Found> {
-    answers.iter().flat_map(|(_, found)| Vec::<Found>::deserialize(found).unwrap_or_default())
-}
-
 fn joined(answers: &[(String, Value)]) -> Vec<Way> {
     let spans = answers.iter().flat_map(|(node, spans)| {
         let spans = spans.as_array().into_iter().flatten();
         spans.filter_map(move |span| Some((node.as_str(), Span::deserialize(span).ok()?)))
     });
-    ways::join(spans.collect()).iter().map(read).collect()
+    ways::join(spans.collect())
+        .iter()
+        .map(|way| read(way).expect("this node has joined it"))
+        .collect()
 }

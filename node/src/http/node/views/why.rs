@@ -14,7 +14,7 @@ use outpost_model::topic::check_name;
 use outpost_model::{NodeId, TopicFilter};
 
 use super::{NodeBackend, Query};
-use crate::http::typed::read;
+use crate::http::typed::read_each;
 use crate::http::{AdminError, IntoApi};
 use crate::mqtt::data_thread::Unavailable;
 
@@ -127,9 +127,9 @@ impl NodeBackend {
         let mut peers = self.node_names().await;
         peers.remove(&self.name);
         let query = Query::Why { client_id: client_id.to_owned(), topic: topic.map(str::to_owned) };
-        let (answers, unanswered) = self.ask_each(peers, &query).await;
-        for (node, theirs) in answers {
-            let theirs = ClientExplanation { node: Some(node), ..read(&theirs) };
+        let (answers, mut unanswered) = self.ask_each(peers, &query).await;
+        for (node, theirs) in read_each(&answers, &mut unanswered) {
+            let theirs = ClientExplanation { node: Some(node), ..theirs };
             if rank(&theirs) > rank(&client) {
                 client = theirs;
             }
