@@ -147,7 +147,7 @@ impl Channel {
         self.published += 1;
         let has_choice =
             publish.recipients.iter().any(|it| matches!(it, Recipient::ClusterGroup(_)));
-        has_choice.then(|| choose_nodes(publish, node))
+        has_choice.then(|| Box::new(choose_nodes(publish, node)))
     }
 
     /// The fast path passes so many messages to the sessions of [`Channel::plain_recipients`].
@@ -270,8 +270,8 @@ fn on_this_node(all: &Arc<[Recipient]>) -> Arc<[Recipient]> {
     all.iter().filter_map(here).collect()
 }
 
-fn choose_nodes(publish: Publish<'_>, node: &impl Receivers) -> Box<Chosen> {
-    let mut chosen = Box::<Chosen>::default();
+fn choose_nodes(publish: Publish<'_>, node: &impl Receivers) -> Chosen {
+    let mut chosen = Chosen::default();
     let mut served: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     for recipient in publish.recipients.iter() {
         let Recipient::ClusterGroup(group) = recipient else {

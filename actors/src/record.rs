@@ -104,6 +104,9 @@ pub struct SessionClaimRecord {
     /// The time of the CONNECT, by the clock that the owner stamps messages with.
     #[n(7)]
     pub connected_ms: Option<u64>,
+    /// The node that has handed the session over at a stop. That node takes the session back after its start.
+    #[n(8)]
+    pub home: Option<u64>,
 }
 
 /// Progress of a session's migration; see [`outpost_membership::Migration`].

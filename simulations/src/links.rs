@@ -268,7 +268,9 @@ impl World {
         let Some(origin) = self.nodes.iter().position(|node| node.id == list.node) else { return };
         let is_other_store = self.history.lost.iter().any(|it| it.node == origin)
             && self.history.greeted_by.get(&(receiver, origin)) != Some(&list.store_id);
-        if self.history.has_maintenance || is_other_store {
+        let was_replaced = self.history.replacements.iter().any(|(node, _)| *node == origin)
+            || self.history.destroyed.iter().any(|it| it.node == origin);
+        if was_replaced || is_other_store {
             return;
         }
         let is_gone = |(at, of, filter): &(usize, usize, String)| {

@@ -87,6 +87,7 @@ async fn the_node_of_a_client_judges_it_with_its_own_rules() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
     let mut config = site.config("b", &[&a]);
+    config.cluster.as_mut().expect("a member").handover = false;
     with_rules(&mut config, users().await);
     let (b, c) = (start(config).await, site.start("c", &[&a]).await);
     linked(&[&a, &b, &c]).await;

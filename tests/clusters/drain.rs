@@ -71,7 +71,9 @@ async fn after_a_leave_the_other_nodes_have_sessions_queues_and_shadow_homes() {
 #[e2e]
 async fn a_leave_names_an_absent_member_and_force_names_the_loss() {
     let site = Site::new();
-    let [a, b, c] = Box::pin(three(&site)).await;
+    let a = site.start("a", &[]).await;
+    let (b, c) = (site.start("b", &[&a]).await, site.start_without_handover("c", &[&a]).await);
+    linked(&[&a, &b, &c]).await;
     sleep_with_messages(&c, &a, 0).await;
     let c = c.stop().await;
     let sender = Client::connect(a.mqtt(), Options::v5("sender")).await;

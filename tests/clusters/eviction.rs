@@ -40,8 +40,10 @@ async fn a_node_that_was_away_takes_the_eviction_up_and_ends_its_outbox() {
     let mut config = site.config("cloud", &[]);
     config.cluster.as_mut().expect("a member").ca_key = Some(site.path("ca/ca.key").into());
     let cloud = start(config).await;
-    let (office, edge) =
-        (site.start("office", &[&cloud]).await, site.start("edge", &[&cloud]).await);
+    let (office, edge) = (
+        site.start("office", &[&cloud]).await,
+        site.start_without_handover("edge", &[&cloud]).await,
+    );
     linked(&[&cloud, &office, &edge]).await;
     let publisher = Client::connect(office.mqtt(), Options::v5("publisher")).await;
     let mut valve = Client::connect(edge.mqtt(), Options::v5("valve").kept(3600)).await;

@@ -138,12 +138,14 @@ async fn a_new_gateway_gets_the_waiting_commands_and_the_old_one_is_refused() {
 #[e2e]
 async fn a_member_becomes_a_leaf_gets_a_hub_without_the_key_and_is_a_member_again() {
     let fleet = Fleet::start().await;
-    let (second, member) = (fleet.member("cloud-2").await, fleet.member("edge").await);
+    let second = fleet.member("cloud-2").await;
+    let member = fleet.member_with("edge", |it| it.handover = false).await;
     let device = Client::connect(member.mqtt(), Options::v5("pump").kept(600)).await;
     device.subscribe("cmd/edge/#", 1).await;
     crosses(&member, &fleet.hub, "edge/probe").await;
     device.disconnect().await;
-    let member = member.stop().await;
+    let mut member = member.stop().await;
+    cluster(&mut member.0).handover = true; // a member that is listed as a leaf keeps its sessions anyway
     until("the hub misses it", async || !fleet.hub.is_linked_to("edge").await).await;
     refused(&fleet, "POST", "edge", json!({}), "are away: edge").await;
     fleet.add("site-1", json!({ "force": true })).await;

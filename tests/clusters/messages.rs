@@ -85,6 +85,13 @@ impl Site {
         start(self.config(name, seeds)).await
     }
 
+    /// A node whose sessions stay while it is stopped, as they do after a power cut.
+    pub async fn start_without_handover(&self, name: &str, seeds: &[&Member]) -> Member {
+        let mut config = self.config(name, seeds);
+        config.cluster.as_mut().expect("just set").handover = false;
+        start(config).await
+    }
+
     /// Reuses the data of an earlier process of this name.
     pub async fn start_process(&self, name: &str, seeds: &[&Process]) -> Process {
         let mut config = self.config(name, &[]);
@@ -347,7 +354,7 @@ async fn a_retained_message_is_on_every_node_and_the_newest_wins() {
 async fn a_node_that_is_gone_for_good_is_forgotten_by_hand() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
-    let b = site.start("b", &[&a]).await;
+    let b = site.start_without_handover("b", &[&a]).await;
     linked(&[&a, &b]).await;
     let on_a = Client::connect(a.mqtt(), Options::v5("on-a")).await;
     let mut on_b = Client::connect(b.mqtt(), Options::v5("on-b").kept(3_600)).await;

@@ -99,7 +99,9 @@ pub async fn star(site: &Site) -> [Member; 3] {
 
 pub async fn behind_nat(site: &Site, name: &str, cloud: &Member) -> Member {
     let mut config = site.config(name, &[cloud]);
-    config.cluster.as_mut().expect("a member").advertise = Some(free_port());
+    let cluster = config.cluster.as_mut().expect("a member");
+    cluster.advertise = Some(free_port());
+    cluster.handover = false; // a real site has no address, and keeps its sessions for that reason
     start(config).await
 }
 

@@ -13,7 +13,8 @@ async fn come_online(node: &Process, name: &str) -> Client {
     let options = Options::v5(name).will(will);
     let options = if name == "persistent" { options.kept(3600) } else { options };
     let lamp = Client::connect(node.mqtt, options).await;
-    lamp.retain(&topic, "online", 1).await;
+    // The library refuses QoS 1 in a session that it has not begun itself.
+    lamp.retain(&topic, "online", u8::from(!lamp.session_present)).await;
     lamp
 }
 

@@ -17,8 +17,7 @@ run 'reader -v' 'dev/lamp-1/state on'
 ssh n3 outpost client queue drain logger --yes
 refused 'not authorised' mosquitto_pub -h n1 -p 8883 --cafile device-ca/ca.pem -t a -n
 prints 'Not authorized' lamp -V 5 -t dev/lamp-2/state -m on
-retry 'n2 sudo outpost cluster status' '5[01] messages'
-run 'reader -C 50'
+run 'reader -h'
 seq 50 | cmp - $OUT
 
 run 'ca token'

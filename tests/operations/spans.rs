@@ -19,7 +19,7 @@ const PARENT: &str = "00000000000000ab";
 async fn a_marked_message_is_one_trace_across_two_nodes_and_a_watch_changes_no_message() {
     let (site, collector) = (Site::new(), Collector::start(200).await);
     let a = site.start("a", &[]).await;
-    let b = site.start("b", &[&a]).await;
+    let b = site.start_without_handover("b", &[&a]).await;
     let pump = Client::connect(a.mqtt(), Options::v5("pump")).await;
     let mut panel = Client::connect(b.mqtt(), Options::v5("panel").kept(60)).await;
     panel.subscribe("plant/#", 1).await;

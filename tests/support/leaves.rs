@@ -111,7 +111,13 @@ impl Fleet {
 
     /// Another member, linked to the hub.
     pub async fn member(&self, name: &str) -> Station {
-        let member = Stopped(self.member_config(name)).start().await;
+        self.member_with(name, |_| {}).await
+    }
+
+    pub async fn member_with(&self, name: &str, change: impl FnOnce(&mut Cluster)) -> Station {
+        let mut config = self.member_config(name);
+        change(cluster(&mut config));
+        let member = Stopped(config).start().await;
         member.linked().await;
         until("the hub has the link", async || self.hub.is_linked_to(name).await).await;
         member

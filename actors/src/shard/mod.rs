@@ -68,7 +68,9 @@ pub use cluster::peers::subacks::SUBACKS_WAITING_MAX;
 pub use cluster::presence::late_wills::WILL_HOLD_MS_MAX;
 pub use cluster::presence::predecessor::PREDECESSOR_WAIT_MS_MAX;
 pub use cluster::takeover::parking::PARKED_BYTES_MAX;
-pub use cluster::takeover::pending_connects::{TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX};
+pub use cluster::takeover::pending_connects::{
+    DEFERRED_MS_MAX, TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX,
+};
 pub use cluster::takeover::receipts::NODE_RECEIPT_RUNS_MAX;
 pub use cluster::takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};
 pub use config::ShardConfig;

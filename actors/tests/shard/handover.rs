@@ -1,6 +1,8 @@
 //! A node that stops in order hands its sessions over, and a move keeps the order of a publisher's messages.
 
-use outpost_actors::shard::{HANDOVER_PAUSE_MS_MAX, PARKED_BYTES_MAX, ShardConfig};
+use outpost_actors::shard::{
+    DEFERRED_MS_MAX, HANDOVER_PAUSE_MS_MAX, PARKED_BYTES_MAX, ShardConfig,
+};
 use outpost_membership::Lane;
 use outpost_membership::parking::PARKED_MS_MAX;
 use outpost_mqtt::packet::Connect;
@@ -21,6 +23,53 @@ fn a_client_finds_its_session_while_its_node_restarts() {
         assert_eq!(world.drain(valve), ["open", "close"]);
         world.relink(0, &[1, 2]);
         assert_eq!(world.drain(valve), [""; 0]);
+    }
+}
+
+#[test]
+fn a_restarted_node_takes_the_sessions_of_sleeping_clients_back() {
+    for heir_restarts in [false, true] {
+        let (mut world, _) = cluster_with_client(3, "t", 2);
+        let remote = world.connect_to(2, v5("remote"));
+        stop(&mut world, 0);
+        send(&mut world, remote, "t", (1, 2), 2);
+        if heir_restarts {
+            stop(&mut world, 1);
+            world.relink(1, &[2]);
+        }
+        world.relink(0, &[1, 2]);
+        send(&mut world, remote, "t", (3, 4), 2);
+        world.take_down(1);
+        world.take_down(2);
+        let local = world.connect_to(0, v5("local"));
+        send(&mut world, local, "t", (5, 6), 2);
+        let (client, is_present) = resume(&mut world, 0, "c");
+        assert_eq!((is_present, world.drain(client)), (true, numbers(1, 6)));
+    }
+}
+
+#[test]
+fn a_client_that_is_back_before_the_links_of_its_node_waits_for_them() {
+    for has_links in [true, false] {
+        let (mut world, _) = cluster_with_client(3, "t", 2);
+        let sender = world.connect_to(2, v5("s"));
+        stop(&mut world, 0);
+        send(&mut world, sender, "t", (1, 3), 2);
+        let client = world.start_connect(0, v5("c"));
+        world.pass(DEFERRED_MS_MAX - 500);
+        world.sync();
+        assert_eq!(world.connack(client), None);
+        if has_links {
+            world.relink(0, &[2, 1]);
+        } else {
+            world.pass(1_500);
+            world.sync();
+        }
+        assert_eq!(world.connack(client).map(|it| it.session_present), Some(has_links));
+        if !has_links {
+            world.relink(0, &[2, 1]);
+        }
+        assert_eq!(world.drain(client), numbers(1, 3));
     }
 }
 
@@ -152,6 +201,29 @@ fn parked_messages_have_a_limit() {
     assert!(
         world.logs.iter().any(|line| line.starts_with("PARKED_BYTES_MAX is reached by client"))
     );
+}
+
+#[test]
+fn a_copy_that_only_releases_a_packet_id_does_not_displace_the_message_in_the_next_move() {
+    for (first, second) in [(0, 1), (1, 0)] {
+        let mut world = cluster(3);
+        let client = world.connect_to(first, v5("c"));
+        world.subscribe(client, "t", 2);
+        world.take_down(first);
+        let _half_open = world.connect_to(first, Connect { keep_alive_s: 0, ..v5("c") });
+        world.pass(10_000);
+        let (client, _) = resume(&mut world, second, "c");
+        world.subscribe(client, "t", 2);
+        world.cut(client);
+        world.hold_lane(2, first, Lane::Sync);
+        world.link(first, 2);
+        let sender = world.connect_to(2, v5("s"));
+        send(&mut world, sender, "t", (1, 3), 2);
+        world.relink(first, &[second]);
+        world.release_events();
+        let (client, _) = resume(&mut world, 2, "c");
+        assert_eq!(world.drain(client), numbers(1, 3), "from node {first}");
+    }
 }
 
 #[test]

@@ -202,6 +202,7 @@ mod tests {
     const SECOND: NodeId = NodeId(2);
     const PUBLISHER: NodeId = NodeId(3);
     const TOPIC: TopicId = TopicId(7);
+    const NONE: [u64; 0] = [];
 
     #[test]
     fn a_direct_message_waits_until_the_earlier_node_has_nothing_older() {
@@ -210,10 +211,10 @@ mod tests {
         assert_eq!(parking.poll_questions(), []);
         park(&mut parking, &[5, 6]);
         assert_eq!(parking.poll_questions(), [EARLIER]);
-        assert_eq!(parking.handle_forwarded(TOPIC, id(4), 0), []);
+        assert_eq!(parking.handle_forwarded(TOPIC, id(4), 0), NONE);
         assert_eq!(parking.handle_forwarded(TOPIC, id(5), 0), [5]);
         parking.handle_report(EARLIER, [PUBLISHER].into());
-        assert_eq!(parking.poll_released(), []);
+        assert_eq!(parking.poll_released(), NONE);
         parking.handle_report(EARLIER, [SECOND].into());
         assert_eq!((parking.poll_released(), parking.poll_timeout()), (vec![6], None));
     }
@@ -225,7 +226,7 @@ mod tests {
         park(&mut parking, &[6, 4, 7, 5]);
         parking.park(TOPIC, None, 0, 0);
         parking.handle_gone(EARLIER);
-        assert_eq!(parking.poll_released(), []);
+        assert_eq!(parking.poll_released(), NONE);
         parking.handle_gone(SECOND);
         assert_eq!(parking.poll_released(), [4, 5, 6, 7, 0]);
         assert!(parking.is_over());
@@ -236,7 +237,7 @@ mod tests {
         let mut parking = forwarded_by(&[EARLIER]);
         parking.park(TOPIC, Some(MessageId { node: SECOND, seq: 1 }), 1, 0);
         park(&mut parking, &[5]);
-        assert_eq!(parking.handle_forwarded(TOPIC, id(6), 0), []);
+        assert_eq!(parking.handle_forwarded(TOPIC, id(6), 0), NONE);
         assert!(parking.has_upto(TOPIC, id(6)) && !parking.has_upto(TOPIC, id(4)));
     }
 

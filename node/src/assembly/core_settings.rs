@@ -57,6 +57,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
             .unwrap_or_default(),
         relays: cluster.is_some_and(|cluster| cluster.relay),
         local_clients: cluster.map(|it| it.local_clients.clone()).unwrap_or_default(),
+        hands_sessions_over: cluster.is_some_and(|it| it.handover),
         is_site: cluster.is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified()),
         memory_bytes_max,
         overload: limits.overload.iter().filter_map(overload_rule).collect(),

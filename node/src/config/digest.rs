@@ -15,6 +15,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "leaves_max = 2000",
     "leaf_syncs_max = 32",
     "replicated_disk = false",
+    "handover = true",
     "priority = 0",
     "watch = []",
     "source = []",

@@ -358,6 +358,9 @@ section! {
         /// Client ids that belong to this node alone, such as `["homeassistant", "zigbee2mqtt-*"]`. A final `*` stands for
         /// any rest. The session of such a client never moves, and the same id at another node is another client.
         pub local_clients: Vec<String> = Vec::new();
+        /// Hands the persistent sessions to another member at an orderly stop, so that clients find them there. Turn it off
+        /// where devices reach only this node and must find their sessions after a start without a link. A site never hands over.
+        pub handover: bool = true;
         /// The cluster's CA certificate (PEM).
         pub ca: Option<PathBuf> = None;
         /// This node's certificate (PEM), issued by that CA.

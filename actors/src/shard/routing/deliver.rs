@@ -186,6 +186,7 @@ impl Shard {
 
     /// Offers messages to the subscribers of one session. `ids` gets the subscription identifiers of those that grant them
     /// (MQTT-3.3.4-4).
+    #[allow(clippy::inline_always, reason = "a call for each delivery shows in `hot_path`")]
     #[inline(always)]
     pub(crate) fn offer(
         &mut self,

@@ -119,6 +119,7 @@ impl Shard {
     }
 
     /// A turn of a subscriber.
+    #[allow(clippy::inline_always, reason = "a call for each delivery shows in `hot_path`")]
     #[inline(always)]
     pub(crate) fn subscriber_turn(&mut self, id: CellId, offer: Offer) -> Option<Grant> {
         if self.scheduler.is_probed() {

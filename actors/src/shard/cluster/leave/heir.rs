@@ -65,7 +65,7 @@ impl Shard {
         while claimed.len() < self.room_to_inherit().min(INHERITED_AT_ONCE_MAX)
             && let Some(client_id) = unclaimed.pop()
         {
-            if self.claim_for_handover(&client_id, node) {
+            if self.claim_for_handover(&client_id, node, offer.kept.is_some()) {
                 claimed.push_back(client_id);
             }
         }
@@ -79,7 +79,7 @@ impl Shard {
     }
 
     /// The number of sessions that this node would take. A tenth of `sessions_max` stays free for its own devices.
-    fn room_to_inherit(&self) -> usize {
+    pub(super) fn room_to_inherit(&self) -> usize {
         let is_full = self.budget.pressure() >= Pressure::Refuse
             || self.sessions.is_node_queue_full()
             || self.journal.stalled().is_some();

@@ -14,6 +14,7 @@ mod offers;
 mod remaining;
 mod restart;
 mod steps;
+mod take_back;
 
 use std::collections::BTreeMap;
 
@@ -83,6 +84,7 @@ pub(crate) struct Departures {
     pub(crate) orders: ForgetOrders,
     leaving: Option<Leaving>,
     handover: Option<restart::Handover>,
+    pub(crate) handed_over: take_back::HandedOver,
     /// The other nodes that leave.
     inheritances: BTreeMap<NodeId, Inheritance>,
 }
@@ -176,6 +178,7 @@ impl Shard {
             Some(Ok(_)) | None => {}
         }
         self.recover_offers();
+        self.recover_handed_over();
         self.recover_forget_orders();
         Ok(())
     }
@@ -183,12 +186,14 @@ impl Shard {
     /// Handles a change of the cluster state by a peer, before the directory does.
     pub(crate) fn departure_changed(&mut self, key: &str) {
         self.offer_changed(key);
+        self.handed_over_changed(key);
         self.forget_order_changed(key);
     }
 
     pub(crate) fn end_departure_turn(&mut self) {
         self.follow_forget_orders();
         self.inherit();
+        self.take_sessions_back();
     }
 
     pub(crate) fn departure_timeout(&mut self) {

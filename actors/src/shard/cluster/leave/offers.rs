@@ -124,6 +124,7 @@ impl Shard {
             self.departures.inheritances.entry(node).or_default().follow(offer);
         } else {
             self.departures.inheritances.remove(&node);
+            self.departures.handed_over.try_again();
             self.remove_entry(&answer_key(node, self.config.node));
         }
     }

@@ -3,7 +3,8 @@
 //! ```text
 //!  the clients are gone ─▶ offer ─▶ the peers answer ─▶ the heir claims the sessions ─▶ the offer is withdrawn
 //! ```
-//! A site keeps its sessions, because its devices reach no other node and it may start without a link.
+//! A site keeps its sessions, because its devices reach no other node and it may start without a link. So does a member that is
+//! about to start as a leaf.
 
 use std::cmp::Reverse;
 
@@ -54,6 +55,8 @@ impl Shard {
     pub(crate) fn begin_handover(&mut self) {
         let can_write = self.journal.failed().is_none() && self.journal.stalled().is_none();
         if self.config.is_site
+            || !self.config.hands_sessions_over
+            || self.peers.is_listed_as_leaf(self.config.node)
             || self.leaves_cluster()
             || !can_write
             || self.possible_heirs().is_empty()

@@ -340,7 +340,11 @@ impl Shard {
             PeerFrame::StateHello { feed_seq } => self.peer_state_hello(id, feed_seq),
             PeerFrame::State { feed_seq, entry } => self.peer_state(id, feed_seq, entry)?,
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
-            PeerFrame::StateComplete => self.presence.set_complete(id, true),
+            PeerFrame::StateComplete => {
+                self.presence.set_complete(id, true);
+                self.departures.handed_over.try_again();
+                self.takeover.handle_confirmed();
+            }
             PeerFrame::Barrier { number } => self.peer_barrier(id, number),
             PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
             PeerFrame::Shadow(_)

@@ -24,7 +24,7 @@ use crate::shard::{LogLevel, Shard};
 const REVIEWED_AT_ONCE: usize = 512;
 
 /// Prefix of the key for a session's owner; the client id follows.
-pub(super) const SESSION: &str = "session/";
+pub(crate) const SESSION: &str = "session/";
 
 /// Prefix of the key for a [`Migration`]; the owner's node id and the client id follow.
 const MIGRATION: &str = "arrival/";
@@ -50,6 +50,7 @@ fn encode(claim: &SessionClaim) -> Bytes {
         seq_below,
         handed_over: None,
         connected_ms,
+        home: None,
     })
 }
 

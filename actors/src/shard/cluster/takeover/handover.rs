@@ -31,9 +31,32 @@ impl Shard {
         theirs.filter_map(|(key, _)| Some(key.strip_prefix(SESSION)?.to_owned()))
     }
 
-    /// Claims a session of a leaving node. False when that node is not the owner any more, or when another user has
-    /// the client id here.
-    pub(crate) fn claim_for_handover(&mut self, client_id: &str, leaving: NodeId) -> bool {
+    /// The node that has handed a session over at a stop, while the client has not connected since.
+    fn home_of(&self, client_id: &str) -> Option<NodeId> {
+        decode(self.cluster_state.entry(&session_key(client_id))?)?.home.map(NodeId)
+    }
+
+    /// Whether the owner of a session has taken the session back from its heir.
+    fn is_taken_back(&self, client_id: &str) -> bool {
+        let owner = self.cluster_state.entry(&session_key(client_id)).map(|it| it.stamp.node);
+        self.home_of(client_id).is_some_and(|home| owner == Some(home))
+    }
+
+    /// The other node that has a session which this node has handed over at a stop.
+    pub(crate) fn heir_of(&self, client_id: &str) -> Option<NodeId> {
+        let me = self.config.node;
+        self.home_of(client_id).filter(|home| *home == me)?;
+        self.session_claim(client_id).map(|(owner, _)| owner).filter(|owner| *owner != me)
+    }
+
+    /// Claims a session of a node that leaves, or that stops and `will_return`. False when that node is not the owner any more,
+    /// or when another user has the client id here.
+    pub(crate) fn claim_for_handover(
+        &mut self,
+        client_id: &str,
+        leaving: NodeId,
+        will_return: bool,
+    ) -> bool {
         let before = self.session_claim(client_id).filter(|(owner, _)| *owner == leaving);
         let (Some((_, before)), Some(stamp)) = (before, self.claimed_at(client_id)) else {
             return false;
@@ -45,7 +68,9 @@ impl Shard {
         let migration = self.migration(leaving, client_id);
         let from = takeover::sources(self.config.node, (leaving, &before), migration.as_ref());
         let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below);
+        let home = self.home_of(client_id).filter(|home| *home != leaving);
         let claim = SessionClaimRecord {
+            home: home.or(will_return.then_some(leaving)).map(|node| node.0),
             user: before.user,
             moved: true,
             from: Some(from.iter().map(|node| node.0).collect()),
@@ -117,9 +142,12 @@ impl Shard {
         }
         let all = &mut self.takeover.pending.handovers;
         let mark = *all.entry(client_id.to_owned()).or_insert(self.cluster_state.last_seq());
+        // No node has said whether it serves clients, unless this node has made an offer.
+        let awaits_all =
+            self.is_taken_back(client_id) && !self.is_leaving_cluster(self.config.node);
         let lacks_claim = |node| {
             node != heir
-                && self.serves_clients(node) == Some(true)
+                && (awaits_all || self.serves_clients(node) == Some(true))
                 && !self.has_stored_state(node, mark)
         };
         let waits = self.peers.ids().any(lacks_claim);
@@ -147,7 +175,9 @@ impl Shard {
         let mut expected = takeover::expected_from(&claim, migration.as_ref()).into_iter();
         is_reached(&heir)
             && expected.any(|node| {
-                is_linked(&node) && self.is_leaving_cluster(node) && !awaits_only_absent(&node)
+                is_linked(&node)
+                    && (self.is_leaving_cluster(node) || self.is_taken_back(client_id))
+                    && !awaits_only_absent(&node)
             })
     }
 

@@ -193,6 +193,10 @@ impl Shard {
         {
             self.ledger.drop_unqueued(DropReason::Looped, 1);
         } else if self.keeps_seq(session, seq) || (holds_id && self.is_free(session, seq)) {
+            if is_repeat {
+                // The message may still be queued here. Under its id, this row would make it a repeat in the next move.
+                self.takeover.absences.last_part = Some((message.id, None));
+            }
             let record = if is_repeat { record.at(SendProgress::Released) } else { record };
             self.insert_delivery(session, seq, &record, message);
         } else if is_repeat {

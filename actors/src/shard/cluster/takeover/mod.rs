@@ -94,7 +94,7 @@ impl Takeover {
         self.pending.recheck();
     }
 
-    /// A peer has stored more of the cluster state.
+    /// A peer has stored more of the cluster state, or has sent all of its own.
     pub(crate) fn handle_confirmed(&mut self) {
         self.pending.recheck();
     }
@@ -172,35 +172,32 @@ impl Shard {
         let source = outgoing.message.id;
         // Retained messages and messages for a share group may come more than once.
         let once = outgoing.qos > QoS::AtMostOnce && !outgoing.retain && share.is_none();
-        let (to, forwards) = match self.takeover.migrations.all.get(&session) {
-            Some(MigrationState::Leaving(leaving)) => {
-                if outgoing.qos == QoS::AtMostOnce {
-                    return true; // the client is not connected here
-                }
-                let is_own = source.node == self.config.node;
-                if is_own
-                    && leaving.phase.has_sent_all()
-                    && self.config.serves_jobs
-                    && is_job_notification(&outgoing.message.topic)
-                {
-                    return true; // the new owner publishes its own
-                }
-                let via = if is_own { leaving.to } else { source.node };
-                if share.is_none() && !leaving.senders.contains_key(&via) {
-                    return true; // the new owner gets the message from that node
-                }
-                (leaving.to, leaving.forwards())
+        let Some(MigrationState::Leaving(leaving)) = self.takeover.migrations.all.get(&session)
+        else {
+            let may_wait = outgoing.qos > QoS::AtMostOnce && share.is_none();
+            let is_taken = (may_wait && self.park_direct(session, outgoing))
+                || (once && !self.is_new_directly(session, outgoing.message));
+            if !is_taken {
+                self.reserve_next_seq(session);
             }
-            _ => {
-                let may_wait = outgoing.qos > QoS::AtMostOnce && share.is_none();
-                let is_taken = (may_wait && self.park_direct(session, outgoing))
-                    || (once && !self.is_new_directly(session, outgoing.message));
-                if !is_taken {
-                    self.reserve_next_seq(session);
-                }
-                return is_taken;
-            }
+            return is_taken;
         };
+        if outgoing.qos == QoS::AtMostOnce {
+            return true; // the client is not connected here
+        }
+        let is_own = source.node == self.config.node;
+        if is_own
+            && leaving.phase.has_sent_all()
+            && self.config.serves_jobs
+            && is_job_notification(&outgoing.message.topic)
+        {
+            return true; // the new owner publishes its own
+        }
+        let via = if is_own { leaving.to } else { source.node };
+        if share.is_none() && !leaving.senders.contains_key(&via) {
+            return true; // the new owner gets the message from that node
+        }
+        let (to, forwards) = (leaving.to, leaving.forwards());
         if once && !self.is_new_directly(session, outgoing.message) {
             return true;
         }

@@ -20,9 +20,9 @@ use crate::shard::{ConnId, LogLevel, Shard};
 /// newer ones more often; longer: clients that wait only five seconds give up and try again.
 pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
 
-/// The part of that time in which a CONNECT lets a handover of its session end first. Shorter: the queue takes two ways more
-/// often, which may change its order; longer: less time is left for the move to the client's node.
-const DEFERRED_MS_MAX: u64 = 2_000;
+/// The part of that time in which a CONNECT waits for the end of a handover, or for the first link to the heir after a start.
+/// Shorter: more clients miss their sessions after a restart; longer: a node that starts without links serves them later.
+pub const DEFERRED_MS_MAX: u64 = 2_500;
 
 /// Owners that wait for the answer "no session here", which is delayed while parts may still be coming to this node. Fewer:
 /// under load older messages may come after newer ones; more: memory for each.
@@ -73,7 +73,7 @@ struct Answer {
 }
 
 impl Shard {
-    /// Whether a CONNECT has to wait for the end of a handover. An earlier CONNECT that waits for it is closed.
+    /// Whether a CONNECT has to wait before it claims a session that was handed over. An earlier such CONNECT is closed.
     pub(crate) fn must_defer(&mut self, conn: ConnId, client_id: &str, clean: bool) -> bool {
         if let Some(earlier) = self.takeover.pending.deferred.remove(client_id) {
             self.close(
@@ -83,7 +83,16 @@ impl Shard {
             );
         }
         let has_waited = self.connection(conn).is_some_and(Connection::awaits_session);
-        !clean && !has_waited && self.is_being_handed_over(client_id)
+        !clean && !has_waited && self.is_handed_over(client_id) && self.is_out_of_reach(client_id)
+    }
+
+    /// Whether a session will be ready to move in a moment. The clients of a restarted node are back before its links are.
+    fn is_out_of_reach(&self, client_id: &str) -> bool {
+        let is_coming = |(owner, _)| {
+            let peer = self.peers.get(owner);
+            peer.is_some_and(|peer| peer.is_up() || peer.link() == 0) && !self.has_claims_of(owner)
+        };
+        self.session_claim(client_id).is_some_and(is_coming) || self.is_being_handed_over(client_id)
     }
 
     pub(crate) fn defer_connect(
@@ -114,7 +123,7 @@ impl Shard {
             }
         }
         let deferred = self.takeover.pending.deferred.keys();
-        let due: Vec<_> = deferred.filter(|id| !self.is_being_handed_over(id)).cloned().collect();
+        let due: Vec<_> = deferred.filter(|id| !self.is_out_of_reach(id)).cloned().collect();
         for client_id in due {
             self.resume_deferred(&client_id);
         }

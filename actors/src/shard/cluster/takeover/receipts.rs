@@ -134,7 +134,7 @@ impl Shard {
     }
 
     /// Whether a peer has sent all its cluster state over the present link.
-    pub(super) fn has_claims_of(&self, node: NodeId) -> bool {
+    pub(crate) fn has_claims_of(&self, node: NodeId) -> bool {
         self.state_confirmed_by(node).is_some() && self.presence.is_complete(node)
     }
 

@@ -7,6 +7,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::record;
 use crate::shard::Shard;
+use crate::shard::cluster::peers::Peers;
 
 /// Key in `Space::Meta`. The names are stored, because a sink may read its backlog before the table of leaves has come.
 const KEY: &[u8] = b"leaf_names";
@@ -38,5 +39,12 @@ impl Shard {
             .names
             .extend(names.into_iter().map(|(id, name)| (NodeId(id), name.to_owned())));
         Ok(())
+    }
+}
+
+impl Peers {
+    /// Whether a hub expects a node as a leaf.
+    pub(crate) fn is_listed_as_leaf(&self, node: NodeId) -> bool {
+        self.leaves.names.contains_key(&node)
     }
 }
