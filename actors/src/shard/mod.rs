@@ -254,7 +254,7 @@ impl Shard {
             scheduler: Scheduler::new(config.restart.clone(), now.mono_ms),
             journal: Journal::new(store, !config.durable),
             acks: Acks::default(),
-            message_ids: MessageIds::default(),
+            message_ids: MessageIds::new(config.node),
             budget: Budget::new(config.memory_bytes_max),
             departures: Departures::default(),
             stopping: None,

@@ -151,7 +151,7 @@ impl Shard {
     /// Reports the connections of these client ids again, because they have become devices.
     pub fn repeat_signs(&mut self, client_ids: &[ByteString]) {
         for client_id in client_ids {
-            if let Some(session) = self.session_of(client_id)
+            if let Some(session) = self.sessions.of_client(client_id)
                 && let Some(conn) = self.sessions[session].conn
             {
                 self.sign_opened(session, conn);

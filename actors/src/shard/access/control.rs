@@ -98,7 +98,7 @@ impl Shard {
         };
         let qos = QoS::AtMostOnce;
         let message = &Arc::new(Message {
-            id: self.next_message_id(),
+            id: self.message_ids.next(&mut self.journal),
             topic: DYNSEC_RESPONSES.into(),
             payload,
             qos,

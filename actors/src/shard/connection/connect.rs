@@ -183,7 +183,7 @@ impl Shard {
             return self.reject(conn, &connect, Cause::WillFormat);
         }
         self.release_will_of(&identity.client_id);
-        let mut existing = self.session_of(&identity.client_id);
+        let mut existing = self.sessions.of_client(&identity.client_id);
         let is_new = existing.is_none();
         let session_access = self.session_access(&identity, existing);
         let clean = connect.clean_start || session_access == SessionAccess::Replace;
@@ -216,7 +216,7 @@ impl Shard {
             if let Some(old) = slot.conn {
                 self.take_over(old, conn);
                 self.settle();
-                existing = self.session_of(&identity.client_id);
+                existing = self.sessions.of_client(&identity.client_id);
             }
         }
         let stays = asks_s(&connect) > 0;
@@ -394,7 +394,7 @@ impl Shard {
     }
 
     fn new_client_id(&mut self) -> ByteString {
-        let id = self.next_message_id();
+        let id = self.message_ids.next(&mut self.journal);
         format!("auto-{:08x}-{:x}", id.node.0 >> 32, id.seq).into()
     }
 }

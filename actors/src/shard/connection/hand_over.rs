@@ -114,7 +114,7 @@ impl Shard {
     pub(crate) fn replaced_by(&self, mut input: &[u8]) -> Option<ConnId> {
         let packet = Decoder::new(self.config.session.packet_bytes_max).decode(&mut input);
         let Ok(Some(Packet::Connect(connect))) = packet else { return None };
-        self.sessions.get(self.session_of(&connect.client_id)?)?.conn
+        self.sessions.get(self.sessions.of_client(&connect.client_id)?)?.conn
     }
 
     /// The driver holds this many bytes of a connection that the shard has not used.

@@ -403,7 +403,7 @@ impl Shard {
         if written.is_ok() && self.diagnostics.is_tracing() {
             self.trace_packet(conn, "sent", packet);
         }
-        self.flush(conn);
+        self.connections.flush(conn);
         if written.is_err() && !matches!(packet, Packet::Disconnect(_)) {
             self.connections.cut_off(conn, ReasonCode::Success, "");
         }

@@ -56,7 +56,7 @@ impl Shard {
         connect: &Connect,
         identity: &Identity,
     ) -> Option<(IpAddr, Takeover)> {
-        let slot = self.sessions.get(self.session_of(&identity.client_id)?);
+        let slot = self.sessions.get(self.sessions.of_client(&identity.client_id)?);
         let old = slot.filter(|slot| slot.user == identity.user && !self.is_own(conn))?.conn?;
         let (holder, new) = (self.ip_of(old)?, self.ip_of(conn)?);
         let (id, ban_ms) =

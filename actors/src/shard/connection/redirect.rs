@@ -109,13 +109,13 @@ impl Shard {
     /// Redirects one client. Its session stays. `None`: it has no session.
     pub fn move_client(&mut self, client_id: &str, to: &Redirect, now: Now) -> Option<Kicked> {
         self.set_now(now);
-        let session = self.session_of(client_id)?;
+        let session = self.sessions.of_client(client_id)?;
         let conn = self.sessions.get(session)?.conn;
         if let Some(conn) = conn {
             self.send_elsewhere(conn, Some(to));
             self.settle();
         }
-        let session_ended = self.session_of(client_id).is_none();
+        let session_ended = self.sessions.of_client(client_id).is_none();
         Some(Kicked { disconnected: conn.is_some(), session_ended })
     }
 
@@ -208,7 +208,10 @@ impl Shard {
     /// Whether this node is about to leave the cluster, and has no messages for this bridge.
     fn is_bridge_done(&self, client_id: &str) -> bool {
         self.is_closed_to_peers()
-            && self.session_of(client_id).is_none_or(|session| self.sessions[session].queued == 0)
+            && self
+                .sessions
+                .of_client(client_id)
+                .is_none_or(|session| self.sessions[session].queued == 0)
     }
 
     /// The connected client at this index. Bridges of this node are left out, as they belong here.

@@ -8,9 +8,9 @@ use outpost_mqtt::alias::Alias;
 use outpost_mqtt::packet::PublishHead;
 
 use crate::out_buffer::OutBuffer;
+use crate::shard::ConnId;
 use crate::shard::connection::traffic::Totals;
 use crate::shard::connection::{Connection, Connections};
-use crate::shard::{ConnId, Shard};
 
 /// One connection to write to, with all that counts what is written.
 pub(crate) struct Writer<'a> {
@@ -87,10 +87,10 @@ impl Writer<'_> {
     }
 }
 
-impl Shard {
+impl Connections {
     /// Has the driver write the bytes that wait for a connection.
     pub(crate) fn flush(&mut self, conn: ConnId) {
-        if let Some(writer) = self.connections.writer(conn) {
+        if let Some(writer) = self.writer(conn) {
             writer.flush();
         }
     }

@@ -160,7 +160,7 @@ impl Shard {
     }
 
     pub fn client(&self, client_id: &str, now: Now) -> Option<ClientDetail> {
-        let slot = self.sessions.get(self.session_of(client_id)?)?;
+        let slot = self.sessions.get(self.sessions.of_client(client_id)?)?;
         let filters = slot.subscriptions.iter().take(SUBSCRIPTIONS_SHOWN_MAX);
         let filters = filters.filter_map(|(filter, cell)| {
             let (options, id) = self.subscription_of(*cell)?;
@@ -247,18 +247,18 @@ impl Shard {
     /// `end_session` the session ends as well, with its subscriptions and queue. `None`: the client has no session.
     pub fn kick(&mut self, client_id: &str, end_session: bool, now: Now) -> Option<Kicked> {
         self.set_now(now);
-        let session = self.session_of(client_id)?;
+        let session = self.sessions.of_client(client_id)?;
         let conn = self.sessions.get(session)?.conn;
         if let Some(conn) = conn {
             self.close(conn, ReasonCode::AdministrativeAction, "cut off by an administrator");
             self.settle();
         }
-        let left = self.session_of(client_id).filter(|left| !self.feeds.contains(*left));
+        let left = self.sessions.of_client(client_id).filter(|left| !self.feeds.contains(*left));
         if let (true, Some(session)) = (end_session, left) {
             self.end_session(session);
             self.settle();
         }
-        let session_ended = self.session_of(client_id).is_none();
+        let session_ended = self.sessions.of_client(client_id).is_none();
         Some(Kicked { disconnected: conn.is_some(), session_ended })
     }
 }

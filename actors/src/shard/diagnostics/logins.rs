@@ -33,7 +33,8 @@ pub(super) struct EndedLogins(VecDeque<Login>);
 impl Shard {
     /// The login of a client's session, or else of its last ended session.
     pub fn login_of(&self, client_id: &str) -> Option<Login> {
-        let slot = self.session_of(client_id).and_then(|session| self.sessions.get(session));
+        let slot =
+            self.sessions.of_client(client_id).and_then(|session| self.sessions.get(session));
         slot.map(|slot| Login::of(slot, None)).or_else(|| {
             let mut ended = self.diagnostics.ended_logins.0.iter().rev();
             ended.find(|login| login.identity.client_id == client_id).cloned()

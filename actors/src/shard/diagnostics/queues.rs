@@ -72,7 +72,7 @@ pub struct Drained {
 
 impl Shard {
     pub fn queue(&self, client_id: &str) -> Option<QueueInfo> {
-        let slot = self.sessions.get(self.session_of(client_id)?)?;
+        let slot = self.sessions.get(self.sessions.of_client(client_id)?)?;
         let outbound = self.scheduler.session(slot.cell).map(|session| &session.outbound);
         Some(QueueInfo {
             queued: slot.queued,
@@ -89,7 +89,7 @@ impl Shard {
     /// Deliveries after a sequence number, in order. `None` when the client has no session.
     pub fn queue_page(&mut self, client_id: &str, after: u64, now: Now) -> Option<QueuePage> {
         self.set_now(now);
-        let session = self.session_of(client_id)?;
+        let session = self.sessions.of_client(client_id)?;
         let slot = self.sessions.get(session)?;
         let (number, mut page) = (slot.number, Page::default());
         let Some(body) = self.scheduler.session(slot.cell) else {
@@ -122,7 +122,7 @@ impl Shard {
     /// [`Shard::when_durable`] reports when the rows are off the disk. `None` when the client has no session or its cell is down.
     pub fn queue_drain(&mut self, client_id: &str, upto: u64, now: Now) -> Option<Drained> {
         self.set_now(now);
-        let session = self.session_of(client_id)?;
+        let session = self.sessions.of_client(client_id)?;
         let slot = self.sessions.get(session)?;
         let (cell, number) = (slot.cell, slot.number);
         let upto = if upto == 0 { slot.next_seq } else { upto.min(slot.next_seq) };

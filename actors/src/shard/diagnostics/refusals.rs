@@ -196,7 +196,8 @@ impl Shard {
         count: u64,
     ) {
         let wall_ms = self.wall_now().wall_ms;
-        let slot = self.session_of(&client_id).and_then(|session| self.sessions.get(session));
+        let slot =
+            self.sessions.of_client(&client_id).and_then(|session| self.sessions.get(session));
         let user = slot.and_then(|slot| slot.user.as_deref()).map(cut).unwrap_or_default();
         let address =
             slot.and_then(|slot| self.connection(slot.conn?)).map(|c| canonical(c.remote()));
@@ -379,7 +380,8 @@ impl Shard {
         detail: &str,
     ) {
         let Some(others) = self.diagnostics.refusals.refused(self.now.mono_ms) else { return };
-        let slot = self.session_of(client_id).and_then(|session| self.sessions.get(session));
+        let slot =
+            self.sessions.of_client(client_id).and_then(|session| self.sessions.get(session));
         let user = slot.and_then(|slot| slot.user.as_deref());
         let user = user.map(|user| format!(", user {:?}", cut(user))).unwrap_or_default();
         let (client_id, topic) = (cut(client_id), cut(topic));

@@ -159,7 +159,7 @@ impl Shard {
 
     fn sys_message(&mut self, topic: &str, payload: Bytes) -> Arc<Message> {
         Arc::new(Message {
-            id: self.next_message_id(),
+            id: self.message_ids.next(&mut self.journal),
             topic: topic.into(),
             payload,
             qos: QoS::AtMostOnce,
@@ -254,7 +254,10 @@ impl Shard {
                     }
                 }
                 Recipient::Feed(session) => {
-                    let message = Message { id: self.next_message_id(), ..Message::clone(message) };
+                    let message = Message {
+                        id: self.message_ids.next(&mut self.journal),
+                        ..Message::clone(message)
+                    };
                     self.enqueue_feed(session, &Arc::new(message), None);
                 }
                 Recipient::Group(group) => self.enqueue_group(group, message, false),

@@ -1,9 +1,10 @@
 //! Message ids of this node. No number is used twice, also after a crash.
 
-use outpost_model::MessageId;
+use outpost_model::{MessageId, NodeId};
 use outpost_store::Space;
 
-use crate::shard::Shard;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::journal::Journal;
 
 /// Key of the reservation in `Space::Meta`.
 pub(crate) const RESERVED_KEY: &[u8] = b"message_seq_reserved";
@@ -12,14 +13,29 @@ pub(crate) const RESERVED_KEY: &[u8] = b"message_seq_reserved";
 const MESSAGE_BLOCK: u64 = 1 << 20;
 
 /// Numbers used so far, and numbers reserved on disk.
-#[derive(Default)]
 pub(crate) struct MessageIds {
+    node: NodeId,
     last: u64,
     /// Numbers below this are reserved.
     reserved: u64,
 }
 
 impl MessageIds {
+    pub(crate) fn new(node: NodeId) -> Self {
+        Self { node, last: 0, reserved: 0 }
+    }
+
+    /// Returns an id that no other message of this node has. Rows become durable in order, so each durable message has
+    /// a number below a durable reservation.
+    pub(crate) fn next(&mut self, journal: &mut Journal<AfterSync>) -> MessageId {
+        self.last += 1;
+        if self.last >= self.reserved {
+            self.reserved = self.last + MESSAGE_BLOCK;
+            journal.put(Space::Meta, RESERVED_KEY, self.reserved.to_be_bytes().to_vec().into());
+        }
+        MessageId { node: self.node, seq: self.last }
+    }
+
     pub(crate) fn last(&self) -> u64 {
         self.last
     }
@@ -38,20 +54,5 @@ impl MessageIds {
     #[cfg(debug_assertions)]
     pub(crate) fn check(&self) {
         assert!(self.last <= self.reserved, "number {} of {}", self.last, self.reserved);
-    }
-}
-
-impl Shard {
-    /// Returns an id that no other message of this node has. Rows become durable in order, so each durable message has
-    /// a number below a durable reservation.
-    pub(crate) fn next_message_id(&mut self) -> MessageId {
-        let ids = &mut self.message_ids;
-        ids.last += 1;
-        if ids.last >= ids.reserved {
-            ids.reserved = ids.last + MESSAGE_BLOCK;
-            let reserved = ids.reserved.to_be_bytes().to_vec();
-            self.journal.put(Space::Meta, RESERVED_KEY, reserved.into());
-        }
-        MessageId { node: self.config.node, seq: self.message_ids.last }
     }
 }

@@ -72,7 +72,7 @@ impl Shard {
             return self.ledger.drop_unqueued(DropReason::TooLarge, 1);
         }
         let parcel = Message {
-            id: self.next_message_id(),
+            id: self.message_ids.next(&mut self.journal),
             topic: topic_of(feed).into(),
             payload,
             qos: QoS::AtLeastOnce,
@@ -130,8 +130,10 @@ impl Shard {
         self.ledger.accept_wanted(1);
         match (self.feeds.find(feed), self.unpack(parcel)) {
             (Some(session), Some(sent)) => {
-                let message =
-                    Message { id: self.next_message_id(), ..Message::clone(&sent.message) };
+                let message = Message {
+                    id: self.message_ids.next(&mut self.journal),
+                    ..Message::clone(&sent.message)
+                };
                 let seq = self.new_entry(session, &sent.message, None).seq;
                 let arrived_ms = Some(self.wall_ms());
                 let entry = FeedEntry { seq, arrived_ms, message: Arc::new(message), ..sent };

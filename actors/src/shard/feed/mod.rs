@@ -230,7 +230,7 @@ impl Shard {
     fn new_feed(&mut self, name: &str, record: FeedRecord) -> u32 {
         let client_id = ByteString::from(format!("{FEED_CLIENTS}{name}"));
         // Earlier releases allow clients this id.
-        if let Some(session) = self.session_of(&client_id) {
+        if let Some(session) = self.sessions.of_client(&client_id) {
             self.end_session(session);
         }
         let session = self.new_session(&Identity { client_id, user: None, roles: Vec::new() });

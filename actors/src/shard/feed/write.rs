@@ -21,7 +21,7 @@ impl Shard {
     /// Accepts a message that only feeds receive.
     pub(super) fn unrouted(&mut self, local: LocalPublish) -> Arc<Message> {
         let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
-        let (id, accepted_wall_ms) = (self.next_message_id(), self.now.wall_ms);
+        let (id, accepted_wall_ms) = (self.message_ids.next(&mut self.journal), self.now.wall_ms);
         self.ledger.accept_wanted(1);
         Arc::new(Message {
             id,
@@ -51,7 +51,7 @@ impl Shard {
         from: Option<u32>,
     ) -> FeedEntry {
         // Message numbers are reserved on disk, and each start begins at a random distance from the last one.
-        let seq = self.next_message_id().seq.max(self.sessions[session].next_seq);
+        let seq = self.message_ids.next(&mut self.journal).seq.max(self.sessions[session].next_seq);
         self.sessions[session].next_seq = seq + 1;
         self.feeds.unannounced.insert(session);
         let from = from.and_then(|from| self.sessions.get(from));

@@ -52,7 +52,11 @@ impl Shard {
         }
         let value = (!message.payload.is_empty()).then_some(message.origin());
         if value.is_some()
-            && !self.has_room_for_write(message.id.node, topic, message.payload.len())
+            && !self.retained.room(&self.config, &self.budget).takes_write(
+                message.id.node,
+                topic,
+                message.payload.len(),
+            )
         {
             self.retained.unsettled.take(topic); // the entry will not come
             return None;

@@ -233,7 +233,7 @@ impl Shard {
     ) -> Arc<Message> {
         let Some(kept) = self.retained.map.get(topic) else {
             return Arc::new(Message {
-                id: self.next_message_id(),
+                id: self.message_ids.next(&mut self.journal),
                 topic: topic.to_owned().into(),
                 payload: Bytes::new(),
                 qos: QoS::AtLeastOnce,
@@ -249,7 +249,7 @@ impl Shard {
         }
         // A repeat needs an id of its own. Bridges and sessions that have moved drop an id that they know.
         // So does a message that overtakes its event, or its receipt would cover the events before it.
-        Arc::new(Message { id: self.next_message_id(), ..(*message).clone() })
+        Arc::new(Message { id: self.message_ids.next(&mut self.journal), ..(*message).clone() })
     }
 }
 

@@ -35,7 +35,10 @@ impl Shard {
         }
         // Without an entry, the topic was cleared and all nodes have confirmed that, or the entry is still on its way.
         let stamp = self.retained_stamp(topic);
-        if stamp.is_none() && (record.is_will.is_some() || self.is_retained_full()) {
+        if stamp.is_none()
+            && (record.is_will.is_some()
+                || self.retained.room(&self.config, &self.budget).is_full())
+        {
             return true;
         }
         let watcher = Watcher::Session(self.sessions[session].number);

@@ -58,7 +58,11 @@ impl Shard {
             }
             if let Some(kept) = &entry.value
                 && self.retained_stamp(&topic) < Some(entry.stamp)
-                && !self.has_room_for_write(entry.stamp.node, &topic, kept.0.payload.len())
+                && !self.retained.room(&self.config, &self.budget).takes_write(
+                    entry.stamp.node,
+                    &topic,
+                    kept.0.payload.len(),
+                )
             {
                 self.retained.unsettled.take(&topic);
                 self.reject_retained(id);

@@ -1,12 +1,12 @@
 //! Room for retained messages. A node's own clients and its peers have separate accounts, so that peers cannot use up the room
 //! of the node's own devices.
 
-use outpost_flow::Pressure;
+use outpost_flow::{Budget, Pressure};
 use outpost_model::{LwwEntry, NodeId};
 
 use crate::shard::memory::RETAINED_BYTES;
-use crate::shard::retained::Kept;
-use crate::shard::{NAME_BYTES_MAX, Shard};
+use crate::shard::retained::{Kept, Retained};
+use crate::shard::{NAME_BYTES_MAX, ShardConfig};
 
 /// Size up to which a retained message may grow while memory is short. Less: a value with one more digit is refused; more: many
 /// small messages that grow together take memory that is needed.
@@ -48,63 +48,55 @@ impl Usage {
     }
 }
 
-impl Shard {
+/// The room for retained messages, within the limits and the memory of a node.
+pub(crate) struct Room<'a> {
+    retained: &'a Retained,
+    config: &'a ShardConfig,
+    budget: &'a Budget,
+}
+
+impl Retained {
+    pub(crate) fn room<'a>(&'a self, config: &'a ShardConfig, budget: &'a Budget) -> Room<'a> {
+        Room { retained: self, config, budget }
+    }
+}
+
+impl Room<'_> {
     /// Whether a client of this node may retain a message of this size. A new topic needs room below the limits. A topic that
     /// has a message can always replace it, but not with a larger one while memory is short.
-    pub(crate) fn has_retained_room(&self, topic: &str, payload_bytes: usize) -> bool {
-        self.fits_retained(
-            topic,
-            payload_bytes,
-            self.is_retained_full(),
-            self.lacks_retained_memory(),
-        )
+    pub(crate) fn takes_own(&self, topic: &str, payload_bytes: usize) -> bool {
+        self.fits(topic, payload_bytes, self.is_full(), self.lacks_memory())
     }
 
     /// Whether this node's clients have reached `limits.retained_max`. The total has a limit too, because a topic leaves their
     /// account when another node writes it.
-    pub(crate) fn is_retained_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         let max = self.config.retained_max;
         self.retained.usage.own >= max || self.retained.len() >= max.saturating_mul(2)
     }
 
-    /// Like [`Shard::has_retained_room`], for a message that comes from a peer and was written by `writer`.
-    pub(super) fn has_room_for_write(
-        &self,
-        writer: NodeId,
-        topic: &str,
-        payload_bytes: usize,
-    ) -> bool {
+    /// Like [`Room::takes_own`], for a message that comes from a peer and was written by `writer`.
+    pub(super) fn takes_write(&self, writer: NodeId, topic: &str, payload_bytes: usize) -> bool {
         if writer == self.config.node {
-            return self.has_retained_room(topic, payload_bytes);
+            return self.takes_own(topic, payload_bytes);
         }
         let bytes = self.retained.usage.peers_bytes + payload_bytes as u64;
-        let share = self.retained_room_of_peers();
+        let share = self.bytes_of_peers();
         let is_share_used = share > 0 && bytes > share; // 0 is no limit
         let is_full = self.retained.len() >= self.config.retained_max;
-        self.fits_retained(
-            topic,
-            payload_bytes,
-            is_full,
-            is_share_used || self.lacks_retained_memory(),
-        )
+        self.fits(topic, payload_bytes, is_full, is_share_used || self.lacks_memory())
     }
 
     /// Bytes for the retained messages of other nodes. 0 is no limit.
-    pub(super) fn retained_room_of_peers(&self) -> u64 {
+    pub(super) fn bytes_of_peers(&self) -> u64 {
         self.budget.limit_bytes() / 100 * PEERS_MEMORY_PERCENT_MAX
     }
 
-    fn lacks_retained_memory(&self) -> bool {
+    fn lacks_memory(&self) -> bool {
         self.budget.pressure() >= Pressure::Refuse
     }
 
-    fn fits_retained(
-        &self,
-        topic: &str,
-        payload_bytes: usize,
-        is_full: bool,
-        is_short: bool,
-    ) -> bool {
+    fn fits(&self, topic: &str, payload_bytes: usize, is_full: bool, is_short: bool) -> bool {
         match self.retained.get(topic) {
             Some(old) => !is_short || payload_bytes <= old.payload.len().max(GROWTH_BYTES),
             None => topic.len() <= NAME_BYTES_MAX && !is_full && !is_short,

@@ -223,7 +223,7 @@ impl Shard {
         // A topic with a channel is valid UTF-8.
         let topic = String::from_utf8_lossy(incoming.run.topic).into_owned();
         Arc::new(Message {
-            id: self.next_message_id(),
+            id: self.message_ids.next(&mut self.journal),
             topic: topic.into(),
             payload: payload.to_vec().into(),
             qos: QoS::AtMostOnce,

@@ -165,7 +165,7 @@ impl Shard {
     fn qos1_message(&mut self, channel: CellId, payload: &[u8]) -> Option<Arc<Message>> {
         let topic = self.scheduler.channel(channel)?.topic().clone();
         Some(Arc::new(Message {
-            id: self.next_message_id(),
+            id: self.message_ids.next(&mut self.journal),
             topic,
             payload: payload.to_vec().into(),
             qos: QoS::AtLeastOnce,

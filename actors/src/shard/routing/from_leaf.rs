@@ -75,7 +75,7 @@ impl Shard {
     /// The message of a leaf as the hub's own. A response topic outside the share is removed, because a service in the cloud
     /// would publish there on the leaf's behalf.
     pub(crate) fn take_into_custody(&mut self, leaf: NodeId, sent: &Message) -> Message {
-        let mut message = Message { id: self.next_message_id(), ..sent.clone() };
+        let mut message = Message { id: self.message_ids.next(&mut self.journal), ..sent.clone() };
         let properties = message.properties.get_or_insert_default();
         properties.origin = Some(sent.id);
         let share = self.peers.share_of(leaf);
@@ -88,7 +88,7 @@ impl Shard {
 
     /// A member's message for the leaves of this hub. A leaf accepts only the numbers of its hub.
     pub(super) fn copy_for_leaves(&mut self, message: &Message) -> Arc<Message> {
-        let mut copy = Message { id: self.next_message_id(), ..message.clone() };
+        let mut copy = Message { id: self.message_ids.next(&mut self.journal), ..message.clone() };
         copy.properties.get_or_insert_default().origin = Some(message.origin());
         Arc::new(copy)
     }

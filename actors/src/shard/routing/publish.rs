@@ -264,7 +264,7 @@ impl Shard {
         let recipients = &*to.recipients;
         let is_will = matches!(audience, Audience::Subscribers | Audience::Will { .. });
         if let Some(reason) = self.cannot_take((&publish, is_will), ack_to, recipients) {
-            if publish.retain && self.is_retained_full() {
+            if publish.retain && self.retained.room(&self.config, &self.budget).is_full() {
                 self.log_limit(
                     "limits.retained_max",
                     from,
@@ -279,7 +279,7 @@ impl Shard {
         }
         let accepted_wall_ms = self.acceptance_ms(&publish);
         let mut message = Message {
-            id: self.next_message_id(),
+            id: self.message_ids.next(&mut self.journal),
             topic: publish.topic,
             payload: publish.payload,
             qos: publish.qos,
@@ -418,7 +418,10 @@ impl Shard {
     fn lacks_retained_room(&self, publish: &Publish) -> bool {
         publish.retain
             && !publish.payload.is_empty()
-            && !self.has_retained_room(&publish.topic, publish.payload.len())
+            && !self
+                .retained
+                .room(&self.config, &self.budget)
+                .takes_own(&publish.topic, publish.payload.len())
     }
 
     /// Whether a peer's outbox is full for a message. QoS 0 messages are queued in the outbox only while the link is up.

@@ -70,7 +70,8 @@ impl Shard {
 
     /// Publishes a service's answer. The requesting client gets it even without a subscription, as AWS's Jobs clients expect.
     pub fn publish_answer(&mut self, client_id: &str, answer: LocalPublish, now: Now) {
-        let session = self.session_of(client_id).filter(|one| self.sessions[*one].conn.is_some());
+        let session =
+            self.sessions.of_client(client_id).filter(|one| self.sessions[*one].conn.is_some());
         self.publish_local(answer, session.map_or(Audience::All, Audience::AndRequester), 0, now);
     }
 

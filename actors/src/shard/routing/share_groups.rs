@@ -171,7 +171,8 @@ impl Shard {
         message: &Message,
     ) {
         // With a new id of this node: a peer accepts each id once.
-        let copy = Arc::new(Message { id: self.next_message_id(), ..message.clone() });
+        let copy =
+            Arc::new(Message { id: self.message_ids.next(&mut self.journal), ..message.clone() });
         self.enqueue_peer(
             peer,
             true,

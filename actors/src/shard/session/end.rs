@@ -35,7 +35,7 @@ impl Shard {
         self.sessions.wheel.cancel(session);
         self.retained.cancel_replays(session);
         let slot = self.sessions.slots.remove(session as usize);
-        self.unindex_session(&slot.client_id, session);
+        self.sessions.remove_from_index(&slot.client_id, session);
         self.note_login_ended(&slot);
         self.takeover.forget(session);
         self.access.set_device_roles(session, None);

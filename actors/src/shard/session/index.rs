@@ -5,7 +5,7 @@ use std::hash::BuildHasher;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use slab::Slab;
 
-use crate::shard::Shard;
+use crate::shard::session::Sessions;
 use crate::shard::session::slot::SessionSlot;
 
 #[derive(Debug, Default)]
@@ -43,18 +43,18 @@ impl SessionIndex {
     }
 }
 
-impl Shard {
-    pub(crate) fn session_of(&self, client_id: &str) -> Option<u32> {
-        self.sessions.index.find(&self.sessions.slots, client_id)
+impl Sessions {
+    pub(crate) fn of_client(&self, client_id: &str) -> Option<u32> {
+        self.index.find(&self.slots, client_id)
     }
 
     /// Adds a session to the index; its slot is filled.
-    pub(crate) fn name_session(&mut self, session: u32) {
-        self.sessions.index.insert(&self.sessions.slots, session);
+    pub(crate) fn add_to_index(&mut self, session: u32) {
+        self.index.insert(&self.slots, session);
     }
 
     /// Removes a session from the index; its slot is empty.
-    pub(crate) fn unindex_session(&mut self, client_id: &str, session: u32) {
-        self.sessions.index.remove(client_id, session);
+    pub(crate) fn remove_from_index(&mut self, client_id: &str, session: u32) {
+        self.index.remove(client_id, session);
     }
 }

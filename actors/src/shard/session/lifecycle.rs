@@ -24,7 +24,7 @@ impl Shard {
         slot.renewals = self.peers.renewals();
         slot.set_roles(&identity.roles);
         entry.insert(slot);
-        self.name_session(session);
+        self.sessions.add_to_index(session);
         session
     }
 

@@ -234,7 +234,7 @@ impl Shard {
             return self.delete_will_row(client_id);
         };
         // A client without a durable session gets a new session for its will.
-        let session = self.session_of(client_id).unwrap_or_else(|| {
+        let session = self.sessions.of_client(client_id).unwrap_or_else(|| {
             let user = record.user.as_deref().map(Into::into);
             let client_id = ByteString::from(client_id);
             let session = self.new_session(&Identity { client_id, user, roles: Vec::new() });

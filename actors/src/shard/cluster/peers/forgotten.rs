@@ -127,7 +127,8 @@ impl Shard {
     /// Called when the directory has lost the owner of a session. If the session was moving to a node that is about to
     /// be forgotten, that node is forgotten now, and the session stays here instead of ending.
     pub(crate) fn forget_lost_owner(&mut self, client_id: &str) {
-        let to = self.session_of(client_id).and_then(|session| self.leaving_record(session).0);
+        let to =
+            self.sessions.of_client(client_id).and_then(|session| self.leaving_record(session).0);
         let to = to.map(NodeId).filter(|to| self.departures.orders.open.contains(to));
         if let Some(to) = to.filter(|_| self.session_claim(client_id).is_none()) {
             self.obey(to);

@@ -152,7 +152,7 @@ impl Shard {
                 if !ahead.stalled.is_empty() {
                     self.connections.retry_held_publishes(); // the backlog may have reached them
                 }
-                self.remove_topic_cursors(id, seq);
+                self.peers.remove_topic_cursors(&mut self.journal, id, seq);
                 self.write_peer(id);
                 self.journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq }));
             }
@@ -218,7 +218,7 @@ impl Shard {
             None => self.route_from_peer(id, &event.message, event.target.as_deref(), true),
         }
         if event.is_ahead {
-            self.advance_topic_cursor(id, &event.message.topic, event.seq);
+            self.peers.advance_topic_cursor(&mut self.journal, id, &event.message.topic, event.seq);
         }
     }
 

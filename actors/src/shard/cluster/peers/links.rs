@@ -211,7 +211,7 @@ impl Shard {
             self.hold_outbox(id, Loss::Forgotten);
         }
         let dropped = (self.ledger.dropped_all() - before) as usize;
-        self.remove_topic_cursors(id, u64::MAX);
+        self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
         self.forget_interest_version(id);
         for row in rows.into_iter().chain([record_key(id)]) {
             self.journal.delete(Space::Peers, row);
@@ -373,7 +373,7 @@ impl Shard {
                 .or(gone)
                 .filter(|gone| gone.store_id == hello.store_id)
                 .unwrap_or_else(|| self.record_of(id, hello.store_id));
-            self.inherit_topic_cursors(id, &record);
+            self.peers.inherit_topic_cursors(&mut self.journal, id, &record);
             let Some(peer) = self.peers.all.get_mut(&id) else { return };
             peer.record = record;
             peer.retained.progress =
@@ -435,7 +435,7 @@ impl Shard {
                 let interest = Interest { pattern, durable: true, live: false };
                 peer.interest.apply(&PeerFrame::InterestAdd(vec![interest])).ok()?;
             }
-            3 => self.recover_topic_cursor(id, key, value)?,
+            3 => self.peers.recover_topic_cursor(&mut self.journal, id, key, value)?,
             _ => self.recover_custody_row(id, key, value)?,
         }
         Some(())

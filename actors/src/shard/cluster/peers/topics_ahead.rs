@@ -9,7 +9,9 @@ use outpost_model::NodeId;
 use outpost_store::Space;
 
 use crate::record::{self, PeerRecord};
-use crate::shard::Shard;
+use crate::shard::cluster::peers::Peers;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::journal::Journal;
 
 /// Longest topic name kept with its cursor. Shorter: sessions that move carry more cursors; longer: more memory.
 const CURSOR_NAME_BYTES_MAX: usize = 256;
@@ -59,55 +61,78 @@ impl TopicsAhead {
     }
 }
 
-impl Shard {
-    pub(super) fn advance_topic_cursor(&mut self, id: NodeId, topic: &str, seq: u64) {
-        let Some(peer) = self.peers.all.get(&id) else { return };
+impl Peers {
+    pub(super) fn advance_topic_cursor(
+        &mut self,
+        journal: &mut Journal<AfterSync>,
+        id: NodeId,
+        topic: &str,
+        seq: u64,
+    ) {
+        let Some(peer) = self.all.get(&id) else { return };
         let name = (topic.len() <= CURSOR_NAME_BYTES_MAX).then(|| topic.to_owned());
         let cursor = CursorRecord { store_id: peer.record.store_id, seq, name };
-        self.write_topic_cursor(id, TopicId::of(topic), cursor);
+        self.write_topic_cursor(journal, id, TopicId::of(topic), cursor);
     }
 
     /// Removes the cursors up to `seq`.
-    pub(super) fn remove_topic_cursors(&mut self, id: NodeId, seq: u64) {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+    pub(super) fn remove_topic_cursors(
+        &mut self,
+        journal: &mut Journal<AfterSync>,
+        id: NodeId,
+        seq: u64,
+    ) {
+        let Some(peer) = self.all.get_mut(&id) else { return };
         while let Some(topic) = peer.ahead.cursors.pop_reached(seq) {
             peer.ahead.names.remove(&topic);
-            self.journal.delete(Space::Peers, cursor_key(id, topic));
+            journal.delete(Space::Peers, cursor_key(id, topic));
         }
     }
 
     /// Replaces the cursors of a peer whose record is about to become `next`. The cursors of the store's earlier id stay valid
     /// as far as both have the same history.
-    pub(super) fn inherit_topic_cursors(&mut self, id: NodeId, next: &PeerRecord) {
-        let known = self.peers.all.get(&id).and_then(|peer| self.peers.predecessor(peer));
+    pub(super) fn inherit_topic_cursors(
+        &mut self,
+        journal: &mut Journal<AfterSync>,
+        id: NodeId,
+        next: &PeerRecord,
+    ) {
+        let known = self.all.get(&id).and_then(|peer| self.predecessor(peer));
         let known = known.map(|(known, earlier)| (known.ahead.clone(), earlier.events));
         let (TopicsAhead { cursors, mut names }, common) = known.unwrap_or_default();
-        self.remove_topic_cursors(id, u64::MAX);
+        self.remove_topic_cursors(journal, id, u64::MAX);
         for (topic, seq) in cursors.iter().filter(|_| common > next.events_seen) {
             let (store_id, seq, name) = (next.store_id, seq.min(common), names.remove(&topic));
-            self.write_topic_cursor(id, topic, CursorRecord { store_id, seq, name });
+            self.write_topic_cursor(journal, id, topic, CursorRecord { store_id, seq, name });
         }
     }
 
     /// At start, after the peer's own row.
     pub(super) fn recover_topic_cursor(
         &mut self,
+        journal: &mut Journal<AfterSync>,
         id: NodeId,
         key: &[u8],
         row: &[u8],
     ) -> Option<()> {
         let topic = TopicId(u64::from_be_bytes(key.get(9..)?.try_into().ok()?));
         let cursor: CursorRecord = record::decode("topic cursor", row).ok()?;
-        match self.peers.all.get_mut(&id).filter(|peer| peer.record.store_id == cursor.store_id) {
+        match self.all.get_mut(&id).filter(|peer| peer.record.store_id == cursor.store_id) {
             Some(peer) => peer.ahead.insert(topic, cursor),
-            None => self.journal.delete(Space::Peers, key.to_vec()),
+            None => journal.delete(Space::Peers, key.to_vec()),
         }
         Some(())
     }
 
-    fn write_topic_cursor(&mut self, id: NodeId, topic: TopicId, cursor: CursorRecord) {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        self.journal.put(Space::Peers, cursor_key(id, topic), record::encode(&cursor));
+    fn write_topic_cursor(
+        &mut self,
+        journal: &mut Journal<AfterSync>,
+        id: NodeId,
+        topic: TopicId,
+        cursor: CursorRecord,
+    ) {
+        let Some(peer) = self.all.get_mut(&id) else { return };
+        journal.put(Space::Peers, cursor_key(id, topic), record::encode(&cursor));
         peer.ahead.insert(topic, cursor);
     }
 }

@@ -223,7 +223,7 @@ impl Shard {
         let entry = self.cluster_state.entry(&key_of(client_id));
         let Some(stamp) = entry.map(|entry| entry.stamp) else { return };
         let later = self.connection_entry(client_id).map(|(_, record)| record);
-        let session = self.session_of(client_id);
+        let session = self.sessions.of_client(client_id);
         let local =
             session.and_then(|session| Some((session, *self.presence.local.get(&session)?)));
         let Some((session, local)) = local else {

@@ -98,7 +98,8 @@ impl Shard {
     fn release_will(&mut self, client_id: &str, held: &HeldWill) {
         let retained = held.record.will().filter(|will| will.retain);
         let stamp = retained.and_then(|will| self.retained_stamp(&will.topic));
-        let is_leaving = self.session_of(client_id).is_some_and(|session| self.is_leaving(session));
+        let is_leaving =
+            self.sessions.of_client(client_id).is_some_and(|session| self.is_leaving(session));
         let is_outdated = stamp.zip(held.retained_upto).is_some_and(|(it, upto)| it.hlc > upto);
         if is_leaving && !is_outdated && self.is_handed_over(client_id) {
             // The process has ended before the will could move, and no client has connected since.
@@ -111,7 +112,7 @@ impl Shard {
         }
         self.restore_will(client_id, &held.record);
         self.run_cells();
-        let session = self.session_of(client_id);
+        let session = self.sessions.of_client(client_id);
         if session.is_none_or(|session| !self.presence.local.contains_key(&session)) {
             self.remove_own_connection(client_id);
         }
@@ -145,7 +146,7 @@ impl Shard {
         let Some(held) = self.presence.held.all.get(client_id) else { return };
         let here = Presence {
             user: held.record.user.clone(),
-            is_clean: self.session_of(client_id).is_none(),
+            is_clean: self.sessions.of_client(client_id).is_none(),
             is_at_site: self.config.is_site,
             has_rival: false,
             will_topic: held.record.will().map(|will| will.topic.to_string()),
@@ -158,7 +159,7 @@ impl Shard {
 
     /// A peer has sent back an entry of this node. If another store wrote the entry, the will was lost with that store.
     fn own_connection_returned(&mut self, client_id: &str, entry: Option<ConnectionRecord>) {
-        let session = self.session_of(client_id);
+        let session = self.sessions.of_client(client_id);
         let is_connected = session.is_some_and(|it| self.presence.local.contains_key(&it));
         let Some(entry) = entry.filter(|_| !is_connected) else { return };
         let is_lost = entry.store_id != self.store_id();
@@ -227,7 +228,7 @@ impl Shard {
         for client_id in self.connections_at(node) {
             let Some((_, entry)) = self.connection_entry(&client_id) else { continue };
             self.remove_in_place(&key_of(&client_id));
-            let session = self.session_of(&client_id);
+            let session = self.sessions.of_client(&client_id);
             let is_here = session.is_some_and(|session| self.sessions[session].conn.is_some());
             if let Some(record) = entry.will.filter(|_| !is_here) {
                 wills += usize::from(self.publish_foreign_will(&client_id, &record));

@@ -85,7 +85,7 @@ impl Shard {
 
     /// A node has no part of a session, or none any more.
     pub(super) fn handle_absent(&mut self, client_id: &str, node: NodeId) {
-        if let Some(session) = self.session_of(client_id) {
+        if let Some(session) = self.sessions.of_client(client_id) {
             self.takeover.parkings.handle_gone(session, node);
         }
         let Some((owner, claim)) = self.session_claim(client_id) else { return };
@@ -101,7 +101,7 @@ impl Shard {
             self.write_migration(client_id, &migration);
         }
         if !self.expects_more(client_id) {
-            match self.session_of(client_id) {
+            match self.sessions.of_client(client_id) {
                 Some(session) => {
                     if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
                         arrived.asked.clear();
@@ -124,7 +124,7 @@ impl Shard {
         let client_ids: Vec<_> =
             sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
         for client_id in client_ids {
-            if let Some(session) = self.session_of(&client_id) {
+            if let Some(session) = self.sessions.of_client(&client_id) {
                 self.keep_receipts_if_delayed(session);
             }
             self.handle_absent(&client_id, node);

@@ -135,7 +135,7 @@ impl Shard {
 
     pub(crate) fn write_migration(&mut self, client_id: &str, migration: &Migration) {
         let Migration { received_from, known_by, gone, seq_below } = migration;
-        let next_seq = self.session_of(client_id).map(|s| self.sessions[s].next_seq);
+        let next_seq = self.sessions.of_client(client_id).map(|s| self.sessions[s].next_seq);
         let seq_below = Some(next_seq.unwrap_or(0).max(*seq_below));
         let (received_from, known_by) = (numbers(received_from), numbers(known_by));
         let gone = Some(numbers(gone));
@@ -189,7 +189,7 @@ impl Shard {
                     && claim.user.as_deref() == identity.user.as_deref()
                     && !self.is_handed_over(client_id)
                     // The session of that clean start was lost with the disk.
-                    && (!claim.discards || self.session_of(client_id).is_some()) =>
+                    && (!claim.discards || self.sessions.of_client(client_id).is_some()) =>
             {
                 return self.nodes_waited_for(client_id);
             }
@@ -265,7 +265,7 @@ impl Shard {
         }
         let waited_for = self.cancel_connect(client_id);
         self.remove_arrival(client_id);
-        if self.session_of(client_id).is_some() {
+        if self.sessions.of_client(client_id).is_some() {
             return self.review(client_id);
         }
         if !claim.discards && (claim.from.contains(&me) || before == Some(me)) {
@@ -298,7 +298,7 @@ impl Shard {
         if owner == self.config.node || !migration.received_from.contains(&self.config.node) {
             return;
         }
-        let session = self.session_of(client_id);
+        let session = self.sessions.of_client(client_id);
         let leaving = session.and_then(|session| self.takeover.migrations.leaving_mut(session));
         if leaving.is_none_or(|leaving| leaving.to != owner) {
             self.send_part(owner, client_id, None, PartKind::Gone, None);
@@ -314,7 +314,7 @@ impl Shard {
             let (owner, claim) = self.session_claim(client_id)?;
             let migration = self.migration(owner, client_id);
             let is_expected = takeover::expected_from(&claim, migration.as_ref()).contains(&me);
-            let is_here = claim.discards || self.session_of(client_id).is_some();
+            let is_here = claim.discards || self.sessions.of_client(client_id).is_some();
             (is_expected && !is_here).then(|| (owner, client_id.to_owned()))
         };
         let client_ids = all.filter_map(|(key, _)| key.strip_prefix(SESSION));
@@ -325,7 +325,7 @@ impl Shard {
 
     /// Compares a session with the directory, and keeps, claims, migrates or ends it.
     pub(crate) fn review(&mut self, client_id: &str) {
-        let Some(session) = self.session_of(client_id) else { return };
+        let Some(session) = self.sessions.of_client(client_id) else { return };
         if self.peers.is_empty() {
             return;
         }
@@ -380,7 +380,7 @@ impl Shard {
                     format!("client {client_id:?} ends here: {text} ({owner})"),
                 );
                 self.close_session(session, text);
-                if let Some(session) = self.session_of(client_id) {
+                if let Some(session) = self.sessions.of_client(client_id) {
                     self.end_session(session);
                 }
             }

@@ -46,7 +46,7 @@ impl Shard {
     /// The session has the longest expiry interval until the client's CONNECT completes.
     pub(super) fn open_without_begin(&mut self, part: &SessionPart) {
         let (client_id, user) = (&*part.client_id, part.user.as_deref());
-        if self.session_of(client_id).is_some() {
+        if self.sessions.of_client(client_id).is_some() {
             return;
         }
         let Some((owner, claim)) = self.session_claim(client_id) else { return };

@@ -5,7 +5,8 @@ use outpost_membership::repeats::{Delivered, Given};
 use outpost_model::NodeId;
 use outpost_model::topic::pattern_matches;
 
-use crate::shard::Shard;
+use crate::shard::cluster::peers::Peers;
+use crate::shard::session::slot::SessionSlot;
 
 /// Topic cursors that move with a session. Fewer: a session that moves during a backlog may get overtaking messages twice; more:
 /// the cursors may not fit a frame.
@@ -30,22 +31,19 @@ pub(super) fn rows_of(given: &Given) -> Vec<(u64, u64, u64)> {
     given.iter().map(|(node, of)| (node.0, of.store_id, of.upto)).collect()
 }
 
-impl Shard {
-    /// The messages that were delivered to a session here or before.
-    pub(super) fn given_to_send(&self, session: u32) -> (Rows, Rows) {
-        let mut before = self.takeover.migrations.given(session);
-        let filters = &self.sessions[session].subscriptions;
-        let wants = |topic: &str| filters.iter().any(|(filter, _)| pattern_matches(filter, topic));
-        let (mut given, mut ahead) = (Vec::new(), Vec::new());
-        for (node, peer) in self.peers.iter() {
-            let (store_id, seen) = peer.events_seen();
-            let earlier = before.remove(&node).filter(|earlier| earlier.store_id == store_id);
-            let earlier = earlier.unwrap_or_default();
-            given.push((node.0, store_id, seen.max(earlier.upto)));
-            let cursors = earlier.ahead.iter().chain(peer.ahead().matching(wants));
-            ahead.extend(cursors.map(|(topic, seq)| (node.0, topic.0, seq)));
-        }
-        ahead.truncate(GIVEN_CURSORS_MAX);
-        (Some(given), (!ahead.is_empty()).then_some(ahead))
+/// The messages that were delivered to a session here, or `before` it came here.
+pub(super) fn given_to_send(mut before: Given, slot: &SessionSlot, peers: &Peers) -> (Rows, Rows) {
+    let filters = &slot.subscriptions;
+    let wants = |topic: &str| filters.iter().any(|(filter, _)| pattern_matches(filter, topic));
+    let (mut given, mut ahead) = (Vec::new(), Vec::new());
+    for (node, peer) in peers.iter() {
+        let (store_id, seen) = peer.events_seen();
+        let earlier = before.remove(&node).filter(|earlier| earlier.store_id == store_id);
+        let earlier = earlier.unwrap_or_default();
+        given.push((node.0, store_id, seen.max(earlier.upto)));
+        let cursors = earlier.ahead.iter().chain(peer.ahead().matching(wants));
+        ahead.extend(cursors.map(|(topic, seq)| (node.0, topic.0, seq)));
     }
+    ahead.truncate(GIVEN_CURSORS_MAX);
+    (Some(given), (!ahead.is_empty()).then_some(ahead))
 }

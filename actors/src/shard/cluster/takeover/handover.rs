@@ -61,7 +61,7 @@ impl Shard {
         let (Some((_, before)), Some(stamp)) = (before, self.claimed_at(client_id)) else {
             return false;
         };
-        let session = self.session_of(client_id);
+        let session = self.sessions.of_client(client_id);
         if session.is_some_and(|session| !self.is_leaving(session)) {
             return false;
         }
@@ -135,7 +135,8 @@ impl Shard {
     /// Whether a session that an heir has claimed still stays here, until the other nodes that serve clients know the claim. One
     /// of them may have claimed the session for its client at the same moment, and the queue would take two ways.
     pub(super) fn awaits_other_claims(&mut self, client_id: &str, heir: NodeId) -> bool {
-        let is_new = self.session_of(client_id).is_some_and(|session| !self.is_leaving(session));
+        let is_new =
+            self.sessions.of_client(client_id).is_some_and(|session| !self.is_leaving(session));
         if !is_new || !self.is_handed_over(client_id) {
             self.takeover.pending.handovers.remove(client_id);
             return false;
@@ -201,7 +202,7 @@ impl Shard {
             return false;
         };
         let is_connected = self.is_waiting(client_id)
-            || self.session_of(client_id).is_some_and(|s| self.sessions[s].conn.is_some());
+            || self.sessions.of_client(client_id).is_some_and(|s| self.sessions[s].conn.is_some());
         let ours = self.cluster_state.entry(key).filter(|it| it.stamp.node == self.config.node);
         let would_lose = ours.is_some_and(|ours| {
             // A clean start before the last CONNECT at the leaving node must not discard the later session.

@@ -21,7 +21,7 @@ impl Shard {
         owner: NodeId,
         claim: &SessionClaim,
     ) -> bool {
-        let Some(session) = self.session_of(client_id) else { return false };
+        let Some(session) = self.sessions.of_client(client_id) else { return false };
         let slot = &self.sessions[session];
         let is_same_session =
             slot.durable && !claim.discards && claim.user.as_deref() == slot.user.as_deref();

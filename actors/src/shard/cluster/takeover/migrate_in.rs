@@ -58,7 +58,7 @@ impl Shard {
         if is_delivery {
             self.open_without_begin(&part);
         }
-        match (self.session_of(&part.client_id), part.kind) {
+        match (self.sessions.of_client(&part.client_id), part.kind) {
             (_, PartKind::Absent) => self.handle_absent(&part.client_id, from),
             (_, kind @ PartKind::Wanted { .. }) => {
                 self.handle_wanted(from, SessionPart { kind, ..part });

@@ -15,6 +15,7 @@ use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord, PartKind, SubscriptionRecord};
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
+use crate::shard::cluster::takeover::given::given_to_send;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, Leaving, MigrationState};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::outage::REREAD_MS;
@@ -72,7 +73,7 @@ impl Shard {
             ),
         );
         self.close_session(session, "the client has connected to another node");
-        let Some(session) = self.session_of(&client_id) else {
+        let Some(session) = self.sessions.of_client(&client_id) else {
             return self.send_part(to, &client_id, None, PartKind::Absent, None); // the session ended with the connection
         };
         self.end_parking(session);
@@ -274,7 +275,8 @@ impl Shard {
     fn send_subscriptions(&mut self, session: u32, to: NodeId) {
         let slot = &self.sessions[session];
         let (client_id, user, cell) = (slot.client_id(), slot.user.clone(), slot.cell);
-        let (given, ahead) = self.given_to_send(session);
+        let before = self.takeover.migrations.given(session);
+        let (given, ahead) = given_to_send(before, &self.sessions[session], &self.peers);
         let mut subscriptions = self.subscriptions_to_send(session);
         let lost = fit_into_frame(&mut subscriptions);
         if lost > 0 {

@@ -278,7 +278,7 @@ impl Shard {
         kind: PartKind,
         message: Option<&Message>,
     ) {
-        let session = self.session_of(client_id);
+        let session = self.sessions.of_client(client_id);
         let copied = session.map(|session| self.is_copied(session)).filter(|is| *is);
         let (client_id, user) = (client_id.to_owned(), user.map(Into::into));
         let node = self.config.node.0;
@@ -308,7 +308,7 @@ impl Shard {
 
     /// The event that carries a part, with a new id of this node.
     fn message_of_part(&mut self, message: Option<&Message>) -> Arc<Message> {
-        let id = self.next_message_id();
+        let id = self.message_ids.next(&mut self.journal);
         Arc::new(match message {
             Some(message) => Message { id, ..message.clone() },
             None => Message {

@@ -226,7 +226,7 @@ impl Shard {
         let waiting = self.takeover.pending.waiting.get(client_id);
         let has_all_answers = waiting.is_some_and(|waiting| waiting.from.is_empty());
         if has_all_answers
-            && !self.session_of(client_id).is_some_and(|session| self.is_migrating(session))
+            && !self.sessions.of_client(client_id).is_some_and(|session| self.is_migrating(session))
         {
             self.complete_connect(client_id);
         }
@@ -308,7 +308,8 @@ impl Shard {
         let due = self.takeover.pending.answers.extract_if(.., |_, answer| is_due(answer));
         for (client_id, Answer { to, .. }) in due.collect::<Vec<_>>() {
             // A session that has come here meanwhile answers with its own parts.
-            if !self.session_of(&client_id).is_some_and(|session| self.is_leaving(session)) {
+            if !self.sessions.of_client(&client_id).is_some_and(|session| self.is_leaving(session))
+            {
                 self.send_part(to, &client_id, None, PartKind::Absent, None);
             }
         }

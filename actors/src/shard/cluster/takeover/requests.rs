@@ -188,7 +188,7 @@ impl Shard {
     }
 
     fn send_request(&mut self, session: u32, to: NodeId, lost: NodeId) {
-        let number = self.next_message_id().seq;
+        let number = self.message_ids.next(&mut self.journal).seq;
         if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
             let request = Request { number: Some(number), is_current: true };
             absence.requests.sent.insert((to, lost), request);
@@ -213,7 +213,7 @@ impl Shard {
 
     /// A node has sent all its held messages for a request.
     pub(super) fn handle_served(&mut self, client_id: &str, key: (NodeId, NodeId), number: u64) {
-        let session = self.session_of(client_id);
+        let session = self.sessions.of_client(client_id);
         let absence = session.and_then(|session| self.takeover.absences.all.get_mut(&session));
         if let Some(request) = absence.and_then(|absence| absence.requests.sent.get_mut(&key)) {
             request.number.take_if(|sent| *sent == number);
@@ -260,7 +260,7 @@ impl Shard {
 
     /// Whether a part belongs to a request for held messages. Feeds and bridges take no other parts.
     pub(super) fn is_of_request(&self, part: &SessionPart) -> bool {
-        let session = self.session_of(&part.client_id);
+        let session = self.sessions.of_client(&part.client_id);
         let absence = session.and_then(|session| self.takeover.absences.all.get(&session));
         match part.kind {
             PartKind::Wanted { .. } | PartKind::Served { .. } => true,

@@ -48,7 +48,13 @@ impl Shard {
         let value = entry.value.as_ref();
         let is_same = self.retained.value(&topic) == value.map(|kept| kept.0.origin());
         let has_room = is_same
-            || value.is_none_or(|kept| self.has_room_for_write(hub, &topic, kept.0.payload.len()));
+            || value.is_none_or(|kept| {
+                self.retained.room(&self.config, &self.budget).takes_write(
+                    hub,
+                    &topic,
+                    kept.0.payload.len(),
+                )
+            });
         let Some(feed) = self.retained.shares.links.get_mut(&hub) else { return Ok(()) };
         let state = &mut feed.at_leaf;
         state.received = Some(feed_seq);

@@ -56,7 +56,11 @@ impl Shard {
             return false;
         }
         let fits = message.payload.is_empty()
-            || self.has_room_for_write(leaf, topic, message.payload.len());
+            || self.retained.room(&self.config, &self.budget).takes_write(
+                leaf,
+                topic,
+                message.payload.len(),
+            );
         if fits && self.is_within_part(share, message) {
             return true;
         }
@@ -216,7 +220,7 @@ impl Shard {
         let old = map.entry(&*message.topic).map(bytes_of);
         let has_topic =
             old.is_some() || map.len() + map.tombstones() < max / 2 || topics < max / leaves;
-        let room = self.retained_room_of_peers();
+        let room = self.retained.room(&self.config, &self.budget).bytes_of_peers();
         let has_memory = room == 0
             || message.payload.is_empty()
             || old.is_some_and(|old| message.cost_bytes() as u64 <= old + GROWTH_BYTES as u64)

@@ -184,7 +184,10 @@ impl Shard {
         match self.choose_with_room(&shared, message, must_be_connected) {
             Some(Destination::Here(group)) => {
                 // With an id of its own, as the stored body may be under an earlier name of this node.
-                let copy = Arc::new(Message { id: self.next_message_id(), ..message.clone() });
+                let copy = Arc::new(Message {
+                    id: self.message_ids.next(&mut self.journal),
+                    ..message.clone()
+                });
                 self.enqueue_group(group, &copy, true);
                 self.run_cells();
             }

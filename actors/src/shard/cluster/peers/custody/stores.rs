@@ -82,7 +82,7 @@ impl Shard {
         let filters = peer.interest.all().into_iter().filter(|interest| interest.durable);
         let filters: Vec<String> = filters.map(|interest| interest.pattern).collect();
         let first = peer.outbox.iter().map(|owed| owed.seq).min();
-        let first = first.unwrap_or_else(|| self.next_message_id().seq);
+        let first = first.unwrap_or_else(|| self.message_ids.next(&mut self.journal).seq);
         self.former_mut(id).served = PeerInterest::default();
         let after = first.saturating_sub(1);
         if !self.former_mut(id).record.stores.is_empty() {
@@ -197,7 +197,7 @@ impl Shard {
         self.put_back_owed(id, returned);
         self.remove_former(id);
         self.write_state(&lost_key(id), None);
-        self.remove_topic_cursors(id, u64::MAX);
+        self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
         if let Some(peer) = self.peers.get_mut(id) {
             peer.record = record.clone();
             peer.retained.progress = LwwPeer::from_disk(0, Hlc(record.retained_own.unwrap_or(0)));

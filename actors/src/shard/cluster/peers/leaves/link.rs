@@ -193,7 +193,7 @@ impl Shard {
         let is_leaf = self.peers.is_leaf(id);
         if self.peers.all.get(&id).is_some_and(|peer| peer.record.store_id != hello.store_id) {
             let record = self.record_of(id, hello.store_id);
-            self.inherit_topic_cursors(id, &record);
+            self.peers.inherit_topic_cursors(&mut self.journal, id, &record);
             let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
             (peer.record, peer.retained.progress) = (record, LwwPeer::default());
             self.write_peer(id);

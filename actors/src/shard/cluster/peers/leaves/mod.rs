@@ -324,7 +324,7 @@ impl Shard {
     pub(super) fn remove_leaf_link(&mut self, id: NodeId) {
         self.leaf_link_down(id);
         let dropped = self.drop_outbox(id);
-        self.remove_topic_cursors(id, u64::MAX);
+        self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
         self.unroute_share(id);
         let Some(peer) = self.peers.all.outer.remove(&id) else { return };
         for filter in peer.interest.durable_filters() {
