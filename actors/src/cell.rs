@@ -169,7 +169,8 @@ impl<B: Actor, M> Cells<B, M> {
         Some((to, message))
     }
 
-    #[inline]
+    #[allow(clippy::inline_always, reason = "a call for each delivery shows in `hot_path`")]
+    #[inline(always)]
     pub fn turn(&mut self, id: CellId, now_ms: u64, handle: impl FnOnce(&mut B)) -> Turn {
         let Some(slot) = self.slot_mut(id) else { return Turn::Gone };
         let Some(body) = slot.body.as_mut().filter(|_| !slot.is_down) else {

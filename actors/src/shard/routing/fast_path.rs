@@ -180,6 +180,8 @@ impl Shard {
     }
 
     /// The channel of a topic and its recipients, when these are up to date and all are sessions.
+    #[allow(clippy::inline_always, reason = "a call for each delivery shows in `hot_path`")]
+    #[inline(always)]
     pub(crate) fn fast_path_channel(&mut self, topic: &[u8]) -> Option<(CellId, Arc<[Recipient]>)> {
         let entry = self.router.channels.get_mut(&NameBytes(topic))?;
         let channel = self.scheduler.channel(entry.cell)?;

@@ -106,7 +106,8 @@ impl Shard {
     }
 
     /// A turn of a channel on the fast path. False: the channel has panicked, and the messages take the ordinary path.
-    #[inline]
+    #[allow(clippy::inline_always, reason = "a call for each delivery shows in `hot_path`")]
+    #[inline(always)]
     pub(crate) fn count_run(&mut self, id: CellId, count: u64) -> bool {
         let turn = self.scheduler.cells.turn(id, self.now.mono_ms, |cell| {
             let Cell::Channel(channel) = cell else { unreachable!("the cell is a channel") };

@@ -249,7 +249,9 @@ impl Shard {
     /// Continues migrations after acknowledgements, barriers or the directory have changed, some at a time.
     pub(crate) fn continue_migrations(&mut self) {
         self.release_notifications();
-        self.continue_parking();
+        if !self.takeover.parkings.is_idle() {
+            self.continue_parking();
+        }
         self.continue_handovers();
         let Some(from) = self.takeover.migrations.recheck_from.take() else { return };
         let mut all = self.takeover.migrations.all.range(from..).map(|(session, _)| *session);

@@ -47,6 +47,10 @@ struct Parked {
 }
 
 impl Parkings {
+    pub(super) fn is_idle(&self) -> bool {
+        self.due_ms.is_none() && self.changed.is_empty()
+    }
+
     pub(super) fn due_ms(&self, now_ms: u64) -> Option<u64> {
         if self.changed.is_empty() { self.due_ms } else { Some(now_ms) }
     }
