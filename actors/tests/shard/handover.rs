@@ -140,6 +140,59 @@ fn a_peer_that_does_not_answer_delays_the_stop_by_one_pause() {
 }
 
 #[test]
+fn a_delayed_will_returns_with_a_session_that_is_taken_back() {
+    for (returns_to, is_retained) in
+        [(None, false), (None, true), (Some(0), true), (Some(1), false)]
+    {
+        let mut world = cluster(3);
+        let watcher = world.connect_to(2, Connect { keep_alive_s: 0, ..v5("watcher") });
+        world.subscribe(watcher, "status", 1);
+        let mut delayed = will("status", 30);
+        delayed.retain = is_retained;
+        world.connect_to(0, Connect { will: Some(delayed), ..v5("lamp") });
+        world.pass(1_000);
+        stop(&mut world, 0);
+        world.pass(3_000);
+        world.relink(0, &[1, 2]);
+        world.pass(25_000);
+        assert_eq!(world.drain(watcher), [""; 0]);
+        returns_to.inspect(|node| assert!(resume(&mut world, *node, "lamp").1));
+        world.pass(4_000);
+        assert_eq!(world.drain(watcher).len(), usize::from(returns_to.is_none()));
+    }
+}
+
+#[test]
+fn a_moved_will_does_not_take_the_end_of_its_own_connection_for_a_later_one() {
+    for node in 0..3 {
+        let mut world = cluster(3);
+        let watcher =
+            world.connect_to((node + 2) % 3, Connect { keep_alive_s: 0, ..v5("watcher") });
+        world.subscribe(watcher, "status", 1);
+        world.connect_to(node, Connect { will: Some(will("status", 30)), ..v5("lamp") });
+        world.pass(1_000);
+        world.hold_all_frames();
+        let now = world.now();
+        world.shard_mut(node).stop(now);
+        while !world.shard(node).has_stopped() {
+            world.pass(10);
+            world.sync();
+            // The will overtakes the removal of the connection's entry.
+            while let Some(way) =
+                world.next_way(|(.., lane)| lane != Lane::Sync).or_else(|| world.next_way(|_| true))
+            {
+                world.pass_way(way, |_| {});
+                world.sync();
+            }
+        }
+        world.release_all_frames();
+        world.take_down(node);
+        world.pass(31_000);
+        assert_eq!(world.drain(watcher), ["gone"], "from node {node}");
+    }
+}
+
+#[test]
 fn a_delayed_will_moves_with_its_session() {
     for returns_to in [None, Some(1), Some(2)] {
         let mut world = cluster(3);

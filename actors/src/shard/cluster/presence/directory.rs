@@ -232,6 +232,9 @@ impl Shard {
             }
             return self.connection_changed_without_client(client_id, stamp, later);
         };
+        if stamp.node != me && stamp.hlc == local.since && self.is_handed_over(client_id) {
+            return; // the entry of the connection whose will has moved here
+        }
         let has_replaced = local.is_announced && before == Some(me);
         let is_later = has_replaced || stamp > (LwwStamp { hlc: local.since, node: me });
         if stamp.node == me {

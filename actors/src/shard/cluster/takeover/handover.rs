@@ -125,7 +125,8 @@ impl Shard {
             let left_s = expires_ms.saturating_sub(self.now.mono_ms).div_ceil(1_000);
             self.set_expiry(session, u32::try_from(left_s).unwrap_or(u32::MAX).max(1));
         }
-        let takes_wills = self.serves_clients(heir).is_some();
+        let takes_wills = self.serves_clients(heir).is_some()
+            || self.is_taken_back(&self.sessions[session].client_id);
         if !takes_wills {
             self.publish_will(session);
         }
