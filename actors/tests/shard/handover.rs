@@ -94,6 +94,23 @@ fn rolling_restarts_keep_sessions_and_order_while_a_member_is_away() {
 }
 
 #[test]
+fn a_full_queue_is_full_at_the_heir_and_after_its_return() {
+    let mut world = World::with(2, |config| config.queue_messages_max = 20);
+    world.mesh();
+    let client = world.connect_to(0, v5("c"));
+    world.subscribe(client, "t", 1);
+    world.cut(client);
+    let sender = world.connect_to(1, v5("s"));
+    send(&mut world, sender, "t", (1, 20), 1);
+    let full = |world: &World| [0, 1].map(|node| world.shard(node).stats().queues_full);
+    assert_eq!(full(&world), [1, 0]);
+    stop(&mut world, 0);
+    assert_eq!(full(&world), [0, 1]);
+    world.relink(0, &[1]);
+    assert_eq!(full(&world), [1, 0]);
+}
+
+#[test]
 fn a_site_neither_gives_nor_takes_sessions() {
     for site in [0, 1] {
         let mut world = World::with(2, |config| config.is_site = config.node == node_id(site));

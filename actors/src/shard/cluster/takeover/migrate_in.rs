@@ -391,6 +391,7 @@ impl Shard {
             arrived.asked.clear();
         }
         self.takeover.recheck();
+        self.mark_full(session);
         self.stop_waiting_for_nodes(&client_id, [via, from]);
         if let Some(step) = step {
             self.journal.hold_for_reading(AfterSync::Arrive { session, step });
