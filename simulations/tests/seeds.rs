@@ -39,7 +39,7 @@ const SHOWN_BY: [(Mutant, u64); 11] = [
     (Mutant::ReceivedIdsLost, 8),
     (Mutant::ShadowFramesVanish, 13),
     (Mutant::RetainedVanishes, 24),
-    (Mutant::WillsLost, 38),
+    (Mutant::WillsLost, 75),
     (Mutant::LeavesEarly, 7),
     (Mutant::CloseOvertakes, 9),
     (Mutant::MoveLoses, 0),
