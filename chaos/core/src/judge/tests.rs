@@ -216,9 +216,9 @@ fn a_right_delivery_that_would_have_had_an_excuse_is_not_counted_as_judged() {
         assert_eq!(coverage(&run, check), super::Coverage { judged: 3, excusable: 0 });
     }
     run.fault(cut(B, C), 98, 130);
-    assert_eq!(coverage(&run, Check::Once), super::Coverage { judged: 0, excusable: 3 });
-    // No message could overtake the last one, so it needs no excuse.
-    assert_eq!(coverage(&run, Check::Order), super::Coverage { judged: 1, excusable: 2 });
+    // The last message is sent too long after the move for a repeat. The cut keeps the move open for the order.
+    assert_eq!(coverage(&run, Check::Once), super::Coverage { judged: 1, excusable: 2 });
+    assert_eq!(coverage(&run, Check::Order), super::Coverage { judged: 0, excusable: 3 });
 }
 
 #[test]
