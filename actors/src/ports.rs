@@ -93,6 +93,14 @@ pub enum Proof {
     Service(u32),
 }
 
+/// What a client has logged in with. A will keeps it beyond the end of the connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Credential {
+    pub proof: Proof,
+    /// [`Certificate::id`].
+    pub certificate: Option<[u8; 16]>,
+}
+
 /// The state of a login under the present credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
@@ -216,6 +224,11 @@ pub trait Gate: Send + Sync + fmt::Debug {
     /// Checks an earlier login again. Quick.
     fn standing(&self, _origin: &Origin, _identity: &Identity, _proof: Proof) -> Standing {
         Standing::Unchanged
+    }
+
+    /// Whether the account or the credential of a client that is away has been removed, disabled or replaced. Quick.
+    fn has_withdrawn(&self, _identity: &Identity, _credential: Credential) -> bool {
+        false
     }
 
     /// The prefix of a client's topics, with its closing `/`.

@@ -48,6 +48,42 @@ async fn a_change_disconnects_only_the_clients_whose_login_has_ended() {
 }
 
 #[e2e]
+async fn a_delayed_will_ends_with_the_login_of_its_client_also_over_a_restart() {
+    let names = ["changed", "removed", "stays"];
+    let configure = |config: &mut Config| {
+        config.security.user =
+            ["stays", "watcher", "changed", "removed"].map(|it| user(it, &[])).into();
+        config.security.acl = vec![allow("everyone", "#")];
+    };
+    let change = |config: &mut Config| {
+        configure(config);
+        config.security.user.pop();
+        config.security.user[2].password = outpost_security::password::hash(b"new", &[1; 16]).ok();
+    };
+    for restarts in [false, true] {
+        let mut node = TestNode::start_with(configure, Hooks::default()).await;
+        let watcher = || Options::v5("watcher").login("watcher", PASSWORD).kept(60);
+        let first = Client::connect(node.mqtt(), watcher()).await;
+        first.subscribe("will", 1).await;
+        first.disconnect().await;
+        let mut clients = Vec::new();
+        for (name, delay_s) in names.into_iter().zip([3, 3, 4]) {
+            let will = Will { topic: "will".into(), payload: name.into(), retain: false, delay_s };
+            clients.push(Client::connect(node.mqtt(), options(name).will(will).kept(60)).await);
+        }
+        if restarts {
+            node = node.restart_with(change).await;
+        } else {
+            drop(clients);
+            node.reload(change).await;
+        }
+        let mut watcher = Client::connect(node.mqtt(), watcher()).await;
+        assert_eq!(watcher.next_text().await.1, "stays");
+        node.stop().await;
+    }
+}
+
+#[e2e]
 async fn a_connected_device_follows_its_line_in_the_file() {
     let folder = tempfile::tempdir().expect("a folder");
     let (path, key) = (folder.path().join("devices"), KeyHash::of(PASSWORD.as_bytes()));

@@ -81,7 +81,7 @@ impl Access {
         self.proofs[index] = proof;
     }
 
-    fn proof(&self, conn: ConnId) -> Proof {
+    pub(crate) fn proof(&self, conn: ConnId) -> Proof {
         self.proofs.get(conn.index as usize).copied().unwrap_or_default()
     }
 

@@ -159,6 +159,7 @@ impl Shard {
     fn renew_admission(&mut self, conn: ConnId, session: u32, admitted: Admitted) {
         self.move_admission_end(conn, admitted.until_ms);
         self.access.set_proof(conn, admitted.proof);
+        self.renew_will(session);
         let slot = &self.sessions[session];
         if slot.roles() != admitted.roles {
             self.assign_user(session, &Identity { roles: admitted.roles, ..slot.identity() });

@@ -8,7 +8,7 @@ use outpost_mqtt::packet::Will;
 use outpost_mqtt::window::SentMark;
 
 use crate::cell::CellId;
-use crate::ports::Identity;
+use crate::ports::{Credential, Identity};
 use crate::questions::is_asked;
 use crate::record::RightsRecord;
 use crate::shard::ConnId;
@@ -40,6 +40,7 @@ pub(crate) struct PendingWill {
     pub(crate) will: Will,
     /// Never while the client is connected.
     pub(crate) due_ms: Deadline,
+    pub(crate) credential: Credential,
 }
 
 /// Rarely used state, allocated on first use.

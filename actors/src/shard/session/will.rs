@@ -8,7 +8,7 @@ use outpost_mqtt::packet::{Publish, ReasonCode, Will};
 use outpost_store::{ReadError, Space};
 
 use crate::ledger::DropReason;
-use crate::ports::Identity;
+use crate::ports::{Credential, Identity, Proof};
 use crate::record;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::publish::Audience;
@@ -30,15 +30,37 @@ const RETRY_MS: u64 = 1_000;
 impl Shard {
     /// Replaces the will of a client that connects. Returns whether a new one is written to disk.
     pub(crate) fn set_will(&mut self, session: u32, will: Option<&Will>) -> bool {
-        let slot = &mut self.sessions[session];
-        let pending = |will| Box::new(PendingWill { will, due_ms: Deadline::NEVER });
-        slot.will = will.cloned().map(pending);
+        let pending = |will| {
+            Box::new(PendingWill {
+                will,
+                due_ms: Deadline::NEVER,
+                credential: self.credential(session),
+            })
+        };
+        self.sessions[session].will = will.cloned().map(pending);
         if will.is_some() {
             self.write_will(session, None);
         } else {
             self.unwrite_will(session);
         }
         will.is_some()
+    }
+
+    /// A connected client has logged in again, with another token for example.
+    pub(crate) fn renew_will(&mut self, session: u32) {
+        let credential = self.credential(session);
+        if let Some(pending) =
+            self.sessions[session].will.as_mut().filter(|it| it.credential != credential)
+        {
+            pending.credential = credential;
+            self.rewrite_will(session);
+        }
+    }
+
+    fn credential(&self, session: u32) -> Credential {
+        let Some(conn) = self.sessions[session].conn else { return Credential::default() };
+        let certificate = self.origin(conn).and_then(|origin| origin.certificate);
+        Credential { proof: self.access.proof(conn), certificate: certificate.map(|it| it.id) }
     }
 
     /// Starts the will delay of a client that is gone, on disk too.
@@ -81,7 +103,12 @@ impl Shard {
 
     /// Takes the delayed will out of a session that is handed over. Returns its row, and the time until it is due.
     pub(crate) fn take_will_to_move(&mut self, session: u32) -> Option<(ByteVec, u64)> {
-        let due_ms = self.sessions[session].will_due_ms().get()?;
+        let slot = &self.sessions[session];
+        let due_ms = slot.will_due_ms().get()?;
+        if self.gate.has_withdrawn(&slot.identity(), slot.will.as_ref()?.credential) {
+            self.publish_will(session); // counts it as denied
+            return None;
+        }
         let record = self.will_record(session, None)?;
         self.forget_will(session);
         Some((record::encode(&record).to_vec().into(), due_ms.saturating_sub(self.now.mono_ms)))
@@ -98,10 +125,14 @@ impl Shard {
             return self
                 .log(LogLevel::Warn, "a will of a peer cannot be read; it is left out".to_owned());
         };
+        // A user of the configuration may have another hash of the same password at this node.
+        let credential = record.as_ref().map(WillRecord::credential);
+        let credential = credential.filter(|it| !self.gate.has_withdrawn(&slot.identity(), *it));
+        let credential = credential.unwrap_or_default();
         self.resume_presence(session, record.and_then(|record| record.connected()));
         let left_ms = left_ms.min(u64::from(will.delay_s.unwrap_or(0)) * 1000);
         let due_ms = Deadline::at(self.now.mono_ms + left_ms);
-        self.sessions[session].will = Some(Box::new(PendingWill { will, due_ms }));
+        self.sessions[session].will = Some(Box::new(PendingWill { will, due_ms, credential }));
         self.rewrite_will(session);
         self.arm_session(session);
     }
@@ -120,7 +151,9 @@ impl Shard {
         let Some(pending) = slot.will.take() else { return };
         let will = &pending.will;
         let identity = slot.identity();
-        if !self.may_publish(&identity, &will.topic) {
+        if !self.may_publish(&identity, &will.topic)
+            || self.gate.has_withdrawn(&identity, pending.credential)
+        {
             self.unwrite_will(session);
             self.note_publish_refused(session, &publish_of(will), ReasonCode::NotAuthorized);
             return self.ledger.drop_unqueued(DropReason::Denied, 1);
@@ -150,7 +183,12 @@ impl Shard {
             user: record.user.as_deref().map(Into::into),
             roles: roles.map(|role| Role::restore(role)).collect(),
         };
-        if topic::check_name(&will.topic).is_err() || !self.may_publish(&identity, &will.topic) {
+        // The hash of a password may differ between nodes.
+        let credential = Credential { proof: Proof::None, ..record.credential() };
+        if topic::check_name(&will.topic).is_err()
+            || !self.may_publish(&identity, &will.topic)
+            || self.gate.has_withdrawn(&identity, credential)
+        {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
             return false;
         }
@@ -168,6 +206,14 @@ impl Shard {
         let text =
             format!("the will of client {client_id:?} was not taken: a receiver's queue is full");
         self.log(LogLevel::Warn, text);
+    }
+
+    /// The record of a session's will, if it has one.
+    pub(crate) fn will_record(&self, session: u32, due_wall_ms: Option<u64>) -> Option<WillRecord> {
+        let (slot, connected) = (&self.sessions[session], self.presence.since(session));
+        let mut record = WillRecord::of(slot, self.config.node, self.now.wall_ms, connected)?;
+        record.due_wall_ms = due_wall_ms;
+        Some(record)
     }
 
     fn write_will(&mut self, session: u32, due_wall_ms: Option<u64>) {
@@ -254,7 +300,11 @@ impl Shard {
             .map(|due_ms| self.clocks.correct_age(due_ms.saturating_sub(delay_ms)) + delay_ms)
             .map_or(delay_ms, |due_ms| due_ms.saturating_sub(self.now.wall_ms).min(delay_ms));
         let due_ms = (self.now.mono_ms + left_ms).min(expires_ms);
-        slot.will = Some(Box::new(PendingWill { will, due_ms: Deadline::at(due_ms) }));
+        slot.will = Some(Box::new(PendingWill {
+            will,
+            due_ms: Deadline::at(due_ms),
+            credential: record.credential(),
+        }));
         slot.will_kept = true;
         if record.due_wall_ms.is_none() && due_ms > self.now.mono_ms {
             self.write_will(session, Some(self.now.wall_ms + left_ms));

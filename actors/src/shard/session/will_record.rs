@@ -1,12 +1,13 @@
 //! A will as it stands on disk, and in the cluster's directory of connections.
 
-use minicbor::bytes::ByteVec;
+use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
-use outpost_model::{Hlc, Message, MessageId};
+use outpost_model::{Hlc, Message, MessageId, NodeId};
 use outpost_mqtt::packet::Will;
 
+use crate::ports::{Credential, Proof};
 use crate::record::{self, RightsRecord};
-use crate::shard::Shard;
+use crate::shard::session::slot::SessionSlot;
 
 #[derive(Debug, Encode, Decode)]
 pub(crate) struct WillRecord {
@@ -25,6 +26,11 @@ pub(crate) struct WillRecord {
     /// Stamp of the CONNECT; absent when the node had no peer.
     #[n(5)]
     connected: Option<u64>,
+    /// [`Proof::Secret`]. The keys of tokens may be unknown just after a start, so their proofs are not stored.
+    #[n(6)]
+    secret: Option<u32>,
+    #[n(7)]
+    certificate: Option<ByteArray<16>>,
 }
 
 impl WillRecord {
@@ -49,30 +55,40 @@ impl WillRecord {
     pub(crate) fn set_connected(&mut self, stamp: Hlc) {
         self.connected = Some(stamp.0);
     }
-}
 
-impl Shard {
-    /// The record of a session's will, if it has one.
-    pub(crate) fn will_record(&self, session: u32, due_wall_ms: Option<u64>) -> Option<WillRecord> {
-        let slot = &self.sessions[session];
-        let will = &slot.will.as_deref()?.will;
+    pub(super) fn credential(&self) -> Credential {
+        let proof = self.secret.map_or(Proof::None, Proof::Secret);
+        Credential { proof, certificate: self.certificate.map(Into::into) }
+    }
+
+    /// The record of a session's will at `node`, if the session has a will.
+    pub(crate) fn of(
+        slot: &SessionSlot,
+        node: NodeId,
+        wall_ms: u64,
+        connected: Option<Hlc>,
+    ) -> Option<Self> {
+        let pending = slot.will.as_deref()?;
+        let (will, Credential { proof, certificate }) = (&pending.will, pending.credential);
         let message = Message {
-            id: MessageId { node: self.config.node, seq: 0 },
+            id: MessageId { node, seq: 0 },
             topic: will.topic.clone(),
             payload: will.payload.clone(),
             qos: will.qos,
             retain: will.retain,
             properties: Some(Box::new(will.properties.clone())),
-            accepted_wall_ms: self.now.wall_ms,
+            accepted_wall_ms: wall_ms,
             expiry_s: will.expiry_s,
         };
-        Some(WillRecord {
+        Some(Self {
             message: record::encode_message(&message).to_vec().into(),
             delay_s: will.delay_s,
-            due_wall_ms,
+            due_wall_ms: None,
             user: slot.user.as_deref().map(ToOwned::to_owned),
             rights: slot.rights_record(),
-            connected: self.presence.since(session).map(|since| since.0),
+            connected: connected.map(|since| since.0),
+            secret: if let Proof::Secret(secret) = proof { Some(secret) } else { None },
+            certificate: certificate.map(Into::into),
         })
     }
 }

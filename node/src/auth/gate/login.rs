@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use outpost_actors::ports::{
-    Admission, Admitted, BRIDGE_CLIENTS, BRIDGE_LISTENER, Credentials, Identity, Origin, Proof,
-    Standing,
+    Admission, Admitted, BRIDGE_CLIENTS, BRIDGE_LISTENER, Credential, Credentials, Identity,
+    Origin, Proof, Standing,
 };
 use outpost_model::Role;
 use outpost_security::digest::fingerprint;
@@ -167,6 +167,29 @@ impl NodeGate {
             (Proof::Token(_), None) => Err("the token's key was withdrawn, or its issuer changed"),
             _ => Ok(Standing::Until(until_ms)),
         }
+    }
+
+    /// The part of [`NodeGate::check_again`] that needs no connection.
+    pub(super) fn is_withdrawn(
+        &self,
+        policy: &Policy,
+        who: &Identity,
+        credential: Credential,
+    ) -> bool {
+        let is_revoked = |id| self.revoked.read().values().any(|ids| ids.contains(&id));
+        credential.certificate.is_some_and(is_revoked)
+            || match (credential.proof, self.account_of(policy, who)) {
+                (proof @ Proof::Secret(_), account) => {
+                    account.is_none_or(|it| it.is_disabled() || !it.accepts(proof))
+                }
+                (Proof::Token(key), _) => !self.tokens.trusts(key),
+                (Proof::Service(_), _) => false,
+                (Proof::None, Some(account)) => account.is_disabled(),
+                (Proof::None, None) => {
+                    credential.certificate.is_some()
+                        && who.user.as_deref().is_some_and(|name| self.devices.is_removed(name))
+                }
+            }
     }
 
     fn named_account<'a, 'n>(

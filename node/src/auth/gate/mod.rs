@@ -19,7 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use outpost_actors::ports::{
-    Action, Admission, Credentials, Gate, Identity, Method, Origin, Proof, Roles, Standing,
+    Action, Admission, Credential, Credentials, Gate, Identity, Method, Origin, Proof, Roles,
+    Standing,
 };
 use outpost_actors::questions::{
     AccessQuestion, Later, LoginAnswer, LoginQuestion, Question, Verdict,
@@ -239,6 +240,10 @@ impl Gate for NodeGate {
 
     fn standing(&self, origin: &Origin, who: &Identity, proof: Proof) -> Standing {
         self.check_again(&self.policy.read(), origin, who, proof).unwrap_or_else(Standing::Revoked)
+    }
+
+    fn has_withdrawn(&self, who: &Identity, credential: Credential) -> bool {
+        self.is_withdrawn(&self.policy.read(), who, credential)
     }
 
     fn owns_client_id(&self, who: &Identity) -> bool {
