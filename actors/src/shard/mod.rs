@@ -73,6 +73,7 @@ pub use cluster::takeover::pending_connects::{
 };
 pub use cluster::takeover::receipts::NODE_RECEIPT_RUNS_MAX;
 pub use cluster::takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};
+pub use cluster::takeover::sorting::SORTED_MAX;
 pub use config::ShardConfig;
 pub use connection::auth::LATE_CHECK;
 pub(crate) use connection::hand_over::Piece;

@@ -74,6 +74,48 @@ fn a_client_that_is_back_before_the_links_of_its_node_waits_for_them() {
 }
 
 #[test]
+fn a_connect_waits_on_while_the_link_to_the_heir_is_replaced() {
+    for is_back_first in [true, false] {
+        let (mut world, _) = cluster_with_client(2, "t", 2);
+        let sender = world.connect_to(1, v5("s"));
+        stop(&mut world, 0);
+        send(&mut world, sender, "t", (1, 3), 2);
+        world.hold_events(1, 0);
+        let early = is_back_first.then(|| world.start_connect(0, v5("c")));
+        world.link(0, 1);
+        world.sync();
+        world.pass(if is_back_first { DEFERRED_MS_MAX + 500 } else { 0 });
+        world.lose_link(0, 1);
+        let client = early.unwrap_or_else(|| world.start_connect(0, v5("c")));
+        world.pass(500);
+        world.sync();
+        assert_eq!(world.connack(client), None);
+        world.release_events();
+        world.relink(0, &[1]);
+        assert_eq!(world.connack(client).map(|it| it.session_present), Some(true));
+        assert_eq!(world.drain(client), numbers(1, 3));
+    }
+}
+
+#[test]
+fn a_connect_waits_for_the_claims_that_a_new_link_brings() {
+    let mut world = cluster(2);
+    world.unlink(0, 1);
+    let client = world.connect_to(0, v5("c"));
+    world.cut(client);
+    world.pass(1_000);
+    world.hold_lane(0, 1, Lane::Sync);
+    world.link(0, 1);
+    world.sync();
+    let client = world.start_connect(1, v5("c"));
+    world.sync();
+    assert_eq!(world.connack(client), None);
+    world.release_events();
+    world.sync();
+    assert_eq!(world.connack(client).map(|it| it.session_present), Some(true));
+}
+
+#[test]
 fn rolling_restarts_keep_sessions_and_order_while_a_member_is_away() {
     let (mut world, client) = cluster_with_client(4, "t", 2);
     world.cut(client);
@@ -245,17 +287,40 @@ fn a_parked_message_survives_a_crash() {
 }
 
 #[test]
-fn a_parked_message_does_not_wait_for_a_node_that_is_cut_off_or_slow() {
+fn a_parked_message_does_not_wait_long_for_a_node_that_is_cut_off() {
     let (mut world, client, _) = with_parked_message();
     world.unlink(0, 1);
-    assert_eq!(world.drain(client), ["newer"]);
-
-    let (mut world, client, _) = with_parked_message();
     world.pass(PARKED_MS_MAX);
     assert_eq!(
         (world.drain(client), world.shard(1).stats().moves_unordered),
         (vec!["newer".to_owned()], 1)
     );
+}
+
+#[test]
+fn a_parked_message_keeps_its_order_over_a_short_cut() {
+    let (mut world, client, _) = with_parked_message();
+    world.unlink(0, 1);
+    world.pass(PARKED_MS_MAX / 2);
+    world.relink(0, &[1]);
+    world.release_events();
+    assert_eq!(world.drain(client), ["older", "newer"]);
+}
+
+#[test]
+fn a_client_that_was_away_gets_a_late_message_in_its_place() {
+    for (returns_to, crashes_again) in [(1, false), (1, true), (2, false), (0, false)] {
+        let (mut world, ..) = with_parked_message();
+        world.take_down(1);
+        world.release_events();
+        world.relink(1, &[0, 2]);
+        if crashes_again {
+            world.take_down(1);
+            world.relink(1, &[0, 2]);
+        }
+        let (client, _) = resume(&mut world, returns_to, "c");
+        assert_eq!(world.drain(client), ["older", "newer"], "at node {returns_to}");
+    }
 }
 
 #[test]

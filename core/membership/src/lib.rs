@@ -7,6 +7,7 @@ pub mod interest;
 pub mod leaf;
 pub mod link_phase;
 pub mod move_phase;
+pub mod order;
 pub mod overtaking;
 pub mod parking;
 pub mod presence;

@@ -58,6 +58,10 @@ impl SentMark {
         self.unsure[0].max(self.unsure[1])
     }
 
+    pub fn unsure_below(&self) -> u64 {
+        self.unsure_below
+    }
+
     /// Whether the mark covers any sequence number from `from` on.
     pub fn concerns(&self, from: u64) -> bool {
         from < self.below || (self.unsure() > 0 && from < self.unsure_below)

@@ -22,7 +22,7 @@ pub fn check(world: &World, tally: &mut Tally) -> Vec<String> {
     let (history, mut found) = (&world.history, Vec::new());
     for deliveries in flows(world, tally).into_values() {
         // The last transmission that has arrived: of all, and on each way of a message that may be overtaken.
-        let mut newest: BTreeMap<Option<Way<'_>>, u64> = BTreeMap::new();
+        let mut newest: BTreeMap<Option<Way<'_>>, (u64, usize)> = BTreeMap::new();
         for delivery in &deliveries {
             let own_way =
                 may_be_overtaken(world, delivery, &deliveries).then(|| way(history, delivery));
@@ -31,11 +31,12 @@ pub fn check(world: &World, tally: &mut Tally) -> Vec<String> {
             // Any sending of a repeated message counts, as the first may have been refused or lost unacknowledged.
             let (publish, newest) =
                 (&history.publishes[delivery.number], newest.entry(own_way).or_default());
-            match publish.transmissions.iter().find(|it| it.seq > *newest && it.at <= delivery.at) {
-                Some(transmission) => *newest = transmission.seq,
+            match publish.transmissions.iter().find(|it| it.seq > newest.0 && it.at <= delivery.at)
+            {
+                Some(transmission) => *newest = (transmission.seq, delivery.number),
                 None => found.push(format!(
-                    "ORDER client-{} got m{} after a later one on {} (QoS {})",
-                    delivery.client, delivery.number, publish.topic, publish.qos as u8
+                    "ORDER client-{} got m{} after m{} on {} (QoS {})",
+                    delivery.client, delivery.number, newest.1, publish.topic, publish.qos as u8
                 )),
             }
         }

@@ -123,7 +123,7 @@ impl Shard {
                     };
                     will.topic = topic;
                 }
-                self.enter(conn, connect, identity);
+                self.enter(conn, connect, identity, false);
             }
             Admission::BadCredentials => self.reject(conn, &connect, Cause::BadCredentials),
             Admission::Refused(why) => self.reject(conn, &connect, Cause::Login(why)),
@@ -157,7 +157,14 @@ impl Shard {
     }
 
     /// The client is admitted: takes over, resumes or makes its session.
-    pub(crate) fn enter(&mut self, conn: ConnId, mut connect: Box<Connect>, identity: Identity) {
+    /// `has_sorted`: the CONNECT has waited for its session, and has had its chance to sort the queue.
+    pub(crate) fn enter(
+        &mut self,
+        conn: ConnId,
+        mut connect: Box<Connect>,
+        identity: Identity,
+        has_sorted: bool,
+    ) {
         // The credential may have been revoked during its check, or while the session was fetched.
         if let Standing::Revoked(why) = self.standing(conn, &identity) {
             return self.reject(conn, &connect, Cause::Login(why));
@@ -235,6 +242,14 @@ impl Shard {
             }
             if !elsewhere.is_empty() || moving.is_some() {
                 return self.wait_for_session(conn, connect, identity, elsewhere);
+            }
+            if existing
+                .is_some_and(|it| self.takeover.is_unsorted(it) && self.sessions[it].queued > 1)
+                && !has_sorted
+            {
+                let client_id = identity.client_id.clone();
+                self.wait_for_session(conn, connect, identity, elsewhere);
+                return self.admit_waiting(&client_id);
             }
         }
         let mut wait = false;

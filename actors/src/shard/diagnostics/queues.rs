@@ -161,6 +161,9 @@ impl Shard {
             }
         }
         let drained = gone.len();
+        if drained > 0 {
+            self.sessions.note_deletion(self.journal.mark());
+        }
         for delivery in gone {
             self.drop_message(session, DropReason::Drained, &delivery.message);
             let cost_bytes = delivery.message.cost_bytes() as u64;

@@ -224,6 +224,9 @@ impl Shard {
                     queues.first.get_or_insert(seq);
                     let bytes = record.as_ref().ok().and_then(|record| record.bytes).unwrap_or(0);
                     shard.count_owed(*session, seq, bytes.into());
+                    if record.as_ref().is_ok_and(|record| record.origin.is_some()) {
+                        shard.takeover.note_unsorted(*session);
+                    }
                     let qos = record.ok().and_then(|record| QoS::from_bits(record.qos));
                     shard.sessions[*session].note_qos(qos.unwrap_or(QoS::ExactlyOnce));
                 }

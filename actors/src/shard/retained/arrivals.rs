@@ -43,7 +43,7 @@ impl Shard {
             self.note_publisher(message, from, recipients);
             return None;
         }
-        if self.retained.withholds(message.id) {
+        if self.retained.withholds(message) {
             return Some(Vec::new());
         }
         let topic = &*message.topic;
@@ -115,15 +115,12 @@ impl Shard {
         self.put_changed(key, state);
     }
 
-    /// A session has a new subscription. It has missed the events so far, and gets no replay of an entry that is still on its
-    /// way, nor of a will that this entry replaces.
+    /// A session has a new subscription, and has missed the events so far. The replay may leave a topic out: its entry may still be
+    /// on its way, or may be a will that such an entry replaces.
     pub(crate) fn note_subscribed(&mut self, session: u32, filter: &TopicFilter) {
         let Some(slot) = self.sessions.get(session) else { return };
         let (watcher, retained) = (Watcher::Session(slot.number), &mut self.retained);
-        let has_no_replay = |topic: &&Arc<str>| {
-            retained.value(topic).is_none() || retained.is_will_overtaken(topic)
-        };
-        let missed = retained.unsettled.matching(filter).filter(has_no_replay);
+        let missed = retained.unsettled.matching(filter);
         for topic in missed.cloned().collect::<Vec<_>>() {
             if retained.unsettled.has_room_for_seen(1)
                 && let Some((topic, mut state)) = retained.unsettled.take(&topic)

@@ -81,7 +81,14 @@ impl Shard {
             self.retained.unsettled.put(topic, state);
             return 0;
         }
-        let is_open = |node: &NodeId| *node != own && !state.agreed.contains(node);
+        // A node that has left sends nothing more, unless it has returned under its name and written since.
+        let is_gone = |node: NodeId| {
+            let written = state.stamp.filter(|stamp| stamp.node == node).map(|stamp| stamp.hlc);
+            self.forgotten_at(node).is_some_and(|at| written <= Some(at))
+                && !self.peers.contains(node)
+        };
+        let is_open =
+            |node: &NodeId| *node != own && !is_gone(*node) && !state.agreed.contains(node);
         let writer = state.stamp.map(|stamp| stamp.node).filter(is_open);
         // The writer of the last value may have a later entry on its way, or may overrule a will.
         let is_event = state.shown.event_ms.is_some();

@@ -26,8 +26,9 @@ const LATE_WILLS_MAX: usize = 16_384;
 pub(super) struct LateWills {
     /// Marks of this node's wills by message number. The event of a will may leave after its entry was replaced.
     own: BTreeMap<u64, Hlc>,
-    /// Wills of other nodes. Queues record that a message is a will, because a queue may reach its client late.
-    foreign: BTreeSet<MessageId>,
+    /// Wills of other nodes. Queues record that a message is a will, because a queue may reach its client late. A will that
+    /// comes as an event has its mark.
+    foreign: BTreeMap<MessageId, Option<Hlc>>,
     /// Wills of other nodes that subscribers do not get.
     overruled: BTreeSet<MessageId>,
     /// The last stamp when removals were last collected. It stands in for the stamp of a topic without an entry.
@@ -61,9 +62,18 @@ impl Retained {
         Some(self.marks.get(topic).map_or(stamp, |mark| LwwStamp { hlc: mark.since, ..stamp }))
     }
 
-    /// The mark for a will whose client connected at this stamp.
-    pub(super) fn mark_of_will(&self, will: &Message, connected: Hlc) -> RetainedMark {
-        let replaced = self.written_at(&will.topic).map_or(self.wills.collected, |at| at.hlc);
+    /// The mark for a will whose client connected at this stamp. `lacks_connections`: a new link has not brought all its connections
+    /// yet, so the write of another node may be that of the client's next connection.
+    pub(super) fn mark_of_will(
+        &self,
+        will: &Message,
+        connected: Hlc,
+        lacks_connections: bool,
+    ) -> RetainedMark {
+        let replaced = match self.written_at(&will.topic) {
+            Some(at) if lacks_connections && at.node != will.id.node => connected,
+            written => written.map_or(self.wills.collected, |at| at.hlc),
+        };
         RetainedMark { since: connected.max(replaced), will: Some(will.id) }
     }
 
@@ -73,11 +83,11 @@ impl Retained {
     }
 
     /// Remembers that a message of another node is a retained will.
-    pub(crate) fn note_will(&mut self, will: MessageId) {
+    pub(crate) fn note_will(&mut self, will: MessageId, since: Option<Hlc>) {
         if self.wills.foreign.len() >= LATE_WILLS_MAX {
             self.wills.foreign.pop_first();
         }
-        self.wills.foreign.insert(will);
+        self.wills.foreign.insert(will, since);
     }
 
     /// Whether a will is the retained message of its topic, while subscribers have got a later event of another node.
@@ -94,8 +104,12 @@ impl Retained {
     }
 
     /// Whether subscribers must not get a message, because it is a will that came too late. Counts the will.
-    pub(super) fn withholds(&mut self, id: MessageId) -> bool {
-        let is_late = self.wills.overruled.remove(&id);
+    pub(super) fn withholds(&mut self, Message { id, topic, .. }: &Message) -> bool {
+        let is_overtaken = self.wills.foreign.get(id).copied().flatten().is_some_and(|since| {
+            self.has_write_after(topic, id.node, since)
+                || self.has_event_after(topic, id.node, since)
+        });
+        let is_late = self.wills.overruled.remove(id) || is_overtaken;
         self.counts.late_wills += u64::from(is_late);
         is_late
     }
@@ -140,13 +154,9 @@ impl Shard {
     }
 
     /// A peer announces that its next event is a retained will.
-    pub(super) fn peer_will(&mut self, will: MessageId, topic: &str, since: Hlc) {
-        self.retained.note_will(will);
-        let is_late = self.retained.has_write_after(topic, will.node, since)
-            || self.retained.has_event_after(topic, will.node, since);
-        if is_late && !self.has_clock_skew(will.node) {
-            self.retained.wills.overrule(will);
-        }
+    pub(super) fn peer_will(&mut self, will: MessageId, since: Hlc) {
+        let since = Some(since).filter(|_| !self.has_clock_skew(will.node));
+        self.retained.note_will(will, since);
     }
 
     /// The field of a delivery's record that marks a retained will.
@@ -154,7 +164,7 @@ impl Shard {
         let wills = &self.retained.wills;
         let is_will = || {
             (message.id.node == self.config.node && wills.own.contains_key(&message.id.seq))
-                || wills.foreign.contains(&message.id)
+                || wills.foreign.contains_key(&message.id)
         };
         (message.retain && is_will()).then_some(true)
     }

@@ -314,7 +314,8 @@ impl Shard {
         }
         let stamp = self.own_stamp();
         self.retained.written.push(message.id);
-        let mark = connected.map(|connected| self.retained.mark_of_will(message, connected));
+        let mark = connected
+            .map(|connected| self.retained.mark_of_will(message, connected, self.is_catching_up()));
         self.merge_marked(&(*message.topic).into(), LwwEntry { stamp, value: kept }, mark);
         if message.payload.is_empty() && self.peers.hub().is_some() {
             self.retained.note_removed_by(&message.topic, message.id);

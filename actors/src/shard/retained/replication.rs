@@ -91,8 +91,8 @@ impl Shard {
             }
             RetainedNote::ListBegins | RetainedNote::ListEnds { .. } => {} // only a hub sends them
             RetainedNote::FirstWrite { stamp } => self.peer_first_write(id, stamp),
-            RetainedNote::Will { topic, seq, since, .. } => {
-                self.peer_will(MessageId { node: id, seq }, &topic, since);
+            RetainedNote::Will { seq, since, .. } => {
+                self.peer_will(MessageId { node: id, seq }, since);
             }
             RetainedNote::Question { number, topics } => self.peer_question(id, number, &topics),
             RetainedNote::Answer { number, busy, is_express } => {

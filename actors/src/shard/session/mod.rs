@@ -150,6 +150,15 @@ impl Sessions {
         self.full_queues.is_settled()
     }
 
+    /// The batch that last deleted rows from the middle of a queue. Until its sync, the store still returns these rows.
+    pub(crate) fn last_deletion(&self) -> u32 {
+        self.queue_expiry.gone
+    }
+
+    pub(crate) fn note_deletion(&mut self, mark: u32) {
+        self.queue_expiry.gone = mark;
+    }
+
     pub(crate) fn watermarks(&self) -> &Watermarks {
         &self.watermarks
     }

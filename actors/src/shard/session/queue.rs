@@ -71,7 +71,8 @@ impl Shard {
         };
         let below = body.outbound.first_unsent().unwrap_or(slot.next_seq).max(on_disk.below);
         let unsure = body.outbound.unsure() + usize::from(on_disk.unsure());
-        SentMark::new(below, unsure.min(HOT_MAX) as u8, slot.next_seq)
+        let upto = if body.outbound.unsure() == 0 { on_disk.unsure_below() } else { slot.next_seq };
+        SentMark::new(below, unsure.min(HOT_MAX) as u8, upto)
     }
 
     /// Queues a message from one of the session's subscriptions. A migrating session may get the message at another

@@ -30,7 +30,7 @@ pub(super) fn inspect(world: &World) -> Vec<String> {
             });
             let (seen, retained) =
                 (last.and_then(|seen| seen.number), world.retained_at(node, &topic));
-            if seen != retained && !waits_for_writer(world, watcher, &topic) {
+            if seen != retained {
                 found.push(format!(
                     "STALE client-{client} saw {seen:?} last on {topic}, but its node {node} retains {retained:?}"
                 ));
@@ -38,14 +38,6 @@ pub(super) fn inspect(world: &World) -> Vec<String> {
         }
     }
     found
-}
-
-/// A persistent session waits ten seconds for the event of a retained message whose node is gone.
-fn waits_for_writer(world: &World, watcher: &Client, topic: &str) -> bool {
-    let node = watcher.profile.node;
-    let shard = world.nodes[node].shard();
-    let message = shard.and_then(|shard| shard.retained_message(topic, world.now_at(node)));
-    watcher.profile.durable && message.is_some_and(|it| world.node_of(it.id.node).is_none())
 }
 
 /// Whether a watcher is connected and subscribed, with a session that has neither moved nor been lost.

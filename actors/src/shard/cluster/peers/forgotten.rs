@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
-use outpost_model::{LwwStamp, NodeId, Now};
+use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
 use crate::shard::cluster::peers::links::{Forgotten, GONE_PEERS_MAX};
 use crate::shard::cluster::peers::peer::Peer;
@@ -73,6 +73,10 @@ impl Shard {
     /// The node that gave the order to forget a node, while that order is in force.
     pub fn forgotten_by(&self, id: NodeId) -> Option<NodeId> {
         self.departures.orders.all.get(&id).map(|order| order.stamp.node)
+    }
+
+    pub(crate) fn forgotten_at(&self, id: NodeId) -> Option<Hlc> {
+        self.departures.orders.all.get(&id).map(|order| order.stamp.hlc)
     }
 
     pub fn is_peer(&self, id: NodeId) -> bool {

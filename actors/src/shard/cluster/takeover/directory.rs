@@ -214,7 +214,8 @@ impl Shard {
             return no_nodes; // the directory is full: the client gets the session of this node
         }
         let from = claim.from.into_iter();
-        from.filter(|node| self.peers.get(*node).is_some_and(Peer::shares_state)).collect()
+        let answers = |peer: &Peer| peer.shares_state() || self.has_new_link(peer);
+        from.filter(|node| self.peers.get(*node).is_some_and(answers)).collect()
     }
 
     /// Removes the entries of a session that has ended here.

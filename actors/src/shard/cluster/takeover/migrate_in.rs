@@ -182,8 +182,9 @@ impl Shard {
             verdict => verdict == Verdict::ReleaseOnly,
         };
         if record.is_will.is_some() {
-            self.retained.note_will(message.id);
+            self.retained.note_will(message.id, None);
         }
+        self.note_moved_delivery(session);
         if self.feeds.contains(session) {
             self.enqueue_feed(session, message, None);
         } else if self.has_left(session) {

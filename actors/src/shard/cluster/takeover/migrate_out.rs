@@ -161,6 +161,9 @@ impl Shard {
         if has_begun && self.sessions[session].queued > 0 && !self.has_room_to_move(session, to) {
             return self.takeover.migrations.advance(session, MoveEvent::NoRoom);
         }
+        if !has_begun && self.sort_rows(session) {
+            return self.journal.hold_for_reading(AfterSync::Leave { session, step });
+        }
         let slot = &self.sessions[session];
         let (client_id, user, number) = (slot.client_id(), slot.user.clone(), slot.number);
         let prefix = number.to_be_bytes();

@@ -22,6 +22,8 @@ pub(super) struct Migrations {
     pub(super) seen: SeenMessages,
     /// Messages of this turn that were sent on to other nodes, under other ids.
     pub(super) forwarded: BTreeSet<MessageId>,
+    /// Sessions that have got deliveries from other nodes since their queues were sorted.
+    pub(super) unsorted: BTreeSet<u32>,
     /// The deliveries of leaving sessions in the outbox of each peer.
     pub(super) batches: BTreeMap<NodeId, Batch>,
     /// Sessions from this one on are to be checked.
@@ -153,6 +155,16 @@ impl Migrations {
     pub(super) fn next_step(&mut self) -> u64 {
         self.last_step += 1;
         self.last_step
+    }
+
+    /// The queue of a session that stays is read from the disk again. Returns the step.
+    pub(super) fn reopen(&mut self, session: u32) -> u64 {
+        let step = self.next_step();
+        let new = || MigrationState::Arrived(Arrived { stay: step, ..Arrived::default() });
+        if let MigrationState::Arrived(arrived) = self.all.entry(session).or_insert_with(new) {
+            arrived.step = Some(step);
+        }
+        step
     }
 
     pub(super) fn leaving_mut(&mut self, session: u32) -> Option<&mut Leaving> {

@@ -20,6 +20,7 @@ pub(crate) mod pending_connects;
 pub(crate) mod receipts;
 mod repeats;
 pub(crate) mod requests;
+pub(crate) mod sorting;
 
 use std::sync::Arc;
 
@@ -101,7 +102,17 @@ impl Takeover {
 
     pub(crate) fn forget(&mut self, session: u32) {
         self.migrations.remove(session);
+        self.migrations.unsorted.remove(&session);
         self.absences.ended.extend(self.absences.all.remove(&session));
+    }
+
+    /// Returns whether the queue was sorted until now.
+    pub(crate) fn note_unsorted(&mut self, session: u32) -> bool {
+        self.migrations.unsorted.insert(session)
+    }
+
+    pub(crate) fn is_unsorted(&self, session: u32) -> bool {
+        self.migrations.unsorted.contains(&session)
     }
 
     pub(crate) fn was_forwarded(&self, id: MessageId) -> bool {
@@ -216,6 +227,25 @@ impl Shard {
             }
         }
         forwards
+    }
+
+    /// A delivery has taken another way than those before it, perhaps a slower one.
+    fn note_moved_delivery(&mut self, session: u32) {
+        // After a crash the row still says that the client is connected, so a second crash would leave this delivery in doubt.
+        if self.takeover.note_unsorted(session)
+            && self.sessions[session].conn.is_none()
+            && !self.is_migrating(session)
+        {
+            self.rewrite_session_row(session);
+        }
+    }
+
+    /// Sorts a queue that has got moved deliveries. Returns whether rows have changed, which can be read after their sync.
+    fn sort_rows(&mut self, session: u32) -> bool {
+        let sent = self.sent_mark(session);
+        self.takeover.migrations.unsorted.remove(&session)
+            && self.journal.is_synced(self.sessions.last_deletion())
+            && sorting::sort(&mut self.journal, &mut self.sessions[session], sent)
     }
 
     fn record_to_forward(

@@ -69,12 +69,6 @@ impl Parkings {
         self.change(session, |it| it.handle_gone(node));
     }
 
-    /// No session waits for a node without a link.
-    pub(super) fn handle_link_lost(&mut self, node: NodeId) {
-        self.all.values_mut().for_each(|parking| parking.handle_gone(node));
-        self.changed.extend(self.all.keys());
-    }
-
     fn change(&mut self, session: u32, change: impl FnOnce(&mut Parking<Parked>)) {
         if let Some(parking) = self.all.get_mut(&session) {
             change(parking);
@@ -255,6 +249,7 @@ impl Shard {
     }
 
     fn queue_parked(&mut self, session: u32, record: DeliveryRecord, message: &Arc<Message>) {
+        self.note_moved_delivery(session);
         if (record.node, record.seq) != (message.id.node.0, message.id.seq) {
             return self.receive_delivery(session, 0, record, message);
         }

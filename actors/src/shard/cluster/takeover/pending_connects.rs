@@ -11,6 +11,7 @@ use outpost_mqtt::packet::{Connect, ReasonCode};
 use crate::ports::Identity;
 use crate::record::PartKind;
 use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::takeover::Takeover;
 use crate::shard::cluster::takeover::migrations::Asked;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
@@ -20,7 +21,7 @@ use crate::shard::{ConnId, LogLevel, Shard};
 /// newer ones more often; longer: clients that wait only five seconds give up and try again.
 pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
 
-/// The part of that time in which a CONNECT waits for the end of a handover, or for the first link to the heir after a start.
+/// The part of that time in which a CONNECT waits for the end of a handover, for a link to the heir, or for the claims on a new link.
 /// Shorter: more clients miss their sessions after a restart; longer: a node that starts without links serves them later.
 pub const DEFERRED_MS_MAX: u64 = 2_500;
 
@@ -36,7 +37,7 @@ pub(super) struct PendingConnects {
     answers: BTreeMap<String, Answer>,
     /// Sessions from this one on are still to be compared with the directory.
     pub(super) review_from: Option<usize>,
-    /// CONNECTs that have not claimed their sessions yet, because an heir is getting these.
+    /// CONNECTs that have not claimed their sessions yet. See [`Shard::is_out_of_reach`].
     deferred: BTreeMap<ByteString, Deferred>,
     /// Client ids that an heir has claimed, with the change of the cluster state that the other nodes must have first.
     pub(super) handovers: BTreeMap<String, u64>,
@@ -63,6 +64,15 @@ struct Waiting {
     identity: Identity,
     /// Nodes that may have parts of the session. Empty when the session is read from this node's disk.
     from: BTreeSet<NodeId>,
+    sorting: Sorting,
+}
+
+/// A CONNECT sorts the queue of its session once, so that a steady flow of forwarded messages cannot keep the client out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sorting {
+    NotBegun,
+    Reading,
+    Done,
 }
 
 /// An answer that waits until the parts that other nodes sent here have been forwarded.
@@ -73,7 +83,7 @@ struct Answer {
 }
 
 impl Shard {
-    /// Whether a CONNECT has to wait before it claims a session that was handed over. An earlier such CONNECT is closed.
+    /// Whether a CONNECT has to wait before it claims its session. An earlier such CONNECT is closed.
     pub(crate) fn must_defer(&mut self, conn: ConnId, client_id: &str, clean: bool) -> bool {
         if let Some(earlier) = self.takeover.pending.deferred.remove(client_id) {
             self.close(
@@ -83,16 +93,34 @@ impl Shard {
             );
         }
         let has_waited = self.connection(conn).is_some_and(Connection::awaits_session);
-        !clean && !has_waited && self.is_handed_over(client_id) && self.is_out_of_reach(client_id)
+        !clean && !has_waited && self.is_out_of_reach(client_id)
     }
 
-    /// Whether a session will be ready to move in a moment. The clients of a restarted node are back before its links are.
+    /// Whether a session may be ready to move in a moment. The clients of a restarted node are back before its links are, and a new
+    /// link brings the claims that this node has missed.
     fn is_out_of_reach(&self, client_id: &str) -> bool {
-        let is_coming = |(owner, _)| {
-            let peer = self.peers.get(owner);
-            peer.is_some_and(|peer| peer.is_up() || peer.link() == 0) && !self.has_claims_of(owner)
+        let me = self.config.node;
+        let is_unheard = |node: NodeId| self.peers.contains(node) && !self.has_claims_of(node);
+        let Some((owner, claim)) = self.session_claim(client_id) else {
+            return self.is_catching_up()
+                && self.sessions.of_client(client_id).is_none()
+                && !self.is_local_client(client_id);
         };
-        self.session_claim(client_id).is_some_and(is_coming) || self.is_being_handed_over(client_id)
+        let is_on_its_way =
+            |node: &NodeId| is_unheard(*node) && self.awaits_handover(client_id, *node);
+        self.is_handed_over(client_id)
+            && ((owner != me && is_unheard(owner))
+                || claim.from.iter().any(is_on_its_way)
+                || self.is_being_handed_over(client_id))
+    }
+
+    /// Whether a link that has just begun is still bringing the cluster state.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.peers.iter().any(|(node, peer)| self.has_new_link(peer) && !self.has_claims_of(node))
+    }
+
+    pub(super) fn has_new_link(&self, peer: &Peer) -> bool {
+        peer.is_up() && self.now.mono_ms < peer.linked_ms + DEFERRED_MS_MAX
     }
 
     pub(crate) fn defer_connect(
@@ -143,7 +171,7 @@ impl Shard {
         if is_overtaken {
             self.close(conn, ReasonCode::SessionTakenOver, "it has connected to another node");
         } else {
-            self.enter_again(conn, identity);
+            self.enter_again(conn, identity, false);
         }
     }
 
@@ -155,14 +183,16 @@ impl Shard {
         identity: Identity,
         from: BTreeSet<NodeId>,
     ) {
-        let has_waited = self.connection(conn).is_some_and(Connection::awaits_session);
-        let due_ms =
-            self.now.mono_ms + TAKEOVER_WAIT_MS_MAX - if has_waited { DEFERRED_MS_MAX } else { 0 };
+        let has_waited = self.connection(conn).filter(|connection| connection.awaits_session());
+        let waited_ms = has_waited.map_or(0, |connection| {
+            self.now.mono_ms.saturating_sub(connection.traffic().moments_ms().0)
+        });
+        let due_ms = self.now.mono_ms + TAKEOVER_WAIT_MS_MAX - waited_ms.min(DEFERRED_MS_MAX);
         let client_id = connect.client_id.clone();
         if !self.connections.await_session(conn, connect, due_ms) {
             return;
         }
-        let waiting = Waiting { conn, identity, from };
+        let waiting = Waiting { conn, identity, from, sorting: Sorting::NotBegun };
         if let Some(other) = self.takeover.pending.waiting.insert(client_id, waiting)
             && other.conn != conn
         {
@@ -192,13 +222,13 @@ impl Shard {
     /// Completes a CONNECT: its session is here, or will not come in time.
     pub(crate) fn complete_connect(&mut self, client_id: &str) {
         let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else { return };
-        self.enter_again(waiting.conn, waiting.identity);
+        self.enter_again(waiting.conn, waiting.identity, true);
     }
 
-    fn enter_again(&mut self, conn: ConnId, identity: Identity) {
+    fn enter_again(&mut self, conn: ConnId, identity: Identity, has_sorted: bool) {
         if let Some(connect) = self.connection_mut(conn).and_then(Connection::take_awaiting_connect)
         {
-            self.enter(conn, connect, identity);
+            self.enter(conn, connect, identity, has_sorted);
             self.run_cells();
             self.resume(conn);
         }
@@ -224,12 +254,37 @@ impl Shard {
     /// Completes a CONNECT that waits for no node and not for the disk.
     pub(crate) fn admit_waiting(&mut self, client_id: &str) {
         let waiting = self.takeover.pending.waiting.get(client_id);
+        let session = self.sessions.of_client(client_id);
         let has_all_answers = waiting.is_some_and(|waiting| waiting.from.is_empty());
-        if has_all_answers
-            && !self.sessions.of_client(client_id).is_some_and(|session| self.is_migrating(session))
-        {
+        let is_ready = |session| !self.is_migrating(session) && self.sort_queue(session, client_id);
+        if has_all_answers && session.is_none_or(is_ready) {
             self.complete_connect(client_id);
         }
+    }
+
+    /// Puts the moved messages of a session in order, before its CONNECT completes. False: the CONNECT waits for the disk.
+    fn sort_queue(&mut self, session: u32, client_id: &str) -> bool {
+        let (slot, Takeover { pending, migrations, .. }) =
+            (&self.sessions[session], &mut self.takeover);
+        let waiting = pending.waiting.get_mut(client_id).filter(|it| it.sorting != Sorting::Done);
+        let Some(waiting) =
+            waiting.filter(|_| migrations.unsorted.contains(&session) && slot.queued > 1)
+        else {
+            return true;
+        };
+        if waiting.sorting == Sorting::NotBegun && !self.journal.is_synced(slot.rows_mark) {
+            waiting.sorting = Sorting::Reading;
+        } else {
+            waiting.sorting = Sorting::Done;
+            if !self.sort_rows(session) {
+                return true;
+            }
+        }
+        let sent = self.sent_mark(session);
+        self.sessions[session].set_sent(sent);
+        let step = self.takeover.migrations.reopen(session);
+        self.journal.hold_for_reading(AfterSync::Arrive { session, step });
+        false
     }
 
     /// A CONNECT has waited for [`TAKEOVER_WAIT_MS_MAX`].
@@ -255,20 +310,8 @@ impl Shard {
         self.takeover.pending.deferred.retain(|_, deferred| deferred.conn != conn);
     }
 
-    /// The link to a node is down, so no CONNECT waits for that node any more.
+    /// The link to a node is down, so no answer waits for that node. A CONNECT waits on, because a new link may follow at once.
     pub(crate) fn stop_waiting_for(&mut self, node: NodeId) {
-        self.takeover.parkings.handle_link_lost(node);
-        let waiting = self.takeover.pending.waiting.iter();
-        let theirs: Vec<ByteString> = waiting
-            .filter(|(_, waiting)| waiting.from.contains(&node))
-            .map(|(id, _)| id.clone())
-            .collect();
-        for client_id in theirs {
-            self.stop_waiting_for_nodes(&client_id, [node; 2]);
-            if self.nodes_waited_for(&client_id).is_empty() {
-                self.complete_connect(&client_id); // later parts are added to the session
-            }
-        }
         for answer in self.takeover.pending.answers.values_mut() {
             answer.asked.remove(&node);
         }

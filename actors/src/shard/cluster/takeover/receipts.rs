@@ -2,7 +2,7 @@
 //!
 //! Publishers' nodes send each message to both nodes. The absent node passes its copies on when it returns, and the
 //! publishers' nodes do so when it is lost. [`Receipts`] show which of these copies the session has been given. They are
-//! on disk and move with the session. A session that moves between linked nodes needs none.
+//! on disk and move with the session. A session without QoS 2 that moves between linked nodes needs none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,7 +91,8 @@ pub(super) fn needs_receipt(record: &DeliveryRecord) -> bool {
 }
 
 impl Shard {
-    /// Begins the receipts of a session that expects parts, unless they can come at once.
+    /// Begins the receipts of a session that expects parts, if these may be late. With QoS 2 it always has receipts,
+    /// because a crash loses the ids in memory.
     pub(super) fn keep_receipts_if_delayed(&mut self, session: u32) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         let claim = self.session_claim(&slot.client_id).filter(|(owner, _)| *owner == me);
@@ -104,6 +105,7 @@ impl Shard {
         };
         // An earlier node forwards messages until every node has confirmed the move.
         let is_delayed = self.takeover.absences.all.contains_key(&session)
+            || self.has_qos_2(session)
             || expected.iter().any(is_late)
             || !self.peers.iter().all(|(_, peer)| Peer::is_up(peer));
         if is_delayed && !expected.is_empty() {
@@ -116,12 +118,10 @@ impl Shard {
     pub(crate) fn keep_receipts_if_cut(&mut self, session: u32) {
         let slot = &self.sessions[session];
         let unheard = || self.peers.ids().filter(|node| !self.has_claims_of(*node));
-        let is_of_qos_2 =
-            |cell| self.subscription_of(cell).is_some_and(|(it, _)| it.qos == QoS::ExactlyOnce);
         if slot.durable
             && unheard().next().is_some()
             && !self.is_local_client(&slot.client_id)
-            && slot.subscriptions.iter().any(|(_, cell)| is_of_qos_2(*cell))
+            && self.has_qos_2(session)
         {
             let unheard: Vec<NodeId> = unheard().collect();
             let is_new = !self.takeover.absences.all.contains_key(&session);
@@ -131,6 +131,13 @@ impl Shard {
                 self.write_absence(session);
             }
         }
+    }
+
+    fn has_qos_2(&self, session: u32) -> bool {
+        let mut all = self.sessions[session].subscriptions.iter();
+        all.any(|(_, cell)| {
+            self.subscription_of(*cell).is_some_and(|(it, _)| it.qos == QoS::ExactlyOnce)
+        })
     }
 
     /// Whether a peer has sent all its cluster state over the present link.
