@@ -39,6 +39,8 @@ pub enum Event {
     /// Call [`crate::ports::Gate::ask_access`], then [`super::Shard::access_answered`].
     AskAccess(ConnId, Box<AccessQuestion>),
     Peer(NodeId, PeerFrame),
+    /// Close the link to this peer, for this reason.
+    PeerFailed(NodeId, String),
     /// The store has turned out to be an older copy of itself, and has this new id. Pass the id to the shadow hub, then close
     /// the links to all peers: new links begin with the new id.
     Renewed(u64),

@@ -415,11 +415,13 @@ impl Shard {
         let mut due = Vec::new();
         self.connections.poll_deadlines(now.mono_ms, &mut due);
         for index in due.drain(..) {
-            self.connection_timeout(index);
+            if let Some(conn) = self.connections.at(index) {
+                self.guard_sender(conn, |shard| shard.connection_timeout(conn));
+            }
         }
         self.sessions.poll_expired(now.mono_ms, &mut due);
         for index in due.drain(..) {
-            self.session_timeout(index);
+            self.guard_effect(index, |shard| shard.session_timeout(index));
             self.run_cells(); // a mailbox is not made for the wills of thousands
         }
         self.scheduler.poll_restarts(now.mono_ms, &mut due);

@@ -228,6 +228,24 @@ fn a_channel_panic_loses_no_message_of_a_peer() {
 }
 
 #[test]
+fn a_panic_in_an_event_that_has_waited_for_room_costs_its_link_and_no_message() {
+    let mut world = World::refusing(2, |config| config.queue_messages_max = 1);
+    world.mesh();
+    let receiver = world.connect_to(0, v5("r"));
+    world.subscribe(receiver, "t", 1);
+    let sender = world.connect_to(1, v5("s"));
+    world.publish(sender, publish("t", "first", 1, 1));
+    world.publish(sender, publish("t", "second", 1, 2));
+    world.sync();
+    world.set_probe(0, fault("link", node_id(1).to_string().leak(), 1).0);
+    assert_eq!(world.drain(receiver), ["first"]);
+    assert!(world.logs.iter().any(|line| line.contains("handling panicked: planned fault")));
+    world.unlink(0, 1);
+    world.link(0, 1);
+    assert_eq!(world.drain(receiver), ["second"]);
+}
+
+#[test]
 fn a_panic_in_a_frame_costs_its_link_and_no_message() {
     let mut world = cluster(3);
     let receiver = world.connect_to(0, v5("r"));

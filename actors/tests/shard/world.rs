@@ -534,7 +534,7 @@ impl World {
                 self.nodes[node].shard.stepped(conn, method, step, self.now);
             }
             Event::Renewed(_) => drop(self.links.ends.insert(node)),
-            Event::Log(_, text) => self.logs.push(text),
+            Event::Log(_, text) | Event::PeerFailed(_, text) => self.logs.push(text),
             Event::Audit(incident) => self.audits.push(*incident),
             Event::ClockCorrected => self.corrected.push(node),
             _ => {}

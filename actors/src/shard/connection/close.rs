@@ -18,9 +18,8 @@ impl Shard {
     }
 
     /// A deadline has passed: nothing came from the client for too long.
-    pub(crate) fn connection_timeout(&mut self, index: u32) {
-        let Some(connection) = self.connections.slots.get(index as usize) else { return };
-        let conn = ConnId { index, generation: connection.generation };
+    pub(crate) fn connection_timeout(&mut self, conn: ConnId) {
+        let Some(connection) = self.connection(conn) else { return };
         match connection.phase {
             Phase::Open(_) if connection.is_admission_over(self.now.mono_ms) => {
                 let text = "the client's admission has ended";
@@ -30,7 +29,7 @@ impl Shard {
             // The CONNACK waits for a disk that is behind and may still fail. The keep alive has not begun.
             Phase::Open(_) if self.journal.is_busy() && !connection.welcomed => {
                 let due_ms = self.now.mono_ms + self.config.connect_timeout_ms;
-                self.connections.deadlines.set(index, due_ms);
+                self.connections.deadlines.set(conn.index, due_ms);
             }
             // The disk is behind, so that its packets are not read.
             Phase::Open(_) if self.journal.is_busy() => self.touch(conn),

@@ -128,6 +128,11 @@ impl Connections {
         true
     }
 
+    /// The connection that a timer names.
+    pub(crate) fn at(&self, index: u32) -> Option<ConnId> {
+        Some(ConnId::new(index, self.slots.get(index as usize)?.generation))
+    }
+
     pub(crate) fn poll_flush(&mut self) -> Option<ConnId> {
         self.flushes.pop_front()
     }

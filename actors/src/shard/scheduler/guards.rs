@@ -2,9 +2,9 @@
 //!
 //! | work | fails |
 //! |---|---|
-//! | an effect of a session, or the fast path of its packets | that session |
+//! | an effect or a timer of a session, or the fast path of its packets | that session |
 //! | the fast path writes a message for a recipient | the recipient's session |
-//! | a frame of a peer | that link |
+//! | a frame of a peer, also after a wait for room | that link |
 //!
 //! Half a change must not reach the disk. So a panic behind the first row of such a step restarts the whole shard from the
 //! disk. The guards do no work unless there is a panic.
@@ -52,11 +52,11 @@ impl Shard {
 
     /// Runs the handling of a peer's frame. The link ends at once after a panic, because a later event would move the cursor
     /// past the failed one.
-    pub(crate) fn guard_link(
+    pub(crate) fn guard_link<T>(
         &mut self,
         (peer, now): (NodeId, Now),
-        step: impl FnOnce(&mut Self) -> Result<(), String>,
-    ) -> Result<(), String> {
+        step: impl FnOnce(&mut Self) -> Result<T, String>,
+    ) -> Result<T, String> {
         let probe = self.scheduler.probe.clone().map(|probe| (probe, self.peers.name(peer)));
         let done = self.guard(|shard| {
             probe.inspect(|(probe, name)| probe("link", name));

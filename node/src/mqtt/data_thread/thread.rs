@@ -332,6 +332,7 @@ impl DataThread {
             Event::Traced(trace, record) => self.ports.traced(trace, Some(&record)),
             Event::TraceEnded(trace) => self.ports.traced(trace, None),
             Event::Audit(incident) => self.ports.audit(&incident),
+            Event::PeerFailed(peer, why) => self.ports.peer_failed(peer, &why),
             Event::ClockCorrected => self.ports.clock_corrected(),
             Event::Forgotten(node) => self.ports.forgotten(node),
             Event::DrainChanged => self.ports.drain_changed(),

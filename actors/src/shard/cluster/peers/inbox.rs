@@ -8,9 +8,9 @@ use outpost_membership::{EventTarget, PeerFrame};
 use outpost_model::{Message, NodeId, QoS, TopicFilter, topic};
 
 use crate::channel::Source;
-use crate::shard::Shard;
 use crate::shard::cluster::peers::links::{PEER_WINDOW, STALLED_BYTES_MAX};
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::{Event, Shard};
 
 /// An event that came from a peer.
 #[derive(Debug, Clone)]
@@ -126,7 +126,7 @@ impl Shard {
         let stalled = stalled.map(|(id, _)| id).chain(self.peers.leaves.stalled.iter().copied());
         for id in stalled.collect::<Vec<NodeId>>() {
             for is_ahead in [true, false] {
-                while self.retry_first(id, is_ahead).is_some() {
+                while self.retry_guarded(id, is_ahead) {
                     self.settle();
                 }
             }
@@ -161,6 +161,17 @@ impl Shard {
 
     fn incoming(&mut self, id: NodeId, is_ahead: bool) -> Option<&mut Incoming> {
         Some(self.peers.all.get_mut(&id)?.inbox.lane(is_ahead))
+    }
+
+    fn retry_guarded(&mut self, id: NodeId, is_ahead: bool) -> bool {
+        if self.incoming(id, is_ahead).is_none_or(|lane| lane.stalled.is_empty()) {
+            return false;
+        }
+        let retry = |shard: &mut Self| Ok(shard.retry_first(id, is_ahead).is_some());
+        self.guard_link((id, self.wall_now()), retry).unwrap_or_else(|why| {
+            self.events.push_back(Event::PeerFailed(id, why));
+            false
+        })
     }
 
     /// Returns the first stalled event of a lane, if it could be handled now.

@@ -111,6 +111,7 @@ impl Shard {
         self.end_stranded(id);
         if is_new {
             self.assign_packet_ids();
+            self.keep_receipts_if_alone();
             self.answer_owners(); // its claims may have come through another node
         }
     }
