@@ -153,6 +153,20 @@ fn a_command_waits_for_an_absent_site_until_it_expires() {
 }
 
 #[test]
+fn a_subscriber_of_qos_0_gets_no_message_that_has_expired_at_a_leaf() {
+    let mut world = fleet(|_| {});
+    let reader = subscriber(&mut world, HUB, "a/#", 0);
+    world.unlink(HUB, A);
+    for (payload, expiry_s) in [("stale", 5), ("fresh", 500)] {
+        send(&mut world, A, Publish { expiry_s: Some(expiry_s), ..publish("a/t", payload, 1, 1) });
+    }
+    world.skip(20_000);
+    world.relink(A, &[HUB]);
+    assert_eq!(world.drain(reader), ["fresh"]);
+    assert_eq!(world.shard(HUB).ledger().dropped[DropReason::Expired as usize], 1);
+}
+
+#[test]
 fn a_broadcast_of_a_member_is_stored_once_for_all_leaves() {
     let mut world = fleet(|_| {});
     let readers = [A, B].map(|leaf| subscriber(&mut world, leaf, "all/#", 1));

@@ -158,6 +158,29 @@ fn retained_messages_of_the_lost_time_return_from_peers() {
 }
 
 #[test]
+fn a_node_on_the_disk_of_another_keeps_the_retained_messages_of_its_own_name() {
+    let mut world = World::with(3, |_| {});
+    world.mesh();
+    world.unlink(1, 2);
+    world.unlink(1, 0);
+    for (node, topic) in [(1, "before"), (2, "between"), (1, "after")] {
+        let sender = world.connect_to(node, fleeting(topic));
+        world.publish(sender, retained(topic, topic, 1, 1));
+        world.drain(sender);
+        world.pass(1_000);
+    }
+    let backup = world.back_up(1);
+    world.restart_alone(2, |world| world.copy(2, backup));
+    world.mesh();
+    for node in 0..3 {
+        assert!(
+            world.shard(node).retained_message("between", world.now()).is_some(),
+            "node {node}"
+        );
+    }
+}
+
+#[test]
 fn a_restored_peer_gets_later_messages_and_its_own_arrive() {
     let Story { mut world, .. } = begin(5, 0, 2);
     let receiver = world.connect_to(0, v5("r0"));

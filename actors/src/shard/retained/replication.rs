@@ -42,10 +42,7 @@ impl Shard {
         self.observe_stamp(entry.stamp)?;
         let (topic, entry) = from_wire(entry);
         if self.was_removed_by_mistake(&entry, self.retained.map.entry(&*topic)) {
-            let hlc = self.new_stamp();
-            self.retained.own.note(hlc);
-            self.restamp_retained(&topic, hlc);
-            self.write_retained_floor();
+            self.write_again(&topic);
         }
         if self.is_late(&topic, &entry) {
             if entry.value.is_some() {
@@ -71,7 +68,11 @@ impl Shard {
             if self.peers.has_leaf_links() {
                 self.prefer_later_write(&topic, &entry, mark);
             }
+            let is_out_of_order = self.is_behind_own_writes(&topic, &entry);
             self.merge_from_peer(&topic, entry.clone(), mark);
+            if is_out_of_order {
+                self.write_again(&topic);
+            }
         }
         let Some(peer) = self.peers.get_mut(id) else { return Ok(()) };
         if peer.retained_mut().record_seen(id, feed_seq, &entry) {
@@ -79,6 +80,28 @@ impl Shard {
             self.write_peer(id);
         }
         Ok(())
+    }
+
+    /// Gives an entry of this node a new stamp.
+    fn write_again(&mut self, topic: &Arc<str>) {
+        let hlc = self.new_stamp();
+        self.retained.own.note(hlc);
+        self.restamp_retained(topic, hlc);
+        self.write_retained_floor();
+    }
+
+    /// Whether a peer has corrected the wrong stamp of an entry of this node, to a time before later writes of this node. Passed on
+    /// behind these writes, the entry would count as removed at a node that lacks it.
+    fn is_behind_own_writes(&self, topic: &str, entry: &LwwEntry<Kept>) -> bool {
+        let (own, stamp) = (self.config.node, entry.stamp);
+        entry.value.is_some()
+            && stamp.node == own
+            && self.retained_stamp(topic).is_some_and(|here| here.node == own && here < stamp)
+            && self
+                .retained
+                .own
+                .span
+                .is_some_and(|(first, last)| (first..last).contains(&stamp.hlc))
     }
 
     /// Handles a frame that goes with a peer's changes or events.

@@ -236,7 +236,10 @@ impl Shard {
             return false;
         }
         let key = (connection.version(), retain, message.expiry_left_s(self.now.wall_ms));
-        let Some(head) = self.router.last_frame.get(message, key) else { return false };
+        let Some(head) = self.router.last_frame.get(message, key).filter(|_| key.2 != Some(0))
+        else {
+            return false;
+        };
         let bytes = message.payload.len();
         if !connection.takes_packet(head.len() + bytes) {
             return false;
@@ -259,6 +262,13 @@ impl Shard {
         let conn = self.sessions.get(session).and_then(|s| s.conn);
         match conn.filter(|conn| self.connection(*conn).is_some_and(Connection::is_welcomed)) {
             None => self.drop_message(session, DropReason::Offline, outgoing.message),
+            // It has waited in the outbox of another node. An interval of 0 allows a delivery at once.
+            Some(_)
+                if outgoing.message.expiry_s > Some(0)
+                    && outgoing.message.expiry_left_s(self.now.wall_ms) == Some(0) =>
+            {
+                self.drop_message(session, DropReason::Expired, outgoing.message);
+            }
             Some(_) if self.is_asked(session) => {
                 self.judge_delivery(session, outgoing.to_delivery(0, None), None, false);
             }

@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use outpost_membership::{Hello, PeerFrame, PreviousStore};
+use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwEntry, LwwPeer, MessageId, NodeId};
 use outpost_store::{ReadError, Space};
 
@@ -208,6 +209,9 @@ impl Shard {
         if !self.has_new_name() {
             return;
         }
+        // What this node wrote under its name is at the peers, and must not count as removed here.
+        self.retained.set_own_span(None);
+        self.write_retained_floor();
         for peer in self.peers.all.values_mut() {
             let PeerRecord { acked, contact, withdrawn, .. } = peer.record;
             peer.record = PeerRecord { acked, contact, withdrawn, ..PeerRecord::default() };
@@ -545,7 +549,10 @@ impl Shard {
         let nothing =
             PeerRecord { store_id, acked, contact, withdrawn, met_after, ..PeerRecord::default() };
         let Some((known, earlier)) = self.peers.predecessor(peer) else { return nothing };
-        let own = |seen: Hlc| Some(seen.min(earlier.stamp).0).filter(|_| earlier.node == id);
+        // Stamps of a clock that was ahead are about to be corrected, perhaps to times before those that were seen here.
+        let is_right = earlier.stamp.ms() <= self.wall_now().wall_ms.saturating_add(SKEW_LIMIT_MS);
+        let own =
+            |seen: Hlc| Some(seen.min(earlier.stamp).0).filter(|_| earlier.node == id && is_right);
         PeerRecord {
             events_seen: known.record.events_seen.min(earlier.events),
             retained_own: own(known.retained.seen_own()),

@@ -133,6 +133,16 @@ impl Shard {
         }
     }
 
+    /// A new node has served clients before its first link. Their sessions may be at any member.
+    pub(crate) fn keep_receipts_if_alone(&mut self) {
+        if self.peers.ids().nth(1).is_none() {
+            let connected = self.sessions.iter().filter(|(_, slot)| slot.conn.is_some());
+            for session in connected.map(|(session, _)| session).collect::<Vec<_>>() {
+                self.keep_receipts_if_cut(session);
+            }
+        }
+    }
+
     fn has_qos_2(&self, session: u32) -> bool {
         let mut all = self.sessions[session].subscriptions.iter();
         all.any(|(_, cell)| {

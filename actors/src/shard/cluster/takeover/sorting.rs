@@ -1,8 +1,9 @@
 //! Sorts the rows of a queue by [`outpost_membership::order`], before a client or another node gets them.
 
 use bytes::Bytes;
-use outpost_membership::{TopicId, order};
-use outpost_model::{MessageId, NodeId, QoS};
+use outpost_membership::TopicId;
+use outpost_membership::order::{self, Queued};
+use outpost_model::{Message, MessageId, NodeId, QoS};
 use outpost_mqtt::window::{SendProgress, SentMark};
 use outpost_store::{Space, Store};
 
@@ -34,13 +35,15 @@ pub(super) fn sort(
     let store = journal.shared_store();
     let rows = unsent_rows(&*store, slot.number, sent);
     // Most queues are in order, and the bodies with their topics need not be read.
-    let by_node: Vec<_> = rows.iter().map(|row| row.origin.map(|id| (id, TopicId(0)))).collect();
+    let by_id = |id| Queued { id, topic: TopicId(0), accepted_ms: 0 };
+    let by_node: Vec<_> = rows.iter().map(|row| row.origin.map(by_id)).collect();
     if order::sorted(&by_node).is_sorted() {
         return false;
     }
     let with_topic = |row: &Row| {
         let body = store.get(Space::Messages, &row.body.to_bytes()).ok()??;
-        Some((row.origin?, TopicId::of(&record::decode_message_row(&body).ok()?.topic)))
+        let Message { topic, accepted_wall_ms, .. } = record::decode_message_row(&body).ok()?;
+        Some(Queued { id: row.origin?, topic: TopicId::of(&topic), accepted_ms: accepted_wall_ms })
     };
     let order = order::sorted(&rows.iter().map(with_topic).collect::<Vec<_>>());
     for (place, from) in order.iter().enumerate().filter(|(place, from)| place != *from) {
