@@ -55,6 +55,12 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// Whether a fault strikes a member, or a link between members. The faults of leaves do not disturb a move.
+    pub fn is_among_members(&self, fault: Fault) -> bool {
+        let to = fault.path().and_then(|path| path.to);
+        [fault.node()].into_iter().chain(to).all(|node| self.hub(node).is_none())
+    }
+
     /// The nodes that store a message between two nodes, with both ends.
     pub fn route(&self, from: NodeIndex, to: NodeIndex) -> Vec<NodeIndex> {
         if from == to {

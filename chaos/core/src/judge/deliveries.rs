@@ -57,12 +57,19 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     }
 }
 
+/// The numbers of the messages that went to another node than the message before.
+fn node_changes(stream: &Stream) -> Vec<u32> {
+    let pairs = stream.sent.windows(2).zip(1..);
+    pairs.filter(|(pair, _)| pair[0].node != pair[1].node).map(|(_, number)| number).collect()
+}
+
 impl Flow<'_> {
     fn check(&mut self, verdict: &mut Verdict, drops: &mut Drops) {
         let (case, stream) = (self.case, self.stream);
         let is_persistent = case.record.clients[self.client].is_persistent;
         self.arrived = vec![None; stream.sent.len()];
         let (mut repeated, mut late, mut highest) = (Vec::new(), Vec::new(), None);
+        let changes = node_changes(stream);
         for arrival in self.arrivals.iter().filter(|it| it.number != REMOVED) {
             let Some(first) = self.arrived.get_mut(arrival.number as usize) else { continue };
             let sent = &stream.sent[arrival.number as usize];
@@ -70,6 +77,7 @@ impl Flow<'_> {
             first.get_or_insert(arrival.at);
             let is_late = highest.is_some_and(|highest| arrival.number < highest);
             highest = highest.max(Some(arrival.number));
+            let next_change = changes.get(changes.partition_point(|it| *it <= arrival.number));
             if arrival.is_retained_copy || sent.at < case.record.began {
                 continue;
             }
@@ -96,7 +104,11 @@ impl Flow<'_> {
                 }
                 _ => continue,
             };
-            let excuse = self.excuse_lateness(arrival.number, arrival.at);
+            // Only a message of the publisher's next node may overtake.
+            let has_moved = next_change.is_some_and(|next| {
+                stream.sent[*next as usize].at <= arrival.at && (!is_late || highest >= Some(*next))
+            });
+            let excuse = self.excuse_lateness(sent, arrival.at, has_moved);
             if check == Check::Order {
                 verdict.cover(check, roams, excuse);
             }
@@ -148,20 +160,21 @@ impl Flow<'_> {
         {
             return Some(Excuse::KilledInExchange);
         }
-        if !parties.iter().any(|client| case.has_moved(*client, sent.at, again)) {
+        // A second node accepts a message only if the publisher sends it again.
+        let is_doubled = self.was_sent_again(sent) && case.has_moved(parties[1], sent.at, again);
+        if !is_doubled && !case.has_moved(self.client, sent.at, again) {
             return None;
         }
-        let is_member = |fault: Fault| case.hub(fault.node()).is_none();
+        let is_member = |fault: Fault| case.is_among_members(fault);
         if case.during(from, again, &|it| {
             is_member(it) && matches!(it, Fault::Kill { .. } | Fault::LoseDisk { .. })
         }) {
             return Some(Excuse::KilledInExchange);
         }
         let cuts = |it: Fault| match it {
-            Fault::Partition { path } | Fault::Loss { path, .. } => {
-                is_member(it) && path.to.is_none_or(|to| case.hub(to).is_none())
-            }
-            Fault::Pause { .. }
+            Fault::Partition { .. }
+            | Fault::Loss { .. }
+            | Fault::Pause { .. }
             | Fault::Readdress { .. }
             | Fault::Clock { .. }
             | Fault::FullDisk { .. }
@@ -188,8 +201,12 @@ impl Flow<'_> {
         is_back_early.then_some(Excuse::BackBeforeLink)
     }
 
-    fn excuse_lateness(&self, number: u32, arrived: Micros) -> Option<Excuse> {
-        let (sent, later) = self.stream.sent[number as usize..].split_first()?;
+    fn excuse_lateness(
+        &self,
+        sent: &Sent,
+        arrived: Micros,
+        publisher_moved: bool,
+    ) -> Option<Excuse> {
         let (case, node) = (self.case, self.case.record.clients[self.client].node);
         let sender = sent.client as usize;
         if self.stream.kind == Kind::Presence {
@@ -200,12 +217,13 @@ impl Flow<'_> {
             };
             return case.were_apart(&nodes, sent.at, arrived).then_some(Excuse::LateRetained);
         }
-        let mut sent_meanwhile = later.iter().take_while(|it| it.at <= arrived);
-        if sent_meanwhile.any(|it| it.node != sent.node) {
+        if publisher_moved {
             return Some(Excuse::PublisherMoved);
         }
         // Planned work keeps the order.
-        let is_accident = |it: Fault| !matches!(it, Fault::Restart { .. } | Fault::Drain { .. });
+        let is_accident = |it: Fault| {
+            !matches!(it, Fault::Restart { .. } | Fault::Drain { .. }) && case.is_among_members(it)
+        };
         let open_since = case.open_move(self.client, sent.at);
         let from = open_since.unwrap_or(sent.at).saturating_sub(RELINK);
         if (open_since.is_some() || case.has_moved(self.client, sent.at, arrived))
