@@ -40,8 +40,8 @@ struct Arguments {
     /// Judge the health of devices that die, sleep and lose messages, and print its figures.
     #[arg(long, conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "nodes", "mutant"])]
     fleet: bool,
-    /// Run three members with leaves, of which one may be stolen.
-    #[arg(long, conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "fleet", "nodes"])]
+    /// Add leaves, of which one may be stolen.
+    #[arg(long, conflicts_with_all = ["relay", "rules", "fleet", "nodes"])]
     leaves: bool,
     /// Measure one hub with 10 leaves and with this many.
     #[arg(long, value_name = "LEAVES", requires = "leaves", conflicts_with = "mutant", value_parser = clap::value_parser!(u16).range(10..10_000))]

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use bytestring::ByteString;
 use outpost_model::QoS;
 use outpost_mqtt::codec::{Decoder, encode};
 use outpost_mqtt::packet::{
@@ -172,7 +171,7 @@ impl Client {
             will,
             session_expiry_s: (five && self.profile.durable).then_some(86_400),
             receive_max: five.then_some(20),
-            ..Connect::new(self.profile.version, self.client_id.unwrap_or(&self.name()))
+            ..Connect::new(self.profile.version, &self.name())
         };
         self.encode(&Packet::Connect(Box::new(connect)))
     }
@@ -262,8 +261,9 @@ impl Client {
         out
     }
 
-    fn name(&self) -> ByteString {
-        format!("client-{}", self.profile.index).into()
+    /// The client id.
+    pub fn name(&self) -> String {
+        self.client_id.map_or_else(|| format!("client-{}", self.profile.index), str::to_owned)
     }
 
     fn encode(&self, packet: &Packet) -> Vec<u8> {
@@ -462,7 +462,7 @@ impl Client {
             _ => false,
         };
         if publish.topic.ends_with("/update/accepted") {
-            history.shadow_accepted(&publish.payload);
+            history.shadow_accepted(&publish.topic, &publish.payload);
         }
         if self.profile.role == Role::Watcher {
             history.seen.push(Seen {

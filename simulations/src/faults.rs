@@ -12,7 +12,7 @@ use crate::world::{Happening, Undo, World};
 
 /// Largest wall clock error. Two nodes then differ by less than the minute at which stamps are
 /// refused.
-const WALL_OFF_MS: u64 = 25_000;
+pub(crate) const WALL_OFF_MS: u64 = 25_000;
 /// Range by which a clock is ahead at boot.
 const AHEAD_MS: (u64, u64) = (3 * 60_000, 100 * 3_600_000);
 
@@ -110,6 +110,12 @@ impl Faults {
 
     pub fn spare_clocks(&mut self) {
         self.keep_kinds(|kind| !matches!(kind, Kind::ClockJump | Kind::ClockAhead));
+    }
+
+    /// Leaves have faults of their own, and their judges need members with right clocks.
+    pub fn make_room_for_leaves(&mut self) {
+        self.spare_clocks();
+        (self.pause, self.ends) = (2 * self.pause, self.ends + 2 * SECOND);
     }
 
     fn keep_kinds(&mut self, keeps: impl Fn(Kind) -> bool) {
@@ -241,7 +247,7 @@ impl World {
             Undo::ClockAhead => self.set_clock_right(index),
             Undo::SlowClient => {
                 self.nodes.iter_mut().for_each(|node| node.set_slow(index, false));
-                (0..self.topology.nodes).for_each(|node| self.plan_turn(node));
+                (0..self.nodes.len()).for_each(|node| self.plan_turn(node));
             }
         }
     }
@@ -270,7 +276,12 @@ impl World {
     }
 
     fn set_clock_right(&mut self, node: usize) {
-        let Some(right_ms) = self.faults.clocks_ahead.remove(&node) else { return };
+        if let Some(right_ms) = self.faults.clocks_ahead.remove(&node) {
+            self.set_clock(node, right_ms);
+        }
+    }
+
+    pub(crate) fn set_clock(&mut self, node: usize, right_ms: i64) {
         let at = self.clock.now();
         self.history.step(at, &[31, node as u64], || format!("clock of node {node} is set right"));
         self.nodes[node].wall_offset_ms = right_ms;
@@ -286,10 +297,11 @@ impl World {
         self.faults.crash_at_ack.clear();
         self.faults.slow_disks.clear();
         self.faults.tight_disks.clear();
-        for node in 0..self.topology.nodes {
+        self.heal_leaves();
+        for node in 0..self.nodes.len() {
             self.nodes[node].disk.be_tight(false);
             self.set_clock_right(node);
-            for other in 0..self.topology.nodes {
+            for other in self.topology.peers_of(node) {
                 self.network.direction(node, other).blocked_until = at;
             }
             self.start(node);
@@ -338,16 +350,18 @@ impl World {
         self.handle_process_end(node, false);
     }
 
-    fn handle_process_end(&mut self, node: usize, is_crash: bool) {
+    pub(crate) fn handle_process_end(&mut self, node: usize, is_crash: bool) {
         let at = self.clock.now();
-        self.history.calm.disturb(at, at);
-        self.history.stable_since = at; // a waiting client may get its CONNACK before the next tick
+        if self.is_member(node) {
+            self.history.calm.disturb(at, at);
+            self.history.stable_since = at; // a waiting client may get its CONNACK before the next tick
+        }
         self.note_process_ended(node);
         self.interest_pending.retain(|key| key.0 != node);
         for lost in self.wills_unsynced.extract_if(.., |will| will.node == node) {
             self.wills_off.remove(&lost.will);
         }
-        for other in (0..self.topology.nodes).filter(|other| *other != node) {
+        for other in self.topology.peers_of(node) {
             self.break_link(node, other);
             self.network.direction(node, other).sender = crate::network::End::Down;
         }

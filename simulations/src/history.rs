@@ -83,19 +83,6 @@ impl Published {
     pub fn reached_only(&self) -> Option<usize> {
         self.reached.first().copied().filter(|_| self.reached.len() == 1)
     }
-
-    /// Whether every node that may have accepted the message already had the subscription.
-    pub fn is_after_propagation_of(&self, subscription: &Subscribed) -> bool {
-        let acked = self.acked.unwrap_or(Micros::MAX);
-        self.transmissions.iter().filter(|transmission| transmission.at <= acked).all(
-            |transmission| {
-                subscription
-                    .stored_since
-                    .get(&transmission.node)
-                    .is_some_and(|since| *since < transmission.at)
-            },
-        )
-    }
 }
 
 /// A message a client handed to its application.
@@ -182,6 +169,10 @@ pub struct History {
     pub moved: BTreeMap<(usize, usize), Moved>,
     /// When a message first reached a node as an ordinary event: (number, node).
     pub came_directly: BTreeMap<(usize, usize), Micros>,
+    /// The events that a node has not acknowledged yet, with their message numbers: (sender, receiver, event).
+    pub unconfirmed: BTreeMap<(usize, usize, u64), usize>,
+    /// When a node first confirmed that it has stored a message: (number, node).
+    pub confirmed: BTreeMap<(usize, usize), Micros>,
     /// When a client first got the PUBREL of a message: (client, number).
     pub released: BTreeMap<(usize, usize), Micros>,
     /// An operator stops and drains nodes. The next five records are used only then.
@@ -270,13 +261,13 @@ impl History {
     }
 
     /// A client received `accepted`, so the update must never be lost.
-    pub fn shadow_accepted(&mut self, json: &[u8]) {
+    pub fn shadow_accepted(&mut self, topic: &str, json: &[u8]) {
         let Ok(json) = serde_json::from_slice::<serde_json::Value>(json) else { return };
         for section in ["desired", "reported"] {
             let state = json["state"][section].as_object();
             for number in state.into_iter().flatten().filter_map(|(_, value)| value.as_u64()) {
                 if let Some(write) = self.shadow_writes.get_mut(&(number as usize)) {
-                    write.accepted = true;
+                    write.accepted |= topic.contains(&write.thing);
                 }
             }
         }

@@ -29,6 +29,7 @@ pub mod random;
 pub mod restoring;
 pub mod roaming;
 pub mod rules;
+mod stages;
 pub mod tally;
 pub mod topology;
 pub mod workload;
@@ -178,7 +179,8 @@ pub struct Options {
     /// Clients reach their shard through the queues of I/O threads. When off, this has no effect on a seed's run. It cannot
     /// be combined with `maintain`.
     pub queued: bool,
-    /// Three members with leaves, see [`leaves`]. Only `trace` and `mutant` apply to such a run.
+    /// Two or three [`leaves`] join the members. When off, this has no effect on a seed's run. It cannot be combined with `relay`,
+    /// `rules` or `queued`.
     pub leaves: bool,
     /// Overrides the number of nodes.
     pub nodes: Option<usize>,
@@ -220,13 +222,9 @@ pub struct Outcome {
 
 /// Runs one seed: breaks things, heals them, waits for rest, and checks.
 pub fn run(seed: u64, options: Options) -> Outcome {
-    let history = if options.leaves {
-        leaves::run(seed, options)
-    } else {
-        let mut world = World::new(seed, options);
-        world.run();
-        world.history
-    };
+    let mut world = World::new(seed, options);
+    world.run();
+    let history = world.history;
     Outcome {
         hash: history.hash(),
         steps: history.steps,

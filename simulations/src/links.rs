@@ -28,7 +28,7 @@ impl World {
     }
 
     pub(crate) fn node_of(&self, id: NodeId) -> Option<usize> {
-        self.nodes.iter().position(|node| node.id == id)
+        self.members().iter().position(|node| node.id == id).or_else(|| self.leaf_of(id))
     }
 
     // ---- nodes -------------------------------------------------------------------------------------------------
@@ -40,7 +40,12 @@ impl World {
             way.sender == End::Down && way.blocked_until <= at
         };
         let both_up = self.nodes[a].is_up() && self.nodes[b].is_up();
-        if both_up && self.link(a, b) == 0 && open(self, a, b) && open(self, b, a) {
+        if both_up
+            && self.link(a, b) == 0
+            && open(self, a, b)
+            && open(self, b, a)
+            && self.admit_leaf(a.max(b))
+        {
             let number = self.network.new_link();
             self.network.lose(a, b);
             self.pairs.insert(pair(a, b), number);
@@ -64,10 +69,13 @@ impl World {
             format!("node {node} has a link to {peer}")
         });
         self.network.direction(node, peer).sender = End::Up(number);
-        let (id, now) = (self.nodes[peer].id, self.now_at(node));
+        let id = self.nodes[peer].id;
         self.mesh_link(node, id, true);
-        self.nodes[node].peer(id, PeerState::Linked, now);
-        self.plan_turn(node);
+        if self.is_member(node.max(peer)) {
+            self.at(node, |node, now| node.peer(id, PeerState::Linked, now));
+        } else {
+            self.uplink_up(node, peer);
+        }
         for lane in 0..Lane::ALL.len() {
             for _ in 0..self.network.direction(peer, node).lanes[lane].frames.len() {
                 self.clock.after(1, Happening::Frame(peer, node, lane, number));
@@ -82,7 +90,9 @@ impl World {
             return;
         }
         self.pairs.insert(pair(a, b), 0);
-        self.history.calm.disturb(self.clock.now(), self.clock.now());
+        if self.is_member(a.max(b)) {
+            self.history.calm.disturb(self.clock.now(), self.clock.now());
+        }
         self.network.lose(a, b);
         for (node, peer) in [(a, b), (b, a)] {
             let delay = self.net_random.range(0, 300 * MS);
@@ -99,8 +109,8 @@ impl World {
         self.history.step(at, &[11, node as u64, peer as u64], || {
             format!("node {node} lost its link to {peer}")
         });
-        let (id, now) = (self.nodes[peer].id, self.now_at(node));
-        self.nodes[node].peer(id, PeerState::Down, now);
+        let id = self.nodes[peer].id;
+        self.call(node, |node, now| node.peer(id, PeerState::Down, now));
         self.mesh_link(node, id, false);
         self.plan_turn(node);
     }
@@ -116,6 +126,9 @@ impl World {
     }
 
     pub(crate) fn send_frame(&mut self, from: usize, peer: NodeId, frame: PeerFrame) {
+        if self.has_leaves() {
+            return self.send_encoded(from, peer, &frame);
+        }
         match &mut self.nodes[from].mesh {
             Some(mesh) => mesh.send(peer, &frame),
             None => self.transmit(from, peer, frame.lane().index(), Carried::Frame(frame)),
@@ -175,6 +188,7 @@ impl World {
         }
         match way.lanes[lane].frames.pop_front() {
             Some((_, Carried::Frame(frame))) => self.deliver(from, to, frame),
+            Some((_, Carried::Encoded(bytes))) => self.arrive_encoded(from, to, &bytes),
             Some((_, Carried::Bytes(bytes))) => {
                 self.read_mesh(to, self.nodes[from].id, lane, bytes)
             }
@@ -185,8 +199,13 @@ impl World {
     pub(crate) fn deliver(&mut self, from: usize, to: usize, mut frame: PeerFrame) {
         let (at, lane) = (self.clock.now(), frame.lane().index());
         self.history.step(at, &[12, from as u64, to as u64, lane as u64], || {
-            format!("{from} -> {to} {frame:?}")
+            format!("{from} -> {to} {}", crate::leaves::describe(&frame))
         });
+        let (id, now) = (self.nodes[from].id, self.now_at(to));
+        if self.is_stolen(from) || self.is_stolen(to) {
+            self.at(to, |node, now| node.frame(id, frame, now));
+            return;
+        }
         self.note_interest(to, from, &frame);
         if let PeerFrame::Shadow(bytes) = &frame {
             self.history.shadow_frame(to, at, bytes);
@@ -194,11 +213,13 @@ impl World {
         if let PeerFrame::Clock { ms, .. } = frame {
             self.note_clock(from, ms);
         }
-        let (id, now) = (self.nodes[from].id, self.now_at(to));
         if let (true, PeerFrame::Retained { entry, .. }) =
             (self.mutant(Mutant::RetainedByWallClock), &mut frame)
         {
             entry.stamp = outpost_model::Hlc::from_ms(now.wall_ms);
+        }
+        if self.options.restore {
+            self.history.note_confirmations((from, to), at, &frame);
         }
         if let PeerFrame::Event { message, target, .. }
         | PeerFrame::EventAhead { message, target, .. } = &mut frame
@@ -221,8 +242,7 @@ impl World {
                     Some(std::sync::Arc::new(EventTarget { groups, ..EventTarget::default() }));
             }
         }
-        self.nodes[to].frame(id, frame, now);
-        self.plan_turn(to);
+        self.at(to, |node, now| node.frame(id, frame, now));
     }
 
     /// Records the durable interest that a node receives from a peer.
@@ -382,8 +402,10 @@ impl World {
         let mut later = self.history.connections.range((link.0, link.1 + 1)..=(link.0, u64::MAX));
         let is_overtaken = later.any(|(_, connection)| connection.node == node);
         // A drain may have closed the connection in this very turn.
-        let is_open = calls_off.is_some() && self.nodes[node].is_connected(link.0, now);
-        if self.nodes[node].receive(link, bytes, now) && is_open && !is_overtaken {
+        let is_open =
+            calls_off.is_some() && self.nodes[node].is_connected(&self.clients[link.0].name(), now);
+        let is_read = self.call(node, |node, now| node.receive(link, bytes, now)) == Some(true);
+        if is_read && is_open && !is_overtaken {
             self.wills_off.extend(calls_off);
             self.wills_unsynced.extend(calls_off.map(|will| UnsyncedWill { node, will, syncs: 0 }));
         }
@@ -411,6 +433,7 @@ impl World {
             format!("client-{client} <- {}", text_of(bytes))
         });
         self.history.bytes(bytes);
+        self.watch_client(client, bytes);
         if self.clients[client].roaming.roams && !self.clients[client].has_answer() {
             self.note_sides(client);
         }

@@ -202,11 +202,11 @@ impl World {
         let has_circuits = |a: usize| {
             self.nodes[a].mesh.as_ref().is_none_or(|MeshNode { mesh, .. }| {
                 let mut far =
-                    self.nodes.iter().filter(|b| b.index != a && self.link(a, b.index) == 0);
+                    self.members().iter().filter(|b| b.index != a && self.link(a, b.index) == 0);
                 mesh.poll_timeout().is_none() && far.all(|b| mesh.circuit_to(b.id).is_some())
             })
         };
         self.topology.links.iter().all(|(a, b)| self.link(*a, *b) > 0)
-            && (0..self.nodes.len()).all(has_circuits)
+            && (0..self.topology.nodes).all(has_circuits)
     }
 }

@@ -4,7 +4,7 @@
 //! direction holds frames back. A break loses frames in transit, and all that a side sends until it
 //! notices.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use outpost_membership::{Lane, PeerFrame};
@@ -14,6 +14,8 @@ use crate::clock::Micros;
 #[derive(Debug)]
 pub enum Carried {
     Frame(PeerFrame),
+    /// One frame, in runs with leaves.
+    Encoded(Bytes),
     /// One write, in runs with relays.
     Bytes(Bytes),
 }
@@ -45,21 +47,15 @@ pub struct Direction {
 }
 
 /// All directions, by sender and receiver.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Network {
-    directions: Vec<Direction>,
-    nodes: usize,
+    directions: BTreeMap<(usize, usize), Direction>,
     links: u64,
 }
 
 impl Network {
-    pub fn new(nodes: usize) -> Self {
-        let directions = (0..nodes * nodes).map(|_| Direction::default()).collect();
-        Self { directions, nodes, links: 0 }
-    }
-
     pub fn direction(&mut self, from: usize, to: usize) -> &mut Direction {
-        &mut self.directions[from * self.nodes + to]
+        self.directions.entry((from, to)).or_default()
     }
 
     pub fn new_link(&mut self) -> u64 {
@@ -75,10 +71,10 @@ impl Network {
     }
 
     pub fn is_blocked(&self, at: Micros) -> bool {
-        self.directions.iter().any(|direction| direction.blocked_until > at)
+        self.directions.values().any(|direction| direction.blocked_until > at)
     }
 
     pub fn is_quiet(&self) -> bool {
-        self.directions.iter().all(|d| d.lanes.iter().all(|lane| lane.frames.is_empty()))
+        self.directions.values().all(|d| d.lanes.iter().all(|lane| lane.frames.is_empty()))
     }
 }

@@ -5,26 +5,28 @@
 //!                            ▲  └─Shadow──▶ ShadowDriver ──rows──▶ disk … synced ──▶ publishes, frames, completions
 //! ```
 
+mod process;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use outpost_actors::ports::{OpenGate, Origin};
-use outpost_actors::shadow_driver::{Action, ShadowDriver};
-use outpost_actors::shard::{
-    ConnId, Event, LogLevel, Service, Shard, ShardConfig, ShardStats, Wait,
-};
+use outpost_actors::shadow_driver::ShadowDriver;
+use outpost_actors::shard::{ConnId, Shard, ShardConfig, ShardStats, Wait};
 use outpost_flow::QueueFull;
 use outpost_membership::PeerFrame;
 use outpost_model::{Hlc, NodeId, Now, TopicFilter};
-use outpost_shadow::{Event as HubEvent, Hub, HubConfig, Limits, PeerError, ShadowRows};
+use outpost_shadow::{Hub, HubConfig, Limits, ShadowRows};
 use outpost_store::{Lsn, Space, Store};
 
 use crate::Mutant;
 use crate::disk::Disk;
+use crate::leaves::Site;
 use crate::mesh::MeshNode;
 use crate::queued::Queued;
 use crate::rules::Rules;
+use process::{Conn, Process};
 
 /// A client's connection to a node, named by the client and its count of connections.
 pub type Link = (usize, u64);
@@ -35,8 +37,6 @@ const OUT_BYTES_MAX: usize = 16 * 1024;
 const QUEUE_MESSAGES_MAX: u32 = 60;
 /// Messages a peer may be owed: small, so that outboxes fill.
 const OUTBOX_MESSAGES_MAX: u64 = 80;
-/// Rounds of a turn; more means that shard and hub keep each other busy for ever.
-const ROUNDS_MAX: usize = 1_000;
 
 /// An effect for the world to carry out.
 #[derive(Debug)]
@@ -61,28 +61,6 @@ pub enum PeerState {
     Linked,
     Relayed,
     Down,
-}
-
-#[derive(Debug)]
-struct Conn {
-    link: Link,
-    /// Bytes the shard did not take yet.
-    input: Vec<u8>,
-    paused: bool,
-    /// The client does not read.
-    is_slow: bool,
-    closing: bool,
-    /// The client has closed it; noticed when all it sent is read.
-    ended: bool,
-}
-
-struct Process {
-    shard: Shard,
-    shadows: ShadowDriver,
-    conns: BTreeMap<ConnId, Conn>,
-    by_link: BTreeMap<Link, ConnId>,
-    /// In runs with I/O threads, which have all connections.
-    queued: Option<Queued>,
 }
 
 struct StoredRows(Arc<Disk>);
@@ -113,14 +91,16 @@ pub struct Node {
     pub(crate) tune: Option<fn(&mut ShardConfig, &mut Limits, u64)>,
     /// In runs with relays, while the node is up.
     pub(crate) mesh: Option<MeshNode>,
+    /// In runs with leaves.
+    pub(crate) site: Option<Site>,
     /// In runs with rules.
     pub(crate) rules: Option<Rules>,
     /// Its clients are served by I/O threads, and whether such a thread may stall now.
     pub(crate) has_io_threads: bool,
     pub(crate) may_stall: bool,
-    mutant: Option<Mutant>,
+    pub(crate) mutant: Option<Mutant>,
     process: Option<Process>,
-    wanted: VecDeque<Wanted>,
+    pub(crate) wanted: VecDeque<Wanted>,
 }
 
 impl Node {
@@ -140,6 +120,7 @@ impl Node {
             tune: None,
             mutant,
             mesh: None,
+            site: None,
             rules: None,
             has_io_threads: false,
             may_stall: false,
@@ -198,12 +179,14 @@ impl Node {
             by_link: BTreeMap::new(),
             queued,
         });
+        self.with_site(|site, node| site.start(node, now));
     }
 
     /// The power is cut.
     pub fn crash(&mut self, torn: Option<u64>) {
         (self.process, self.mesh) = (None, None);
         self.wanted.clear();
+        self.site.iter_mut().for_each(Site::crash);
         self.disk = self.disk.crash(torn, self.mutant);
         (self.turn_planned, self.syncing) = (false, false);
     }
@@ -297,8 +280,20 @@ impl Node {
         }
     }
 
+    /// `None`: the run has no leaves.
+    pub(crate) fn with_site<T>(
+        &mut self,
+        work: impl FnOnce(&mut Site, &mut Self) -> T,
+    ) -> Option<T> {
+        let mut site = self.site.take()?;
+        let result = work(&mut site, self);
+        self.site = Some(site);
+        Some(result)
+    }
+
     pub fn peer(&mut self, peer: NodeId, state: PeerState, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
+        self.site.iter_mut().for_each(|site| site.peer(peer, state));
         let relayed = state == PeerState::Relayed;
         if relayed || state == PeerState::Linked {
             process.shard.peer_reached(peer, relayed, now);
@@ -312,6 +307,9 @@ impl Node {
     }
 
     pub fn frame(&mut self, peer: NodeId, frame: PeerFrame, now: Now) {
+        if self.with_site(|site, node| site.takes_frame(node, peer, &frame)) == Some(true) {
+            return;
+        }
         let Some(process) = self.process.as_mut() else { return };
         if let PeerFrame::Clock { ms, .. } = frame {
             process.shadows.hub_mut().peer_clock(peer, ms, now);
@@ -362,6 +360,7 @@ impl Node {
 
     pub fn end_turn(&mut self, now: Now) -> Vec<Wanted> {
         self.turn_planned = false;
+        self.with_site(|site, node| site.apply_leaves(node, now));
         if let Some(process) = self.process.as_mut() {
             if let Some(rules) = &mut self.rules {
                 rules.step(&mut process.shard, now);
@@ -374,6 +373,7 @@ impl Node {
                 queued.end_turn(&process.shard, now, &mut self.wanted);
             }
         }
+        self.with_site(Site::send_registry);
         self.wanted.drain(..).collect()
     }
 
@@ -389,8 +389,8 @@ impl Node {
         self.process.as_ref().is_some_and(|process| process.shard.queue(client_id).is_some())
     }
 
-    pub fn is_connected(&self, client: usize, now: Now) -> bool {
-        let found = self.shard().and_then(|shard| shard.client(&format!("client-{client}"), now));
+    pub fn is_connected(&self, client_id: &str, now: Now) -> bool {
+        let found = self.shard().and_then(|shard| shard.client(client_id, now));
         found.is_some_and(|client| client.info.connection.is_some())
     }
 
@@ -431,160 +431,5 @@ fn tighten(config: &mut ShardConfig, random: u64) {
 pub(crate) fn narrow_window(config: &mut ShardConfig, random: u64) {
     if let Some(bytes) = [1, 1_000].get((random % 3) as usize) {
         (config.peer_window_bytes, config.backlog_after_ms) = (*bytes..=bytes + 500, 0);
-    }
-}
-
-impl Process {
-    fn feed(&mut self, conn: ConnId, now: Now) {
-        let Some(state) = self.conns.get_mut(&conn).filter(|state| !state.paused) else { return };
-        let received = self.shard.receive(conn, &state.input, now);
-        state.input.drain(..received.used);
-        state.paused = received.paused;
-        self.forget_ended(conn, now);
-    }
-
-    fn forget_ended(&mut self, conn: ConnId, now: Now) {
-        let Some(state) =
-            self.conns.get(&conn).filter(|state| state.ended && state.input.is_empty())
-        else {
-            return;
-        };
-        self.by_link.remove(&state.link);
-        self.conns.remove(&conn);
-        self.shard.connection_lost(conn, now);
-    }
-
-    fn end_turn(
-        &mut self,
-        disk: &Arc<Disk>,
-        mutant: Option<Mutant>,
-        now: Now,
-        wanted: &mut VecDeque<Wanted>,
-    ) {
-        for _ in 0..ROUNDS_MAX {
-            self.shard.end_turn(now);
-            if mutant == Some(Mutant::AcksBeforeSync) {
-                self.shard.synced(disk.last(), now);
-            }
-            let mut idle = true;
-            while let Some(event) = self.shard.poll_event() {
-                idle = false;
-                let queued = self.queued.as_mut();
-                if !queued.is_some_and(|queued| queued.carry_out(&event, &mut self.shard, now)) {
-                    self.carry_out(event, now, wanted);
-                }
-            }
-            // A disk that is busy gets the rest at the end of the next turn.
-            let _ = self.shadows.write(&**disk);
-            let is_early = mutant == Some(Mutant::ShadowBeforeSync);
-            self.shadows.release(if is_early { disk.last() } else { disk.synced() });
-            idle &= !self.carry_out_actions(now, wanted);
-            if idle {
-                return;
-            }
-        }
-        wanted.push_back(Wanted::Log("a turn does not end".to_owned()));
-    }
-
-    fn carry_out(&mut self, event: Event, now: Now, wanted: &mut VecDeque<Wanted>) {
-        match event {
-            Event::Flush(conn) => self.flush(conn, wanted),
-            Event::Close(conn) => self.close(conn, now, wanted),
-            Event::Resume(conn) => {
-                if let Some(state) = self.conns.get_mut(&conn) {
-                    state.paused = false;
-                }
-                self.feed(conn, now);
-            }
-            Event::Authenticate { .. } | Event::Step { .. } => {
-                unreachable!("an open gate is never slow and offers no method")
-            }
-            Event::Peer(peer, frame) => wanted.push_back(Wanted::Frame(peer, frame)),
-            Event::Renewed(_) | Event::ClockCorrected => wanted.push_back(Wanted::Relink(None)),
-            Event::Request { service: Service::Shadows, topic, payload, client, request_id } => {
-                self.shadows.request(&topic, &payload, &client, request_id, now);
-            }
-            Event::Request { service: Service::Jobs, .. } => unreachable!("jobs are off"),
-            Event::Forgotten(node) => self.shadows.hub_mut().forget_peer(node, now),
-            Event::Audit(_)
-            | Event::AskLogin(..)
-            | Event::AskAccess(..)
-            | Event::DrainChanged
-            | Event::Control(..)
-            | Event::Published(..)
-            | Event::Local(..)
-            | Event::Feed(_)
-            | Event::Traced(..)
-            | Event::TraceEnded(_) => {}
-            Event::Log(LogLevel::Info | LogLevel::Warn, text) => {
-                wanted.push_back(Wanted::Log(text))
-            }
-        }
-    }
-
-    fn flush(&mut self, conn: ConnId, wanted: &mut VecDeque<Wanted>) {
-        let Some(state) = self.conns.get(&conn).filter(|state| !state.is_slow || state.closing)
-        else {
-            return;
-        };
-        let Some(out) = self.shard.out_buffer(conn) else { return };
-        let bytes = out.take();
-        if !bytes.is_empty() {
-            wanted.push_back(Wanted::Bytes(state.link, bytes));
-            self.shard.written(conn);
-        }
-    }
-
-    fn close(&mut self, conn: ConnId, now: Now, wanted: &mut VecDeque<Wanted>) {
-        if let Some(state) = self.conns.get_mut(&conn) {
-            state.closing = true;
-        }
-        self.flush(conn, wanted);
-        if let Some(state) = self.conns.remove(&conn) {
-            self.by_link.remove(&state.link);
-            wanted.push_back(Wanted::Close(state.link));
-        }
-        self.shard.connection_lost(conn, now);
-    }
-
-    /// Returns whether the shadow service had any.
-    fn carry_out_actions(&mut self, now: Now, wanted: &mut VecDeque<Wanted>) -> bool {
-        let mut has_acted = false;
-        while let Some(action) = self.shadows.poll_action() {
-            has_acted = true;
-            match action {
-                Action::Publish(publish) => {
-                    if publish.topic.ends_with("/update/documents") {
-                        let document = publish.payload.to_vec();
-                        wanted.push_back(Wanted::Documents(publish.topic.to_string(), document));
-                    }
-                    self.shard.publish(publish, 0, now);
-                }
-                Action::AckRequest { request_id, reason } => {
-                    self.shard.ack_request(request_id, reason, now)
-                }
-                Action::HttpResponse { .. } => unreachable!("nothing is asked by HTTP here"),
-                Action::ToPeer(peer, frame) => {
-                    wanted.push_back(Wanted::Frame(peer, PeerFrame::Shadow(frame.into())));
-                }
-                // The clocks of honest nodes may be wrong here.
-                Action::Refused(peer, PeerError::Clock { .. }) => {
-                    wanted.push_back(Wanted::Relink(Some(peer)));
-                }
-                Action::Refused(peer, error) => {
-                    wanted.push_back(Wanted::CloseLink(peer, error.to_string()));
-                }
-                Action::Event(HubEvent::Written { .. } | HubEvent::Merged { .. }) => {}
-                Action::Event(HubEvent::CaughtUp { peer, number }) => {
-                    self.shard.shadows_caught_up(peer, number, now);
-                }
-                Action::Event(HubEvent::SetBack { .. }) => wanted.push_back(Wanted::Relink(None)),
-                Action::Event(HubEvent::QuarantineOver { peer }) => {
-                    wanted.push_back(Wanted::Relink(Some(peer)));
-                }
-                Action::Event(event) => wanted.push_back(Wanted::Log(format!("{event:?}"))),
-            }
-        }
-        has_acted
     }
 }

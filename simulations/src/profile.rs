@@ -27,4 +27,6 @@ pub enum Role {
     Device,
     /// Subscribes to all retained topics and wills, and never unsubscribes.
     Watcher,
+    /// Publishes and subscribes within the shares of leaves, at a leaf or at a member.
+    SiteDevice,
 }

@@ -3,8 +3,10 @@
 //! Messages acknowledged since the backup and not forwarded may be lost (a [`Lost`] span). Later
 //! acknowledgements hold as usual.
 
+use outpost_membership::PeerFrame;
 use outpost_store::memory::Rows;
 
+use crate::client::number_in;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::{History, Published, Subscribed};
 use crate::random::Random;
@@ -21,6 +23,8 @@ pub struct Lost {
     pub of: usize,
     /// When the backup was made; 0 when the disk is another node's.
     pub from: Micros,
+    /// When the rows were taken that the node has now.
+    pub backed_up: Micros,
     /// When the backup was put back.
     pub to: Micros,
     /// The node has started again since the backup.
@@ -76,6 +80,13 @@ impl History {
         })
     }
 
+    /// Whether the one node of a subscription has stored a message. The loss of the publisher's disk cannot take it back then.
+    pub fn has_reached(&self, number: usize, subscription: &Subscribed) -> bool {
+        let mut homes = subscription.homes.keys();
+        subscription.homes.len() == 1
+            && homes.all(|home| self.confirmed.contains_key(&(number, *home)))
+    }
+
     /// Whether its publisher has sent a message again after a disk that may have taken it was lost. A backup repeats a will itself.
     pub fn is_taken_twice(&self, publish: &Published) -> bool {
         let sendings = || publish.transmissions.iter();
@@ -86,16 +97,37 @@ impl History {
     }
 
     /// Whether a message may have waited for a subscriber on a disk that has lost it since, or among too many messages
-    /// that were held for that disk.
-    pub fn is_queue_lost(&self, publish: &Published, subscription: &Subscribed) -> bool {
+    /// that were held for that disk. A message that the node had stored before the backup is not lost.
+    pub fn is_queue_lost(&self, number: usize, subscription: &Subscribed) -> bool {
+        let publish = &self.publishes[number];
+        let is_in_backup = |lost: &Lost| {
+            let acked = publish.acked.filter(|_| publish.only_node() == Some(lost.node));
+            let stored = acked.or(self.confirmed.get(&(number, lost.node)).copied());
+            stored.is_some_and(|at| at < lost.from) && subscription.homes.len() == 1
+        };
+        self.may_have_waited(publish, subscription, &is_in_backup)
+    }
+
+    /// The same for a member of a share group, which may get an old message at any time.
+    pub fn is_share_lost(&self, publish: &Published, member: &Subscribed) -> bool {
+        self.may_have_waited(publish, member, &|_| false)
+    }
+
+    fn may_have_waited(
+        &self,
+        publish: &Published,
+        subscription: &Subscribed,
+        is_in_backup: &dyn Fn(&Lost) -> bool,
+    ) -> bool {
         let sent = publish.sent.unwrap_or_default();
         if self.has_maintenance {
             let mut destroyed = self.destroyed.iter();
             return destroyed.any(|d| d.clients.contains(&subscription.client) && sent <= d.at);
         }
         let mut overflows = self.held_overflows.iter();
-        // An earlier message may have waited for room in a queue, and then is not in the backup.
-        self.lost.iter().any(|l| subscription.homes.contains_key(&l.node) && sent <= l.to)
+        self.lost
+            .iter()
+            .any(|l| subscription.homes.contains_key(&l.node) && sent <= l.to && !is_in_backup(l))
             || overflows.any(|(node, at)| publish.only_node() == Some(*node) && sent <= *at)
     }
 
@@ -119,10 +151,37 @@ impl History {
         };
         self.lost.iter().any(|lost| {
             let meets = lost.to..lost.to + MEETING;
-            let may_be_unsent = (lost.is_copy() || lost.has_restarted) && sent <= lost.to;
+            let may_be_unsent = (lost.is_copy() || lost.has_restarted) && sent <= lost.backed_up;
             (lost.is_copy() && (meets.contains(&sent) || meets.contains(&at)))
                 || (may_be_unsent && is_of(lost.of))
         })
+    }
+
+    /// Follows the events that a node gets, until that node has stored them.
+    pub(crate) fn note_confirmations(
+        &mut self,
+        (from, to): (usize, usize),
+        at: Micros,
+        frame: &PeerFrame,
+    ) {
+        match frame {
+            PeerFrame::Event { seq: seq @ 1.., message, target: None } => {
+                self.unconfirmed
+                    .extend(number_in(&message.payload).map(|it| ((from, to, *seq), it)));
+            }
+            PeerFrame::EventAck { seq } => {
+                for (_, number) in
+                    self.unconfirmed.extract_if((to, from, 0)..=(to, from, *seq), |_, _| true)
+                {
+                    self.confirmed.entry((number, from)).or_insert(at);
+                }
+            }
+            // What an earlier link has brought may never have been stored.
+            PeerFrame::Hello(_) => self
+                .unconfirmed
+                .retain(|(sender, receiver, _), _| (*sender, *receiver) != (to, from)),
+            _ => {}
+        }
     }
 
     /// Discards the records of a disk since the backup.
@@ -160,6 +219,8 @@ impl World {
         match self.restores.backup.take() {
             None => {
                 let node = self.restores.random.index(self.topology.nodes);
+                // A hub needs a replicated volume, and the last member is never a hub.
+                let node = if self.topology.is_hub(node) { self.topology.nodes - 1 } else { node };
                 self.history.step(at, &[40, node as u64], || format!("node {node} is backed up"));
                 let disk = &self.nodes[node].disk;
                 let (store_id, rows) = (disk.store_id(), disk.rows());
@@ -169,7 +230,8 @@ impl World {
                 self.restores.backup = Some(Backup { node, boot, is_repeat, at, store_id, rows });
             }
             Some(backup) => {
-                let is_copied = self.restores.random.permille(self.restores.copied);
+                let is_copied =
+                    self.restores.random.permille(self.restores.copied) && !self.has_leaves();
                 let (node, from) = if is_copied {
                     ((backup.node + 1) % self.topology.nodes, 0)
                 } else {
@@ -177,7 +239,10 @@ impl World {
                 };
                 let has_restarted = backup.is_repeat || self.nodes[backup.node].boot > backup.boot;
                 let of = backup.node;
-                self.put_back(Lost { node, of, from, to: at, has_restarted }, &backup);
+                self.put_back(
+                    Lost { node, of, from, backed_up: backup.at, to: at, has_restarted },
+                    &backup,
+                );
             }
         }
         let delay = self.restores.random.range(self.restores.pause / 4, self.restores.pause * 2);

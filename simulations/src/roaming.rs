@@ -87,7 +87,13 @@ impl Roaming {
     /// Its node's disk has lost everything since `from`. `to`: a backup of the disk was put back then.
     pub fn lose(&mut self, from: Micros, to: Option<Micros>) {
         self.ambiguous_spans.push(Span { from, to: None, moved_again: false });
-        self.repeating_spans.push(Span { from, to, moved_again: false });
+        // The backup brings back what waited at its time, and peers repeat what was on its way at the end.
+        let spans = to.map_or(vec![(from, None)], |to| vec![(from, Some(from)), (to, Some(to))]);
+        self.repeating_spans.extend(spans.into_iter().map(|(from, to)| Span {
+            from,
+            to,
+            moved_again: false,
+        }));
         self.is_lost = true;
     }
 
@@ -298,11 +304,11 @@ impl World {
 
     pub(crate) fn record_stability(&mut self) {
         let at = self.clock.now();
-        let is_broken = !self.faults.slow_disks.is_empty()
+        let is_broken = self.faults.slow_disks.iter().any(|node| self.is_member(*node))
             || self.network.is_blocked(at)
             || !self.is_connected()
             || !self.faults.tight_disks.is_empty()
-            || self.nodes.iter().any(|node| !node.is_up());
+            || self.members().iter().any(|node| !node.is_up());
         // A node whose clock is far ahead gets no directory.
         if is_broken || !self.faults.clocks_ahead.is_empty() {
             self.history.stable_since = at;
@@ -319,7 +325,7 @@ impl World {
                 self.note_sides(client);
             }
         }
-        if self.nodes.iter().any(|node| !node.is_up()) {
+        if self.members().iter().any(|node| !node.is_up()) {
             // A killed process loses its record of deliveries made before the session arrived.
             for client in &mut self.clients {
                 let is_down = |node: &usize| !self.nodes[*node].is_up();
@@ -347,7 +353,7 @@ impl World {
     /// A connecting or connected client may be on both sides of a partition.
     pub(crate) fn note_sides(&mut self, client: usize) {
         let (at, home) = (self.clock.now(), self.clients[client].profile.node);
-        let name = format!("client-{client}");
+        let name = self.clients[client].name();
         let is_partitioned = (0..self.topology.nodes).filter(|node| *node != home).any(|other| {
             let node = &self.nodes[other];
             let was_there = self.clients[client].roaming.visited.contains(&other);
@@ -371,14 +377,14 @@ impl World {
 
     /// Whether the node a client is at is the only one that has its session.
     fn is_home(&self, client: usize) -> bool {
-        let (home, name) = (self.clients[client].profile.node, format!("client-{client}"));
-        self.nodes.iter().all(|node| node.has_session(&name) == (node.index == home))
+        let (home, name) = (self.clients[client].profile.node, self.clients[client].name());
+        self.members().iter().all(|node| node.has_session(&name) == (node.index == home))
     }
 
     /// Whether the whole session has reached the client's node.
     fn is_all(&self, client: usize) -> bool {
         let home = &self.nodes[self.clients[client].profile.node];
-        let key = format!("state/arrival/{}/client-{client}", home.id.0);
+        let key = format!("state/arrival/{}/{}", home.id.0, self.clients[client].name());
         let row = home.disk.get(Space::Meta, key.as_bytes());
         let row = row.expect("reads of a memory store do not fail");
         let record = row.and_then(|row| decode::<StateRecord>("state", &row).ok());
@@ -389,13 +395,13 @@ impl World {
 
     /// Sessions that are not where their clients are, or not there alone, or not all there.
     pub(crate) fn on_their_way(&self) -> Vec<String> {
-        let clients = self.clients.iter().filter(|client| client.profile.durable && !client.is_off);
+        let clients = self.kept_clients();
         let indexes = clients.map(|client| client.profile.index);
         let moving = indexes.filter(|index| !self.is_home(*index) || !self.is_all(*index));
         moving
             .map(|index| {
-                let name = format!("client-{index}");
-                let at = self.nodes.iter().filter(|node| node.has_session(&name));
+                let name = self.clients[index].name();
+                let at = self.members().iter().filter(|node| node.has_session(&name));
                 let at: Vec<usize> = at.map(|node| node.index).collect();
                 let home = self.clients[index].profile.node;
                 format!("{name} is at node {home}, of its session nodes {at:?} have something")
@@ -403,9 +409,15 @@ impl World {
             .collect()
     }
 
+    /// The clients whose sessions the members keep.
+    fn kept_clients(&self) -> impl Iterator<Item = &Client> {
+        self.clients
+            .iter()
+            .filter(|it| it.profile.durable && !it.is_off && self.is_member(it.profile.node))
+    }
+
     pub(crate) fn are_all_home(&self) -> bool {
-        let clients = self.clients.iter().filter(|client| client.profile.durable && !client.is_off);
-        clients.into_iter().all(|client| self.is_home(client.profile.index))
-            && self.nodes.iter().all(|n| n.stats().is_some_and(|s| s.sessions_moving == 0))
+        self.kept_clients().all(|client| self.is_home(client.profile.index))
+            && self.members().iter().all(|n| n.stats().is_some_and(|s| s.sessions_moving == 0))
     }
 }

@@ -1,13 +1,17 @@
 //! The nodes of a run, and the pairs that can dial each other.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use crate::Options;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Topology {
+    /// The number of members. The indexes of leaves follow theirs.
     pub nodes: usize,
-    /// The lower index first.
+    /// The hub of each leaf.
+    pub hubs: Vec<usize>,
+    /// Between members, the lower index first.
     pub links: BTreeSet<(usize, usize)>,
 }
 
@@ -25,10 +29,32 @@ impl Topology {
             _ => true,
         };
         let pairs = (0..nodes).flat_map(|a| (a + 1..nodes).map(move |b| (a, b)));
-        Self { nodes, links: pairs.filter(can_dial).collect() }
+        let hubs = if options.leaves { crate::leaves::draw(seed).0 } else { Vec::new() };
+        Self { nodes, hubs, links: pairs.filter(can_dial).collect() }
     }
 
     pub fn has(&self, a: usize, b: usize) -> bool {
-        self.links.contains(&(a.min(b), a.max(b)))
+        self.links.contains(&(a.min(b), a.max(b))) || self.hub_of(a.max(b)) == Some(a.min(b))
+    }
+
+    pub fn leaves(&self) -> Range<usize> {
+        self.nodes..self.nodes + self.hubs.len()
+    }
+
+    /// `None`: the node is a member.
+    pub fn hub_of(&self, node: usize) -> Option<usize> {
+        self.hubs.get(node.checked_sub(self.nodes)?).copied()
+    }
+
+    pub fn is_hub(&self, node: usize) -> bool {
+        self.hubs.contains(&node)
+    }
+
+    /// The nodes to which a node may have a link.
+    pub fn peers_of(&self, node: usize) -> Vec<usize> {
+        let own_leaves = self.leaves().filter(|leaf| self.hub_of(*leaf) == Some(node));
+        let of_member =
+            || (0..self.nodes).filter(|other| *other != node).chain(own_leaves).collect();
+        self.hub_of(node).map_or_else(of_member, |hub| vec![hub])
     }
 }

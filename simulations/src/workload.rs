@@ -34,7 +34,7 @@ pub const SHARED: [&str; 4] =
     ["$share/w/plant/#", "$share/w/alarm", "$share/v/plant/1/+", "$share/v/yard/gate"];
 const GROUPS: [&str; 2] = ["w", "v"];
 pub(crate) const RETAINED: [&str; 4] = ["keep/a", "keep/b", "keep/c/d", "plant/1/config"];
-const THINGS: [&str; 3] = ["lamp", "pump", "door"];
+pub(crate) const THINGS: [&str; 3] = ["lamp", "pump", "door"];
 /// Writes to shadows in a run: each adds a key, and a shadow holds 8 KB.
 const SHADOW_WRITES_MAX: usize = 60;
 
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// While others roam.
+    /// While others roam, or after a restore.
     pub(crate) fn enqueue_roaming_bursts(&mut self, client: usize) {
         for topic in TOPICS {
             (0..3).for_each(|_| self.enqueue_publish(client, topic, qos_of(client, topic)));

@@ -9,9 +9,10 @@ use outpost_store::Lsn;
 
 use crate::checkers::crossings::Crossings;
 use crate::client::{Client, number_in};
-use crate::clock::{Clock, MS, Micros, SECOND};
+use crate::clock::{Clock, MS, Micros};
 use crate::faults::Faults;
 use crate::history::History;
+use crate::leaves::Leaves;
 use crate::maintain::Maintenance;
 use crate::mesh::MeshNode;
 use crate::network::Network;
@@ -21,12 +22,10 @@ use crate::restoring::Restores;
 use crate::roaming::Roams;
 use crate::rules::Rules;
 use crate::topology::Topology;
-use crate::workload::Workload;
+use crate::workload::{THINGS, Workload};
 use crate::{Mutant, Options, checkers};
 
 const TICK: Micros = 20 * MS;
-/// How long after the faults everything must be at rest.
-const REST_WITHIN: Micros = 120 * SECOND;
 /// Steps of one run for each node; more means something runs away.
 const STEPS_MAX: u64 = 1_000_000;
 /// Syncs until input is on disk: one may be running, and the batch may be refused as busy once.
@@ -74,6 +73,8 @@ pub enum Happening {
     Act,
     /// The cluster is compared with one broker.
     Inspect,
+    /// The next step of the devices and faults of leaves.
+    Sites,
     /// A fault ends at this node or client.
     Undo(Undo, usize),
     /// Check whether everything is at rest.
@@ -118,7 +119,7 @@ pub enum Stage {
     Break,
     /// Everything is healed, work comes to its end.
     Heal,
-    /// Roaming clients move once more, without faults.
+    /// Without faults, all clients publish with each QoS, and roaming clients move once more.
     Roam,
     /// Each client publishes once more, to check delivery.
     Probe,
@@ -144,6 +145,7 @@ pub struct World {
     pub(crate) roams: Roams,
     pub(crate) restores: Restores,
     pub(crate) maintenance: Maintenance,
+    pub(crate) leaves: Leaves,
     pub(crate) net_random: Random,
     pub(crate) disk_random: Random,
     pub(crate) stage: Stage,
@@ -155,20 +157,28 @@ pub struct World {
     pub(crate) wills_unsynced: Vec<UnsyncedWill>,
     /// The last version of a shadow's documents, by node and topic.
     pub(crate) versions: BTreeMap<(usize, String), u64>,
-    quiet_looks: u32,
-    stage_began: Micros,
+    pub(crate) quiet_looks: u32,
+    pub(crate) stage_began: Micros,
 }
 
 impl World {
     pub fn new(seed: u64, options: Options) -> Self {
+        let mut world = Self::empty(seed, options, Topology::new(seed, options));
+        world.prepare(seed);
+        world
+    }
+
+    /// Stopped nodes without clients.
+    pub(crate) fn empty(seed: u64, options: Options, topology: Topology) -> Self {
         let mut history = if options.trace { History::printing() } else { History::default() };
-        let topology = Topology::new(seed, options);
         history.nodes = topology.nodes;
-        let mut world = Self {
+        Self {
             options,
             clock: Clock::default(),
-            nodes: (0..topology.nodes).map(|index| Node::new(index, options.mutant)).collect(),
-            network: Network::new(topology.nodes),
+            nodes: (0..topology.leaves().end)
+                .map(|index| Node::new(index, options.mutant))
+                .collect(),
+            network: Network::default(),
             topology,
             crossings: Crossings::default(),
             pairs: BTreeMap::new(),
@@ -181,6 +191,7 @@ impl World {
             roams: Roams::new(seed, options.roam),
             restores: Restores::new(seed),
             maintenance: Maintenance::new(seed),
+            leaves: Leaves::default(),
             net_random: Random::new(seed, 1),
             disk_random: Random::new(seed, 2),
             stage: Stage::Break,
@@ -190,12 +201,10 @@ impl World {
             versions: BTreeMap::new(),
             quiet_looks: 0,
             stage_began: 0,
-        };
-        world.prepare();
-        world
+        }
     }
 
-    fn prepare(&mut self) {
+    fn prepare(&mut self, seed: u64) {
         self.faults.draw_clocks(&mut self.nodes);
         for node in &mut self.nodes {
             node.rules = self.options.rules.then(Rules::default);
@@ -206,16 +215,34 @@ impl World {
         self.prepare_roaming();
         self.prepare_restores();
         self.prepare_maintenance();
-        for node in 0..self.topology.nodes {
-            self.start(node);
-            self.clock.after(TICK + node as u64, Happening::Tick(node));
-            for &(_, peer) in self.topology.links.range((node, 0)..(node + 1, 0)) {
-                self.clock.after(node as u64 * MS, Happening::Dial(node, peer));
-            }
+        if self.options.leaves {
+            self.faults.make_room_for_leaves();
+            self.prepare_leaves(seed);
         }
+        self.start_all();
+        self.add_leaves(seed);
         self.clock.after(20 * MS, Happening::Work);
         self.plan_fault();
         self.clock.at(self.faults.ends, Happening::Look);
+    }
+
+    pub(crate) fn start_all(&mut self) {
+        for node in 0..self.nodes.len() {
+            self.start(node);
+            self.clock.after(TICK + node as u64, Happening::Tick(node));
+            for peer in self.topology.peers_of(node) {
+                if peer > node && self.topology.has(node, peer) {
+                    self.clock.after(node as u64 * MS, Happening::Dial(node, peer));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn run_for(&mut self, span: Micros) {
+        let until = self.clock.now() + span;
+        while let Some(happening) = self.clock.next(until) {
+            self.happen(happening);
+        }
     }
 
     pub fn run(&mut self) {
@@ -257,6 +284,7 @@ impl World {
             Happening::Restore => self.restore(),
             Happening::Operate => self.operate(),
             Happening::Act => self.act(),
+            Happening::Sites => self.step_sites(),
             Happening::Inspect => checkers::one_broker::inspect(self),
             Happening::Undo(what, index) => self.undo(what, index),
             Happening::Look => self.look(),
@@ -273,10 +301,30 @@ impl World {
         node: usize,
         command: impl FnOnce(&mut Shard, Now) -> T,
     ) -> Option<T> {
-        let now = self.now_at(node);
-        let result = command(self.nodes[node].shard_mut()?, now);
+        self.at(node, |node, now| node.shard_mut().map(|shard| command(shard, now)))?
+    }
+
+    /// Like [`World::call`], and plans the end of the node's turn.
+    pub(crate) fn at<T>(
+        &mut self,
+        node: usize,
+        work: impl FnOnce(&mut Node, Now) -> T,
+    ) -> Option<T> {
+        let result = self.call(node, work);
         self.plan_turn(node);
-        Some(result)
+        result
+    }
+
+    pub(crate) fn members(&self) -> &[Node] {
+        &self.nodes[..self.topology.nodes]
+    }
+
+    pub(crate) fn is_member(&self, node: usize) -> bool {
+        node < self.topology.nodes
+    }
+
+    pub(crate) fn violation(&mut self, text: String) {
+        self.history.violation(self.clock.now(), text);
     }
 
     /// The number of the message that a node retains on a topic.
@@ -298,9 +346,14 @@ impl World {
 
     fn tick(&mut self, node: usize) {
         let now = self.now_at(node);
-        self.nodes[node].tick(now);
-        self.update_mesh(node, Mesh::handle_timeout);
-        self.plan_turn(node);
+        // Idle turns would count as the CPU time of a leaf.
+        if !self.has_leaves()
+            || self.nodes[node].next_tick_ms(now).is_some_and(|due| due <= now.mono_ms)
+        {
+            self.call(node, Node::tick);
+            self.update_mesh(node, Mesh::handle_timeout);
+            self.plan_turn(node);
+        }
         self.clock.after(TICK, Happening::Tick(node));
         if node == 0 {
             self.record_stability();
@@ -325,7 +378,8 @@ impl World {
         }
         let now = self.now_at(node);
         self.nodes[node].may_stall = self.stage == Stage::Break;
-        let wanted = self.nodes[node].end_turn(now);
+        let wanted = self.call(node, Node::end_turn).unwrap_or_default();
+        self.note_shares(node);
         if self.nodes[node].has_queued_work(now) {
             self.plan_turn(node);
         }
@@ -353,22 +407,23 @@ impl World {
             }
             Wanted::Close(link) => {
                 self.note_closed(link);
+                self.watch_close(link);
                 let due = self.wires.get(&link).map_or(at, |wire| wire.to_client);
                 self.clock.at(due, Happening::LostAtClient(link));
             }
             Wanted::Frame(peer, frame) => self.send_frame(node, peer, frame),
             Wanted::CloseLink(peer, why) => {
-                let text = format!("node {node} accuses {peer}: {why}");
-                self.history.violation(at, text);
+                self.accuse(node, self.node_of(peer).unwrap_or(node), &why)
             }
             Wanted::Relink(peer) => {
                 // This turn's frames on these links were discarded.
-                self.interest_pending.retain(|(receiver, ..)| *receiver != node);
                 let is_affected = |other: &usize| peer.is_none_or(|id| self.nodes[*other].id == id);
-                let others: Vec<usize> = (0..self.topology.nodes)
-                    .filter(|other| *other != node)
-                    .filter(is_affected)
-                    .collect();
+                let others: Vec<usize> =
+                    self.topology.peers_of(node).into_iter().filter(is_affected).collect();
+                if others.iter().any(|other| self.is_member(*other)) {
+                    self.interest_pending.retain(|(receiver, ..)| *receiver != node);
+                    self.watch_renewal(node, "the store or the stamps");
+                }
                 for other in others {
                     self.break_link(node, other);
                     let peer = self.nodes[other].id;
@@ -379,10 +434,24 @@ impl World {
                 if text.contains("the oldest messages for the lost store") {
                     self.history.held_overflows.push((node, at));
                 }
+                if text.contains("FeedRestarted") {
+                    self.watch_renewal(node, "the feed of shadows");
+                }
                 self.history.step(at, &[4], || format!("node {node} says: {text}"))
             }
             Wanted::Violation(text) => self.history.violation(at, format!("node {node}: {text}")),
             Wanted::Documents(topic, json) => self.documents(node, &topic, &json),
+        }
+    }
+
+    /// A node closes a link, because the peer broke the protocol.
+    pub(crate) fn accuse(&mut self, node: usize, peer: usize, why: &str) {
+        let text = format!("node {node} accuses {peer}: {why}");
+        if self.is_stolen(node) || self.is_stolen(peer) {
+            self.history.step(self.clock.now(), &[14], || text);
+            self.break_link(node, peer);
+        } else {
+            self.violation(text);
         }
     }
 
@@ -405,12 +474,11 @@ impl World {
         if self.nodes[node].boot != boot || !self.nodes[node].is_up() {
             return;
         }
-        let now = self.now_at(node);
         self.history.step(self.clock.now(), &[5, node as u64, upto.0], || {
             format!("node {node} synced {}", upto.0)
         });
         self.nodes[node].syncing = false;
-        self.nodes[node].synced(upto, now);
+        self.call(node, |node, now| node.synced(upto, now));
         for will in self.wills_unsynced.iter_mut().filter(|will| will.node == node) {
             will.syncs += 1;
         }
@@ -420,6 +488,12 @@ impl World {
     }
 
     fn documents(&mut self, node: usize, topic: &str, json: &[u8]) {
+        // The devices of leaves delete their shadows too.
+        if !self.is_member(node)
+            || !topic.split('/').nth(2).is_some_and(|thing| THINGS.contains(&thing))
+        {
+            return;
+        }
         let version = serde_json::from_slice::<serde_json::Value>(json)
             .ok()
             .and_then(|json| json["current"]["version"].as_u64())
@@ -432,108 +506,9 @@ impl World {
         }
     }
 
-    fn look(&mut self) {
-        let now = self.clock.now();
-        match self.stage {
-            Stage::Break => {
-                self.heal();
-                self.enter(Stage::Heal);
-            }
-            _ if self.at_rest() => {
-                self.quiet_looks += 1;
-                if self.quiet_looks >= 3 {
-                    self.next_stage();
-                }
-            }
-            _ if now - self.stage_began > REST_WITHIN => {
-                let why = self.unsettled_reasons();
-                self.history.violation(
-                    now,
-                    format!("no rest {} s after healing: {why}", REST_WITHIN / SECOND),
-                );
-                self.stage = Stage::Done;
-            }
-            _ => self.quiet_looks = 0,
-        }
-        self.clock.after(500 * MS, Happening::Look);
-    }
-
-    fn next_stage(&mut self) {
-        if self.stage == Stage::Heal && self.has_roamers() {
-            self.roam_without_faults();
-            self.enter(Stage::Roam);
-        } else if self.stage < Stage::Probe {
-            self.close_ambiguous_spans();
-            self.probe();
-            self.enter(Stage::Probe);
-        } else if self
-            .nodes
-            .iter()
-            .filter_map(|node| node.rules.as_ref())
-            .any(|rules| !rules.is_flushing)
-        {
-            self.nodes.iter_mut().filter_map(|node| node.rules.as_mut()).for_each(Rules::flush);
-            self.enter(Stage::Probe);
-        } else {
-            checkers::check(self);
-            self.stage = Stage::Done;
-        }
-    }
-
-    fn enter(&mut self, stage: Stage) {
-        self.history.step(self.clock.now(), &[6], || format!("---- {stage:?}"));
-        (self.stage, self.stage_began, self.quiet_looks) = (stage, self.clock.now(), 0);
-    }
-
-    fn at_rest(&self) -> bool {
-        self.workload.is_done()
-            && self.network.is_quiet()
-            && self.nodes.iter().all(Node::is_quiet)
-            && self.is_connected()
-            && self.clients.iter().all(is_settled)
-            && self.is_maintained()
-            && self.nodes.iter().all(|node| {
-                node.stats().is_some_and(|stats| stats.outbox == 0 && stats.queued == 0)
-            })
-            && self.are_all_home()
-    }
-
-    fn unsettled_reasons(&self) -> String {
-        let mut why = Vec::new();
-        for client in &self.clients {
-            if !is_settled(client) {
-                why.push(format!("client-{} {}", client.profile.index, client.waits_for()));
-            }
-        }
-        why.extend(self.operation_in_hand());
-        why.extend(self.on_their_way());
-        for node in &self.nodes {
-            let stats = node.stats().unwrap_or_default();
-            if stats.sessions_moving > 0 {
-                why.push(format!("node {}: {} sessions move", node.index, stats.sessions_moving));
-            }
-            if stats.outbox + stats.queued as usize > 0 || !node.is_quiet() {
-                why.push(format!(
-                    "node {}: up {}, quiet {}, outbox {}, queued {}",
-                    node.index,
-                    node.is_up(),
-                    node.is_quiet(),
-                    stats.outbox,
-                    stats.queued
-                ));
-            }
-        }
-        why.push(format!("links {:?}, network quiet {}", self.pairs, self.network.is_quiet()));
-        why.join("; ")
-    }
-
     pub(crate) fn mutant(&self, mutant: Mutant) -> bool {
         self.options.mutant == Some(mutant)
     }
-}
-
-fn is_settled(client: &Client) -> bool {
-    client.is_off || (client.is_welcomed() && client.is_idle())
 }
 
 /// Whether PUBACK or PUBREC is among the packets of a flush.

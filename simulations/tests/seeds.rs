@@ -20,9 +20,9 @@ const ROAMING_MENDED: [u64; 25] = [
 ];
 const RESTORING: u64 = 150;
 /// Regression seeds.
-const RESTORING_MENDED: [u64; 25] = [
-    324, 350, 383, 476, 544, 594, 613, 656, 853, 946, 1025, 1461, 1625, 2456, 2805, 700_556,
-    700_675, 800_606, 800_672, 900_499, 900_689, 900_856, 910_831, 920_271, 921_770,
+const RESTORING_MENDED: [u64; 27] = [
+    40_026, 40_475, 324, 350, 383, 476, 544, 594, 613, 656, 853, 946, 1025, 1461, 1625, 2456, 2805,
+    700_556, 700_675, 800_606, 800_672, 900_499, 900_689, 900_856, 910_831, 920_271, 921_770,
 ];
 const MAINTAINING: u64 = 60;
 const MAINTAINING_MENDED: [u64; 17] = [
@@ -62,8 +62,7 @@ fn failures(seeds: impl IntoIterator<Item = u64>, options: Options) -> String {
             let _ = writeln!(text, "{}   # {first}", options.replay_command(seed));
         }
     }
-    // The world of restores misses the share (docs/internals/simulator.md).
-    if count >= SWEEP_SEEDS_MIN && !options.restore && !all.neglected().is_empty() {
+    if count >= SWEEP_SEEDS_MIN && !all.neglected().is_empty() {
         let _ = writeln!(text, "too many excuses:\n{all}");
     }
     text

@@ -4,7 +4,7 @@
 use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
-use crate::history::{History, Published, Subscribed};
+use crate::history::{Published, Subscribed};
 use crate::tally::{Excuse, Promise, Tally};
 use crate::world::World;
 
@@ -18,7 +18,8 @@ pub fn check(world: &World, tally: &mut Tally) -> Vec<String> {
             let key = (subscription.client, number);
             let kind = world.clients[subscription.client].roaming.kind(Promise::Arrives);
             if is_due(publish, subscription)
-                && tally.judges(kind, excuse(history, publish, subscription))
+                && world.is_meant_for(publish, subscription.client)
+                && tally.judges(kind, excuse(world, number, subscription))
                 && !got.contains(&key)
             {
                 found.push(format!(
@@ -54,14 +55,17 @@ fn is_due(publish: &Published, subscription: &Subscribed) -> bool {
         && pattern_matches(&subscription.filter, &publish.topic)
 }
 
-fn excuse(history: &History, publish: &Published, subscription: &Subscribed) -> Excuse {
+fn excuse(world: &World, number: usize, subscription: &Subscribed) -> Excuse {
+    let (history, publish) = (&world.history, &world.history.publishes[number]);
     if subscription.ended.is_some() {
         Some("the end of the subscription")
-    } else if !publish.probe && !publish.is_after_propagation_of(subscription) {
+    } else if !publish.probe && !world.knows_way(publish, subscription) {
         Some("a node without the filter")
-    } else if history.is_taken_back(publish) || history.is_queue_lost(publish, subscription) {
+    } else if (history.is_taken_back(publish) && !history.has_reached(number, subscription))
+        || history.is_queue_lost(number, subscription)
+    {
         Some("a lost disk")
     } else {
-        None
+        world.excuse_of_clocks(publish, subscription.client)
     }
 }

@@ -5,7 +5,7 @@ use crate::world::World;
 /// Judges the present life of each process.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
-    for node in &world.nodes {
+    for node in world.honest_nodes() {
         let Some(stats) = node.stats() else { continue };
         let ledger = &stats.ledger;
         if stats.missing() != 0 {

@@ -9,7 +9,8 @@ use crate::world::World;
 /// Rows are deleted when their last receiver is done.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
-    for node in &world.nodes {
+    // A hub keeps messages for the leaves that are away.
+    for node in world.members().iter().filter(|node| !world.topology.is_hub(node.index)) {
         let Some(stats) = node.stats() else { continue };
         let rows = node.disk.rows();
         // Messages for a lost store are held for longer than a run. Their keys have one byte more than those of an outbox.

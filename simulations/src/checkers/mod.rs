@@ -1,13 +1,13 @@
 //! Invariants of a healed cluster at rest, one a file.
 
 pub(crate) mod crossings;
-mod delivery;
-mod exactly_once;
+pub(crate) mod delivery;
+pub(crate) mod exactly_once;
 mod ledger;
 mod leftovers;
 mod matching;
 pub(crate) mod one_broker;
-mod order;
+pub(crate) mod order;
 mod residence;
 mod retained;
 mod rules;
@@ -39,6 +39,7 @@ pub fn check(world: &mut World) {
     let at = world.clock.now();
     let of_one_broker = if world.options.maintain { &one_broker::CHECKERS[..] } else { &[] };
     all.extend(checkers.iter().chain(of_one_broker).map(|checker| checker(world)));
+    all.extend(crate::leaves::judges::judge(world));
     for found in all {
         let more = found.len().saturating_sub(REPORTED_MAX);
         for text in found.into_iter().take(REPORTED_MAX) {

@@ -114,7 +114,8 @@ fn excuse(world: &World, delivery: &Delivered) -> Excuse {
     {
         Some("a lost disk")
     } else {
-        is_healed(world, delivery).then_some("a retained message from a third node")
+        let healed = is_healed(world, delivery).then_some("a retained message from a third node");
+        healed.or(world.excuse_of_clocks(publish, delivery.client))
     }
 }
 

@@ -16,7 +16,7 @@ type Entries = BTreeMap<Vec<u8>, (u64, u64, Option<Vec<u8>>)>;
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     let all: Vec<Entries> =
-        (0..world.nodes.len()).map(|node| entries(world, node, &mut found)).collect();
+        (0..world.topology.nodes).map(|node| entries(world, node, &mut found)).collect();
     for (node, entries) in all.iter().enumerate() {
         if *entries != all[0] {
             let mut keys = entries.keys().chain(all[0].keys());

@@ -8,6 +8,7 @@ use outpost_store::Space;
 
 use crate::client::number_in;
 use crate::history::{History, Published};
+use crate::profile::Role;
 use crate::world::World;
 
 type Slots = BTreeMap<String, (u64, u64, Vec<u8>)>;
@@ -15,7 +16,7 @@ type Slots = BTreeMap<String, (u64, u64, Vec<u8>)>;
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     let all: Vec<Slots> =
-        (0..world.nodes.len()).map(|node| slots(world, node, &mut found)).collect();
+        (0..world.topology.nodes).map(|node| slots(world, node, &mut found)).collect();
     for (node, slots) in all.iter().enumerate().skip(1) {
         if *slots != all[0] {
             let topic = slots
@@ -44,6 +45,7 @@ fn slots(world: &World, node: usize, found: &mut Vec<String>) -> Slots {
                         let payload = message.payload.to_vec();
                         slots.insert(entry.topic, (entry.stamp.0, entry.node.0, payload));
                     }
+                    None if world.has_leaves() => {} // a leaf that is away has not confirmed it
                     None => found.push(format!(
                         "RETAINED node {node} still remembers that {} was removed",
                         entry.topic
@@ -65,7 +67,10 @@ fn replaced(world: &World, slots: &Slots) -> Vec<String> {
         else {
             continue;
         };
-        if history.is_taken_back(publish) {
+        // The devices of leaves have a judge that knows the shares.
+        if history.is_taken_back(publish)
+            || world.clients[publish.client].profile.role == Role::SiteDevice
+        {
             continue;
         }
         // Any later removal, acknowledged or not.

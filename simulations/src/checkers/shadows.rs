@@ -9,8 +9,11 @@ use crate::world::World;
 /// H1, and no accepted write is lost. H2 (versions) is checked during the run.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
-    let prints: Vec<_> =
-        world.nodes.iter().map(|node| node.hub().map(outpost_shadow::Hub::fingerprint)).collect();
+    let prints: Vec<_> = world
+        .members()
+        .iter()
+        .map(|node| node.hub().map(outpost_shadow::Hub::fingerprint))
+        .collect();
     if prints.iter().any(|print| *print != prints[0]) {
         found.push(format!(
             "SHADOWS differ: {:?}",
@@ -27,7 +30,7 @@ pub fn check(world: &World) -> Vec<String> {
         {
             continue;
         }
-        for node in &world.nodes {
+        for node in world.members() {
             let key = ShadowKey::classic(&write.thing);
             let document = node.hub().and_then(|hub| hub.document(&key, world.now_at(node.index)));
             let document: Value =

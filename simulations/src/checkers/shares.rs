@@ -7,13 +7,14 @@ use outpost_model::{QoS, TopicFilter};
 
 use crate::clock::Micros;
 use crate::history::{Published, Subscribed};
+use crate::leaves::GROUP;
 use crate::workload::{SHARED, is_of_group};
 use crate::world::World;
 
 /// Exactly once without faults, at most once with QoS 2, at least once while a member's session
 /// exists.
 pub fn check(world: &World) -> Vec<String> {
-    SHARED.into_iter().flat_map(|filter| check_group(world, filter)).collect()
+    SHARED.into_iter().chain([GROUP]).flat_map(|filter| check_group(world, filter)).collect()
 }
 
 fn check_group(world: &World, filter: &str) -> Vec<String> {
@@ -33,13 +34,14 @@ fn check_group(world: &World, filter: &str) -> Vec<String> {
     let mut found = Vec::new();
     for (number, publish) in history.publishes.iter().enumerate() {
         if publish.clears
+            || publish.retain && !world.is_member(world.clients[publish.client].profile.node)
             || publish.qos == QoS::AtMostOnce
             || !pattern_matches(pattern, &publish.topic)
         {
             continue;
         }
         let count = counts.get(&number).copied().unwrap_or(0);
-        let is_lost = |member: &&Subscribed| history.is_queue_lost(publish, member);
+        let is_lost = |member: &&Subscribed| history.is_share_lost(publish, member);
         if history.is_taken_back(publish)
             || history.is_copy_lost(publish)
             || members.iter().any(is_lost)
@@ -56,7 +58,7 @@ fn check_group(world: &World, filter: &str) -> Vec<String> {
                     .any(|span| span.touches(publish.sent.unwrap_or_default(), Micros::MAX))
             });
         let most = if is_ambiguous { u32::MAX } else { most(publish, &members) };
-        if count > most || (count == 0 && is_due(publish, &members)) {
+        if count > most || (count == 0 && is_due(world, publish, &members)) {
             found.push(format!(
                 "SHARED m{number} on {} (QoS {}, by client-{} at {:?}, acked {:?}) came {count} times to {filter}",
                 publish.topic, publish.qos as u8, publish.client, publish.only_node(), publish.acked
@@ -72,11 +74,15 @@ fn most(publish: &Published, members: &[&Subscribed]) -> u32 {
     if publish.probe || twice == QoS::ExactlyOnce { 1 } else { u32::MAX }
 }
 
-fn is_due(publish: &Published, members: &[&Subscribed]) -> bool {
+fn is_due(world: &World, publish: &Published, members: &[&Subscribed]) -> bool {
     let (Some(sent), Some(_)) = (publish.sent, publish.acked) else { return false };
     let waits = |member: &&&Subscribed| {
-        let known = publish.probe || publish.is_after_propagation_of(member);
-        known && member.granted.is_some_and(|granted| granted < sent) && member.ended.is_none()
+        let known = publish.probe || world.knows_way(publish, member);
+        known
+            && world.is_meant_for(publish, member.client)
+            && world.excuse_of_clocks(publish, member.client).is_none()
+            && member.granted.is_some_and(|granted| granted < sent)
+            && member.ended.is_none()
     };
     if !members.iter().any(|member| waits(&member)) {
         return false;

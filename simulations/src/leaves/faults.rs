@@ -1,13 +1,10 @@
-//! The faults of a run with leaves. Each seed draws a subset of the kinds.
+//! The faults of leaves, their links and their hubs. Each seed draws a subset of the kinds.
 
 use super::rights::Rights;
-use super::sites::Sites;
-use super::workload::Workload;
 use crate::clock::{MS, Micros, SECOND};
 use crate::random::Random;
-
-/// Largest error of a clock that counts as right. Two such clocks differ by less than the minute at which stamps are refused.
-pub const WALL_OFF_MS: u64 = 20_000;
+use crate::restoring::Lost;
+use crate::world::{self, Happening, World};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -17,7 +14,6 @@ enum Kind {
     BreakLink,
     Cut,
     SlowDisk,
-    ClientLeaves,
     /// A leaf starts with a clock that is hours ahead or behind.
     WrongClock,
     LostDisk,
@@ -25,13 +21,12 @@ enum Kind {
     Reshare,
 }
 
-const KINDS: [Kind; 9] = [
+const KINDS: [Kind; 8] = [
     Kind::Crash,
     Kind::CrashAtAck,
     Kind::BreakLink,
     Kind::Cut,
     Kind::SlowDisk,
-    Kind::ClientLeaves,
     Kind::WrongClock,
     Kind::LostDisk,
     Kind::Reshare,
@@ -39,7 +34,7 @@ const KINDS: [Kind; 9] = [
 
 #[derive(Debug, Clone, Copy)]
 enum Undo {
-    Cut((usize, usize)),
+    Cut(usize),
     /// The leaf, and the offset of its right clock.
     WrongClock(usize, i64),
 }
@@ -57,116 +52,110 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Also draws the small errors of all clocks.
-    pub fn new(seed: u64, sites: &mut Sites) -> Self {
-        let mut random = Random::new(seed, 3);
+    pub fn new(seed: u64) -> Self {
+        let mut random = Random::new(seed, 12);
         let kinds = KINDS
             .into_iter()
             .filter(|kind| *kind == Kind::BreakLink || random.permille(500))
             .collect();
-        for site in &mut sites.sites {
-            site.node.wall_offset_ms = random.range(0, 2 * WALL_OFF_MS) as i64 - WALL_OFF_MS as i64;
-        }
         let (by_turns, pause) = (random.permille(400), random.range(200, 1_500) * MS);
-        Self { random, kinds, by_turns, next_fault: 0, next_turn: 0, pause, undos: Vec::new() }
+        Self {
+            random,
+            kinds,
+            by_turns,
+            next_fault: SECOND,
+            next_turn: SECOND,
+            pause,
+            undos: Vec::new(),
+        }
     }
 
-    pub fn step(&mut self, sites: &mut Sites, workload: &mut Workload) {
-        let at = sites.clock.now();
-        self.undo_until(sites, at);
+    /// Returns the time until the next step.
+    pub fn step(&mut self, world: &mut World) -> Micros {
+        let at = world.clock.now();
+        self.undo_until(world, at);
         if self.by_turns && at >= self.next_turn {
             self.next_turn = at + self.random.range(500 * MS, 4 * SECOND);
-            sites.give_turn(sites.members + self.random.index(sites.leaves().len()));
+            world.give_turn(world.topology.nodes + self.random.index(world.topology.hubs.len()));
         }
         if at >= self.next_fault {
             self.next_fault = at + self.random.range(0, 2 * self.pause);
-            self.strike(sites, workload);
+            self.strike(world);
         }
+        self.random.range(0, 160 * MS)
     }
 
-    pub fn heal(&mut self, sites: &mut Sites) {
-        self.undo_until(sites, Micros::MAX);
-        for site in &mut sites.sites {
-            (site.crashes_at_ack, site.slow_until) = (false, 0);
-        }
+    pub fn heal(&mut self, world: &mut World) {
+        self.undo_until(world, Micros::MAX);
+        world.leaves.crash_at_ack.clear();
     }
 
-    fn strike(&mut self, sites: &mut Sites, workload: &mut Workload) {
-        let (at, lasts) = (sites.clock.now(), self.random.range(100 * MS, 12 * SECOND));
-        let leaf = self.random.range(sites.members as u64, workload.honest as u64) as usize;
+    fn strike(&mut self, world: &mut World) {
+        let (at, lasts) = (world.clock.now(), self.random.range(100 * MS, 12 * SECOND));
+        let leaf = world.topology.nodes + self.random.index(world.honest_leaves().len());
+        let any_leaf = world.topology.nodes + self.random.index(world.topology.hubs.len());
         // Half of the faults strike a hub.
-        let node = if self.random.permille(500) {
-            sites.uplink(leaf).0
-        } else {
-            self.random.index(sites.sites.len())
-        };
-        let pairs = sites.pairs_of(node);
-        let pair = pairs[self.random.index(pairs.len())];
-        let kind = self.kinds[self.random.index(self.kinds.len())];
-        let mut note = |name| {
-            sites.history.fault(at, name, || format!("{node} {pair:?} leaf {leaf} {lasts} us"))
-        };
-        match kind {
-            Kind::Crash => sites.crash(node, "crash"),
-            Kind::CrashAtAck => {
-                (sites.sites[node].crashes_at_ack, sites.sites[node].slow_until) =
-                    (true, at + lasts / 4);
+        let node = if self.random.permille(500) { world.uplink(leaf).0 } else { any_leaf };
+        let mut note =
+            |name, node| world.history.fault(at, name, || format!("node {node} for {lasts} us"));
+        match self.kinds[self.random.index(self.kinds.len())] {
+            Kind::Crash => world.strike_down(node, "crash"),
+            kind @ (Kind::CrashAtAck | Kind::SlowDisk) => {
+                note("slow disk", node);
+                world.note_accident_at(node, at);
+                world.faults.slow_disks.insert(node);
+                world.clock.after(lasts / 4, Happening::Undo(world::Undo::SlowDisk, node));
+                world.leaves.crash_at_ack.extend((kind == Kind::CrashAtAck).then_some(node));
             }
             Kind::BreakLink => {
-                note("break link");
-                sites.break_link(pair);
+                note("break uplink", any_leaf);
+                world.break_link(world.uplink(any_leaf).0, any_leaf);
             }
-            Kind::Cut if self.by_turns && pair.1 >= sites.members => {}
+            Kind::Cut if self.by_turns => {}
             Kind::Cut => {
-                note("cut");
-                sites.cut(pair);
-                self.undos.push((at + lasts, Undo::Cut(pair)));
+                note("cut uplink", any_leaf);
+                world.cut(any_leaf);
+                self.undos.push((at + lasts, Undo::Cut(any_leaf)));
             }
-            Kind::SlowDisk => {
-                note("slow disk");
-                sites.sites[node].slow_until = at + lasts / 4;
-            }
-            Kind::ClientLeaves => {
-                note("client leaves");
-                sites.disconnect(self.random.index(sites.clients.len()), lasts / 4);
-            }
-            Kind::WrongClock if workload.wrong_clocks.contains(&leaf) => {}
+            Kind::WrongClock if !world.leaves.wrong_clocks.insert(leaf) => {}
             Kind::WrongClock => {
-                note("wrong clock");
-                sites.crash(leaf, "crash");
-                let offset_ms = &mut sites.sites[leaf].node.wall_offset_ms;
+                world.crash(leaf, "wrong clock");
+                let offset_ms = &mut world.nodes[leaf].wall_offset_ms;
                 self.undos.push((at + lasts, Undo::WrongClock(leaf, *offset_ms)));
                 let error_ms = self.random.range(3 * 60_000, 20 * 3_600_000) as i64;
                 *offset_ms += if self.random.permille(500) { error_ms } else { -error_ms };
-                workload.wrong_clocks.push(leaf);
             }
             Kind::LostDisk if self.random.permille(600) => {}
             Kind::LostDisk => {
-                note("lost disk");
-                sites.crash(leaf, "crash");
-                sites.sites[leaf].lose_disk(self.random.bits());
-                sites.clients[leaf].start_clean = true;
-                workload.disks_lost.push((leaf, at));
+                note("lost disk", leaf);
+                world.crash(leaf, "crash");
+                world.nodes[leaf].replace(self.random.bits(), true);
+                for client in world.clients.iter_mut().filter(|client| client.profile.node == leaf)
+                {
+                    client.start_clean = true;
+                }
+                world.history.lost.push(Lost {
+                    node: leaf,
+                    of: leaf,
+                    from: 0,
+                    backed_up: 0,
+                    to: at,
+                    has_restarted: false,
+                });
             }
             Kind::Reshare => {
-                note("reshare");
-                let rights = Rights::of(sites.name(leaf), self.random.permille(500));
-                sites.set_share(self.random.index(sites.members), leaf, &rights);
+                note("reshare", leaf);
+                let rights = Rights::of(world.name(leaf), self.random.permille(500));
+                world.set_share(self.random.index(world.topology.nodes), leaf, &rights);
             }
         }
     }
 
-    fn undo_until(&mut self, sites: &mut Sites, until: Micros) {
+    fn undo_until(&mut self, world: &mut World, until: Micros) {
         for (_, undo) in self.undos.extract_if(.., |(due, _)| *due <= until) {
             match undo {
-                Undo::Cut(pair) => sites.mend(pair),
-                Undo::WrongClock(leaf, right_ms) => {
-                    sites.history.step(sites.clock.now(), &[31], || {
-                        format!("clock of node {leaf} is set right")
-                    });
-                    sites.sites[leaf].node.wall_offset_ms = right_ms;
-                    sites.at(leaf, |site, now| site.node.clock_set(now));
-                }
+                Undo::Cut(leaf) => world.mend(leaf),
+                Undo::WrongClock(leaf, right_ms) => world.set_clock(leaf, right_ms),
             }
         }
     }

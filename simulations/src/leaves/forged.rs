@@ -12,10 +12,11 @@ use outpost_model::{Hlc, Message, MessageId, MessageProperties, NodeId, QoS};
 use outpost_registry::{Frame, Row, WriteKind};
 
 use super::rights::{Rights, STOLEN_SITE};
-use super::site::{Site, leaf_row};
+use super::site::leaf_row;
 use super::thief::STOLEN;
 use super::workload::GROUP;
 use crate::history::History;
+use crate::node::Node;
 use crate::random::Random;
 
 /// The format and the kinds of the shadow hub's frames.
@@ -33,7 +34,8 @@ const CAUGHT_UP: u8 = 11;
 pub struct Forger<'a> {
     pub random: &'a mut Random,
     pub node: usize,
-    pub sites: &'a [Site],
+    pub hub: usize,
+    pub nodes: &'a [Node],
     pub history: &'a History,
     pub wall_ms: u64,
 }
@@ -102,7 +104,7 @@ impl Forger<'_> {
             PeerFrame::Hello(hello) => {
                 let store_id =
                     if self.random.permille(700) { hello.store_id } else { self.store_id() };
-                let hub = self.sites[self.node].hub.and_then(|hub| self.sites[hub].node.shard());
+                let hub = self.nodes[self.hub].shard();
                 let your_store_id = hub.map_or(0, outpost_actors::shard::Shard::store_id);
                 let hello = Hello {
                     store_id,
@@ -176,7 +178,7 @@ impl Forger<'_> {
 
     /// A key in the registry of a member, such as a share or a credential, or a new credential.
     pub fn key(&mut self) -> String {
-        let mut keys = self.sites[0].keys();
+        let mut keys = self.nodes[0].site.as_ref().map(super::Site::keys).unwrap_or_default();
         keys.extend([format!("key/{STOLEN}"), format!("device/{STOLEN_SITE}-{STOLEN}")]);
         keys.swap_remove(self.random.index(keys.len()))
     }
@@ -210,12 +212,12 @@ impl Forger<'_> {
 
     fn id(&mut self) -> NodeId {
         let node =
-            if self.random.permille(500) { self.node } else { self.random.index(self.sites.len()) };
-        self.sites[node].node.id
+            if self.random.permille(500) { self.node } else { self.random.index(self.nodes.len()) };
+        self.nodes[node].id
     }
 
     fn store_id(&mut self) -> u64 {
-        self.sites[self.random.index(self.sites.len())].node.disk.store_id()
+        self.nodes[self.random.index(self.nodes.len())].disk.store_id()
     }
 
     fn message(&mut self) -> Arc<Message> {

@@ -1,230 +1,129 @@
-//! The links between members, and between a hub and its leaves. They carry encoded frames.
-//!
-//! A link keeps the order within a lane, and lanes overtake each other. A break loses the frames in transit, and each side
-//! notices it after a delay of its own. A link that is cut is not dialled again until it is mended.
+//! What the links of a run with leaves have beside those of other runs: encoded frames, the rows of leaves, and long cuts.
 
 use bytes::Bytes;
+use outpost_actors::shard::LocalPublish;
 use outpost_membership::{Lane, PeerFrame, wire};
 use outpost_model::NodeId;
 
-use super::sites::{Happening, Sites};
 use crate::Mutant;
-use crate::clock::{MS, Micros};
+use crate::clock::Micros;
+use crate::network::{Carried, End};
+use crate::world::World;
 
-/// The longest time until a node notices the end of a link.
-const NOTICED_WITHIN: Micros = 300 * MS;
-
-/// The two nodes of a link, the lower index first.
-pub type Pair = (usize, usize);
-
-#[derive(Debug, Default)]
-pub struct Wire {
-    /// Counts the links between the two nodes.
-    number: u64,
-    is_up: bool,
-    is_cut: bool,
-    is_dialling: bool,
-    /// Whether each side takes the link for up.
-    ends: [bool; 2],
-    /// For each sender and lane, when the last frame arrives.
-    last: [[Micros; Lane::ALL.len()]; 2],
-    /// Of both directions.
-    pub bytes: u64,
-}
-
-impl Wire {
-    pub fn is_settled(&self) -> bool {
-        if self.is_cut { self.ends == [false; 2] } else { self.is_up }
-    }
-
-    /// The process of the first node has ended, or that of the second.
-    pub fn forget_end(&mut self, is_second: bool) {
-        self.ends[usize::from(is_second)] = false;
-    }
-}
+/// A hub and its leaf.
+pub type Uplink = (usize, usize);
 
 pub fn decode(bytes: &Bytes) -> Result<Option<PeerFrame>, wire::FrameError> {
     wire::split(bytes).and_then(|(header, body)| wire::decode_body(header, &body))
 }
 
-fn pair(a: usize, b: usize) -> Pair {
-    (a.min(b), a.max(b))
-}
-
-impl Sites {
-    pub fn wire(&mut self, pair: Pair) -> &mut Wire {
-        self.wires.get_mut(&pair).expect("the nodes have a link")
+impl World {
+    pub(super) fn uplink(&self, leaf: usize) -> Uplink {
+        (self.topology.hub_of(leaf).expect("a leaf"), leaf)
     }
 
-    pub fn pairs_of(&self, node: usize) -> Vec<Pair> {
-        match self.sites[node].hub {
-            Some(hub) => vec![(hub, node)],
-            None => self.wires.keys().copied().filter(|(a, b)| *a == node || *b == node).collect(),
-        }
+    /// A link that is cut is not dialled again until it is mended.
+    pub(super) fn cut(&mut self, leaf: usize) {
+        self.leaves.cut.insert(leaf);
+        self.break_link(self.uplink(leaf).0, leaf);
     }
 
-    pub fn uplink(&self, leaf: usize) -> Pair {
-        (self.sites[leaf].hub.expect("a leaf"), leaf)
+    pub(super) fn mend(&mut self, leaf: usize) {
+        self.leaves.cut.remove(&leaf);
     }
 
-    pub fn is_linked(&self, a: usize, b: usize) -> bool {
-        self.wires.get(&pair(a, b)).is_some_and(|wire| wire.is_up)
+    /// Cuts all leaves but one.
+    pub(super) fn give_turn(&mut self, leaf: usize) {
+        self.topology.leaves().filter(|other| *other != leaf).for_each(|other| self.cut(other));
+        self.mend(leaf);
     }
 
-    pub fn cut(&mut self, pair: Pair) {
-        self.wire(pair).is_cut = true;
-        self.break_link(pair);
+    /// Whether a hub accepts a link of this node now. The link keeps the row that the hub has at this moment.
+    pub(crate) fn admit_leaf(&mut self, node: usize) -> bool {
+        let Some(hub) = self.topology.hub_of(node) else { return true };
+        let row = self.site(hub).leaf(self.nodes[node].id);
+        let row = row.filter(|_| !self.leaves.cut.contains(&node));
+        row.map(|row| self.leaves.rows.insert(node, row)).is_some()
     }
 
-    pub fn mend(&mut self, pair: Pair) {
-        self.wire(pair).is_cut = false;
-        self.plan_dial(pair);
+    pub(crate) fn uplink_up(&mut self, node: usize, peer: usize) {
+        let (row, id) = (self.leaves.rows[&node.max(peer)].clone(), self.nodes[peer].id);
+        self.at(node, |node, now| node.with_site(|site, node| site.uplink_up(node, id, &row, now)));
     }
 
-    /// Cuts all leaves but one. Its link comes up after the others have noticed the end of theirs.
-    pub fn give_turn(&mut self, leaf: usize) {
-        self.leaves().filter(|other| *other != leaf).for_each(|other| self.cut(self.uplink(other)));
-        self.run_for(NOTICED_WITHIN);
-        self.mend(self.uplink(leaf));
+    /// Whether both ends have the link of a leaf, or neither end has a link that is cut.
+    pub(super) fn is_uplink_settled(&mut self, leaf: usize) -> bool {
+        let (hub, number) = (self.uplink(leaf).0, self.link(self.uplink(leaf).0, leaf));
+        let end = if self.leaves.cut.contains(&leaf) { End::Down } else { End::Up(number) };
+        [(hub, leaf), (leaf, hub)].iter().all(|(a, b)| self.network.direction(*a, *b).sender == end)
     }
 
-    pub fn break_link(&mut self, (a, b): Pair) {
-        let wire = self.wire((a, b));
-        if !std::mem::take(&mut wire.is_up) {
-            return;
-        }
-        let number = wire.number;
-        for (node, peer) in [(a, b), (b, a)] {
-            let delay = self.random.range(0, NOTICED_WITHIN);
-            self.clock.after(delay, Happening::EndDown(node, peer, number));
-        }
-        self.plan_dial((a, b));
-    }
-
-    pub fn plan_dial(&mut self, pair: Pair) {
-        let wire = self.wire(pair);
-        if !wire.is_up && !wire.is_cut && !std::mem::replace(&mut wire.is_dialling, true) {
-            self.clock.after(self.random.range(10 * MS, 500 * MS), Happening::Dial(pair));
-        }
-    }
-
-    pub(super) fn dial(&mut self, (a, b): Pair) {
-        let are_up = self.sites[a].node.is_up() && self.sites[b].node.is_up();
-        let row = self.sites[a].leaf(self.sites[b].node.id);
-        let is_admitted = b < self.members || row.is_some();
-        let wire = self.wire((a, b));
-        wire.is_dialling = false;
-        if wire.is_cut || !are_up {
-            return;
-        }
-        if wire.ends != [false; 2] || !is_admitted {
-            return self.plan_dial((a, b));
-        }
-        (wire.number, wire.is_up, wire.ends) = (wire.number + 1, true, [true; 2]);
-        wire.last = Default::default();
-        self.history
-            .step(self.clock.now(), &[10, a as u64, b as u64], || format!("link {a} - {b}"));
-        for (node, peer) in [(a, b), (b, a)] {
-            let id = self.sites[peer].node.id;
-            self.at(node, |site, now| site.peer_up(id, row.as_deref(), now));
-        }
-    }
-
-    pub(super) fn end_down(&mut self, node: usize, peer: usize, number: u64) {
-        let wire = self.wire(pair(node, peer));
-        if wire.number != number || !std::mem::take(&mut wire.ends[usize::from(node > peer)]) {
-            return;
-        }
-        self.history.step(self.clock.now(), &[11, node as u64, peer as u64], || {
-            format!("node {node} lost its link to {peer}")
-        });
-        let id = self.sites[peer].node.id;
-        self.at(node, |site, now| site.peer_down(id, now));
-    }
-
-    /// A node closes a link, because the peer broke the protocol.
-    pub(super) fn accuse(&mut self, node: usize, peer: usize, why: &str) {
-        if self.is_stolen(node) || self.is_stolen(peer) {
-            self.history
-                .step(self.clock.now(), &[14], || format!("node {node} closes {peer}: {why}"));
-        } else {
-            self.violation(format!("ACCUSED node {peer} by node {node}: {why}"));
-        }
-        self.break_link(pair(node, peer));
-    }
-
-    /// A node opens one link again, or all. Members have right clocks and keep their disks, so they have no reason to do that
-    /// with each other.
-    pub(super) fn relink(&mut self, node: usize, peer: Option<usize>) {
-        if node < self.members && peer.is_none_or(|peer| peer < self.members) {
-            self.violation(format!("RENEWED the store or the stamps of node {node}"));
-        }
-        let pairs = peer.map_or_else(|| self.pairs_of(node), |peer| vec![pair(node, peer)]);
-        pairs.into_iter().for_each(|pair| self.break_link(pair));
-    }
-
-    pub(super) fn send(&mut self, from: usize, peer: NodeId, frame: &PeerFrame, bytes: Bytes) {
-        let Some(to) = self.indexes.get(&peer).copied().filter(|to| self.is_linked(from, *to))
-        else {
-            return;
-        };
+    pub(crate) fn send_encoded(&mut self, from: usize, peer: NodeId, frame: &PeerFrame) {
+        let Some(to) = self.node_of(peer).filter(|to| self.link(from, *to) > 0) else { return };
+        let encode = |_: &mut _, _| wire::encode(frame).expect("frames are small");
+        let Some(bytes) = self.call(from, encode) else { return };
         self.watch_frame(from, to, frame, &bytes);
         if self.is_stolen(from) {
             return self.tamper(frame, bytes);
         }
         self.overhear(from, frame, &bytes);
-        self.transmit(from, to, frame.lane(), bytes);
+        self.transmit_encoded(from, to, frame.lane(), bytes);
     }
 
-    pub(super) fn transmit(&mut self, from: usize, to: usize, lane: Lane, bytes: Bytes) {
-        let is_quick = self.random.permille(950);
-        let due =
-            self.clock.now() + self.random.range(200, if is_quick { 5 * MS } else { 120 * MS });
-        let wire = self.wire(pair(from, to));
-        let last = &mut wire.last[usize::from(from > to)][lane.index()];
-        *last = due.max(*last);
-        wire.bytes += bytes.len() as u64;
-        let (due, number) = (*last, wire.number);
-        self.last_work = self.last_work.max(due);
-        self.clock.at(due, Happening::Frame(from, to, number, bytes));
+    pub(super) fn transmit_encoded(&mut self, from: usize, to: usize, lane: Lane, bytes: Bytes) {
+        *self.leaves.link_bytes.entry(from.max(to)).or_default() += bytes.len() as u64;
+        self.transmit(from, self.nodes[to].id, lane.index(), Carried::Encoded(bytes));
     }
 
-    pub(super) fn arrive(&mut self, from: usize, to: usize, number: u64, bytes: &Bytes) {
-        let wire = self.wire(pair(from, to));
-        if !wire.is_up || wire.number != number {
-            return;
+    pub(crate) fn arrive_encoded(&mut self, from: usize, to: usize, bytes: &Bytes) {
+        self.leaves.last_work = self.clock.now();
+        let mut frame = match self.call(to, |_, _| decode(bytes)) {
+            Some(Ok(Some(frame))) => frame,
+            Some(Err(error)) => return self.accuse(to, from, &error.to_string()),
+            Some(Ok(None)) | None => return,
+        };
+        let is_ack = matches!(frame, PeerFrame::EventAck { .. } | PeerFrame::AheadAck { .. });
+        if self.mishandle((from, to), &mut frame) {
+            self.deliver(from, to, frame);
         }
-        self.history.step(self.clock.now(), &[12, from as u64, to as u64], || {
-            format!("{from} -> {to} {}", super::watch::describe(bytes))
-        });
-        let (id, mutant, is_up) = (self.sites[from].node.id, self.mutant, from >= self.members);
-        let is_down = to >= self.members;
-        let is_ack = self.at(to, |site, now| {
-            let Some(mut frame) = decode(bytes)? else { return Ok(false) };
-            let is_ack = matches!(frame, PeerFrame::EventAck { .. } | PeerFrame::AheadAck { .. });
-            match (mutant, &mut frame) {
-                (Some(Mutant::RemovalsVanish), PeerFrame::Retained { entry, .. })
-                    if is_down && entry.message.is_none() =>
-                {
-                    return Ok(false);
-                }
-                (
-                    Some(mutant),
-                    PeerFrame::Event { message, .. } | PeerFrame::EventAhead { message, .. },
-                ) if is_up => {
-                    site.mishandle(mutant, message, now);
-                }
-                _ => {}
+        if is_ack && self.leaves.crash_at_ack.remove(&from) {
+            self.strike_down(from, "crash at an ack");
+        }
+    }
+
+    /// Plants a bug in what a hub does with a frame. False: the frame is lost.
+    fn mishandle(&mut self, (from, to): (usize, usize), frame: &mut PeerFrame) -> bool {
+        match (self.options.mutant, frame) {
+            (Some(Mutant::RemovalsVanish), PeerFrame::Retained { entry, .. }) => {
+                return self.is_member(to) || entry.message.is_some();
             }
-            site.frame(id, frame, now);
-            Ok::<bool, wire::FrameError>(is_ack)
-        });
-        match is_ack {
-            Some(Err(error)) => self.accuse(to, from, &error.to_string()),
-            Some(Ok(true)) if std::mem::take(&mut self.sites[from].crashes_at_ack) => {
-                self.crash(from, "crash at an ack");
+            _ if self.is_member(from) => {}
+            (
+                Some(mutant),
+                PeerFrame::Event { message, .. } | PeerFrame::EventAhead { message, .. },
+            ) => {
+                if mutant == Mutant::ExpiryLost {
+                    std::sync::Arc::make_mut(message).expiry_s = None;
+                } else if mutant == Mutant::HubEchoes && message.topic.starts_with("chat/") {
+                    let publish = LocalPublish::new(message.topic.clone(), message.payload.clone());
+                    let publish = LocalPublish { qos: message.qos, ..publish };
+                    self.command(to, |shard, now| shard.publish(publish, 0, now));
+                }
             }
             _ => {}
+        }
+        true
+    }
+
+    /// A crash that the faults of leaves cause.
+    pub(super) fn strike_down(&mut self, node: usize, name: &'static str) {
+        self.note_accident_at(node, self.clock.now());
+        self.crash(node, name);
+    }
+
+    pub(super) fn note_accident_at(&mut self, node: usize, at: Micros) {
+        if self.is_member(node) {
+            self.history.calm.note_accident(at);
         }
     }
 }

@@ -1,115 +1,243 @@
-//! Three members, of which one or two are hubs, and their leaves. In half of the runs one leaf is stolen.
+//! Runs with `--leaves`: one or two members are hubs. In half of the runs one of their leaves is stolen.
 //!
 //! ```text
-//!  workload ─▶ devices ⇄ leaves ⇄ hubs ⇄ member        faults strike all of them
+//!  workload ─▶ devices ⇄ leaves ⇄ hubs ⇄ member ⇄ the clients of other runs        faults strike all of them
 //!                thief ──────────▶ │ watch: each frame, while the run lasts
-//!                                  └─▶ judges, once everything is healed and at rest
+//!                                  └─▶ checkers and judges, once everything is healed and at rest
 //! ```
 //! What is real: the shard, the shadow hub, the registry's table and its exchange, the shares, and the encoding of frames.
 //! What is played: certificates, the admission of a link, and the tasks that join these parts in a node.
 
 mod faults;
 mod forged;
-mod judges;
+pub(crate) mod judges;
 mod links;
 mod meter;
 mod registry;
 mod rights;
+mod routes;
 pub mod scale;
+mod script;
 mod site;
-mod sites;
 mod thief;
 pub mod turns;
 mod watch;
 mod workload;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
 use faults::Faults;
 use outpost_actors::shard::ShardConfig;
+use outpost_membership::leaf::Leaf;
+use outpost_model::{NodeId, Now};
 use outpost_shadow::Limits;
 use rights::{Rights, STOLEN_SITE};
-use site::Site;
-use sites::Sites;
+pub(crate) use site::Site;
 use thief::Thief;
 use watch::Watch;
+pub(crate) use watch::describe;
+pub(crate) use workload::GROUP;
 use workload::Workload;
 
-use crate::Options;
-use crate::clock::{MS, SECOND};
-use crate::history::History;
+use crate::clock::{MS, Micros};
+use crate::node::Node;
 use crate::random::Random;
+use crate::world::{Happening, Stage, World};
 
-const MEMBERS: usize = 3;
 /// Rounds in which each leaf has a turn: a change goes up, comes down, and its confirmation goes up.
 const ROUNDS: usize = 3;
 
-/// Runs one seed: breaks things, heals them, waits for rest, and judges.
-pub(crate) fn run(seed: u64, options: Options) -> History {
-    let mut random = Random::new(seed, 0);
-    let mut sites = build(seed, options, &mut random);
-    let mut faults = Faults::new(seed, &mut sites);
-    let mut workload = Workload::new(seed, &mut sites);
-    sites.leaves().for_each(|leaf| sites.cut(sites.uplink(leaf)));
-    (0..sites.sites.len()).for_each(|node| sites.start(node));
-    for leaf in sites.leaves() {
-        let is_wide = !sites.is_stolen(leaf) && random.permille(500);
-        sites.set_share(0, leaf, &Rights::of(sites.name(leaf), is_wide));
-    }
-    if !settle(&mut sites, faults.by_turns, 1) {
-        return sites.history;
-    }
-    if !faults.by_turns {
-        sites.leaves().for_each(|leaf| sites.mend(sites.uplink(leaf)));
-    }
-    let ends = sites.clock.now() + random.range(6, 20) * SECOND;
-    while sites.clock.now() < ends {
-        workload.step(&mut sites);
-        faults.step(&mut sites, &mut workload);
-        sites.attack();
-        sites.run_for(random.range(0, 160 * MS));
-    }
-    sites.history.step(sites.clock.now(), &[30], || "---- everything is healed".to_owned());
-    faults.heal(&mut sites);
-    if settle(&mut sites, faults.by_turns, ROUNDS) {
-        workload.probe(&mut sites);
-        if settle(&mut sites, faults.by_turns, ROUNDS - 1) {
-            judges::judge(&mut sites, &workload);
-        }
-    }
-    sites.history
+/// The state of the leaves of a world.
+#[derive(Default)]
+pub(crate) struct Leaves {
+    indexes: BTreeMap<NodeId, usize>,
+    /// The row with which the link of each leaf has begun.
+    rows: BTreeMap<usize, Arc<Leaf>>,
+    cut: BTreeSet<usize>,
+    /// Nodes that crash when a peer has their next acknowledgement.
+    crash_at_ack: BTreeSet<usize>,
+    /// The leaves whose clocks were wrong.
+    wrong_clocks: BTreeSet<usize>,
+    /// The leaves that are still to have a turn in this stage.
+    turns: Vec<usize>,
+    /// These four are absent when a script drives the world.
+    faults: Option<Faults>,
+    workload: Option<Workload>,
+    watch: Option<Watch>,
+    thief: Option<Thief>,
+    /// Both directions of each leaf's link.
+    link_bytes: BTreeMap<usize, u64>,
+    /// The CPU time of each node, while it is measured.
+    cpu_ns: Option<Vec<u64>>,
+    /// When a frame last arrived.
+    last_work: Micros,
 }
 
-fn build(seed: u64, options: Options, random: &mut Random) -> Sites {
-    let (hubs, leaves, has_thief) =
+/// The hub of each leaf of a seed, and whether the last leaf is stolen.
+pub(crate) fn draw(seed: u64) -> (Vec<usize>, bool) {
+    let mut random = Random::new(seed, 10);
+    let (hubs, honest, has_thief) =
         (1 + random.index(2), 2 + random.index(2), random.permille(500));
-    let mut names: Vec<String> = (0..MEMBERS).map(|member| format!("cloud{member}")).collect();
-    names.extend((0..leaves).map(|leaf| format!("site-{leaf}")));
-    names.extend(has_thief.then(|| STOLEN_SITE.to_owned()));
-    let site = |(index, name): (usize, &String)| {
-        let hub = index.checked_sub(MEMBERS).map(|leaf| (leaf % hubs, &*names[leaf % hubs]));
-        Site::new(index, name, hub, options.mutant.filter(|_| index < hubs), small_windows)
-    };
-    let history = if options.trace { History::printing() } else { History::default() };
-    let mut sites = Sites::new(seed, names.iter().enumerate().map(site).collect(), history);
-    (sites.mutant, sites.watch) = (options.mutant, Some(Watch::default()));
-    sites.thief = has_thief.then(|| Thief::new(seed, &mut sites.sites[MEMBERS + leaves]));
-    sites
+    ((0..honest + usize::from(has_thief)).map(|leaf| leaf % hubs).collect(), has_thief)
 }
 
 fn small_windows(config: &mut ShardConfig, _: &mut Limits, random: u64) {
     crate::node::narrow_window(config, random);
 }
 
-/// Lets the honest leaves exchange everything, all at once or by turns. The stolen leaf stays away.
-fn settle(sites: &mut Sites, by_turns: bool, rounds: usize) -> bool {
-    let (stolen, honest): (Vec<usize>, Vec<usize>) =
-        sites.leaves().partition(|leaf| sites.is_stolen(*leaf));
-    stolen.into_iter().for_each(|leaf| sites.cut(sites.uplink(leaf)));
-    if !by_turns {
-        honest.into_iter().for_each(|leaf| sites.mend(sites.uplink(leaf)));
-        return sites.settle();
+impl World {
+    /// Names the leaves, and gives all nodes a registry. Called before the first start.
+    fn make_sites(
+        &mut self,
+        name: impl Fn(usize) -> String,
+        tune: fn(&mut ShardConfig, &mut Limits, u64),
+    ) {
+        for index in 0..self.nodes.len() {
+            let hub = self.topology.hub_of(index).map(|hub| self.name(hub).to_owned());
+            let (is_hub, node) = (self.topology.is_hub(index), &mut self.nodes[index]);
+            (node.has_default_limits, node.tune) = (true, Some(tune));
+            node.mutant = node.mutant.filter(|_| is_hub);
+            node.site = Some(Site::default());
+            if let Some(hub) = hub {
+                node.name = name(index);
+                node.id = NodeId::from_name(&node.name);
+                node.site = Some(Site::of_leaf(&node.name, &hub));
+                self.leaves.indexes.insert(node.id, index);
+            }
+        }
     }
-    honest.repeat(rounds).into_iter().all(|leaf| {
-        sites.give_turn(leaf);
-        sites.settle()
-    })
+
+    /// Called after the clients of other runs are drawn, and before the first start.
+    pub(crate) fn prepare_leaves(&mut self, seed: u64) {
+        let (first, last) = (self.topology.nodes, self.nodes.len() - 1);
+        let (_, has_thief) = draw(seed);
+        let name = |leaf| match leaf - first {
+            _ if has_thief && leaf == last => STOLEN_SITE.to_owned(),
+            number => format!("site-{number}"),
+        };
+        self.make_sites(name, small_windows);
+        self.leaves.thief = has_thief.then(|| Thief::new(seed, &mut self.nodes[last]));
+        self.leaves.watch = Some(Watch::default());
+        self.leaves.faults = Some(Faults::new(seed));
+        self.leaves.workload = Some(Workload::new(seed, self));
+        self.clock.after(MS, Happening::Sites);
+    }
+
+    /// The operator adds the leaves, at the running hubs.
+    pub(crate) fn add_leaves(&mut self, seed: u64) {
+        let mut random = Random::new(seed, 11);
+        for leaf in self.topology.leaves() {
+            let is_wide = !self.is_stolen(leaf) && random.permille(500);
+            self.set_share(self.uplink(leaf).0, leaf, &Rights::of(self.name(leaf), is_wide));
+        }
+    }
+
+    /// The next step of the devices, the faults and the thief.
+    pub(crate) fn step_sites(&mut self) {
+        let Leaves { faults, workload, .. } = &mut self.leaves;
+        let (Some(mut faults), Some(mut workload)) = (faults.take(), workload.take()) else {
+            return;
+        };
+        if self.stage == Stage::Break {
+            workload.step(self);
+            let pause = faults.step(self);
+            self.attack();
+            self.clock.after(pause, Happening::Sites);
+        }
+        (self.leaves.faults, self.leaves.workload) = (Some(faults), Some(workload));
+    }
+
+    /// Ends the faults of leaves. The stolen leaf stays away.
+    pub(crate) fn heal_leaves(&mut self) {
+        let Some(mut faults) = self.leaves.faults.take() else { return };
+        faults.heal(self);
+        self.leaves.faults = Some(faults);
+        self.topology.leaves().for_each(|leaf| self.mend(leaf));
+        if let Some(stolen) = self.topology.leaves().find(|leaf| self.is_stolen(*leaf)) {
+            self.cut(stolen);
+        }
+    }
+
+    /// Plans the turns of a stage, in a run whose leaves are never linked at once.
+    pub(crate) fn plan_turns(&mut self) {
+        if self.leaves.faults.as_ref().is_some_and(|faults| faults.by_turns) {
+            self.leaves.turns = self.honest_leaves().collect::<Vec<_>>().repeat(ROUNDS);
+            self.give_next_turn();
+        }
+    }
+
+    /// False: all leaves have had their turns in this stage.
+    pub(crate) fn give_next_turn(&mut self) -> bool {
+        self.leaves.turns.pop().map(|leaf| self.give_turn(leaf)).is_some()
+    }
+
+    pub(crate) fn probe_sites(&mut self) {
+        if let Some(workload) = self.leaves.workload.take() {
+            workload.probe(self);
+            self.leaves.workload = Some(workload);
+        }
+    }
+
+    /// What keeps the leaves from being at rest.
+    pub(crate) fn unrest_of_leaves(&mut self) -> Option<String> {
+        if let Some(leaf) = self.topology.leaves().find(|leaf| !self.is_uplink_settled(*leaf)) {
+            return Some(format!("the link of node {leaf}"));
+        }
+        self.honest_nodes().iter().find_map(|node| {
+            let Some(shard) = node.shard().filter(|_| node.is_quiet()) else {
+                return Some(format!("{} is down or busy", node.name));
+            };
+            let is_linked =
+                |id| self.node_of(id).is_some_and(|peer| self.link(node.index, peer) > 0);
+            let of_members = shard.backlogs().into_iter().map(|it| (it.peer, it.messages));
+            let mut backlogs =
+                of_members.chain(shard.leaves().into_iter().map(|it| (it.id, it.messages)));
+            let (peer, messages) =
+                backlogs.find(|(peer, messages)| *messages > 0 && is_linked(*peer))?;
+            Some(format!("{} owes {messages} messages to {peer}", node.name))
+        })
+    }
+
+    pub(crate) fn has_leaves(&self) -> bool {
+        self.nodes.len() > self.topology.nodes
+    }
+
+    pub(crate) fn leaf_of(&self, id: NodeId) -> Option<usize> {
+        self.leaves.indexes.get(&id).copied()
+    }
+
+    /// All nodes but the stolen leaf, which is the last one.
+    pub(crate) fn honest_nodes(&self) -> &[Node] {
+        &self.nodes[..self.nodes.len() - usize::from(self.leaves.thief.is_some())]
+    }
+
+    fn honest_leaves(&self) -> std::ops::Range<usize> {
+        self.topology.nodes..self.honest_nodes().len()
+    }
+
+    fn name(&self, node: usize) -> &str {
+        &self.nodes[node].name
+    }
+
+    /// Lets a running node do something. `None`: the node is down.
+    ///
+    /// The stolen leaf gets answers to frames that its own cores never sent. A panic there is only a crash.
+    pub(crate) fn call<T>(
+        &mut self,
+        node: usize,
+        work: impl FnOnce(&mut Node, Now) -> T,
+    ) -> Option<T> {
+        let (now, is_stolen) = (self.now_at(node), self.is_stolen(node));
+        let this = Some(&mut self.nodes[node]).filter(|node| node.is_up())?;
+        if is_stolen {
+            let result = catch_unwind(AssertUnwindSafe(|| work(this, now)));
+            return result.map_err(|_| self.crash(node, "the stolen leaf fails")).ok();
+        }
+        let Some(cpu_ns) = &mut self.leaves.cpu_ns else { return Some(work(this, now)) };
+        let (began_ns, result) = (meter::cpu_ns(), work(this, now));
+        cpu_ns[node] += meter::cpu_ns() - began_ns;
+        Some(result)
+    }
 }

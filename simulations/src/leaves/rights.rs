@@ -2,8 +2,8 @@
 //!
 //! | names | direction |
 //! |---|---|
-//! | `SITE/…`, `jobs/SITE/…`, things `SITE-…` | up |
-//! | `cmd/SITE/…`, `all/…` | down |
+//! | `SITE/…`, `jobs/SITE/…`, `yard/SITE/…`, things `SITE-…` | up |
+//! | `cmd/SITE/…`, `all/…`, `alarm` | down |
 //! | `mail/TO/FROM/…` | up at `FROM`, down at `TO` |
 //! | `chat/SITE/…` | up at `SITE`, down at all sites, also at `SITE` |
 //! | `extra/SITE/…`, `news/…`, things `extra-SITE-…` | up, down and both, while the share is wide |
@@ -31,10 +31,11 @@ impl Rights {
         if site != STOLEN_SITE {
             up.extend([
                 format!("jobs/{site}/#"),
+                format!("yard/{site}/#"),
                 format!("mail/+/{site}/#"),
                 format!("chat/{site}/#"),
             ]);
-            down.extend([format!("mail/{site}/#"), "chat/#".to_owned()]);
+            down.extend([format!("mail/{site}/#"), "chat/#".to_owned(), "alarm".to_owned()]);
         }
         if is_wide {
             up.push(format!("extra/{site}/#"));

@@ -5,21 +5,20 @@
 
 use std::fmt;
 
-use outpost_actors::shard::{LocalPublish, ShardConfig};
+use outpost_actors::shard::LocalPublish;
 use outpost_model::QoS;
-use outpost_shadow::{Limits, ShadowKey};
+use outpost_shadow::ShadowKey;
 
-use super::judges::messages::{self, Excuses};
-use super::rights::Rights;
-use super::site::Site;
-use super::sites::Sites;
+use super::meter;
+use super::script::HUB;
+use crate::checkers::delivery;
 use crate::clock::{MS, Micros, SECOND};
-use crate::history::{History, Published};
+use crate::history::Published;
 use crate::tally::Tally;
+use crate::world::World;
 
 /// The size of the small fleet. The figures of a leaf are the mean of so many leaves in both fleets.
 const FEW: usize = 10;
-const HUB: usize = 0;
 const BROADCASTS: usize = 50;
 /// Messages that wait at each leaf when the fleet returns, and commands that wait for each leaf.
 const BACKLOG: usize = 20;
@@ -61,130 +60,110 @@ pub fn compare(leaves: usize, shadows: usize) -> Comparison {
     Comparison { few: measure(FEW, shadows), many: measure(leaves.max(FEW), shadows) }
 }
 
-/// One running hub with its leaves. Their links are cut.
-pub(super) fn one_hub(seed: u64, leaves: usize) -> Sites {
-    let leaf = |index| {
-        Site::new(index, &format!("site-{index:04}"), Some((HUB, "cloud")), None, shipped_limits)
-    };
-    let all = [Site::new(HUB, "cloud", None, None, shipped_limits)]
-        .into_iter()
-        .chain((1..=leaves).map(leaf));
-    let mut sites = Sites::new(seed, all.collect(), History::default());
-    cut_all(&mut sites);
-    (0..=leaves).for_each(|node| sites.start(node));
-    sites
-        .leaves()
-        .for_each(|leaf| sites.set_share(HUB, leaf, &Rights::of(sites.name(leaf), false)));
-    sites
-}
-
-/// The operator of such a fleet raises `limits.shadows_max`. A shard reserves 6 MB of addresses for the default number of
-/// connections, and does not touch them. That would hide all differences between leaves.
-fn shipped_limits(config: &mut ShardConfig, limits: &mut Limits, _: u64) {
-    config.queue_full.clear();
-    config.connections_max = 16;
-    *limits = Limits { shadows_max: 20_000_000, ..Limits::default() };
-}
-
 fn measure(leaves: usize, shadows: usize) -> Figures {
     let mut figures = Figures { leaves, shadows: leaves * shadows, ..Figures::default() };
-    let sites = &mut one_hub(1, leaves);
-    sites.add_client(HUB, &["+/data".to_owned()]);
-    for leaf in sites.leaves() {
-        sites.add_client(leaf, &["all/#".to_owned(), format!("cmd/{}/#", sites.name(leaf))]);
+    let world = &mut World::of_one_hub(1, leaves);
+    world.add_device(HUB, &["+/data".to_owned()]);
+    for leaf in world.topology.leaves() {
+        world.add_device(leaf, &["all/#".to_owned(), format!("cmd/{}/#", world.name(leaf))]);
     }
-    super::settle(sites, false, 1);
+    mend_all(world);
+    world.settle();
     for thing in 0..shadows {
-        sites.leaves().for_each(|leaf| update(sites, leaf, leaf, thing, "reported"));
-        sites.run_for(20 * MS);
+        world.topology.leaves().for_each(|leaf| update(world, leaf, leaf, thing, "reported"));
+        world.run_for(20 * MS);
     }
-    sites.settle();
+    world.settle();
 
-    let began = leave_and_return(sites, shadows, 0);
-    (figures.return_hub_cpu_ms, _) = timed(sites, |sites| _ = sites.settle());
+    let began = leave_and_return(world, shadows, 0);
+    (figures.return_hub_cpu_ms, _) = timed(world, |world| _ = world.settle());
     figures.return_hub_cpu_ms /= 1_000_000;
-    figures.return_ms = (sites.last_work - began) / MS;
+    figures.return_ms = (world.leaves.last_work - began) / MS;
 
-    let (hub_ns, leaves_ns) = timed(sites, |sites| {
+    let (hub_ns, leaves_ns) = timed(world, |world| {
         for _ in 0..BROADCASTS {
-            sites.publish(Published::new(HUB, "all/notice", QoS::AtLeastOnce), None);
-            sites.run_for(200 * MS);
+            world.publish(Published::new(HUB, "all/notice", QoS::AtLeastOnce), None);
+            world.run_for(200 * MS);
         }
     });
     let each = (BROADCASTS * leaves) as u64;
     (figures.broadcast_hub_ns, figures.broadcast_leaf_ns) = (hub_ns / each, leaves_ns / each);
-    sites.settle();
+    world.settle();
 
-    figures.hub_stored = stored(sites, HUB);
-    figures.leaf_stored = mean(|leaf| stored(sites, leaf));
-    figures.link_bytes = mean(|leaf| sites.wire((HUB, leaf)).bytes);
-    figures.leaf_memory = mean(|leaf| sites.weigh(leaf));
-    figures.hub_memory = sites.weigh(HUB);
-    sites.settle();
+    figures.hub_stored = stored(world, HUB);
+    figures.leaf_stored = mean(|leaf| stored(world, leaf));
+    figures.link_bytes = mean(|leaf| world.leaves.link_bytes[&leaf]);
+    figures.leaf_memory = mean(|leaf| weigh(world, leaf));
+    figures.hub_memory = weigh(world, HUB);
+    world.settle();
 
-    leave_and_return(sites, shadows, 1);
+    leave_and_return(world, shadows, 1);
     let events_in =
-        |sites: &Sites| sites.sites[HUB].node.shard().map_or(0, |shard| shard.ledger().accepted);
+        |world: &World| world.nodes[HUB].shard().map_or(0, |shard| shard.ledger().accepted);
     let (half, until) =
-        (events_in(sites) + (leaves * BACKLOG / 2) as u64, sites.clock.now() + 60 * SECOND);
-    while events_in(sites) < half && sites.clock.now() < until {
-        sites.run_for(5 * MS);
+        (events_in(world) + (leaves * BACKLOG / 2) as u64, world.clock.now() + 60 * SECOND);
+    while events_in(world) < half && world.clock.now() < until {
+        world.run_for(5 * MS);
     }
-    figures.hub_memory_returning = sites.weigh(HUB);
-    sites.settle();
+    figures.hub_memory_returning = weigh(world, HUB);
+    world.settle();
 
-    figures.violations = std::mem::take(&mut sites.history.violations);
+    figures.violations = std::mem::take(&mut world.history.violations);
+    figures.violations.extend(delivery::check(world, &mut Tally::default()).into_iter().take(3));
     figures.violations.extend(
-        messages::lost(sites, &Excuses::default(), &mut Tally::default()).into_iter().take(3),
+        world.topology.leaves().filter_map(|leaf| difference(world, leaf, shadows)).take(3),
     );
-    figures
-        .violations
-        .extend(sites.leaves().filter_map(|leaf| difference(sites, leaf, shadows)).take(3));
     figures
 }
 
 /// All leaves are cut off, both sides collect a backlog, and all links are mended at once. Returns the time of that.
-fn leave_and_return(sites: &mut Sites, shadows: usize, round: usize) -> Micros {
-    cut_all(sites);
-    sites.settle();
-    for leaf in sites.leaves() {
-        let name = sites.name(leaf).to_owned();
+fn leave_and_return(world: &mut World, shadows: usize, round: usize) -> Micros {
+    world.topology.leaves().for_each(|leaf| world.cut(leaf));
+    world.settle();
+    for leaf in world.topology.leaves() {
+        let name = world.name(leaf).to_owned();
         for _ in 0..BACKLOG {
-            sites.publish(Published::new(leaf, &format!("{name}/data"), QoS::AtLeastOnce), None);
-            sites.publish(Published::new(HUB, &format!("cmd/{name}/do"), QoS::AtLeastOnce), None);
+            world.publish(Published::new(leaf, &format!("{name}/data"), QoS::AtLeastOnce), None);
+            world.publish(Published::new(HUB, &format!("cmd/{name}/do"), QoS::AtLeastOnce), None);
         }
-        (round..shadows).step_by(10).for_each(|thing| update(sites, leaf, leaf, thing, "reported"));
-        (round..shadows).step_by(100).for_each(|thing| update(sites, HUB, leaf, thing, "desired"));
-        sites.run_for(MS);
+        (round..shadows).step_by(10).for_each(|thing| update(world, leaf, leaf, thing, "reported"));
+        (round..shadows).step_by(100).for_each(|thing| update(world, HUB, leaf, thing, "desired"));
+        world.run_for(MS);
     }
-    sites.settle();
-    sites.leaves().for_each(|leaf| sites.mend((HUB, leaf)));
-    sites.clock.now()
+    world.settle();
+    mend_all(world);
+    world.clock.now()
 }
 
-fn cut_all(sites: &mut Sites) {
-    sites.leaves().for_each(|leaf| sites.cut((HUB, leaf)));
+fn mend_all(world: &mut World) {
+    world.topology.leaves().for_each(|leaf| world.mend(leaf));
 }
 
-fn key(sites: &Sites, leaf: usize, thing: usize) -> ShadowKey {
-    ShadowKey::classic(&format!("{}-{thing:05}", sites.name(leaf)))
+/// Kills a node, and returns the bytes that its process had allocated. The rows of its disk do not count.
+fn weigh(world: &mut World, node: usize) -> u64 {
+    let bytes = meter::freed_by(|| world.nodes[node].crash(None));
+    world.handle_process_end(node, true);
+    bytes
+}
+
+fn key(world: &World, leaf: usize, thing: usize) -> ShadowKey {
+    ShadowKey::classic(&format!("{}-{thing:05}", world.name(leaf)))
 }
 
 /// `node` updates a shadow of a leaf.
-fn update(sites: &mut Sites, node: usize, leaf: usize, thing: usize, section: &str) {
-    let topic = format!("$aws/things/{}/shadow/update", key(sites, leaf, thing).thing);
-    let level = 1_000 + sites.random.range(0, 9_000);
+fn update(world: &mut World, node: usize, leaf: usize, thing: usize, section: &str) {
+    let topic = format!("$aws/things/{}/shadow/update", key(world, leaf, thing).thing);
+    let level = 1_000 + world.net_random.range(0, 9_000);
     let payload = format!(r#"{{"state":{{"{section}":{{"level":{level},"valve":"open"}}}}}}"#);
     let publish = LocalPublish::new(topic, payload);
-    sites.at(node, |site, now| site.node.shard_mut().map(|shard| shard.publish(publish, 0, now)));
+    world.command(node, |shard, now| shard.publish(publish, 0, now));
 }
 
 /// The CPU time of the hub and of all leaves, in nanoseconds.
-fn timed(sites: &mut Sites, work: impl FnOnce(&mut Sites)) -> (u64, u64) {
-    sites.is_timed = true;
-    work(sites);
-    sites.is_timed = false;
-    let mut times = sites.sites.iter_mut().map(|site| std::mem::take(&mut site.cpu_ns));
+fn timed(world: &mut World, work: impl FnOnce(&mut World)) -> (u64, u64) {
+    world.leaves.cpu_ns = Some(vec![0; world.nodes.len()]);
+    work(world);
+    let mut times = world.leaves.cpu_ns.take().into_iter().flatten();
     (times.next().unwrap_or(0), times.sum())
 }
 
@@ -192,9 +171,8 @@ fn mean(of_leaf: impl FnMut(usize) -> u64) -> u64 {
     (1..=FEW).map(of_leaf).sum::<u64>() / FEW as u64
 }
 
-fn stored(sites: &Sites, node: usize) -> u64 {
-    sites.sites[node]
-        .node
+fn stored(world: &World, node: usize) -> u64 {
+    world.nodes[node]
         .disk
         .rows()
         .iter()
@@ -203,20 +181,19 @@ fn stored(sites: &Sites, node: usize) -> u64 {
 }
 
 /// How the shadows of a leaf differ from those of the hub.
-fn difference(sites: &Sites, leaf: usize, shadows: usize) -> Option<String> {
-    let (Some(ours), Some(theirs)) = (sites.sites[leaf].node.hub(), sites.sites[HUB].node.hub())
-    else {
-        return Some(format!("{} or the hub is down", sites.name(leaf)));
+fn difference(world: &World, leaf: usize, shadows: usize) -> Option<String> {
+    let (Some(ours), Some(theirs)) = (world.nodes[leaf].hub(), world.nodes[HUB].hub()) else {
+        return Some(format!("{} or the hub is down", world.name(leaf)));
     };
     if ours.stats().shadows != shadows {
-        return Some(format!("{} has {} shadows", sites.name(leaf), ours.stats().shadows));
+        return Some(format!("{} has {} shadows", world.name(leaf), ours.stats().shadows));
     }
     let differs = |key: &ShadowKey| {
         ours.version_and_home(key) != theirs.version_and_home(key)
             || ours.state_and_delta(key) != theirs.state_and_delta(key)
     };
     (0..shadows)
-        .map(|thing| key(sites, leaf, thing))
+        .map(|thing| key(world, leaf, thing))
         .find(differs)
         .map(|key| format!("SHADOW {} differs", key.thing))
 }

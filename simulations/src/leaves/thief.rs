@@ -10,9 +10,10 @@ use outpost_model::QoS;
 use super::forged::Forger;
 use super::links::decode;
 use super::rights::STOLEN_SITE;
-use super::site::{Belief, Site};
-use super::sites::Sites;
+use super::site::Belief;
+use crate::node::Node;
 use crate::random::Random;
+use crate::world::World;
 
 pub const STOLEN: &str = "stolen";
 /// Frames of other links that the thief keeps.
@@ -42,17 +43,17 @@ pub struct Thief {
 
 impl Thief {
     /// Each seed has some of the attacks. A thief with all of them would seldom keep a link for long.
-    pub fn new(seed: u64, site: &mut Site) -> Self {
-        let mut random = Random::new(seed, 4);
+    pub fn new(seed: u64, node: &mut Node) -> Self {
+        let mut random = Random::new(seed, 14);
         let all = [Attack::Write, Attack::Forge, Attack::Replay, Attack::Lie, Attack::Damage];
         let attacks =
             all.into_iter().filter(|it| *it == Attack::Write || random.permille(500)).collect();
-        site.belief = match random.range(0, 5) {
+        node.site.as_mut().expect("a leaf").belief = match random.range(0, 5) {
             0 => Belief::Member,
             1 => Belief::Truth,
             _ => Belief::Everything,
         };
-        Self { node: site.node.index, random, attacks, overheard: Vec::new() }
+        Self { node: node.index, random, attacks, overheard: Vec::new() }
     }
 
     fn damage(&mut self, bytes: &[u8]) -> Bytes {
@@ -68,14 +69,14 @@ impl Thief {
     }
 }
 
-impl Sites {
-    pub fn is_stolen(&self, node: usize) -> bool {
-        self.thief.as_ref().is_some_and(|thief| thief.node == node)
+impl World {
+    pub(crate) fn is_stolen(&self, node: usize) -> bool {
+        self.leaves.thief.as_ref().is_some_and(|thief| thief.node == node)
     }
 
     pub(super) fn attack(&mut self) {
         for _ in 0..3 {
-            let Some(thief) = &mut self.thief else { return };
+            let Some(thief) = &mut self.leaves.thief else { return };
             let overheard =
                 thief.overheard.get(thief.random.index(thief.overheard.len().max(1))).cloned();
             match (thief.attacks[thief.random.index(thief.attacks.len())], overheard) {
@@ -96,12 +97,12 @@ impl Sites {
 
     /// A frame of an honest node passes.
     pub(super) fn overhear(&mut self, from: usize, frame: &PeerFrame, bytes: &Bytes) {
-        let Some(thief) = &mut self.thief else { return };
+        let Some(thief) = &mut self.leaves.thief else { return };
         if thief.overheard.len() == OVERHEARD_MAX {
             thief.overheard.swap_remove(thief.random.index(OVERHEARD_MAX));
         }
         thief.overheard.push(bytes.clone());
-        let is_of_hub = self.sites[thief.node].hub == Some(from);
+        let is_of_hub = self.topology.hub_of(thief.node) == Some(from);
         if is_of_hub
             && thief.attacks.contains(&Attack::Forge)
             && let Some(answer) = super::forged::answer_to(frame)
@@ -112,7 +113,7 @@ impl Sites {
 
     /// The cores of the stolen leaf send a frame.
     pub(super) fn tamper(&mut self, frame: &PeerFrame, bytes: Bytes) {
-        let Some(thief) = &mut self.thief else { return };
+        let Some(thief) = &mut self.leaves.thief else { return };
         if thief.attacks.contains(&Attack::Lie) && thief.random.permille(300) {
             self.forger().lies(frame).iter().for_each(|lie| self.inject_frame(lie));
         } else if thief.attacks.contains(&Attack::Damage) && thief.random.permille(20) {
@@ -130,16 +131,16 @@ impl Sites {
     }
 
     fn inject(&mut self, bytes: Bytes) {
-        let Some(node) = self.thief.as_ref().map(|thief| thief.node) else { return };
+        let Some(node) = self.leaves.thief.as_ref().map(|thief| thief.node) else { return };
         let (hub, _) = self.uplink(node);
-        if self.is_linked(hub, node) {
+        if self.link(hub, node) > 0 {
             let lane = decode(&bytes).ok().flatten().map_or(Lane::Sync, |frame| frame.lane());
-            self.transmit(node, hub, lane, bytes);
+            self.transmit_encoded(node, hub, lane, bytes);
         }
     }
 
     fn write_foreign(&mut self) {
-        let Some(node) = self.thief.as_ref().map(|thief| thief.node) else { return };
+        let Some(node) = self.leaves.thief.as_ref().map(|thief| thief.node) else { return };
         let mut forger = self.forger();
         let ((topic, payload), (thing, word), key) = (forger.topic(), forger.thing(), forger.key());
         let shadow = |verb: &str| format!("$aws/things/{thing}/shadow/{verb}");
@@ -153,22 +154,23 @@ impl Sites {
             6 => LocalPublish::new(format!("{STOLEN_SITE}/own/1"), "mine"),
             _ => {
                 let value = forger.random.permille(500).then_some(STOLEN.as_bytes());
-                self.at(node, |site, now| site.write(&key, value, now));
+                self.at(node, |node, now| {
+                    node.with_site(|site, node| site.write(node, &key, value, now))
+                });
                 return;
             }
         };
-        self.at(node, |site, now| {
-            site.node.shard_mut().map(|shard| shard.publish(publish, 0, now))
-        });
+        self.command(node, |shard, now| shard.publish(publish, 0, now));
     }
 
     fn forger(&mut self) -> Forger<'_> {
-        let thief = self.thief.as_mut().expect("a run with a thief");
+        let thief = self.leaves.thief.as_mut().expect("a run with a thief");
         let wall_ms = self.clock.seen_with(0).wall_ms;
         Forger {
             random: &mut thief.random,
             node: thief.node,
-            sites: &self.sites,
+            nodes: &self.nodes,
+            hub: self.topology.hub_of(thief.node).expect("a leaf"),
             history: &self.history,
             wall_ms,
         }

@@ -4,13 +4,12 @@ use std::fmt;
 
 use outpost_model::QoS;
 
-use super::judges::messages::{self, Excuses};
-use super::scale::one_hub;
-use super::sites::Sites;
+use crate::checkers::{delivery, exactly_once, order};
 use crate::clock::MS;
 use crate::history::Published;
 use crate::random::Random;
 use crate::tally::Tally;
+use crate::world::World;
 
 const LEAVES: [usize; 2] = [1, 2];
 const TOPICS: usize = 8;
@@ -30,47 +29,46 @@ pub struct Exchange {
 }
 
 pub fn run(seed: u64, messages: usize) -> Exchange {
-    let (mut sites, mut random) = (one_hub(seed, LEAVES.len()), Random::new(seed, 0));
+    let (mut world, mut random) = (World::of_one_hub(seed, LEAVES.len()), Random::new(seed, 0));
     for leaf in LEAVES {
-        sites.add_client(leaf, &[format!("mail/{}/#", sites.name(leaf))]);
+        world.add_device(leaf, &[format!("mail/{}/#", world.name(leaf))]);
     }
-    let mut is_going = super::settle(&mut sites, true, 1);
+    let mut is_going = world.settle_by_turns();
     let turns = messages.div_ceil(TURN_MESSAGES_MAX).max(TURNS_MIN);
     let mut kills = [0; 3];
     for turn in 0..turns {
         let leaf = LEAVES[turn % 2];
-        let (from, to) = (sites.name(leaf).to_owned(), sites.name(LEAVES[1 - turn % 2]).to_owned());
+        let (from, to) = (world.name(leaf).to_owned(), world.name(LEAVES[1 - turn % 2]).to_owned());
         for number in messages * turn / turns..messages * (turn + 1) / turns {
             let topic = format!("mail/{to}/{from}/{}", number % TOPICS);
-            sites.publish(Published::new(leaf - 1, &topic, QoS::ExactlyOnce), None);
+            world.publish(Published::new(leaf - 1, &topic, QoS::ExactlyOnce), None);
         }
-        sites.give_turn(leaf);
+        world.give_turn(leaf);
         for victim in [0, leaf, random.index(3)] {
-            wait_for_link(&mut sites, leaf);
-            sites.run_for(random.range(0, 200 * MS));
-            kills[victim] += usize::from(sites.sites[victim].node.is_up());
-            sites.crash(victim, "kill");
+            wait_for_link(&mut world, leaf);
+            world.run_for(random.range(0, 200 * MS));
+            kills[victim] += usize::from(world.nodes[victim].is_up());
+            world.crash(victim, "kill");
         }
         // Every third turn ends with messages still on their way.
-        wait_for_link(&mut sites, leaf);
-        is_going = is_going && (turn % 3 == 2 || sites.settle());
+        wait_for_link(&mut world, leaf);
+        is_going = is_going && (turn % 3 == 2 || world.settle());
     }
-    if is_going && super::settle(&mut sites, true, 2) {
-        let excuses = Excuses::default();
-        let found = [messages::lost, messages::deliveries]
-            .map(|judge| judge(&sites, &excuses, &mut Tally::default()));
-        sites.history.violations.extend(found.concat());
+    if is_going && world.settle_by_turns() && world.settle_by_turns() {
+        let found = [delivery::check, exactly_once::check, order::check]
+            .map(|check| check(&world, &mut Tally::default()));
+        world.history.violations.extend(found.concat());
     }
-    let acknowledged = sites.history.publishes.iter().filter(|it| it.acked.is_some()).count();
-    let delivered = sites.history.deliveries.len();
-    Exchange { acknowledged, delivered, turns, kills, violations: sites.history.violations }
+    let acknowledged = world.history.publishes.iter().filter(|it| it.acked.is_some()).count();
+    let delivered = world.history.deliveries.len();
+    Exchange { acknowledged, delivered, turns, kills, violations: world.history.violations }
 }
 
 /// A kill should strike while messages cross. A link that stays down shows at the end, as a lack of rest.
-fn wait_for_link(sites: &mut Sites, leaf: usize) {
+fn wait_for_link(world: &mut World, leaf: usize) {
     for _ in 0..1_000 {
-        if !sites.is_linked(0, leaf) {
-            sites.run_for(10 * MS);
+        if world.link(0, leaf) == 0 {
+            world.run_for(10 * MS);
         }
     }
 }

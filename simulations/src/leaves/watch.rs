@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use outpost_membership::PeerFrame;
+use outpost_shadow::exercise::describe_frame;
 
-use super::links::decode;
 use super::rights::{Rights, STOLEN_SITE};
-use super::sites::Sites;
 use super::thief::STOLEN;
 use crate::clock::{Micros, SECOND};
+use crate::node::Link;
+use crate::profile::Role;
+use crate::world::World;
 
 /// A frame may wait for a slow sync after the hub has decided on it.
 const SHRINKING_TAKES: Micros = 2 * SECOND;
@@ -33,61 +35,60 @@ impl Watch {
     }
 }
 
-/// A frame as text. Frames of shadows and of the registry are decoded.
-pub fn describe(bytes: &Bytes) -> String {
-    match decode(bytes) {
-        Ok(Some(PeerFrame::Shadow(frame))) => outpost_shadow::exercise::describe_frame(&frame)
-            .unwrap_or_else(|| frame.escape_ascii().to_string()),
-        Ok(Some(frame)) => format!("{frame:?}"),
-        Ok(None) | Err(_) => bytes.escape_ascii().to_string(),
-    }
+/// A frame as text. Frames of shadows are decoded.
+pub fn describe(frame: &PeerFrame) -> String {
+    let shadow = if let PeerFrame::Shadow(bytes) = frame { describe_frame(bytes) } else { None };
+    shadow.unwrap_or_else(|| format!("{frame:?}"))
 }
 
 pub fn contains(bytes: &[u8], word: &str) -> bool {
     String::from_utf8_lossy(bytes).contains(word)
 }
 
-impl Sites {
+impl World {
     /// Records how wide the shares are that a hub enforces.
-    pub(super) fn note_shares(&mut self, hub: usize) {
-        let (at, Some(watch)) = (self.clock.now(), &mut self.watch) else { return };
-        for leaf in self.sites.iter().filter(|site| site.hub == Some(hub)) {
-            let name = &leaf.node.name;
-            if self.sites[hub].rights_of(name) == Some(Rights::of(name, true)) {
-                watch.wide_until.insert(leaf.node.index, Micros::MAX);
-            } else if let Some(until) = watch.wide_until.get_mut(&leaf.node.index) {
+    pub(crate) fn note_shares(&mut self, hub: usize) {
+        let (at, Some(watch)) = (self.clock.now(), &mut self.leaves.watch) else { return };
+        let site = self.nodes[hub].site.as_ref().expect("a run with leaves");
+        for leaf in self.topology.leaves().filter(|leaf| self.topology.hub_of(*leaf) == Some(hub)) {
+            let name = &self.nodes[leaf].name;
+            if site.rights_of(name) == Some(Rights::of(name, true)) {
+                watch.wide_until.insert(leaf, Micros::MAX);
+            } else if let Some(until) = watch.wide_until.get_mut(&leaf) {
                 *until = (*until).min(at + SHRINKING_TAKES);
             }
         }
     }
 
     /// The widest share that a leaf has had since a time.
-    pub fn widest_since(&self, leaf: usize, since: Micros) -> Rights {
-        let until = self.watch.as_ref().and_then(|watch| watch.wide_until.get(&leaf));
+    pub(super) fn widest_since(&self, leaf: usize, since: Micros) -> Rights {
+        let until = self.leaves.watch.as_ref().and_then(|watch| watch.wide_until.get(&leaf));
         Rights::of(self.name(leaf), until.is_some_and(|until| *until >= since))
     }
 
     pub(super) fn watch_frame(&mut self, from: usize, to: usize, frame: &PeerFrame, bytes: &Bytes) {
-        if self.watch.is_none() || self.is_stolen(from) {
+        if self.leaves.watch.is_none() || self.is_stolen(from) {
             return;
         }
         let mut text = String::from_utf8_lossy(bytes).into_owned();
         if let PeerFrame::Shadow(_) = frame {
-            let described = describe(bytes);
+            let described = describe(frame);
             text += &described;
-            if let Some(watch) = self.watch.as_mut().filter(|_| described.starts_with("Forward")) {
+            if let Some(watch) =
+                self.leaves.watch.as_mut().filter(|_| described.starts_with("Forward"))
+            {
                 watch.forwards.push((to, described));
             }
         }
         if !self.is_stolen(to) && text.contains(STOLEN) {
-            self.violation(format!("STOLEN data goes from {from} to {to}: {}", describe(bytes)));
-        } else if from >= self.members && text.contains("local") {
-            self.violation(format!("LOCAL data leaves node {from}: {}", describe(bytes)));
-        } else if from.max(to) >= self.members && !outpost_membership::leaf::crosses(frame) {
+            self.violation(format!("STOLEN data goes from {from} to {to}: {}", describe(frame)));
+        } else if !self.is_member(from) && text.contains("local") {
+            self.violation(format!("LOCAL data leaves node {from}: {}", describe(frame)));
+        } else if !self.is_member(from.max(to)) && !outpost_membership::leaf::crosses(frame) {
             self.violation(format!(
                 "LEAK of a frame that only members exchange, from {from} to {to}: {frame:?}"
             ));
-        } else if to >= self.members {
+        } else if !self.is_member(to) {
             let rights = self.widest_since(to, self.clock.now());
             let is_foreign = match frame {
                 PeerFrame::Event { message, .. } | PeerFrame::EventAhead { message, .. } => {
@@ -99,13 +100,13 @@ impl Sites {
                 _ => false,
             };
             if is_foreign || self.foreign_words(to).iter().any(|word| text.contains(word)) {
-                self.violation(format!("LEAK to {}: {}", self.name(to), describe(bytes)));
+                self.violation(format!("LEAK to {}: {}", self.name(to), describe(frame)));
             }
         }
     }
 
-    pub(super) fn watch_client(&mut self, client: usize, bytes: &[u8]) {
-        if self.watch.is_some() && contains(bytes, STOLEN) {
+    pub(crate) fn watch_client(&mut self, client: usize, bytes: &[u8]) {
+        if self.leaves.watch.is_some() && contains(bytes, STOLEN) {
             self.violation(format!(
                 "STOLEN data reaches client-{client}: {}",
                 bytes.escape_ascii()
@@ -113,10 +114,33 @@ impl Sites {
         }
     }
 
+    /// A node has closed the connection of a client. No leaf can cause that.
+    pub(crate) fn watch_close(&mut self, (client, number): Link) {
+        let this = &self.clients[client];
+        let is_in_use = this.profile.role == Role::SiteDevice
+            && this.is_connected()
+            && this.link_number == number;
+        if is_in_use && self.is_untouched(this.profile.node) {
+            self.violation(format!("DISCONNECTED client-{client} at node {}", this.profile.node));
+        }
+    }
+
+    /// A member has a new store or new stamps. No leaf can cause that either.
+    pub(crate) fn watch_renewal(&mut self, node: usize, what: &str) {
+        if self.has_leaves() && self.is_member(node) && self.is_untouched(node) {
+            self.violation(format!("RENEWED {what} at node {node}"));
+        }
+    }
+
+    /// Whether no operator and no backup can reach a node.
+    pub(super) fn is_untouched(&self, node: usize) -> bool {
+        !self.is_member(node) || !(self.options.maintain || self.options.restore)
+    }
+
     /// Words of which each name outside the share of a leaf has one.
-    pub fn foreign_words(&self, leaf: usize) -> Vec<String> {
+    pub(super) fn foreign_words(&self, leaf: usize) -> Vec<String> {
         let mut words = vec!["secret".to_owned(), "client-".to_owned()];
-        for other in self.leaves().filter(|other| *other != leaf) {
+        for other in self.topology.leaves().filter(|other| *other != leaf) {
             let name = self.name(other);
             words.extend([format!("{name}/own"), format!("cmd/{name}"), format!("{name}-")]);
         }

@@ -1,14 +1,17 @@
-//! What the devices and the operator of a run do. Each node has one device, whose client index is the index of the node.
+//! What the devices and the operator of a run do. Each honest node has one device.
 
 use bytes::Bytes;
 use outpost_model::QoS;
+use outpost_mqtt::packet::Version;
 use outpost_shadow::ShadowKey;
 
 use super::rights::{Rights, STOLEN_SITE};
-use super::sites::Sites;
-use crate::clock::Micros;
+use crate::client::{Client, Operation, payload_of};
+use crate::clock::{MS, Micros};
 use crate::history::Published;
+use crate::profile::{Profile, Role};
 use crate::random::Random;
+use crate::world::World;
 
 /// Two members have a client in this group.
 pub const GROUP: &str = "$share/workers/jobs/#";
@@ -46,6 +49,7 @@ pub struct Key {
     pub writer: usize,
     pub written: Micros,
     pub is_removed: bool,
+    pub remover: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -58,20 +62,20 @@ pub struct Workload {
     /// Updates of shadows that stay: thing, section and the number of the message, which is also the key.
     pub updates: Vec<(String, &'static str, usize)>,
     pub keys: Vec<Key>,
-    /// When each leaf last lost its disk.
-    pub disks_lost: Vec<(usize, Micros)>,
-    /// The leaves whose clocks were wrong.
-    pub wrong_clocks: Vec<usize>,
+    /// The client index of the device of node 0. The devices of the other nodes follow.
+    first_device: usize,
 }
 
 impl Workload {
     /// Adds the clients of all honest nodes.
-    pub fn new(seed: u64, sites: &mut Sites) -> Self {
-        let mut random = Random::new(seed, 2);
-        let honest = sites.sites.len() - usize::from(sites.thief.is_some());
+    pub fn new(seed: u64, world: &mut World) -> Self {
+        let mut random = Random::new(seed, 13);
+        let (honest, first_device) = (world.honest_nodes().len(), world.clients.len());
         for node in 0..honest {
-            let levels =
-                ["site-0", "site-1", "site-2", "cmd", "all", "mail", "chat", "extra", "news"];
+            let levels = [
+                "site-0", "site-1", "site-2", "cmd", "all", "mail", "chat", "extra", "news",
+                "alarm",
+            ];
             let mut filters: Vec<String> = if random.permille(500) {
                 vec!["#".to_owned()]
             } else {
@@ -82,13 +86,14 @@ impl Workload {
                     .collect()
             };
             filters.push("$aws/things/+/shadow/update/+".to_owned());
-            sites.add_client(node, &filters);
+            let device = world.add_device(node, &filters);
             // One client id at all leaves and at a member: these sessions must not meet.
-            let shares_id = node == 0 || node >= sites.members;
-            sites.clients[node].client_id = shares_id.then_some("device");
+            let shares_id = node == 0 || !world.is_member(node);
+            world.clients[device].client_id = shares_id.then_some("device");
         }
         for node in [0, 2] {
-            sites.add_client(node, &[GROUP.to_owned()]);
+            let member = world.add_device(node, &[GROUP.to_owned()]);
+            world.clients[member].profile.group = Some("workers");
         }
         Self {
             random,
@@ -97,76 +102,84 @@ impl Workload {
             shadows: Vec::new(),
             updates: Vec::new(),
             keys: Vec::new(),
-            disks_lost: Vec::new(),
-            wrong_clocks: Vec::new(),
+            first_device,
         }
     }
 
-    pub fn step(&mut self, sites: &mut Sites) {
+    pub fn step(&mut self, world: &mut World) {
         let node = self.random.index(self.honest);
         match self.random.range(0, 20) {
-            0..9 => self.send_messages(sites, node),
-            9..12 => self.retain(sites, node),
-            12..14 => self.remove_retained(sites, node),
-            14..17 if has_room(sites, node) => self.update_shadow(sites, node),
-            17 if has_room(sites, node) => self.delete_shadow(sites, node),
-            18 => self.write_key(sites, node),
-            19 => self.remove_key(sites, node),
+            0..9 => self.send_messages(world, node),
+            9..12 => self.retain(world, node),
+            12..14 => self.remove_retained(world, node),
+            14..17 if has_room(world, self.first_device + node) => self.update_shadow(world, node),
+            17 if has_room(world, self.first_device + node) => self.delete_shadow(world, node),
+            18 => self.write_key(world, node),
+            19 => self.remove_key(world, node),
             _ => {}
         }
     }
 
     /// Each device publishes on each of its topics.
-    pub fn probe(&self, sites: &mut Sites) {
+    pub fn probe(&self, world: &mut World) {
         for node in 0..self.honest {
-            for topic in (sites.members..self.honest)
-                .flat_map(|leaf| topics(sites, node, leaf))
+            for topic in (world.topology.nodes..self.honest)
+                .flat_map(|leaf| topics(world, node, leaf))
                 .collect::<Vec<_>>()
             {
-                let message = Published::new(node, &format!("{topic}/2"), QoS::ExactlyOnce);
-                sites.publish(Published { probe: true, ..message }, None);
+                let message = Published::new(
+                    self.first_device + node,
+                    &format!("{topic}/2"),
+                    QoS::ExactlyOnce,
+                );
+                world.publish(Published { probe: true, ..message }, None);
             }
         }
     }
 
-    fn leaf(&mut self, sites: &Sites) -> usize {
-        self.random.range(sites.members as u64, self.honest as u64) as usize
+    fn leaf(&mut self, world: &World) -> usize {
+        self.random.range(world.topology.nodes as u64, self.honest as u64) as usize
     }
 
-    fn topic(&mut self, sites: &Sites, node: usize) -> String {
-        let mut all = topics(sites, node, self.leaf(sites));
+    fn topic(&mut self, world: &World, node: usize) -> String {
+        let mut all = topics(world, node, self.leaf(world));
         all.swap_remove(self.random.index(all.len()))
     }
 
-    fn send_messages(&mut self, sites: &mut Sites, node: usize) {
+    fn send_messages(&mut self, world: &mut World, node: usize) {
         let qos = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce, QoS::ExactlyOnce]
             [self.random.index(4)];
-        let topic = format!("{}/{}", self.topic(sites, node), qos as u8);
+        let topic = format!("{}/{}", self.topic(world, node), qos as u8);
         for _ in 0..self.random.range(1, 5) {
             let expiry_s = [Some(EXPIRY_S), Some(3_600), None, None, None][self.random.index(5)];
-            sites.publish(Published { expiry_s, ..Published::new(node, &topic, qos) }, None);
+            world.publish(
+                Published { expiry_s, ..Published::new(self.first_device + node, &topic, qos) },
+                None,
+            );
         }
     }
 
-    fn retain(&mut self, sites: &mut Sites, node: usize) {
-        let name = format!("{}/kept-{}", self.topic(sites, node), self.retained.len());
+    fn retain(&mut self, world: &mut World, node: usize) {
+        let name = format!("{}/kept-{}", self.topic(world, node), self.retained.len());
         // A leaf's write may be out of its share before it has reached the hub.
-        if node < sites.members || !name.starts_with("extra") {
-            let message =
-                Published { retain: true, ..Published::new(node, &name, QoS::AtLeastOnce) };
-            self.retained.push(Once::new(name, sites.publish(message, None)));
+        if world.is_member(node) || !name.starts_with("extra") {
+            let message = Published {
+                retain: true,
+                ..Published::new(self.first_device + node, &name, QoS::AtLeastOnce)
+            };
+            self.retained.push(Once::new(name, world.publish(message, None)));
         }
     }
 
     /// A node removes a message that it has, if the removal may reach all others.
-    fn remove_retained(&mut self, sites: &mut Sites, node: usize) {
-        let (now, Some(shard)) = (sites.now_at(node), sites.sites[node].node.shard()) else {
+    fn remove_retained(&mut self, world: &mut World, node: usize) {
+        let (now, Some(shard)) = (world.now_at(node), world.nodes[node].shard()) else {
             return;
         };
-        let rights = Rights::of(sites.name(node), false);
+        let rights = Rights::of(world.name(node), false);
         let may_remove = |once: &&mut Once| {
-            is_removable(sites, once)
-                && (node < sites.members || rights.sends(&once.name))
+            is_removable(world, once)
+                && (world.is_member(node) || rights.sends(&once.name))
                 && shard.retained_message(&once.name, now).is_some()
         };
         let Some(once) =
@@ -177,14 +190,14 @@ impl Workload {
         let message = Published {
             retain: true,
             clears: true,
-            ..Published::new(node, &once.name, QoS::AtLeastOnce)
+            ..Published::new(self.first_device + node, &once.name, QoS::AtLeastOnce)
         };
-        once.removed = Some(sites.publish(message, Some(Bytes::new())));
+        once.removed = Some(world.publish(message, Some(Bytes::new())));
     }
 
-    fn update_shadow(&mut self, sites: &mut Sites, node: usize) {
-        let is_member = node < sites.members;
-        let site = sites.name(if is_member { self.leaf(sites) } else { node }).to_owned();
+    fn update_shadow(&mut self, world: &mut World, node: usize) {
+        let is_member = world.is_member(node);
+        let site = world.name(if is_member { self.leaf(world) } else { node }).to_owned();
         let thing = match self.random.range(0, 6) {
             0 if is_member => "secret".to_owned(),
             0 => format!("local-{node}"),
@@ -194,10 +207,13 @@ impl Workload {
         let is_once = self.random.permille(400);
         let thing = if is_once { format!("{thing}-{}", self.shadows.len()) } else { thing };
         let section = if self.random.permille(500) { "desired" } else { "reported" };
-        let number = sites.history.publishes.len();
-        let payload = format!(r#"{{"state":{{"{section}":{{"k{number}":1}}}}}}"#);
+        let number = world.history.publishes.len();
+        let payload = format!(r#"{{"state":{{"{section}":{{"k{number}":{number}}}}}}}"#);
         let topic = format!("$aws/things/{thing}/shadow/update");
-        sites.publish(Published::new(node, &topic, QoS::AtLeastOnce), Some(payload.into()));
+        world.publish(
+            Published::new(self.first_device + node, &topic, QoS::AtLeastOnce),
+            Some(payload.into()),
+        );
         if is_once {
             self.shadows.push(Once::new(thing, number));
         } else {
@@ -205,86 +221,127 @@ impl Workload {
         }
     }
 
-    fn delete_shadow(&mut self, sites: &mut Sites, node: usize) {
-        let Some(hub) = sites.sites[node].node.hub() else { return };
+    fn delete_shadow(&mut self, world: &mut World, node: usize) {
+        let Some(hub) = world.nodes[node].hub() else { return };
         let may_delete = |once: &&mut Once| {
             // A write that was sent twice may have been accepted twice, and the second time after the delete.
-            is_removable(sites, once)
-                && sites.history.publishes[once.written].transmissions.len() == 1
-                && (node < sites.members || !once.name.starts_with("extra"))
+            is_removable(world, once)
+                && world.history.publishes[once.written].transmissions.len() == 1
+                && (world.is_member(node) || !once.name.starts_with("extra"))
                 && hub.state_and_delta(&ShadowKey::classic(&once.name)).is_some()
         };
         let Some(once) = self.shadows.iter_mut().find(may_delete) else { return };
-        once.is_doubled = is_doubled(sites, &once.name);
+        once.is_doubled = is_doubled(world, &once.name);
         let topic = format!("$aws/things/{}/shadow/delete", once.name);
-        once.removed =
-            Some(sites.publish(Published::new(node, &topic, QoS::AtLeastOnce), Some("{}".into())));
+        once.removed = Some(world.publish(
+            Published::new(self.first_device + node, &topic, QoS::AtLeastOnce),
+            Some("{}".into()),
+        ));
     }
 
-    fn write_key(&mut self, sites: &mut Sites, node: usize) {
-        let (number, leaf) = (self.keys.len(), self.leaf(sites));
+    fn write_key(&mut self, world: &mut World, node: usize) {
+        let (number, leaf) = (self.keys.len(), self.leaf(world));
         let (key, leaf) = match self.random.range(0, 4) {
-            0 | 1 if node >= sites.members => {
-                (format!("audit/{}/own-{number}", sites.name(node)), Some(node))
+            0 | 1 if !world.is_member(node) => {
+                (format!("audit/{}/own-{number}", world.name(node)), Some(node))
             }
-            _ if node >= sites.members => {
-                let key = format!("key/local-{}", sites.history.steps);
-                sites.at(node, |site, now| site.write(&key, Some(b"hash"), now));
+            _ if !world.is_member(node) => {
+                let key = format!("key/local-{}", world.history.steps);
+                world.at(node, |node, now| {
+                    node.with_site(|site, node| site.write(node, &key, Some(b"hash"), now))
+                });
                 return;
             }
             0 => (format!("key/secret-{number}"), None),
             1 => (format!("{DEVICES}secret-{number}"), None),
-            _ => (format!("{DEVICES}{}-own-{number}", sites.name(leaf)), Some(leaf)),
+            _ => (format!("{DEVICES}{}-own-{number}", world.name(leaf)), Some(leaf)),
         };
-        if sites.write_durably(node, &key, Some(b"hash")) {
+        if world.write_durably(node, &key, Some(b"hash")) {
             self.keys.push(Key {
                 key,
                 leaf,
                 writer: node,
-                written: sites.clock.now(),
+                written: world.clock.now(),
                 is_removed: false,
+                remover: None,
             });
         }
     }
 
     /// Members remove the rows of members, and a leaf removes its own rows.
-    fn remove_key(&mut self, sites: &mut Sites, node: usize) {
-        let is_own = |key: &Key| key.writer == node || key.writer.max(node) < sites.members;
+    fn remove_key(&mut self, world: &mut World, node: usize) {
+        let is_own = |key: &Key| key.writer == node || world.is_member(key.writer.max(node));
         let is_there = |key: &&mut Key| {
-            !key.is_removed && is_own(key) && sites.sites[node].row(&key.key).is_some()
+            !key.is_removed && is_own(key) && world.site(node).row(&key.key).is_some()
         };
         if let Some(key) = self.keys.iter_mut().filter(is_there).nth(self.random.index(3)) {
-            key.is_removed = sites.write_durably(node, &key.key, None);
+            key.is_removed = world.write_durably(node, &key.key, None);
+            key.remover = Some(node);
         }
     }
 }
 
-fn has_room(sites: &Sites, node: usize) -> bool {
-    sites.clients[node].is_welcomed() && sites.clients[node].outgoing.len() < IN_FLIGHT_MAX
+impl World {
+    /// Adds a client with a kept session, which subscribes with QoS 2.
+    pub(super) fn add_device(&mut self, node: usize, filters: &[String]) -> usize {
+        let index = self.clients.len();
+        self.clients.push(Client::new(Profile {
+            index,
+            node,
+            version: Version::V5,
+            durable: true,
+            keep_alive_s: 0,
+            has_will: false,
+            group: None,
+            role: Role::SiteDevice,
+        }));
+        for filter in filters {
+            self.subscribe(index, filter, QoS::ExactlyOnce);
+        }
+        self.plan_connect(index, MS);
+        index
+    }
+
+    /// Returns the number of the message. Without a `payload`, the payload is that number.
+    pub(super) fn publish(&mut self, message: Published, payload: Option<Bytes>) -> usize {
+        let (number, client) = (self.history.publishes.len(), message.client);
+        self.history.step(self.clock.now(), &[7, client as u64], || {
+            format!("client-{client} publishes m{number} on {} {payload:?}", message.topic)
+        });
+        self.history.publishes.push(message);
+        let payload = payload.unwrap_or_else(|| payload_of(number));
+        self.clients[client].enqueue(Operation::Publish { number, payload });
+        self.let_send(client);
+        number
+    }
+}
+
+fn has_room(world: &World, device: usize) -> bool {
+    world.clients[device].is_welcomed() && world.clients[device].outgoing.len() < IN_FLIGHT_MAX
 }
 
 /// The leaf that decides the requests to a shadow.
-pub fn home(sites: &Sites, thing: &str) -> Option<usize> {
-    sites.leaves().find(|leaf| Rights::of(sites.name(*leaf), true).has_thing(thing))
+pub fn home(world: &World, thing: &str) -> Option<usize> {
+    world.topology.leaves().find(|leaf| Rights::of(world.name(*leaf), true).has_thing(thing))
 }
 
 /// Whether the one write of a shadow was sent to the home, and was also accepted by a node that got no answer. Such a node
 /// gives a version of its own slot instead of 1.
-fn is_doubled(sites: &Sites, thing: &str) -> bool {
+fn is_doubled(world: &World, thing: &str) -> bool {
     let key = ShadowKey::classic(thing);
-    let mut versions = sites.sites.iter().filter_map(|it| it.node.hub()?.version_and_home(&key));
+    let mut versions = world.nodes.iter().filter_map(|it| it.hub()?.version_and_home(&key));
     versions.any(|(version, _)| version > 1)
-        && sites.watch.as_ref().is_some_and(|it| it.was_forwarded(thing, home(sites, thing)))
+        && world.leaves.watch.as_ref().is_some_and(|it| it.was_forwarded(thing, home(world, thing)))
 }
 
-fn is_removable(sites: &Sites, once: &Once) -> bool {
-    once.removed.is_none() && sites.history.publishes[once.written].acked.is_some()
+fn is_removable(world: &World, once: &Once) -> bool {
+    once.removed.is_none() && world.history.publishes[once.written].acked.is_some()
 }
 
 /// The beginnings of the topics on which a node publishes, with `leaf` as the other side. Each has the word `own`.
-fn topics(sites: &Sites, node: usize, leaf: usize) -> Vec<String> {
-    let (me, other) = (sites.name(node), sites.name(leaf));
-    let all = if node < sites.members {
+fn topics(world: &World, node: usize, leaf: usize) -> Vec<String> {
+    let (me, other) = (world.name(node), world.name(leaf));
+    let all = if world.is_member(node) {
         vec![
             format!("cmd/{other}"),
             format!("cmd/{other}"),
@@ -301,6 +358,7 @@ fn topics(sites: &Sites, node: usize, leaf: usize) -> Vec<String> {
             format!("mail/{other}/{me}/to"),
             format!("mail/{other}/{me}/to"),
             format!("jobs/{me}"),
+            format!("yard/{me}"),
             format!("extra/{me}"),
             format!("chat/{me}/from"),
             format!("local/{node}"),

@@ -86,7 +86,7 @@ impl History {
 
 impl World {
     pub(crate) fn note_connect(&mut self, link: Link, will: Option<usize>) {
-        if self.options.maintain {
+        if self.options.maintain && self.is_member(self.clients[link.0].profile.node) {
             let profile = &self.clients[link.0].profile;
             let (node, is_v5) = (profile.node, profile.version == Version::V5);
             let began = self.clock.now();

@@ -28,7 +28,8 @@ impl World {
         let at = self.clock.now();
         let from = self.history.calm.replicated_until(at);
         let is_affected = |client: &usize| {
-            self.nodes[node].has_session(&format!("client-{client}"))
+            (self.nodes[node].has_session(&self.clients[*client].name())
+                && self.is_member(self.clients[*client].profile.node))
                 || self.clients[*client].profile.node == node
                 || self.clients[*client].roaming.moves.iter().any(|span| span.touches(from, at))
         };
@@ -55,7 +56,14 @@ impl World {
             }
         }
         self.history.calm.note_accident(at);
-        self.history.lost.push(Lost { node, of: node, from, to: at, has_restarted: false });
+        self.history.lost.push(Lost {
+            node,
+            of: node,
+            from,
+            backed_up: 0,
+            to: at,
+            has_restarted: false,
+        });
         let (replicated_until, forgotten) = (from, None);
         let destroyed = Destroyed { node, at, replicated_until, forgotten, clients, subscriptions };
         self.history.destroyed.push(destroyed);

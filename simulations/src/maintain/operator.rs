@@ -137,6 +137,10 @@ impl World {
             }
             // A leave would wait for the messages that are held for the clients of a lost disk, up to a day.
             Operation::Leave if !self.history.destroyed.is_empty() => self.begin_stop(node),
+            // The sites of a hub depend on its disk.
+            Operation::Leave | Operation::Destroy if self.topology.is_hub(node) => {
+                self.begin_stop(node)
+            }
             Operation::Leave => {
                 self.begin_drain(node, true);
                 (Step::Leaving, POLL)
@@ -224,8 +228,12 @@ impl World {
     /// The sessions of a node may move without their clients.
     fn note_handover(&mut self, node: usize) {
         let at = self.clock.now();
-        for client in self.clients.iter_mut().filter(|client| client.profile.durable) {
-            if self.nodes[node].has_session(&format!("client-{}", client.profile.index)) {
+        for client in self
+            .clients
+            .iter_mut()
+            .filter(|it| it.profile.durable && it.profile.node < self.topology.nodes)
+        {
+            if self.nodes[node].has_session(&client.name()) {
                 client.roaming.begin_move(self.topology.nodes, at);
             }
         }

@@ -61,6 +61,9 @@ fn was_at_rest(world: &World, client: usize, destroyed: &Destroyed) -> bool {
 
 fn waiting(history: &History, since: Micros) -> impl Iterator<Item = (usize, &Published)> {
     history.publishes.iter().enumerate().filter(move |(_, publish)| {
-        !publish.retain && publish.acked.is_some() && publish.sent.is_some_and(|sent| sent > since)
+        !publish.retain
+            && publish.expiry_s.is_none()
+            && publish.acked.is_some()
+            && publish.sent.is_some_and(|sent| sent > since)
     })
 }

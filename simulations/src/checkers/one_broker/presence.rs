@@ -30,7 +30,7 @@ pub(super) fn inspect_status(world: &World) -> Vec<String> {
         if !world.maintenance.has_true_clocks && !history.is_clearly_last(*link) {
             continue;
         }
-        for node in &world.nodes {
+        for node in world.members() {
             let number = world.retained_at(node.index, &status_topic(client));
             if number.map(|number| !history.publishes[number].is_will) != Some(is_online) {
                 found.push(format!(

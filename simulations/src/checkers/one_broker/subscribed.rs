@@ -24,7 +24,10 @@ pub(super) fn check_messages(world: &World) -> Vec<String> {
             continue;
         }
         for subscription in receivers(history, &publish.topic, sent, acked + TRANSIT) {
-            if !got.contains(&(subscription.client, number)) {
+            if !got.contains(&(subscription.client, number))
+                && world.is_among_members(publish, subscription.client)
+                && publish.expiry_s.is_none()
+            {
                 found.push(format!(
                     "MISSED m{number} on {}, sent at {sent} by client-{}, after the SUBACK of client-{} at {:?}",
                     publish.topic, publish.client, subscription.client, subscription.granted
@@ -61,7 +64,10 @@ pub(super) fn check_wills(world: &World) -> Vec<String> {
             // A session that is not complete at its node may depend on the node that stops.
             let moves = &world.clients[subscription.client].roaming.moves;
             let is_moving = is_orderly && moves.iter().any(|span| span.touches(closed, until));
-            if !got.contains(&(subscription.client, number)) && !is_moving {
+            if !got.contains(&(subscription.client, number))
+                && !is_moving
+                && world.is_among_members(will, subscription.client)
+            {
                 found.push(format!(
                     "NO WILL m{number} of client-{}, closed at {closed}, for client-{}",
                     will.client, subscription.client

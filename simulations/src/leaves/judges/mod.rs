@@ -1,57 +1,89 @@
 //! The promises of hubs and leaves, judged at rest.
 
-pub mod messages;
 mod state;
 
-use super::faults::WALL_OFF_MS;
-use super::sites::Sites;
+use std::collections::BTreeSet;
+
+use outpost_model::QoS;
+
 use super::thief::STOLEN;
 use super::watch::contains;
 use super::workload::Workload;
-use crate::clock::Micros;
-use crate::tally::Tally;
+use crate::clock::{Micros, SECOND};
+use crate::faults::WALL_OFF_MS;
+use crate::profile::Role;
+use crate::world::World;
 
-/// Violations of one promise that are reported.
-const REPORTED_MAX: usize = 3;
+/// An expiry is counted in whole seconds, and a message may wait for slow syncs after the last look at its age.
+const EXPIRY_SLACK: Micros = 4 * SECOND;
 
-pub fn judge(sites: &mut Sites, workload: &Workload) {
-    let excuses = messages::Excuses {
-        disks_lost: &workload.disks_lost,
-        wrong_clocks: &workload.wrong_clocks,
-    };
-    let mut tally = Tally::default();
-    let all = [
-        messages::lost(sites, &excuses, &mut tally),
-        messages::deliveries(sites, &excuses, &mut tally),
-        messages::group(sites, &excuses),
-        state::retained(sites, workload),
-        state::shadows(sites, workload),
-        state::registry(sites, workload),
-        disks(sites, workload),
-        members(sites),
-        ledgers(sites, workload),
-    ];
-    sites.history.tally = tally;
-    for text in all.into_iter().flat_map(|found| found.into_iter().take(REPORTED_MAX)) {
-        sites.violation(text);
-    }
+/// The violations of each promise. The checkers of all runs judge losses, repeats of QoS 2 and the order.
+pub fn judge(world: &World) -> Vec<Vec<String>> {
+    let Some(workload) = &world.leaves.workload else { return Vec::new() };
+    vec![
+        deliveries(world),
+        state::retained(world, workload),
+        state::shadows(world, workload),
+        state::registry(world, workload),
+        disks(world, workload),
+        members(world),
+    ]
 }
 
-/// Whether a leaf has lost its disk at or after a time.
-fn is_lost_since(disks_lost: &[(usize, Micros)], leaf: usize, since: Micros) -> bool {
-    disks_lost.iter().any(|(node, at)| *node == leaf && *at >= since)
+/// Whether a node has lost a part of its disk at or after a time.
+fn is_lost_since(world: &World, node: usize, since: Micros) -> bool {
+    world.history.lost.iter().any(|lost| lost.node == node && lost.to >= since)
+}
+
+/// No message arrives outside the shares or after its expiry, and none of QoS 0 comes back to its leaf.
+fn deliveries(world: &World) -> Vec<String> {
+    let (history, mut found, mut seen) = (&world.history, Vec::new(), BTreeSet::new());
+    for delivery in history.deliveries.iter().filter(|it| !history.publishes[it.number].retain) {
+        let (client, number, publish) =
+            (delivery.client, delivery.number, &history.publishes[delivery.number]);
+        let mut report = |what: &str| {
+            found.push(format!(
+                "{what} m{number} on {} from client-{} at client-{client}",
+                publish.topic, publish.client
+            ));
+        };
+        let sent = publish.sent.unwrap_or(0);
+        if !world.is_within(publish, client, &|leaf| world.widest_since(leaf, sent)) {
+            report("OUTSIDE the shares:");
+        }
+        if !seen.insert((client, delivery.session, number)) {
+            if publish.qos == QoS::AtMostOnce
+                && world.clients[client].profile.role == Role::SiteDevice
+            {
+                report("TWICE");
+            }
+            continue;
+        }
+        let ends =
+            publish.acked.zip(publish.expiry_s).map(|(acked, s)| acked + u64::from(s) * SECOND);
+        if world.excuse_of_clocks(publish, client).is_none()
+            && !delivery.dup
+            && ends.is_some_and(|ends| delivery.at > ends + EXPIRY_SLACK)
+        {
+            report("EXPIRED");
+        }
+    }
+    found
 }
 
 /// No honest disk has a word of the thief, and no leaf's disk has a word from outside the leaf's share.
-fn disks(sites: &Sites, workload: &Workload) -> Vec<String> {
+fn disks(world: &World, workload: &Workload) -> Vec<String> {
     let mut found = Vec::new();
     for node in 0..workload.honest {
-        let mut words =
-            if node < sites.members { vec!["local".to_owned()] } else { sites.foreign_words(node) };
+        let mut words = if world.is_member(node) {
+            vec!["local".to_owned()]
+        } else {
+            world.foreign_words(node)
+        };
         // The share may have been wide before.
         words.retain(|word| !word.starts_with("news") && !word.starts_with("extra"));
         words.push(STOLEN.to_owned());
-        for ((space, key), value) in sites.sites[node].node.disk.rows() {
+        for ((space, key), value) in world.nodes[node].disk.rows() {
             let row = [&key[..], b" ", &value[..]].concat();
             if let Some(word) = words.iter().find(|word| contains(&row, word)) {
                 found.push(format!(
@@ -65,39 +97,25 @@ fn disks(sites: &Sites, workload: &Workload) -> Vec<String> {
 }
 
 /// No leaf has moved a member's clock far, made it forget a node, or got into its directory of sessions.
-fn members(sites: &Sites) -> Vec<String> {
+fn members(world: &World) -> Vec<String> {
     let mut found = Vec::new();
-    let latest_ms = sites.clock.seen_with(0).wall_ms + WALL_OFF_MS + 60_000;
-    for site in &sites.sites[..sites.members] {
-        let (Some(shard), Some(hub), name) = (site.node.shard(), site.node.hub(), &site.node.name)
-        else {
+    let latest_ms = world.clock.seen_with(0).wall_ms + WALL_OFF_MS + 60_000;
+    for node in world.members() {
+        let (Some(shard), Some(hub), name) = (node.shard(), node.hub(), &node.name) else {
             continue;
         };
         if hub.hlc_floor().ms() > latest_ms {
             found.push(format!("CLOCK of {name} is at {}", hub.hlc_floor().ms()));
         }
-        if !shard.forgotten_nodes().is_empty() {
+        if world.is_untouched(node.index) && !shard.forgotten_nodes().is_empty() {
             found.push(format!("FORGOTTEN nodes at {name}: {:?}", shard.forgotten_nodes()));
         }
-        for leaf in &sites.sites[sites.members..] {
-            let sessions = shard.sessions_at(leaf.node.id, "", 1);
+        for leaf in &world.nodes[world.topology.leaves()] {
+            let sessions = shard.sessions_at(leaf.id, "", 1);
             found.extend(
                 sessions.first().map(|it| format!("DIRECTORY of {name} has {it:?} of a leaf")),
             );
         }
     }
     found
-}
-
-/// Each delivery is made, dropped for a counted reason, or still owed.
-fn ledgers(sites: &Sites, workload: &Workload) -> Vec<String> {
-    let unbalanced = |node: usize| {
-        let stats = sites.sites[node].node.stats().filter(|stats| stats.missing() != 0)?;
-        Some(format!(
-            "LEDGER of node {node}: {} deliveries are missing: {:?}",
-            stats.missing(),
-            stats.ledger
-        ))
-    };
-    (0..workload.honest).filter_map(unbalanced).collect()
 }

@@ -1,0 +1,66 @@
+//! A world of one hub and its leaves, without drawn clients and faults. The measurements drive it step by step.
+
+use outpost_actors::shard::ShardConfig;
+use outpost_shadow::Limits;
+
+use super::rights::Rights;
+use crate::Options;
+use crate::clock::{MS, Micros, SECOND};
+use crate::topology::Topology;
+use crate::world::{Stage, World};
+
+pub(super) const HUB: usize = 0;
+/// How long rest must last before it counts. Some timers of the shard wait for a second.
+const REST_LASTS: Micros = 1_500 * MS;
+const REST_WITHIN: Micros = 300 * SECOND;
+
+/// The operator of such a fleet raises `limits.shadows_max`. A shard reserves 6 MB of addresses for the default number of
+/// connections, and does not touch them. That would hide all differences between leaves.
+fn shipped_limits(config: &mut ShardConfig, limits: &mut Limits, _: u64) {
+    config.queue_full.clear();
+    config.connections_max = 16;
+    *limits = Limits { shadows_max: 20_000_000, ..Limits::default() };
+}
+
+impl World {
+    /// All nodes run, and their links are cut.
+    pub(super) fn of_one_hub(seed: u64, leaves: usize) -> Self {
+        let topology = Topology { nodes: 1, hubs: vec![HUB; leaves], ..Topology::default() };
+        let mut world = Self::empty(seed, Options::default(), topology);
+        world.stage = Stage::Heal;
+        world.make_sites(|index| format!("site-{index:04}"), shipped_limits);
+        world.start_all();
+        for leaf in world.topology.leaves() {
+            world.cut(leaf);
+            world.set_share(HUB, leaf, &Rights::of(world.name(leaf), false));
+        }
+        world
+    }
+
+    /// Runs until all links that are not cut are up, and nothing moves. Returns whether that came about.
+    pub(super) fn settle(&mut self) -> bool {
+        let began = self.clock.now();
+        self.leaves.last_work = began;
+        while self.clock.now() < self.leaves.last_work + REST_LASTS || !self.is_at_rest() {
+            if self.clock.now() > began + REST_WITHIN {
+                let text = format!(
+                    "no rest after {} s: {}",
+                    REST_WITHIN / SECOND,
+                    self.unsettled_reasons()
+                );
+                self.history.violation(self.clock.now(), text);
+                return false;
+            }
+            self.run_for(250 * MS);
+        }
+        true
+    }
+
+    /// Gives each leaf a turn, and waits for the rest after each.
+    pub(super) fn settle_by_turns(&mut self) -> bool {
+        self.topology.leaves().all(|leaf| {
+            self.give_turn(leaf);
+            self.settle()
+        })
+    }
+}

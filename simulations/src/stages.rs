@@ -1,0 +1,132 @@
+//! The stages of a run after its faults, and the rest that ends each of them.
+
+use outpost_model::age_clock::SETTLED_AFTER_MS;
+
+use crate::checkers;
+use crate::client::Client;
+use crate::clock::{MS, Micros, SECOND};
+use crate::node::Node;
+use crate::rules::Rules;
+use crate::world::{Happening, Stage, World};
+
+/// How long after the faults everything must be at rest.
+const REST_WITHIN: Micros = 120 * SECOND;
+
+impl World {
+    pub(crate) fn look(&mut self) {
+        let now = self.clock.now();
+        let is_at_rest = self.stage > Stage::Break && self.workload.is_done() && self.is_at_rest();
+        let within = REST_WITHIN + if self.has_leaves() { SETTLED_AFTER_MS * MS } else { 0 };
+        match self.stage {
+            Stage::Break => {
+                self.heal();
+                self.enter(Stage::Heal);
+            }
+            _ if is_at_rest => {
+                self.quiet_looks += 1;
+                if self.quiet_looks >= 3 {
+                    self.next_stage();
+                }
+            }
+            _ if now - self.stage_began > within => {
+                let why = self.unsettled_reasons();
+                self.history
+                    .violation(now, format!("no rest {} s after healing: {why}", within / SECOND));
+                self.stage = Stage::Done;
+            }
+            _ => self.quiet_looks = 0,
+        }
+        self.clock.after(500 * MS, Happening::Look);
+    }
+
+    fn next_stage(&mut self) {
+        if self.give_next_turn() {
+            (self.stage_began, self.quiet_looks) = (self.clock.now(), 0);
+        } else if self.stage == Stage::Heal && (self.has_roamers() || self.options.restore) {
+            self.roam_without_faults();
+            self.enter(Stage::Roam);
+        } else if self.stage < Stage::Probe {
+            self.close_ambiguous_spans();
+            self.probe();
+            self.probe_sites();
+            self.enter(Stage::Probe);
+        } else if self
+            .nodes
+            .iter()
+            .filter_map(|node| node.rules.as_ref())
+            .any(|rules| !rules.is_flushing)
+        {
+            self.nodes.iter_mut().filter_map(|node| node.rules.as_mut()).for_each(Rules::flush);
+            self.enter(Stage::Probe);
+        } else {
+            checkers::check(self);
+            self.stage = Stage::Done;
+        }
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        self.history.step(self.clock.now(), &[6], || format!("---- {stage:?}"));
+        (self.stage, self.stage_began, self.quiet_looks) = (stage, self.clock.now(), 0);
+        self.plan_turns();
+    }
+
+    pub(crate) fn is_at_rest(&mut self) -> bool {
+        // A hub keeps messages for the leaves that are away.
+        let owes_nothing = |node: &Node| {
+            node.stats().is_some_and(|stats| {
+                (stats.outbox == 0 || self.topology.is_hub(node.index))
+                    && (stats.queued == 0 || self.keeps_expired())
+            })
+        };
+        self.network.is_quiet()
+            && self.members().iter().all(Node::is_quiet)
+            && self.is_connected()
+            && self.clients.iter().all(|client| self.is_settled(client))
+            && self.is_maintained()
+            && self.members().iter().all(owes_nothing)
+            && self.are_all_home()
+            && (!self.has_leaves() || self.unrest_of_leaves().is_none())
+    }
+
+    /// The devices of leaves send messages that expire. After a start, a node keeps these and their PUBRELs until its time is certain.
+    /// Only the last stage waits for that.
+    fn keeps_expired(&self) -> bool {
+        self.has_leaves() && self.stage < Stage::Probe
+    }
+
+    pub(crate) fn unsettled_reasons(&mut self) -> String {
+        let mut why = Vec::from_iter(self.unrest_of_leaves());
+        for client in &self.clients {
+            if !self.is_settled(client) {
+                why.push(format!("client-{} {}", client.profile.index, client.waits_for()));
+            }
+        }
+        why.extend(self.operation_in_hand());
+        why.extend(self.on_their_way());
+        for node in self.members() {
+            let stats = node.stats().unwrap_or_default();
+            if stats.sessions_moving > 0 {
+                why.push(format!("node {}: {} sessions move", node.index, stats.sessions_moving));
+            }
+            if stats.outbox + stats.queued as usize > 0 || !node.is_quiet() {
+                why.push(format!(
+                    "node {}: up {}, quiet {}, outbox {}, queued {}",
+                    node.index,
+                    node.is_up(),
+                    node.is_quiet(),
+                    stats.outbox,
+                    stats.queued
+                ));
+            }
+        }
+        why.push(format!("links {:?}, network quiet {}", self.pairs, self.network.is_quiet()));
+        why.join("; ")
+    }
+
+    fn is_settled(&self, client: &Client) -> bool {
+        let is_done = client.is_idle()
+            || ((self.keeps_expired() || !self.is_member(client.profile.node))
+                && client.has_sent_all());
+        client.is_off || (client.is_welcomed() && is_done)
+    }
+}
