@@ -386,7 +386,7 @@ impl ShardEnd {
         entry.unread = Vec::new();
         if matches!(entry.stage, Stage::Lost { .. }) {
             self.lose(conn, shard, now);
-        } else if shard.connection(conn).is_none() {
+        } else if !shard.has_connection(conn) {
             if let Some(entry) = self.entries[conn.index() as usize].take() {
                 self.abort(&entry);
             }

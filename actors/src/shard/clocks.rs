@@ -17,7 +17,7 @@ use outpost_store::{ReadError, Space};
 use crate::record::{self, AgesRecord};
 use crate::shard::clocks::leaps::Leaps;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{LogLevel, Peers, Shard, ShardJournal};
 
 /// Key of [`AgesRecord`] in `Space::Meta`.
 const AGES_KEY: &[u8] = b"ages";
@@ -103,9 +103,121 @@ impl Clocks {
         let there_and_back = self.ages.from_wall(self.ages.to_wall(now.wall_ms));
         assert_eq!(there_and_back, now.wall_ms, "the clocks for ages and for people disagree");
     }
+
+    pub(crate) fn wall_now(&self, now: Now) -> Now {
+        Now { wall_ms: self.ages.to_wall(now.wall_ms), ..now }
+    }
+
+    /// Whether certificates can be judged by the wall clock alone.
+    pub(crate) fn is_wall_clock_right(&self) -> bool {
+        self.ages.is_wall_right()
+    }
+
+    /// Stores the time when due, only together with other rows.
+    pub(crate) fn keep_ages(&mut self, is_due: bool, journal: &mut ShardJournal, now: Now) {
+        if let Some(kept) = self.ages.save_due(is_due, self.wall_now(now)) {
+            let row = record::encode(&AgesRecord::from(kept));
+            journal.put(Space::Meta, AGES_KEY, row);
+        }
+    }
+
+    /// When the first minutes after the start are over.
+    pub(crate) fn ages_due_ms(&self) -> Option<u64> {
+        self.ages.settled_at_ms().filter(|_| !self.has_settled_ages)
+    }
+
+    /// Whether it is still uncertain if a message that was on disk at the start has expired.
+    pub(crate) fn is_age_open(&self, message: &Message, now: Now) -> bool {
+        !self.has_settled_ages && self.ages.is_expiry_uncertain(message, self.wall_now(now))
+    }
+
+    /// Whether a retained message may have expired unnoticed, as the wall clock is behind the last time in the store.
+    pub(crate) fn is_from_the_future(&self, message: &Message, now: Now) -> bool {
+        message.expiry_s.is_some()
+            && !self.ages.is_wall_right()
+            && message.accepted_wall_ms > self.wall_now(now).wall_ms.saturating_add(EQUAL_MS)
+    }
+
+    pub(crate) fn command_age_ms(&self, message: &Message, now: Now) -> u64 {
+        if self.has_unknown_age(message, now) {
+            return age::UNKNOWN;
+        }
+        let here_ms = now.wall_ms.saturating_sub(message.accepted_wall_ms);
+        here_ms.saturating_add(age::earlier_ms(message.properties.as_deref()))
+    }
+
+    /// Whether a message has waited on disk for an unknown downtime, or has the stamp of a wrong clock.
+    fn has_unknown_age(&self, message: &Message, now: Now) -> bool {
+        let lasting = || Message { expiry_s: Some(u32::MAX), ..message.clone() };
+        message.accepted_wall_ms > now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX)
+            || (!self.ages.is_wall_right()
+                && self.ages.is_expiry_uncertain(&lasting(), self.wall_now(now)))
+    }
+
+    /// Converts a queued message.
+    pub(crate) fn in_wall_time(&self, message: &Arc<Message>) -> Arc<Message> {
+        restamped(message, self.ages.to_wall(message.accepted_wall_ms))
+    }
+
+    /// A retained message on its way into a queue.
+    pub(crate) fn in_own_time(&self, message: &Arc<Message>) -> Arc<Message> {
+        restamped(message, self.ages.from_wall(message.accepted_wall_ms))
+    }
+
+    /// Released nodes support only wall-clock times.
+    pub(crate) fn for_peer(
+        &self,
+        id: NodeId,
+        mut message: Arc<Message>,
+        peers: &Peers,
+        now: Now,
+    ) -> Arc<Message> {
+        if !self.ages.is_wall_right()
+            && age::is_command(&message.topic)
+            && self.has_unknown_age(&message, now)
+        {
+            let Message { topic, properties, .. } = Arc::make_mut(&mut message);
+            age::add(topic, properties, age::UNKNOWN);
+        }
+        let has_age_offset = peers.all.get(&id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
+        if has_age_offset { message } else { self.in_wall_time(&message) }
+    }
+
+    /// Preserves the age that the message had at the peer.
+    pub(crate) fn take_age(&self, id: NodeId, message: &mut Arc<Message>, peers: &Peers) {
+        let ahead_ms = peers.all.get(&id).and_then(Peer::ages_ahead_ms);
+        let accepted_ms = match ahead_ms {
+            Some(ahead_ms) => {
+                message.accepted_wall_ms.saturating_add_signed(ahead_ms.saturating_neg())
+            }
+            None => self.ages.from_wall(message.accepted_wall_ms),
+        };
+        if accepted_ms != message.accepted_wall_ms {
+            Arc::make_mut(message).accepted_wall_ms = accepted_ms;
+        }
+    }
+}
+
+impl Peers {
+    /// The time by the clock that a peer's messages are stamped with.
+    pub(crate) fn note_ages(&mut self, id: NodeId, ages_ms: u64, now: Now) {
+        if let Some(peer) = self.all.get_mut(&id) {
+            let ahead_ms = ages_ms.cast_signed().saturating_sub_unsigned(now.wall_ms);
+            // The time may have been on its way since the link came up. The peer then seems to be behind by as much.
+            let delay_ms =
+                if ahead_ms < 0 { now.mono_ms.saturating_sub(peer.linked_ms) } else { 0 };
+            let is_equal = ahead_ms.unsigned_abs() <= EQUAL_MS + delay_ms;
+            peer.set_lead(ClockLead { ahead_ms, measured_ms: now.wall_ms }, is_equal);
+        }
+    }
 }
 
 impl Shard {
+    /// Whether certificates can be judged by the wall clock alone.
+    pub fn is_wall_clock_right(&self) -> bool {
+        self.clocks.is_wall_clock_right()
+    }
+
     /// Called at the beginning of every operation.
     pub(crate) fn set_now(&mut self, now: Now) {
         let set = self.clocks.ages.observe(now);
@@ -113,33 +225,24 @@ impl Shard {
         if let Some(set) = set {
             self.clock_was_set(&set);
         }
-        self.follow_gate();
+        self.access.follow_gate(&mut self.router, &*self.gate);
     }
 
     /// A new stamp for a retained message or for cluster state.
     pub(crate) fn new_stamp(&mut self) -> Hlc {
-        let (now, before) = (self.wall_now(), self.clocks.last_stamp());
+        let (now, before) = (self.clocks.wall_now(self.now), self.clocks.last_stamp());
         let stamp = self.clocks.stamps.tick(now);
-        self.note_leap(before);
+        self.clocks.note_leap(before, &mut self.journal, self.now);
         stamp
     }
 
     /// Raises the clock above a peer's stamp. For one too far ahead, nothing changes and the error
     /// gives the distance.
     pub(crate) fn observe_stamp(&mut self, stamp: Hlc) -> Result<(), String> {
-        let (now, before) = (self.wall_now(), self.clocks.last_stamp());
+        let (now, before) = (self.clocks.wall_now(self.now), self.clocks.last_stamp());
         let observed = self.clocks.stamps.observe(stamp, now, CLOCK_AHEAD_MS_MAX);
-        self.note_leap(before);
+        self.clocks.note_leap(before, &mut self.journal, self.now);
         observed.map_err(|error| error.to_string())
-    }
-
-    pub(crate) fn wall_now(&self) -> Now {
-        Now { wall_ms: self.clocks.ages.to_wall(self.now.wall_ms), ..self.now }
-    }
-
-    /// Whether certificates can be judged by the wall clock alone.
-    pub fn is_wall_clock_right(&self) -> bool {
-        self.clocks.ages.is_wall_right()
     }
 
     /// At start, before anything is read that has an age.
@@ -149,7 +252,7 @@ impl Shard {
         let kept = row.and_then(|row| match record::decode::<AgesRecord>("age", &row) {
             Ok(record) => Some(SavedAges::from(record)),
             Err(error) => {
-                self.log(LogLevel::Warn, error.to_string());
+                self.events.log(LogLevel::Warn, error.to_string());
                 None
             }
         });
@@ -157,18 +260,10 @@ impl Shard {
         self.now = self.clocks.ages.time(now);
         if self.clocks.ages.settled_at_ms().is_none() {
             let text = "the clock is behind the time that the store knows: until it is right, queued messages that expire wait";
-            self.log(LogLevel::Warn, text.to_owned());
+            self.events.log(LogLevel::Warn, text.to_owned());
         }
-        self.keep_ages(true);
-        self.recover_leaps()
-    }
-
-    /// Stores the time when due, only together with other rows.
-    pub(crate) fn keep_ages(&mut self, is_due: bool) {
-        if let Some(kept) = self.clocks.ages.save_due(is_due, self.wall_now()) {
-            let row = record::encode(&AgesRecord::from(kept));
-            self.journal.put(Space::Meta, AGES_KEY, row);
-        }
+        self.clocks.keep_ages(true, &mut self.journal, self.now);
+        self.clocks.recover_leaps(&self.journal, &mut self.events)
     }
 
     fn clock_was_set(&mut self, set: &ClockSet) {
@@ -176,15 +271,15 @@ impl Shard {
             "the clock was set by {} s; messages and sessions expire by the time that has passed",
             set.by_ms / 1_000
         );
-        self.log(LogLevel::Info, text);
-        self.keep_ages(true);
+        self.events.log(LogLevel::Info, text);
+        self.clocks.keep_ages(true, &mut self.journal, self.now);
         self.restamp_expiring(set);
         self.judge_ages(&set.correction);
     }
 
     /// Rechecks expiry after the downtime became more certain.
     fn judge_ages(&mut self, correction: &AgeCorrection) {
-        let (ages, now) = (self.clocks.ages.clone(), self.wall_now());
+        let (ages, now) = (self.clocks.ages.clone(), self.clocks.wall_now(self.now));
         let owed = self.sessions.iter().filter(|(_, slot)| slot.queued > 0);
         let owed: Vec<(u32, _)> = owed.map(|(index, slot)| (index, slot.cell)).collect();
         for (session, cell) in owed {
@@ -196,101 +291,17 @@ impl Shard {
         }
     }
 
-    /// When the first minutes after the start are over.
-    pub(crate) fn ages_due_ms(&self) -> Option<u64> {
-        self.clocks.ages.settled_at_ms().filter(|_| !self.clocks.has_settled_ages)
-    }
-
     pub(crate) fn ages_timeout(&mut self) {
-        if self.ages_due_ms().is_some_and(|due_ms| due_ms <= self.now.mono_ms) {
+        if self.clocks.ages_due_ms().is_some_and(|due_ms| due_ms <= self.now.mono_ms) {
             self.clocks.has_settled_ages = true;
             self.judge_ages(&AgeCorrection { before_ms: 0, older_ms: 0 });
         }
     }
 
-    /// Whether it is still uncertain if a message that was on disk at the start has expired.
-    pub(crate) fn is_age_open(&self, message: &Message) -> bool {
-        !self.clocks.has_settled_ages
-            && self.clocks.ages.is_expiry_uncertain(message, self.wall_now())
-    }
-
-    /// Whether a retained message may have expired unnoticed, as the wall clock is behind the last time in the store.
-    pub(crate) fn is_from_the_future(&self, message: &Message) -> bool {
-        message.expiry_s.is_some()
-            && !self.clocks.ages.is_wall_right()
-            && message.accepted_wall_ms > self.wall_now().wall_ms.saturating_add(EQUAL_MS)
-    }
-
     /// Milliseconds since a delivered command was published, also beyond bridges. [`age::UNKNOWN`] if no clock tells.
     pub fn age_ms(&mut self, message: &Message, now: Now) -> u64 {
         self.set_now(now);
-        self.command_age_ms(message)
-    }
-
-    pub(crate) fn command_age_ms(&self, message: &Message) -> u64 {
-        if self.has_unknown_age(message) {
-            return age::UNKNOWN;
-        }
-        let here_ms = self.now.wall_ms.saturating_sub(message.accepted_wall_ms);
-        here_ms.saturating_add(age::earlier_ms(message.properties.as_deref()))
-    }
-
-    /// Whether a message has waited on disk for an unknown downtime, or has the stamp of a wrong clock.
-    fn has_unknown_age(&self, message: &Message) -> bool {
-        let lasting = || Message { expiry_s: Some(u32::MAX), ..message.clone() };
-        message.accepted_wall_ms > self.now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX)
-            || (!self.clocks.ages.is_wall_right()
-                && self.clocks.ages.is_expiry_uncertain(&lasting(), self.wall_now()))
-    }
-
-    /// Converts a queued message.
-    pub(crate) fn in_wall_time(&self, message: &Arc<Message>) -> Arc<Message> {
-        restamped(message, self.clocks.ages.to_wall(message.accepted_wall_ms))
-    }
-
-    /// A retained message on its way into a queue.
-    pub(crate) fn in_own_time(&self, message: &Arc<Message>) -> Arc<Message> {
-        restamped(message, self.clocks.ages.from_wall(message.accepted_wall_ms))
-    }
-
-    /// Released nodes support only wall-clock times.
-    pub(crate) fn for_peer(&self, id: NodeId, mut message: Arc<Message>) -> Arc<Message> {
-        if !self.clocks.ages.is_wall_right()
-            && age::is_command(&message.topic)
-            && self.has_unknown_age(&message)
-        {
-            let Message { topic, properties, .. } = Arc::make_mut(&mut message);
-            age::add(topic, properties, age::UNKNOWN);
-        }
-        let has_age_offset =
-            self.peers.all.get(&id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
-        if has_age_offset { message } else { self.in_wall_time(&message) }
-    }
-
-    /// The time by the clock that a peer's messages are stamped with.
-    pub(crate) fn note_ages(&mut self, id: NodeId, ages_ms: u64) {
-        if let Some(peer) = self.peers.all.get_mut(&id) {
-            let ahead_ms = ages_ms.cast_signed().saturating_sub_unsigned(self.now.wall_ms);
-            // The time may have been on its way since the link came up. The peer then seems to be behind by as much.
-            let delay_ms =
-                if ahead_ms < 0 { self.now.mono_ms.saturating_sub(peer.linked_ms) } else { 0 };
-            let is_equal = ahead_ms.unsigned_abs() <= EQUAL_MS + delay_ms;
-            peer.set_lead(ClockLead { ahead_ms, measured_ms: self.now.wall_ms }, is_equal);
-        }
-    }
-
-    /// Preserves the age that the message had at the peer.
-    pub(crate) fn take_age(&self, id: NodeId, message: &mut Arc<Message>) {
-        let ahead_ms = self.peers.all.get(&id).and_then(Peer::ages_ahead_ms);
-        let accepted_ms = match ahead_ms {
-            Some(ahead_ms) => {
-                message.accepted_wall_ms.saturating_add_signed(ahead_ms.saturating_neg())
-            }
-            None => self.clocks.ages.from_wall(message.accepted_wall_ms),
-        };
-        if accepted_ms != message.accepted_wall_ms {
-            Arc::make_mut(message).accepted_wall_ms = accepted_ms;
-        }
+        self.clocks.command_age_ms(message, self.now)
     }
 }
 

@@ -1,13 +1,17 @@
 //! Events: work that a shard has for its driver.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use outpost_flow::log_limit::LimitNotices;
 use outpost_membership::PeerFrame;
-use outpost_model::{Message, NodeId};
+use outpost_model::{Message, NodeId, Now};
 use outpost_mqtt::packet::ReasonCode;
 
+use super::diagnostics::incident::quoted;
+use super::diagnostics::refusals::cut;
 use super::{ConnId, ControlRequest, ControlTicket, Incident, Service, TraceRecord};
 use crate::ports::{Credentials, Method, Origin};
 use crate::questions::{AccessQuestion, LoginQuestion};
@@ -75,6 +79,53 @@ pub enum Event {
     Log(LogLevel, String),
     /// An incident for the audit log.
     Audit(Box<Incident>),
+}
+
+/// The events that the driver has not taken yet, oldest first.
+#[derive(Default)]
+pub(crate) struct Events {
+    waiting: VecDeque<Event>,
+    limit_notices: LimitNotices,
+}
+
+impl Events {
+    pub(crate) fn push_back(&mut self, event: Event) {
+        self.waiting.push_back(event);
+    }
+
+    pub(crate) fn pop_front(&mut self) -> Option<Event> {
+        self.waiting.pop_front()
+    }
+
+    pub(crate) fn retain(&mut self, keeps: impl FnMut(&Event) -> bool) {
+        self.waiting.retain(keeps);
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.waiting.shrink_to_fit();
+    }
+
+    pub(crate) fn log(&mut self, level: LogLevel, text: String) {
+        self.waiting.push_back(Event::Log(level, text));
+    }
+
+    /// Logs that a limit was reached, unless the log has a recent line with the same key.
+    #[cold]
+    pub(crate) fn log_limit(
+        &mut self,
+        key: &'static str,
+        by: Option<&str>,
+        effect: &str,
+        now: Now,
+    ) {
+        if self.limit_notices.admit(key, now.mono_ms) {
+            let by = by.map(|client_id| format!(" by client {}", quoted(&cut(client_id))));
+            self.log(
+                LogLevel::Warn,
+                format!("{key} is reached{}: {effect}", by.unwrap_or_default()),
+            );
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

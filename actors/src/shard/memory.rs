@@ -3,13 +3,19 @@
 //! Charges are rough: owned bytes, without the allocator's overhead. A message queued for several
 //! clients counts for each.
 
+use outpost_flow::Budget;
 use outpost_flow::{Class, Pressure};
 use outpost_mqtt::window::{HOT_BYTES_MAX, HOT_MAX};
 
-#[cfg(debug_assertions)]
 use super::CHECKED_MAX;
 use super::{ConnId, LogLevel, Shard};
 use crate::channel::Recipient;
+use crate::shard::ShardConfig;
+#[cfg(debug_assertions)]
+use crate::shard::connection::Connections;
+use crate::shard::routing::Router;
+use crate::shard::scheduler::Scheduler;
+use crate::shard::session::Sessions;
 use crate::shard::session::slot::SessionSlot;
 
 /// An idle connection, including the driver's part.
@@ -49,26 +55,102 @@ impl SessionSlot {
     }
 }
 
+impl Router {
+    /// Whether a QoS 1 or 2 message for this receiver would wait in memory behind others, when there is little left.
+    pub(crate) fn would_pile_up(
+        &self,
+        recipient: &Recipient,
+        sessions: &Sessions,
+        budget: &Budget,
+    ) -> bool {
+        match recipient {
+            Recipient::Session { session, qos, .. } => {
+                *qos > outpost_model::QoS::AtMostOnce && sessions.is_behind(*session, budget)
+            }
+            Recipient::Feed(session) => sessions.is_behind(*session, budget),
+            Recipient::Group(group) => self.is_group_behind(*group, sessions, budget),
+            Recipient::ClusterGroup(_)
+            | Recipient::Peer { .. }
+            | Recipient::LeafLink { .. }
+            | Recipient::Local(_) => false,
+        }
+    }
+}
+
+impl Sessions {
+    /// When no slot is free, reserves for all allowed connections, with a session and a
+    /// subscription each. Unused slots are not resident.
+    pub(crate) fn reserve_slots(
+        &mut self,
+        connections: &mut Connections,
+        scheduler: &mut Scheduler,
+        config: &ShardConfig,
+    ) {
+        let slots = config.connections_max.min(SLOTS_AT_ONCE);
+        if !connections.reserve_when_full(slots) {
+            return;
+        }
+        self.reserve(slots.saturating_sub(self.len()));
+        scheduler.reserve(2 * slots);
+    }
+
+    pub(crate) fn charge_queue(&mut self, session: u32, budget: &mut Budget) {
+        let Some(slot) = self.get_mut(session) else { return };
+        let now = slot.queue_bytes();
+        if now != slot.charged {
+            budget.recharge(Class::Queues, slot.charged, now);
+            slot.charged = now;
+        }
+    }
+
+    pub(crate) fn charge_buffers(
+        &self,
+        conn: ConnId,
+        connections: &mut Connections,
+        budget: &mut Budget,
+    ) {
+        let Some(connection) = connections.get(conn) else { return };
+        let (session, waiting) = (connection.session(), connection.buffered_bytes());
+        let slot = session.and_then(|session| self.get(session));
+        let ring = slot.and_then(|slot| slot.qos0_buffer.as_ref());
+        let rung: usize = ring.map_or(0, |ring| ring.iter().map(|d| d.message.cost_bytes()).sum());
+        let now = u32::try_from(waiting + rung).unwrap_or(u32::MAX);
+        let Some(connection) = connections.get_mut(conn) else { return };
+        let before = connection.recharge(now);
+        if now != before {
+            budget.recharge(Class::Buffers, before.into(), now.into());
+        }
+    }
+
+    /// Only the head of a durable queue is in memory; the rest costs almost nothing.
+    pub(crate) fn is_behind(&self, session: u32, budget: &Budget) -> bool {
+        let spared = |slot: &SessionSlot| slot.durable && budget.pressure() < Pressure::Closed;
+        let slot = self.get(session);
+        slot.is_some_and(|slot| slot.queued > BEHIND_MESSAGES && !spared(slot))
+    }
+
+    /// The totals for queues and buffers equal the sum of their charges.
+    #[cfg(debug_assertions)]
+    pub(super) fn check_budget(&self, connections: &Connections, budget: &Budget) {
+        if self.len() <= CHECKED_MAX {
+            let charged: u64 = self.iter().map(|(_, slot)| slot.charged).sum();
+            assert_eq!(budget.used(Class::Queues), charged, "bytes charged for queues");
+        }
+        if let Some(charged) = connections.charged(CHECKED_MAX) {
+            assert_eq!(budget.used(Class::Buffers), charged, "bytes charged for buffers");
+        }
+    }
+}
+
 impl Shard {
     /// Frees the memory of ended sessions and connections.
     pub fn shrink(&mut self) {
-        self.retire_unused_channels();
+        self.router.retire_unused_channels(&mut self.scheduler, self.now);
         self.connections.shrink();
         self.sessions.shrink_to_fit();
         self.scheduler.shrink();
         self.router.shrink();
         self.events.shrink_to_fit();
-    }
-
-    /// When no slot is free, reserves for all allowed connections, with a session and a
-    /// subscription each. Unused slots are not resident.
-    pub(crate) fn reserve_slots(&mut self) {
-        let slots = self.config.connections_max.min(SLOTS_AT_ONCE);
-        if !self.connections.reserve_when_full(slots) {
-            return;
-        }
-        self.sessions.reserve(slots.saturating_sub(self.sessions.len()));
-        self.scheduler.reserve(2 * slots);
     }
 
     pub fn pressure(&self) -> Pressure {
@@ -102,67 +184,10 @@ impl Shard {
             level.name()
         );
         let log_level = if level > Pressure::Slow { LogLevel::Warn } else { LogLevel::Info };
-        self.log(log_level, text);
-    }
-
-    pub(crate) fn charge_queue(&mut self, session: u32) {
-        let Some(slot) = self.sessions.get_mut(session) else { return };
-        let now = slot.queue_bytes();
-        if now != slot.charged {
-            self.budget.recharge(Class::Queues, slot.charged, now);
-            slot.charged = now;
-        }
+        self.events.log(log_level, text);
     }
 
     pub(crate) fn discharge_queue(&mut self, slot: &SessionSlot) {
         self.budget.recharge(Class::Queues, slot.charged, 0);
-    }
-
-    pub(crate) fn charge_buffers(&mut self, conn: ConnId) {
-        let Some(connection) = self.connection(conn) else { return };
-        let (session, waiting) = (connection.session(), connection.buffered_bytes());
-        let slot = session.and_then(|session| self.sessions.get(session));
-        let ring = slot.and_then(|slot| slot.qos0_buffer.as_ref());
-        let rung: usize = ring.map_or(0, |ring| ring.iter().map(|d| d.message.cost_bytes()).sum());
-        let now = u32::try_from(waiting + rung).unwrap_or(u32::MAX);
-        let Some(connection) = self.connection_mut(conn) else { return };
-        let before = connection.recharge(now);
-        if now != before {
-            self.budget.recharge(Class::Buffers, before.into(), now.into());
-        }
-    }
-
-    /// Whether a QoS 1 or 2 message for this receiver would wait in memory behind others, when there is little left.
-    pub(crate) fn would_pile_up(&self, recipient: &Recipient) -> bool {
-        match recipient {
-            Recipient::Session { session, qos, .. } => {
-                *qos > outpost_model::QoS::AtMostOnce && self.is_behind(*session)
-            }
-            Recipient::Feed(session) => self.is_behind(*session),
-            Recipient::Group(group) => self.is_group_behind(*group),
-            Recipient::ClusterGroup(_)
-            | Recipient::Peer { .. }
-            | Recipient::LeafLink { .. }
-            | Recipient::Local(_) => false,
-        }
-    }
-
-    /// Only the head of a durable queue is in memory; the rest costs almost nothing.
-    pub(crate) fn is_behind(&self, session: u32) -> bool {
-        let spared = |slot: &SessionSlot| slot.durable && self.budget.pressure() < Pressure::Closed;
-        let slot = self.sessions.get(session);
-        slot.is_some_and(|slot| slot.queued > BEHIND_MESSAGES && !spared(slot))
-    }
-
-    /// The totals for queues and buffers equal the sum of their charges.
-    #[cfg(debug_assertions)]
-    pub(super) fn check_budget(&self) {
-        if self.sessions.len() <= CHECKED_MAX {
-            let charged: u64 = self.sessions.iter().map(|(_, slot)| slot.charged).sum();
-            assert_eq!(self.budget.used(Class::Queues), charged, "bytes charged for queues");
-        }
-        if let Some(charged) = self.connections.charged(CHECKED_MAX) {
-            assert_eq!(self.budget.used(Class::Buffers), charged, "bytes charged for buffers");
-        }
     }
 }

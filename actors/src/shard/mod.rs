@@ -11,7 +11,6 @@
 //! Each part of the shard is a struct with private fields in a folder of its own. The methods of [`Shard`] join the parts:
 //! those in a part's folder may change its fields, all others call its methods.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
@@ -128,10 +127,12 @@ use connection::Connection;
 use connection::Connections;
 use connection::stop::Stopping;
 use diagnostics::Diagnostics;
+use durability::ShardJournal;
 use durability::acks::Acks;
-use durability::after_sync::{AckTo, AfterSync};
+use durability::after_sync::AckTo;
 use durability::journal::Journal;
 use durability::message_ids::MessageIds;
+use event::Events;
 use feed::Feeds;
 use retained::Retained;
 use routing::Router;
@@ -205,7 +206,7 @@ pub struct Shard {
     feeds: Feeds,
     signs: signs::Collector,
     scheduler: Scheduler,
-    journal: Journal<AfterSync>,
+    journal: ShardJournal,
     acks: Acks,
     message_ids: MessageIds,
     budget: Budget,
@@ -215,7 +216,7 @@ pub struct Shard {
     ack_latency: Latency,
     delivery_latency: Latency,
     diagnostics: Diagnostics,
-    events: VecDeque<Event>,
+    events: Events,
 }
 
 impl fmt::Debug for Shard {
@@ -224,6 +225,19 @@ impl fmt::Debug for Shard {
             .field("sessions", &self.sessions.len())
             .field("ledger", &self.ledger)
             .finish_non_exhaustive()
+    }
+}
+
+impl Sessions {
+    /// Connections and sessions refer to each other.
+    #[cfg(debug_assertions)]
+    fn check_links(&self, connections: &Connections, scheduler: &Scheduler) {
+        for (session, slot) in self.iter().take(CHECKED_MAX) {
+            assert_eq!(scheduler.slot_of(slot.cell), Some(session), "the cell of a session");
+            let Some(conn) = slot.conn else { continue };
+            let of = connections.get(conn).and_then(Connection::session);
+            assert_eq!(of, Some(session), "the session of connection {conn:?}");
+        }
     }
 }
 
@@ -263,10 +277,10 @@ impl Shard {
             ack_latency: Latency::default(),
             delivery_latency: Latency::default(),
             diagnostics: Diagnostics::new(now.mono_ms, config.sys_interval_ms, config.life),
-            events: VecDeque::new(),
+            events: Events::default(),
             config,
         };
-        shard.configure_spans();
+        shard.diagnostics.configure_spans(&shard.ledger, &shard.config);
         shard.recover()?;
         shard.recover_departures()?;
         if let Some(to) = shard.config.redirect.clone() {
@@ -335,16 +349,29 @@ impl Shard {
         self.settle();
         self.end_departure_turn();
         self.end_interest_turn();
-        self.end_retained_turn();
+        self.retained.end_retained_turn(
+            &mut self.peers,
+            &self.clocks,
+            &mut self.journal,
+            &self.config,
+        );
         self.end_state_turn();
-        self.end_acked_turn();
-        self.announce_feeds();
+        self.peers.end_acked_turn(&mut self.journal);
+        self.feeds.announce_feeds(&self.sessions, &mut self.journal);
         self.update_memory_use();
-        self.acknowledge_events();
+        self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         if !self.journal.is_idle() {
-            self.keep_ages(false);
+            self.clocks.keep_ages(false, &mut self.journal, self.now);
         }
-        if !self.journal.is_idle() || self.connections.has_retry() || !self.is_settled() {
+        if !self.journal.is_idle()
+            || self.connections.has_retry()
+            || !self.scheduler.is_settled(
+                &self.retained,
+                &self.sessions,
+                &self.connections,
+                &self.acks,
+            )
+        {
             self.commit();
         }
         self.router.end_turn();
@@ -356,34 +383,31 @@ impl Shard {
     /// a table.
     #[cfg(debug_assertions)]
     fn check(&self) {
-        assert!(self.is_settled(), "a turn has ended with work left");
+        assert!(
+            self.scheduler.is_settled(
+                &self.retained,
+                &self.sessions,
+                &self.connections,
+                &self.acks
+            ),
+            "a turn has ended with work left"
+        );
         self.connections.check();
         self.scheduler.check();
         self.clocks.check(self.now);
-        self.check_links();
-        self.check_budget();
+        self.sessions.check_links(&self.connections, &self.scheduler);
+        self.sessions.check_budget(&self.connections, &self.budget);
         self.retained.check();
         self.peers.check();
         self.cluster_state.check();
-        self.check_takeover();
-        self.check_bridges();
+        self.takeover.check_takeover(&self.peers, &self.sessions, &self.connections, &self.config);
+        self.bridges.check_bridges(&self.sessions);
         self.router.check(&self.sessions, &self.scheduler);
         self.diagnostics.check(&self.sessions);
         self.sessions.check(&self.journal);
         self.journal.check();
         self.acks.check();
         self.message_ids.check();
-    }
-
-    /// Connections and sessions refer to each other.
-    #[cfg(debug_assertions)]
-    fn check_links(&self) {
-        for (session, slot) in self.sessions.iter().take(CHECKED_MAX) {
-            assert_eq!(self.scheduler.slot_of(slot.cell), Some(session), "the cell of a session");
-            let Some(conn) = slot.conn else { continue };
-            let of = self.connection(conn).and_then(Connection::session);
-            assert_eq!(of, Some(session), "the session of connection {conn:?}");
-        }
     }
 
     fn commit(&mut self) {
@@ -393,16 +417,21 @@ impl Shard {
             self.release(free);
             self.settle();
             if self.journal.is_busy() {
-                self.log_limit("limits.store_backlog_bytes_max", None, "clients wait for the disk");
+                self.events.log_limit(
+                    "limits.store_backlog_bytes_max",
+                    None,
+                    "clients wait for the disk",
+                    self.now,
+                );
             } else if was_busy {
-                self.resume_all();
+                self.connections.resume_all(&mut self.events);
             }
             if self.connections.take_retry() {
                 self.retry_stalled_events();
                 self.publish_held();
                 self.settle();
             }
-            self.announce_feeds();
+            self.feeds.announce_feeds(&self.sessions, &mut self.journal);
             if !self.journal.has_work() {
                 break;
             }
@@ -426,22 +455,22 @@ impl Shard {
         }
         self.scheduler.poll_restarts(now.mono_ms, &mut due);
         for index in due.drain(..) {
-            self.cell_timeout(index);
+            self.scheduler.cell_timeout(index, &self.sessions, &mut self.journal, self.now);
         }
         self.connections.poll_paced(now.mono_ms, &mut due);
         for index in due {
-            self.pace_timeout(index);
+            self.connections.pace_timeout(index, &mut self.events);
         }
         self.access_timeout();
         self.sys_timeout();
         self.nodes_timeout();
-        self.trace_timeout();
+        self.diagnostics.trace_timeout(&mut self.events, self.now);
         self.departure_timeout();
         self.stop_timeout();
         self.continue_presence();
         self.review_timeout();
         self.custody_timeout();
-        self.expire_full();
+        self.sessions.expire_full(&mut self.journal, self.now);
         self.journal.sweep_bodies(now.mono_ms);
         self.feed_timeout();
         self.retained_timeout();
@@ -461,20 +490,20 @@ impl Shard {
         look_at(self.scheduler.poll_timeout());
         look_at(self.connections.next_paced_ms());
         look_at(self.diagnostics.sys_due_ms());
-        look_at(self.nodes_due_ms());
+        look_at(self.peers.nodes_due_ms());
         look_at(self.diagnostics.traces_due_ms());
         look_at(self.access.review_due_ms());
-        look_at(self.departure_due_ms());
+        look_at(self.departures.departure_due_ms());
         look_at(self.stopping.and_then(|stopping| stopping.due_ms));
         look_at(self.presence.due_ms());
-        look_at(self.review_due_ms());
-        look_at(self.custody_due_ms());
-        look_at(self.expire_due_ms());
+        look_at(self.takeover.review_due_ms(self.now));
+        look_at(self.peers.custody_due_ms(&self.takeover));
+        look_at(self.sessions.expire_due_ms());
         look_at(self.journal.body_sweep_due_ms());
         look_at(self.peers.feed_due_ms());
-        look_at(self.retained_due_ms());
-        look_at(self.interest_due_ms());
-        look_at(self.ages_due_ms());
+        look_at(self.retained.retained_due_ms(&self.clocks, self.now));
+        look_at(self.peers.interest_due_ms(self.now));
+        look_at(self.clocks.ages_due_ms());
         (soonest_ms < u64::MAX).then_some(soonest_ms)
     }
 
@@ -506,7 +535,7 @@ impl Shard {
             } else if self.journal.is_settled() {
                 self.settle_ack(ack_to, reason);
             } else {
-                self.hold_ack(ack_to, reason);
+                self.sessions.hold_ack(ack_to, reason, &mut self.journal);
             }
             self.settle();
         }
@@ -517,10 +546,11 @@ impl Shard {
         self.ledger.not_taken(why);
         self.span_dropped(Step::Deliver(None), Subject::default(), why);
         if why == crate::ledger::DropReason::SlowPeer {
-            self.log_limit(
+            self.events.log_limit(
                 "events_queue_bytes_max",
                 None,
                 "QoS 0 messages for a slow or lost link are dropped",
+                self.now,
             );
         }
     }
@@ -531,9 +561,5 @@ impl Shard {
 
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
-    }
-
-    fn log(&mut self, level: LogLevel, text: String) {
-        self.events.push_back(Event::Log(level, text));
     }
 }

@@ -12,13 +12,18 @@ impl Shard {
         let config = ShardConfig { node, store_id, life, ..config };
         let old = std::mem::replace(&mut self.config, config);
         self.budget.set_limit(self.config.memory_bytes_max);
-        self.configure_spans();
-        self.raise_limits();
-        self.review_queues();
+        self.diagnostics.configure_spans(&self.ledger, &self.config);
+        self.sessions.raise_limits(&self.peers, &self.config);
+        self.sessions.review_queues(
+            &mut self.retained,
+            &mut self.connections,
+            &mut self.events,
+            &self.config,
+        );
         self.review_outboxes();
         self.connections.retry_held_publishes();
         if old.sys_interval_ms != self.config.sys_interval_ms {
-            self.restart_sys_timer();
+            self.diagnostics.restart_sys_timer(&self.config, self.now);
         }
         if old.device_topics != self.config.device_topics || old.recorded != self.config.recorded {
             self.router.receivers_changed();

@@ -10,7 +10,7 @@ use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, Now};
 
 use crate::ports::Identity;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{ConnId, Connections, Event, Events, Sessions, Shard};
 
 /// The name of the [`Event::Feed`] that wakes the reader.
 pub const SIGNS_SIGNAL: &str = "$signs";
@@ -128,6 +128,67 @@ impl Collector {
             _ => Parting::ByNode,
         };
     }
+
+    pub(crate) fn sign_opened(
+        &mut self,
+        session: u32,
+        conn: ConnId,
+        sessions: &Sessions,
+        connections: &Connections,
+        events: &mut Events,
+    ) {
+        if self.waiting.is_some()
+            && let Some(attendee) = sessions.attendee(session, conn, connections)
+        {
+            let bytes = NAMED_SIGN_BYTES + attendee.identity.client_id.len();
+            self.sign(Sign::Opened(attendee.into()), bytes, events);
+        }
+    }
+
+    #[inline(never)]
+    pub(crate) fn sign_data(&mut self, conn: ConnId, events: &mut Events, now: Now) {
+        self.sign(Sign::Data { connection: conn.index(), at_ms: now.mono_ms }, 0, events);
+    }
+
+    pub(crate) fn sign_quarantined(
+        &mut self,
+        session: u32,
+        cause: &str,
+        sessions: &Sessions,
+        events: &mut Events,
+    ) {
+        if let Some(conn) = sessions.get(session).and_then(|slot| slot.conn) {
+            let sign =
+                Sign::Quarantined { connection: conn.index(), cause: cause.to_owned().into() };
+            self.sign(sign, cause.len(), events);
+        }
+    }
+
+    fn sign(&mut self, sign: Sign, bytes: usize, events: &mut Events) {
+        let Some(waiting) = &mut self.waiting else { return };
+        if waiting.is_empty() {
+            events.push_back(Event::Feed(Arc::from(SIGNS_SIGNAL)));
+        }
+        waiting.push(sign);
+        self.bytes += size_of::<Sign>() + bytes;
+        if self.bytes > SIGNS_BYTES_MAX {
+            self.waiting = None;
+        }
+    }
+}
+
+impl Sessions {
+    fn attendee(&self, session: u32, conn: ConnId, connections: &Connections) -> Option<Attendee> {
+        let connection = connections.get(conn)?;
+        let (gateway, is_certified) = connections.entrance(connection);
+        Some(Attendee {
+            connection: conn.index(),
+            identity: self.get(session)?.identity(),
+            gateway,
+            is_certified,
+            opened_ms: connection.traffic().moments_ms().0,
+        })
+    }
 }
 
 impl Shard {
@@ -141,7 +202,8 @@ impl Shard {
         }
         let connected =
             self.sessions.iter().filter_map(|(session, slot)| Some((session, slot.conn?)));
-        let attendees = connected.filter_map(|(session, conn)| self.attendee(session, conn));
+        let attendees = connected
+            .filter_map(|(session, conn)| self.sessions.attendee(session, conn, &self.connections));
         // They are as many as the sessions, which have their own limit.
         let opened: Vec<Sign> = attendees.map(|attendee| Sign::Opened(attendee.into())).collect();
         self.signs.waiting.get_or_insert_default().extend(opened);
@@ -154,7 +216,13 @@ impl Shard {
             if let Some(session) = self.sessions.of_client(client_id)
                 && let Some(conn) = self.sessions[session].conn
             {
-                self.sign_opened(session, conn);
+                self.signs.sign_opened(
+                    session,
+                    conn,
+                    &self.sessions,
+                    &self.connections,
+                    &mut self.events,
+                );
             }
         }
     }
@@ -166,20 +234,6 @@ impl Shard {
         Some(Signs { signs, is_deaf: self.journal.is_busy() })
     }
 
-    pub(crate) fn sign_opened(&mut self, session: u32, conn: ConnId) {
-        if self.signs.waiting.is_some()
-            && let Some(attendee) = self.attendee(session, conn)
-        {
-            let bytes = NAMED_SIGN_BYTES + attendee.identity.client_id.len();
-            self.sign(Sign::Opened(attendee.into()), bytes);
-        }
-    }
-
-    #[inline(never)]
-    pub(crate) fn sign_data(&mut self, conn: ConnId) {
-        self.sign(Sign::Data { connection: conn.index(), at_ms: self.now.mono_ms }, 0);
-    }
-
     pub(crate) fn sign_closed(&mut self, session: u32, conn: ConnId) {
         let mut parting = std::mem::take(&mut self.signs.parting);
         if parting == Parting::Replaced {
@@ -188,51 +242,31 @@ impl Shard {
                 parting = Parting::Moved;
             }
         }
-        self.sign(Sign::Closed { connection: conn.index(), at_ms: self.now.mono_ms, parting }, 0);
-    }
-
-    pub(crate) fn sign_quarantined(&mut self, session: u32, cause: &str) {
-        if let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) {
-            let sign =
-                Sign::Quarantined { connection: conn.index(), cause: cause.to_owned().into() };
-            self.sign(sign, cause.len());
-        }
+        self.signs.sign(
+            Sign::Closed { connection: conn.index(), at_ms: self.now.mono_ms, parting },
+            0,
+            &mut self.events,
+        );
     }
 
     /// This node has accepted a message. An empty one only clears a retained message.
     pub(crate) fn sign_sensor(&mut self, message: &Message, from: Option<u32>) {
-        if message.payload.is_empty() || !self.take_sensor_turn(&message.topic) {
+        if message.payload.is_empty()
+            || !self.router.take_sensor_turn(&message.topic, &mut self.scheduler, self.now)
+        {
             return;
         }
-        let publisher = from.and_then(|from| self.attendee(from, self.sessions.get(from)?.conn?));
+        let publisher = from.and_then(|from| {
+            self.sessions.attendee(from, self.sessions.get(from)?.conn?, &self.connections)
+        });
         let fits = message.payload.len() <= PAYLOAD_BYTES;
         let payload = if fits { message.payload.to_vec() } else { Vec::new() };
         let bytes = NAMED_SIGN_BYTES + message.topic.len() + payload.len();
         let (topic, at_ms) = (message.topic.to_string(), self.now.mono_ms);
-        self.sign(Sign::Sensor(SensorMessage { topic, payload, publisher, at_ms }.into()), bytes);
-    }
-
-    fn sign(&mut self, sign: Sign, bytes: usize) {
-        let Some(waiting) = &mut self.signs.waiting else { return };
-        if waiting.is_empty() {
-            self.events.push_back(Event::Feed(Arc::from(SIGNS_SIGNAL)));
-        }
-        waiting.push(sign);
-        self.signs.bytes += size_of::<Sign>() + bytes;
-        if self.signs.bytes > SIGNS_BYTES_MAX {
-            self.signs.waiting = None;
-        }
-    }
-
-    fn attendee(&self, session: u32, conn: ConnId) -> Option<Attendee> {
-        let connection = self.connection(conn)?;
-        let (gateway, is_certified) = self.entrance(connection);
-        Some(Attendee {
-            connection: conn.index(),
-            identity: self.sessions.get(session)?.identity(),
-            gateway,
-            is_certified,
-            opened_ms: connection.traffic().moments_ms().0,
-        })
+        self.signs.sign(
+            Sign::Sensor(SensorMessage { topic, payload, publisher, at_ms }.into()),
+            bytes,
+            &mut self.events,
+        );
     }
 }

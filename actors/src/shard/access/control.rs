@@ -38,9 +38,12 @@ impl Shard {
     pub(crate) fn take_control(&mut self, session: u32, payload: &Bytes, ack_to: AckTo) -> bool {
         let slot = &self.sessions[session];
         let (identity, Some(conn)) = (slot.identity(), slot.conn) else { return false };
-        let Some(remote) = self.connection(conn).map(Connection::remote) else { return false };
+        let Some(remote) = self.connections.get(conn).map(Connection::remote) else { return false };
         let needs_no_rule = self.access.is_open || slot.kind == Kind::Own;
-        let is_revoked = matches!(self.standing(conn, &identity), Standing::Revoked(_));
+        let is_revoked = matches!(
+            self.access.standing(conn, &identity, &self.connections, &*self.gate),
+            Standing::Revoked(_)
+        );
         if needs_no_rule
             || is_revoked
             || !self.gate.allows(&identity, Action::Publish, DYNSEC_REQUESTS)
@@ -49,7 +52,8 @@ impl Shard {
         }
         self.ledger.accept(false, false, true);
         let request = Box::new(ControlRequest { identity, remote, payload: payload.clone() });
-        let may_read_response = self.may_receive(session, DYNSEC_RESPONSES);
+        let may_read_response =
+            self.access.may_receive(session, DYNSEC_RESPONSES, &self.sessions, &*self.gate);
         *self.access.requests.entry(conn).or_default() += 1;
         self.events
             .push_back(Event::Control(request, ControlTicket { conn, ack_to, may_read_response }));
@@ -69,16 +73,16 @@ impl Shard {
         if let Some(count @ 2..) = self.access.requests.remove(&conn) {
             self.access.requests.insert(conn, count - 1);
         }
-        let session = self.connection(conn).and_then(Connection::session);
+        let session = self.connections.get(conn).and_then(Connection::session);
         if let Some(session) = session.filter(|_| may_read_response) {
             self.send_control_response(session, response);
         }
         match ack_to {
             AckTo::Client { session, number, id, qos: QoS::ExactlyOnce, .. }
-                if !reason.is_error() && self.slot_of(session, number).is_some() =>
+                if !reason.is_error() && self.sessions.slot_of(session, number).is_some() =>
             {
-                self.write_received(session, id, true);
-                self.hold_ack(ack_to, reason);
+                self.sessions.write_received(session, id, true, &self.scheduler, &mut self.journal);
+                self.sessions.hold_ack(ack_to, reason, &mut self.journal);
             }
             _ => self.answer(ack_to, reason),
         }
@@ -93,7 +97,9 @@ impl Shard {
         let mut subscriptions = self.sessions[session].subscriptions.iter();
         let subscription =
             subscriptions.find(|(filter, _)| pattern_matches(filter, DYNSEC_RESPONSES));
-        let Some((_, id)) = subscription.and_then(|(_, cell)| self.subscription_of(*cell)) else {
+        let Some((_, id)) =
+            subscription.and_then(|(_, cell)| self.scheduler.subscription_of(*cell))
+        else {
             return;
         };
         let qos = QoS::AtMostOnce;
@@ -116,7 +122,9 @@ impl Shard {
     pub fn logins(&self) -> Vec<(Arc<str>, SocketAddr)> {
         let slots = self.sessions.iter().map(|(_, slot)| slot);
         slots
-            .filter_map(|slot| Some((slot.user.clone()?, self.connection(slot.conn?)?.remote())))
+            .filter_map(|slot| {
+                Some((slot.user.clone()?, self.connections.get(slot.conn?)?.remote()))
+            })
             .collect()
     }
 }

@@ -7,19 +7,28 @@ use outpost_mqtt::window::Delivery;
 use crate::cell::Turn;
 use crate::ledger::DropReason;
 use crate::ports::Action;
+use crate::ports::Gate;
 use crate::session::SessionMsg;
-use crate::shard::Shard;
 use crate::shard::access::mount::unmounted;
+use crate::shard::{Access, Sessions, Shard};
 
-impl Shard {
-    pub(crate) fn may_receive(&self, session: u32, topic: &str) -> bool {
-        self.access.is_open
-            || self.sessions.get(session).is_some_and(|slot| {
+impl Access {
+    pub(crate) fn may_receive(
+        &self,
+        session: u32,
+        topic: &str,
+        sessions: &Sessions,
+        gate: &dyn Gate,
+    ) -> bool {
+        self.is_open
+            || sessions.get(session).is_some_and(|slot| {
                 slot.mount().is_none_or(|mount| unmounted(mount, topic).is_some())
-                    && self.is_allowed(session, Action::Receive, topic)
+                    && self.is_allowed(session, Action::Receive, topic, sessions, gate)
             })
     }
+}
 
+impl Shard {
     /// Whether a delivery from a queue is forbidden, or is left to a login service. The caller writes any other delivery.
     pub(crate) fn withholds(
         &mut self,
@@ -28,9 +37,9 @@ impl Shard {
         id: PacketId,
         dup: bool,
     ) -> bool {
-        if !self.may_receive(session, &delivery.message.topic) {
+        if !self.access.may_receive(session, &delivery.message.topic, &self.sessions, &*self.gate) {
             self.withdraw(session, delivery, id, dup);
-        } else if self.is_asked(session) {
+        } else if self.access.is_asked(session, &self.sessions) {
             self.judge_delivery(session, delivery.clone(), Some(id), dup);
         } else {
             return false;

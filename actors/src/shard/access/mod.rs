@@ -19,7 +19,7 @@ use outpost_model::TopicFilter;
 use crate::cell::CellId;
 use crate::ports::{Action, Gate, Identity, Proof, Roles};
 use crate::reserved::is_control;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Router, Sessions};
 
 /// The part of a filter's topics that a client may read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,42 +107,45 @@ impl Access {
     pub(crate) fn is_revoked(&self, subscriber: CellId) -> bool {
         self.narrowed.get(&subscriber) == Some(&Coverage::Nothing)
     }
-}
 
-impl Shard {
     /// Voids cached decisions when the gate has changed.
-    pub(crate) fn follow_gate(&mut self) {
-        let version = self.gate.version();
-        if version != self.access.version {
-            (self.access.version, self.access.is_open) = (version, self.gate.allows_all());
-            if self.access.is_open {
-                self.access.device_roles.clear();
+    pub(crate) fn follow_gate(&mut self, router: &mut Router, gate: &dyn Gate) {
+        let version = gate.version();
+        if version != self.version {
+            (self.version, self.is_open) = (version, gate.allows_all());
+            if self.is_open {
+                self.device_roles.clear();
             }
-            self.router.receivers_changed();
-            self.access.review.request();
+            router.receivers_changed();
+            self.review.request();
         }
     }
 
     /// The gate's decision for a session.
-    pub(crate) fn is_allowed(&self, session: u32, action: Action, topic: &str) -> bool {
-        self.sessions.get(session).is_some_and(|slot| {
-            match self.access.device_roles.get(&session) {
-                Some(roles) => self.gate.allows_device(&slot.identity(), roles, action, topic),
-                None => self.gate.allows(&slot.identity(), action, topic),
-            }
+    pub(crate) fn is_allowed(
+        &self,
+        session: u32,
+        action: Action,
+        topic: &str,
+        sessions: &Sessions,
+        gate: &dyn Gate,
+    ) -> bool {
+        sessions.get(session).is_some_and(|slot| match self.device_roles.get(&session) {
+            Some(roles) => gate.allows_device(&slot.identity(), roles, action, topic),
+            None => gate.allows(&slot.identity(), action, topic),
         })
     }
 
-    pub(crate) fn coverage(&self, identity: &Identity, filter: &str) -> Coverage {
+    pub(crate) fn coverage(&self, identity: &Identity, filter: &str, gate: &dyn Gate) -> Coverage {
         let pattern = TopicFilter::pattern_of(filter);
-        if self.access.is_open {
+        if self.is_open {
             return if is_control(pattern) { Coverage::Nothing } else { Coverage::Whole };
         }
-        if !self.gate.allows(identity, Action::Subscribe, pattern)
-            || self.gate.share_denial(identity, Action::Subscribe, filter).is_some()
+        if !gate.allows(identity, Action::Subscribe, pattern)
+            || gate.share_denial(identity, Action::Subscribe, filter).is_some()
         {
             Coverage::Nothing
-        } else if self.gate.allows(identity, Action::Receive, pattern) {
+        } else if gate.allows(identity, Action::Receive, pattern) {
             Coverage::Whole
         } else {
             Coverage::Part

@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use outpost_model::TopicFilter;
 use outpost_model::topic::check_name;
 
-use crate::shard::{NAME_BYTES_MAX, Shard};
+use crate::shard::{NAME_BYTES_MAX, Sessions, Shard};
 
 /// The whole topic name. `None`: it would be too long or too deep.
 pub fn mounted_name(mount: &str, topic: &str) -> Option<ByteString> {
@@ -34,15 +34,17 @@ fn moved_filter(filter: &str, from: &str, to: &str) -> String {
     }
 }
 
-impl Shard {
+impl Sessions {
     /// The whole filter for one that a client has sent.
     pub(crate) fn mounted_filter(&self, session: u32, filter: ByteString) -> ByteString {
-        match self.sessions.get(session).and_then(|slot| slot.mount()) {
+        match self.get(session).and_then(|slot| slot.mount()) {
             Some(mount) => moved_filter(&filter, "", mount).into(),
             None => filter,
         }
     }
+}
 
+impl Shard {
     /// Moves the subscriptions and the will of a session to another mount point.
     pub(super) fn remount(&mut self, session: u32, to: Option<Arc<str>>) {
         let slot = &mut self.sessions[session];
@@ -61,17 +63,28 @@ impl Shard {
                     "it is too long for the new mount point".into(),
                 );
             }
-            moved.extend(new.zip(self.subscription_of(cell)));
+            moved.extend(new.zip(self.scheduler.subscription_of(cell)));
             self.remove_subscription(session, &filter);
         }
         self.sessions[session].set_mount(to.clone());
-        self.move_will(session, |topic| {
-            mounted_name(&to.unwrap_or_default(), unmounted(&from, topic)?)
-        });
+        self.sessions.move_will(
+            session,
+            |topic| mounted_name(&to.unwrap_or_default(), unmounted(&from, topic)?),
+            &self.presence,
+            &mut self.journal,
+            &self.config,
+            self.now,
+        );
         for (filter, (options, id)) in moved {
             if self.sessions[session].subscriptions.get(filter.as_str()).is_none() {
                 self.insert_subscription(session, &filter, options, id);
-                self.write_subscription(session, filter.as_str(), options, id);
+                self.sessions.write_subscription(
+                    session,
+                    filter.as_str(),
+                    options,
+                    id,
+                    &mut self.journal,
+                );
             }
         }
         self.rewrite_session_row(session);

@@ -4,9 +4,10 @@ use outpost_model::{Now, TopicFilter};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::ledger::DropReason;
+use crate::ports::Gate;
 use crate::ports::{Action, Identity, Standing};
 use crate::shard::access::{Access, Coverage};
-use crate::shard::{ConnId, LogLevel, Shard};
+use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard};
 
 /// Sessions and subscriptions that one turn checks against changed access rules. Lower: a change takes longer to reach
 /// the last session; higher: messages wait for the review.
@@ -39,6 +40,38 @@ impl Access {
         let Review { next, is_requested, not_before_ms, .. } = self.review;
         (is_requested || next.is_some()).then_some(not_before_ms)
     }
+
+    fn end_review(&mut self, sessions: &Sessions, events: &mut Events, now: Now) {
+        let review = &mut self.review;
+        review.next = None;
+        review.not_before_ms = now.mono_ms + sessions.len() as u64 / SESSIONS_PER_PAUSE_MS;
+        let more = std::mem::take(&mut review.findings).saturating_sub(LOGGED);
+        if more > 0 {
+            let text = format!("{more} more logins and subscriptions have lost rights");
+            events.log(LogLevel::Warn, text);
+        }
+    }
+
+    /// Whether the login of a connection holds under the present credentials.
+    pub(crate) fn standing(
+        &self,
+        conn: ConnId,
+        identity: &Identity,
+        connections: &Connections,
+        gate: &dyn Gate,
+    ) -> Standing {
+        match connections.origin(conn) {
+            Some(origin) => gate.standing(&origin, identity, self.proof(conn)),
+            None => Standing::Unchanged,
+        }
+    }
+
+    fn log_finding(&mut self, text: String, events: &mut Events) {
+        self.review.findings += 1;
+        if self.review.findings <= LOGGED {
+            events.log(LogLevel::Warn, text);
+        }
+    }
 }
 
 impl Shard {
@@ -67,7 +100,7 @@ impl Shard {
         }
         self.access.review.next = Some(session);
         if session >= self.sessions.end() {
-            self.end_review();
+            self.access.end_review(&self.sessions, &mut self.events, self.now);
         }
     }
 
@@ -82,40 +115,23 @@ impl Shard {
                 if self.access.is_open { None } else { self.gate.mount_point(&slot.identity()) };
             self.remount(session, mount);
         }
-        self.end_review();
-    }
-
-    fn end_review(&mut self) {
-        let review = &mut self.access.review;
-        review.next = None;
-        review.not_before_ms =
-            self.now.mono_ms + self.sessions.len() as u64 / SESSIONS_PER_PAUSE_MS;
-        let more = std::mem::take(&mut review.findings).saturating_sub(LOGGED);
-        if more > 0 {
-            let text = format!("{more} more logins and subscriptions have lost rights");
-            self.log(LogLevel::Warn, text);
-        }
-    }
-
-    /// Whether the login of a connection holds under the present credentials.
-    pub(crate) fn standing(&self, conn: ConnId, identity: &Identity) -> Standing {
-        match self.origin(conn) {
-            Some(origin) => self.gate.standing(&origin, identity, self.access.proof(conn)),
-            None => Standing::Unchanged,
-        }
+        self.access.end_review(&self.sessions, &mut self.events, self.now);
     }
 
     pub(super) fn review_login(&mut self, session: u32) {
         let Some(slot) = self.sessions.get(session) else { return };
         let Some(conn) = slot.conn else { return };
         let (identity, has_will) = (slot.identity(), slot.will.is_some());
-        match self.standing(conn, &identity) {
+        match self.access.standing(conn, &identity, &self.connections, &*self.gate) {
             Standing::Unchanged => {}
             Standing::Until(until_ms) => self.move_admission_end(conn, until_ms),
             Standing::Revoked(why) => {
                 let (id, user) =
                     (&identity.client_id, identity.user.as_deref().unwrap_or_default());
-                self.log_finding(format!("disconnecting client {id:?} of user {user:?}: {why}"));
+                self.access.log_finding(
+                    format!("disconnecting client {id:?} of user {user:?}: {why}"),
+                    &mut self.events,
+                );
                 self.ledger.drop_unqueued(DropReason::Denied, has_will.into());
                 self.forget_will(session);
                 self.close(conn, ReasonCode::NotAuthorized, why);
@@ -139,12 +155,17 @@ impl Shard {
         self.remount(session, self.gate.mount_point(&identity));
         let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
         for (filter, subscriber) in subscriptions {
-            let coverage = self.coverage(&identity, &filter);
+            let coverage = self.access.coverage(&identity, &filter, &*self.gate);
             let earlier = self.access.set_coverage(subscriber, coverage);
             if (earlier == Coverage::Nothing) != (coverage == Coverage::Nothing) {
                 self.router.receivers_changed();
                 if self.sessions[session].conn.is_some() {
-                    self.announce_live_filter(&filter, earlier == Coverage::Nothing);
+                    self.peers.announce_live_filter(
+                        &filter,
+                        earlier == Coverage::Nothing,
+                        &mut self.events,
+                        self.now,
+                    );
                 }
             }
             if coverage < earlier {
@@ -165,14 +186,10 @@ impl Shard {
         });
         let detail = format!("the access rules have changed; it stays and {outcome} ({rule})");
         let id = &identity.client_id;
-        self.log_finding(format!("subscription of client {id:?} to {filter:?}: {detail}"));
+        self.access.log_finding(
+            format!("subscription of client {id:?} to {filter:?}: {detail}"),
+            &mut self.events,
+        );
         self.note_revoked(session, filter, detail);
-    }
-
-    fn log_finding(&mut self, text: String) {
-        self.access.review.findings += 1;
-        if self.access.review.findings <= LOGGED {
-            self.log(LogLevel::Warn, text);
-        }
     }
 }

@@ -13,11 +13,12 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_bridge::age::Flush;
 use outpost_bridge::echo::Echo;
+use outpost_model::Now;
 use outpost_mqtt::packet::Publish;
 
 use crate::ports::Action;
 use crate::shard::bridge::Kind;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Bridges, Connections, Events, LogLevel, Sessions, Shard};
 
 /// Links of other brokers' bridges that are checked for loops. Fewer: loops over further links are not
 /// detected; more: each pair of links to one broker may take two megabytes.
@@ -62,30 +63,38 @@ impl Link {
     }
 }
 
-impl Shard {
-    pub(crate) fn watch_bridge(&mut self, session: u32) {
-        let Some(slot) = self.sessions.get(session) else { return };
-        let Some(connection) = slot.conn.and_then(|conn| self.connection(conn)) else { return };
+impl Bridges {
+    pub(crate) fn watch_bridge(
+        &mut self,
+        session: u32,
+        sessions: &Sessions,
+        connections: &Connections,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let Some(slot) = sessions.get(session) else { return };
+        let Some(connection) = slot.conn.and_then(|conn| connections.get(conn)) else { return };
         let ip = connection.remote().ip().to_canonical();
         let is_own = slot.kind == Kind::Own;
         if slot.kind == Kind::Foreign {
-            self.bridges.flushes.insert(session, Flush::new(self.now.mono_ms));
+            self.flushes.insert(session, Flush::new(now.mono_ms));
         }
         if slot.kind == Kind::Client || ip.is_unspecified() {
             return;
         }
-        let foreign = || self.bridges.loops.links.iter().filter(|(_, link)| !link.is_own);
+        let foreign = || self.loops.links.iter().filter(|(_, link)| !link.is_own);
         let is_of_user = |(other, link): &(&u32, &Link)| {
-            link.ip == ip && self.sessions.get(**other).is_some_and(|other| other.user == slot.user)
+            link.ip == ip && sessions.get(**other).is_some_and(|other| other.user == slot.user)
         };
         let is_full = foreign().count() >= LOOP_CHECKED_LINKS_MAX
             || foreign().filter(is_of_user).count() >= USER_CHECKED_LINKS_MAX;
         if is_full && !is_own {
             let limits = "LOOP_CHECKED_LINKS_MAX or USER_CHECKED_LINKS_MAX";
-            self.log_limit(
+            events.log_limit(
                 limits,
-                Some(session),
+                sessions.client_id(session),
                 "this bridge is not checked for a second link to its broker",
+                now,
             );
             return;
         }
@@ -96,43 +105,28 @@ impl Shard {
             sent: Echo::default(),
             received: Echo::default(),
         };
-        self.bridges.loops.links.insert(session, link);
-        if self.bridges.loops.has_second_link(session) {
-            let client_id = &self.sessions[session].client_id;
+        self.loops.links.insert(session, link);
+        if self.loops.has_second_link(session) {
+            let client_id = &sessions[session].client_id;
             let text = format!(
                 "bridge {client_id:?}: the broker at {ip} has two links to this node, one that it made and one that this \
                  node made; what comes over both is taken once, and told by topic and payload for 10 s where it does not \
                  say where it has been (MQTT 3.1.1); let only one side bridge"
             );
-            self.log(LogLevel::Warn, text);
+            events.log(LogLevel::Warn, text);
         }
     }
 
     pub(crate) fn unwatch_bridge(&mut self, session: u32) {
-        self.bridges.loops.links.remove(&session);
-        self.bridges.flushes.remove(&session);
-    }
-
-    /// Remembers a message that is sent to a bridge for the first time.
-    pub(crate) fn note_sent(&mut self, session: u32, topic: &str, payload: &[u8]) {
-        if self.bridges.loops.links.is_empty() || !self.bridges.loops.has_second_link(session) {
-            return;
-        }
-        // Any client can call itself a bridge. One that may only read must not make the node drop equal messages.
-        let may_write = self.access.is_open() || self.is_allowed(session, Action::Publish, topic);
-        let is_asked = self.is_asked(session);
-        if let Some(link) = self.bridges.loops.links.get_mut(&session)
-            && (link.is_own || (may_write && (link.has_published || !is_asked)))
-        {
-            link.sent.sent(topic, payload, self.now.mono_ms);
-        }
+        self.loops.links.remove(&session);
+        self.flushes.remove(&session);
     }
 
     /// Whether a message from a bridge came or left over the other link to the same broker before.
-    pub(crate) fn seen_on_other_link(&mut self, session: u32, publish: &Publish) -> bool {
-        let Some(link) = self.bridges.loops.links.get(&session) else { return false };
-        let (ip, is_own, now_ms) = (link.ip, link.is_own, self.now.mono_ms);
-        let others = self.bridges.loops.links.values_mut();
+    pub(crate) fn seen_on_other_link(&mut self, session: u32, publish: &Publish, now: Now) -> bool {
+        let Some(link) = self.loops.links.get(&session) else { return false };
+        let (ip, is_own, now_ms) = (link.ip, link.is_own, now.mono_ms);
+        let others = self.loops.links.values_mut();
         others.filter(|other| other.ip == ip && other.is_own != is_own).any(|other| {
             other.sent.take(&publish.topic, &publish.payload, now_ms)
                 || other.received.take(&publish.topic, &publish.payload, now_ms)
@@ -141,16 +135,38 @@ impl Shard {
 
     /// Topic and payload of a message from a bridge, to remember once the message is accepted.
     pub(crate) fn note_of(&self, session: u32, publish: &Publish) -> Option<(ByteString, Bytes)> {
-        let has_reverse_link =
-            !self.bridges.loops.links.is_empty() && self.bridges.loops.has_second_link(session);
+        let has_reverse_link = !self.loops.links.is_empty() && self.loops.has_second_link(session);
         has_reverse_link.then(|| (publish.topic.clone(), publish.payload.clone()))
     }
 
     /// Remembers a message from a bridge that was accepted.
-    pub(crate) fn note_received(&mut self, session: u32, (topic, payload): &(ByteString, Bytes)) {
-        if let Some(link) = self.bridges.loops.links.get_mut(&session) {
+    pub(crate) fn note_received(
+        &mut self,
+        session: u32,
+        (topic, payload): &(ByteString, Bytes),
+        now: Now,
+    ) {
+        if let Some(link) = self.loops.links.get_mut(&session) {
             link.has_published = true;
-            link.received.sent(topic, payload, self.now.mono_ms);
+            link.received.sent(topic, payload, now.mono_ms);
+        }
+    }
+}
+
+impl Shard {
+    /// Remembers a message that is sent to a bridge for the first time.
+    pub(crate) fn note_sent(&mut self, session: u32, topic: &str, payload: &[u8]) {
+        if self.bridges.loops.links.is_empty() || !self.bridges.loops.has_second_link(session) {
+            return;
+        }
+        // Any client can call itself a bridge. One that may only read must not make the node drop equal messages.
+        let may_write = self.access.is_open()
+            || self.access.is_allowed(session, Action::Publish, topic, &self.sessions, &*self.gate);
+        let is_asked = self.access.is_asked(session, &self.sessions);
+        if let Some(link) = self.bridges.loops.links.get_mut(&session)
+            && (link.is_own || (may_write && (link.has_published || !is_asked)))
+        {
+            link.sent.sent(topic, payload, self.now.mono_ms);
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::ledger::DropReason;
 use crate::shard::bridge::loop_detection::LoopDetection;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{Clocks, ConnId, Connections, Sessions, Shard, ShardConfig};
 
 /// Bridges of other brokers whose state is kept for the `$SYS` tree. Lower: some bridges are missing there; higher: clients
 /// that claim to be bridges take more memory.
@@ -85,6 +85,170 @@ pub struct SessionView {
     pub received: Vec<PacketId>,
 }
 
+impl Bridges {
+    pub(crate) fn bridge_states(&self) -> impl Iterator<Item = (String, String)> + '_ {
+        let states = self.own_states.iter().chain(&self.states);
+        states.map(|(name, is_up)| (format!("{STATES}{name}{STATE}"), u8::from(*is_up).to_string()))
+    }
+
+    /// Notes in a command how long it may have waited before it reached this node.
+    pub(crate) fn note_command_age(
+        &mut self,
+        session: u32,
+        publish: &mut Publish,
+        sessions: &Sessions,
+        now: Now,
+    ) {
+        let Some(slot) = sessions.get(session) else { return };
+        match slot.kind {
+            // The client has sent it before, on a connection that ended at an unknown time.
+            Kind::Client if publish.dup => {
+                age::add(&publish.topic, &mut publish.properties, age::UNKNOWN)
+            }
+            Kind::Foreign => {
+                if let Some(flush) = self.flushes.get_mut(&session) {
+                    flush.handle_publish(publish, &slot.client_id, now.mono_ms);
+                }
+            }
+            Kind::Client | Kind::Own => {}
+        }
+    }
+
+    /// Whether a message from a client is new here. `again`: the message was checked before and had to wait for room.
+    pub(crate) fn judge_path(
+        &mut self,
+        session: u32,
+        publish: &mut Publish,
+        again: bool,
+        sessions: &Sessions,
+        config: &ShardConfig,
+        now: Now,
+    ) -> Taken {
+        let kind = sessions.get(session).map_or(Kind::Client, |slot| slot.kind);
+        if publish.properties.is_none() && kind == Kind::Client {
+            return Taken::Plain;
+        }
+        publish.properties.as_deref_mut().map(MessageProperties::remove_via);
+        match path::check_path(publish.properties.as_deref(), &config.broker_name()) {
+            PathCheck::Loop => Taken::Not,
+            // A client that publishes a received message again, with its properties, has sent a new message.
+            PathCheck::New(_) | PathCheck::TooManyHops if kind == Kind::Client => {
+                publish.properties.as_deref_mut().map(path::strip);
+                publish.properties.take_if(|left| **left == MessageProperties::default());
+                Taken::Plain
+            }
+            PathCheck::NoPath if kind == Kind::Client => Taken::Plain,
+            PathCheck::NoPath
+                if !again && !publish.dup && self.seen_on_other_link(session, publish, now) =>
+            {
+                Taken::Not
+            }
+            PathCheck::NoPath => match self.note_of(session, publish) {
+                Some(note) => Taken::Noted(note),
+                None => Taken::Plain,
+            },
+            PathCheck::TooManyHops => Taken::Not,
+            PathCheck::New(event) => {
+                let arrival = Arrival::new(&event, publish);
+                if self.seen.contains(arrival) { Taken::Not } else { Taken::Event(arrival) }
+            }
+        }
+    }
+
+    /// Remembers an accepted event, so that other copies are dropped.
+    pub(crate) fn remember_event(&mut self, arrival: Arrival) {
+        self.seen.insert(arrival);
+    }
+
+    /// Panics when the state of bridges contradicts the sessions there are.
+    #[cfg(debug_assertions)]
+    pub(crate) fn check_bridges(&self, sessions: &Sessions) {
+        assert!(self.states.len() <= BRIDGE_STATES_MAX);
+        for session in self.loops.sessions() {
+            let slot = sessions.get(session).expect("a bridge that is linked has a session");
+            assert!(slot.kind != Kind::Client, "{:?} is no bridge", slot.client_id);
+        }
+    }
+}
+
+impl Sessions {
+    /// Subscription options of a bridge. MQTT 3.1.1 has none, so they are implied.
+    pub(crate) fn options_of_bridge(
+        &self,
+        session: u32,
+        options: SubscribeOptions,
+        connections: &Connections,
+    ) -> SubscribeOptions {
+        let Some(slot) = self.get(session) else { return options };
+        let version = slot.conn.and_then(|conn| connections.get(conn)).map(Connection::version);
+        if slot.kind == Kind::Client || version == Some(Version::V5) {
+            return options;
+        }
+        SubscribeOptions { no_local: true, retain_as_published: true, ..options }
+    }
+
+    /// The properties of a message for a bridge, with the message's path. `None` when the receiver is no bridge.
+    pub(crate) fn with_path(
+        &self,
+        session: u32,
+        message: &Message,
+        clocks: &Clocks,
+        config: &ShardConfig,
+        now: Now,
+    ) -> Option<MessageProperties> {
+        let slot = self.get(session)?;
+        if slot.kind == Kind::Client {
+            return None;
+        }
+        let own = config.broker_name();
+        let event = || format!("{own}-{:x}-{:x}", message.id.node.0 as u32, message.id.seq);
+        let mut properties = path::extended(message.properties.as_deref(), &own, event);
+        if age::is_command(&message.topic) {
+            age::set(&mut properties, clocks.command_age_ms(message, now), &slot.client_id);
+        }
+        Some(properties)
+    }
+}
+
+impl Connections {
+    pub(crate) fn kind_of(&self, conn: ConnId, connect: &Connect) -> Kind {
+        let own = self.is_own(conn);
+        // Bridges of mosquitto that use MQTT 5 are recognized by their wills only.
+        let will = connect.will.as_ref().and_then(|will| bridge_of(&will.topic));
+        let is_declared = connect.user.iter().any(|(key, _)| key == BRIDGE_PROPERTY)
+            || will == Some(&*connect.client_id);
+        match (own, connect.bridge || is_declared) {
+            (true, _) => Kind::Own,
+            (false, true) => Kind::Foreign,
+            (false, false) => Kind::Client,
+        }
+    }
+
+    /// Removes a will that only announces the end of another broker's bridge. The node publishes that itself.
+    pub(crate) fn take_bridge_will(&self, conn: ConnId, connect: &mut Connect) {
+        let is_notice = connect.will.as_ref().is_some_and(|will| bridge_of(&will.topic).is_some());
+        if is_notice && self.kind_of(conn, connect) == Kind::Foreign {
+            connect.user.push((BRIDGE_PROPERTY.into(), "1".into())); // without its will it would not be recognized as a bridge
+            connect.will = None;
+        }
+        let kind = self.kind_of(conn, connect);
+        connect.bridge |= kind == Kind::Foreign;
+        if let Some(will) = &mut connect.will {
+            will.properties.remove_via();
+            if kind == Kind::Client {
+                path::strip(&mut will.properties);
+            }
+        }
+    }
+}
+
+impl ShardConfig {
+    /// This broker's name in paths. It contains the store id, so that two stores of one node differ.
+    fn broker_name(&self) -> String {
+        format!("{:x}-{:x}", self.node.0, self.store_id)
+    }
+}
+
 impl Shard {
     /// The sessions whose client id begins with `prefix`.
     pub fn sessions(&self, prefix: &str) -> Vec<SessionView> {
@@ -114,19 +278,6 @@ impl Shard {
             .collect()
     }
 
-    pub(crate) fn kind_of(&self, conn: ConnId, connect: &Connect) -> Kind {
-        let own = self.is_own(conn);
-        // Bridges of mosquitto that use MQTT 5 are recognized by their wills only.
-        let will = connect.will.as_ref().and_then(|will| bridge_of(&will.topic));
-        let is_declared = connect.user.iter().any(|(key, _)| key == BRIDGE_PROPERTY)
-            || will == Some(&*connect.client_id);
-        match (own, connect.bridge || is_declared) {
-            (true, _) => Kind::Own,
-            (false, true) => Kind::Foreign,
-            (false, false) => Kind::Client,
-        }
-    }
-
     /// Notes whether a bridge is up, and publishes that below `$SYS/broker/connection`, as mosquitto does.
     pub fn set_bridge_state(&mut self, name: &str, is_up: bool, now: Now) {
         self.set_now(now);
@@ -135,28 +286,6 @@ impl Shard {
             self.publish_sys_now(&format!("{STATES}{name}{STATE}"));
         }
         self.settle();
-    }
-
-    pub(crate) fn bridge_states(&self) -> impl Iterator<Item = (String, String)> + '_ {
-        let states = self.bridges.own_states.iter().chain(&self.bridges.states);
-        states.map(|(name, is_up)| (format!("{STATES}{name}{STATE}"), u8::from(*is_up).to_string()))
-    }
-
-    /// Removes a will that only announces the end of another broker's bridge. The node publishes that itself.
-    pub(crate) fn take_bridge_will(&mut self, conn: ConnId, connect: &mut Connect) {
-        let is_notice = connect.will.as_ref().is_some_and(|will| bridge_of(&will.topic).is_some());
-        if is_notice && self.kind_of(conn, connect) == Kind::Foreign {
-            connect.user.push((BRIDGE_PROPERTY.into(), "1".into())); // without its will it would not be recognized as a bridge
-            connect.will = None;
-        }
-        let kind = self.kind_of(conn, connect);
-        connect.bridge |= kind == Kind::Foreign;
-        if let Some(will) = &mut connect.will {
-            will.properties.remove_via();
-            if kind == Kind::Client {
-                path::strip(&mut will.properties);
-            }
-        }
     }
 
     /// Takes a notice of another broker's bridge that it is up or down. The notice is not forwarded.
@@ -174,7 +303,7 @@ impl Shard {
     }
 
     pub(crate) fn bridge_left(&mut self, session: u32) {
-        self.unwatch_bridge(session);
+        self.bridges.unwatch_bridge(session);
         let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id();
         if slot.kind == Kind::Foreign && self.bridges.states.contains_key(&*client_id) {
@@ -193,56 +322,10 @@ impl Shard {
         }
     }
 
-    /// Subscription options of a bridge. MQTT 3.1.1 has none, so they are implied.
-    pub(crate) fn options_of_bridge(
-        &self,
-        session: u32,
-        options: SubscribeOptions,
-    ) -> SubscribeOptions {
-        let Some(slot) = self.sessions.get(session) else { return options };
-        let version = slot.conn.and_then(|conn| self.connection(conn)).map(Connection::version);
-        if slot.kind == Kind::Client || version == Some(Version::V5) {
-            return options;
-        }
-        SubscribeOptions { no_local: true, retain_as_published: true, ..options }
-    }
-
-    /// The properties of a message for a bridge, with the message's path. `None` when the receiver is no bridge.
-    pub(crate) fn with_path(&self, session: u32, message: &Message) -> Option<MessageProperties> {
-        let slot = self.sessions.get(session)?;
-        if slot.kind == Kind::Client {
-            return None;
-        }
-        let own = self.broker_name();
-        let event = || format!("{own}-{:x}-{:x}", message.id.node.0 as u32, message.id.seq);
-        let mut properties = path::extended(message.properties.as_deref(), &own, event);
-        if age::is_command(&message.topic) {
-            age::set(&mut properties, self.command_age_ms(message), &slot.client_id);
-        }
-        Some(properties)
-    }
-
-    /// Notes in a command how long it may have waited before it reached this node.
-    pub(crate) fn note_command_age(&mut self, session: u32, publish: &mut Publish) {
-        let Some(slot) = self.sessions.get(session) else { return };
-        match slot.kind {
-            // The client has sent it before, on a connection that ended at an unknown time.
-            Kind::Client if publish.dup => {
-                age::add(&publish.topic, &mut publish.properties, age::UNKNOWN)
-            }
-            Kind::Foreign => {
-                if let Some(flush) = self.bridges.flushes.get_mut(&session) {
-                    flush.handle_publish(publish, &slot.client_id, self.now.mono_ms);
-                }
-            }
-            Kind::Client | Kind::Own => {}
-        }
-    }
-
     /// The message retained on a topic, with its path, for a bridge. `None` when the message has expired.
     pub fn retained_for_bridge(&self, topic: &str, now: Now) -> Option<Message> {
-        let mut message = self.retained_message(topic, now)?;
-        let own = self.broker_name();
+        let mut message = self.retained.retained_message(topic, now)?;
+        let own = self.config.broker_name();
         let event = || format!("{own}-{:x}-{:x}", message.id.node.0 as u32, message.id.seq);
         let mut properties = path::extended(message.properties.as_deref(), &own, event);
         if age::is_command(topic) {
@@ -254,69 +337,16 @@ impl Shard {
         Some(message)
     }
 
-    /// Whether a message from a client is new here. `again`: the message was checked before and had to wait for room.
-    pub(crate) fn judge_path(&mut self, session: u32, publish: &mut Publish, again: bool) -> Taken {
-        let kind = self.sessions.get(session).map_or(Kind::Client, |slot| slot.kind);
-        if publish.properties.is_none() && kind == Kind::Client {
-            return Taken::Plain;
-        }
-        publish.properties.as_deref_mut().map(MessageProperties::remove_via);
-        match path::check_path(publish.properties.as_deref(), &self.broker_name()) {
-            PathCheck::Loop => Taken::Not,
-            // A client that publishes a received message again, with its properties, has sent a new message.
-            PathCheck::New(_) | PathCheck::TooManyHops if kind == Kind::Client => {
-                publish.properties.as_deref_mut().map(path::strip);
-                publish.properties.take_if(|left| **left == MessageProperties::default());
-                Taken::Plain
-            }
-            PathCheck::NoPath if kind == Kind::Client => Taken::Plain,
-            PathCheck::NoPath
-                if !again && !publish.dup && self.seen_on_other_link(session, publish) =>
-            {
-                Taken::Not
-            }
-            PathCheck::NoPath => match self.note_of(session, publish) {
-                Some(note) => Taken::Noted(note),
-                None => Taken::Plain,
-            },
-            PathCheck::TooManyHops => Taken::Not,
-            PathCheck::New(event) => {
-                let arrival = Arrival::new(&event, publish);
-                if self.bridges.seen.contains(arrival) { Taken::Not } else { Taken::Event(arrival) }
-            }
-        }
-    }
-
-    /// Remembers an accepted event, so that other copies are dropped.
-    pub(crate) fn remember_event(&mut self, arrival: Arrival) {
-        self.bridges.seen.insert(arrival);
-    }
-
     /// Drops a message that was here before, and acknowledges it once the first copy is on disk.
     pub(crate) fn drop_copy(&mut self, ack_to: AckTo) {
         self.ledger.drop_unqueued(DropReason::Looped, 1);
         if let AckTo::Client { session, id, qos: QoS::ExactlyOnce, .. } = ack_to {
-            self.write_received(session, id, true);
+            self.sessions.write_received(session, id, true, &self.scheduler, &mut self.journal);
         }
         match ack_to {
             AckTo::None => {}
             _ if self.journal.is_settled() => self.settle_ack(ack_to, ReasonCode::Success),
-            _ => self.hold_ack(ack_to, ReasonCode::Success),
-        }
-    }
-
-    /// This broker's name in paths. It contains the store id, so that two stores of one node differ.
-    fn broker_name(&self) -> String {
-        format!("{:x}-{:x}", self.config.node.0, self.config.store_id)
-    }
-
-    /// Panics when the state of bridges contradicts the sessions there are.
-    #[cfg(debug_assertions)]
-    pub(crate) fn check_bridges(&self) {
-        assert!(self.bridges.states.len() <= BRIDGE_STATES_MAX);
-        for session in self.bridges.loops.sessions() {
-            let slot = self.sessions.get(session).expect("a bridge that is linked has a session");
-            assert!(slot.kind != Kind::Client, "{:?} is no bridge", slot.client_id);
+            _ => self.sessions.hold_ack(ack_to, ReasonCode::Success, &mut self.journal),
         }
     }
 }

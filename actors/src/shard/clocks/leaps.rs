@@ -9,7 +9,7 @@ use outpost_model::{Hlc, Now, SetBack};
 use outpost_store::{ReadError, Space};
 
 use crate::record;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Clocks, Events, LogLevel, ShardJournal};
 
 /// Key of the stamps in `Space::Meta`.
 const LEAPS_KEY: &[u8] = b"stamp_leaps";
@@ -32,25 +32,29 @@ impl Leaps {
     }
 }
 
-impl Shard {
-    pub(super) fn recover_leaps(&mut self) -> Result<(), ReadError> {
-        let Some(row) = self.journal.store().get(Space::Meta, LEAPS_KEY)? else { return Ok(()) };
+impl Clocks {
+    pub(super) fn recover_leaps(
+        &mut self,
+        journal: &ShardJournal,
+        events: &mut Events,
+    ) -> Result<(), ReadError> {
+        let Some(row) = journal.store().get(Space::Meta, LEAPS_KEY)? else { return Ok(()) };
         match record::decode("clock leap", &row) {
-            Ok(before) => self.clocks.leaps.before = before,
-            Err(error) => self.log(LogLevel::Warn, error.to_string()),
+            Ok(before) => self.leaps.before = before,
+            Err(error) => events.log(LogLevel::Warn, error.to_string()),
         }
         Ok(())
     }
 
     /// Records a leap if the stamps have advanced from `before` by much more than the time that has passed.
-    pub(super) fn note_leap(&mut self, before: Hlc) {
-        let advance_ms = self.clocks.last_stamp().ms().saturating_sub(before.ms());
+    pub(super) fn note_leap(&mut self, before: Hlc, journal: &mut ShardJournal, now: Now) {
+        let advance_ms = self.last_stamp().ms().saturating_sub(before.ms());
         if advance_ms == 0 {
             return;
         }
-        let leaps = &mut self.clocks.leaps;
-        let passed_ms = self.now.mono_ms.saturating_sub(leaps.advanced_ms);
-        leaps.advanced_ms = self.now.mono_ms;
+        let leaps = &mut self.leaps;
+        let passed_ms = now.mono_ms.saturating_sub(leaps.advanced_ms);
+        leaps.advanced_ms = now.mono_ms;
         let is_new_store = before.ms() <= SKEW_LIMIT_MS;
         if is_new_store || advance_ms <= passed_ms.saturating_add(SKEW_LIMIT_MS) {
             return;
@@ -59,17 +63,21 @@ impl Shard {
             leaps.before.remove(0);
         }
         leaps.before.push(before.0);
-        self.write_leaps();
+        self.write_leaps(journal);
     }
 
     /// The last stamp from before the clock was ahead. Leaps after that stamp are forgotten.
-    pub(crate) fn last_right_stamp(&mut self, set_back: &SetBack) -> Option<Hlc> {
-        self.clocks.leaps.before.retain(|stamp| !set_back.is_wrong(Hlc(*stamp)));
-        self.write_leaps();
-        self.clocks.leaps.before.iter().copied().max().map(Hlc)
+    pub(crate) fn last_right_stamp(
+        &mut self,
+        set_back: &SetBack,
+        journal: &mut ShardJournal,
+    ) -> Option<Hlc> {
+        self.leaps.before.retain(|stamp| !set_back.is_wrong(Hlc(*stamp)));
+        self.write_leaps(journal);
+        self.leaps.before.iter().copied().max().map(Hlc)
     }
 
-    fn write_leaps(&mut self) {
-        self.journal.put(Space::Meta, LEAPS_KEY, record::encode(&self.clocks.leaps.before));
+    fn write_leaps(&self, journal: &mut ShardJournal) {
+        journal.put(Space::Meta, LEAPS_KEY, record::encode(&self.leaps.before));
     }
 }

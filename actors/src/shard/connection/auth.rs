@@ -14,7 +14,7 @@ use crate::ports::{Admission, Admitted, Identity, Method, Step};
 use crate::shard::connection::reject::Cause;
 use crate::shard::connection::slot::Phase;
 use crate::shard::diagnostics::refusals::name;
-use crate::shard::{ConnId, Event, IncidentKind, Shard};
+use crate::shard::{ConnId, Connections, Event, IncidentKind, Shard, ShardConfig};
 
 /// Largest packet of a client before its CONNACK. Lower: long proofs and tickets do not fit; higher: unknown clients make the
 /// node keep that much for each connection.
@@ -44,6 +44,31 @@ enum Turn {
     Over(Option<Bytes>),
 }
 
+impl Connections {
+    /// Adds the method and the last data of its exchange to a CONNACK (MQTT-4.12.0-5).
+    pub(crate) fn authenticated(
+        &mut self,
+        conn: ConnId,
+        connack: &mut Connack,
+        config: &ShardConfig,
+    ) {
+        let packet_max = config.session.packet_bytes_max;
+        let Some(connection) = self.get_mut(conn) else { return };
+        let Some(auth) = connection.extras.auth_mut() else { return };
+        connection.decoder.set_packet_max(packet_max);
+        connack.auth_method = Some(auth.method.clone());
+        if let Turn::Over(data) = std::mem::replace(&mut auth.turn, Turn::Idle) {
+            connack.auth_data = data;
+        }
+    }
+
+    fn turn(&mut self, conn: ConnId, turn: Turn) {
+        if let Some(auth) = self.get_mut(conn).and_then(|c| c.extras.auth_mut()) {
+            auth.turn = turn;
+        }
+    }
+}
+
 impl Shard {
     /// A CONNECT that names a method. Its connection reads nothing more until the method has answered.
     pub(crate) fn begin_authentication(
@@ -52,14 +77,14 @@ impl Shard {
         method: &ByteString,
         connect: Box<Connect>,
     ) {
-        let Some(origin) = self.origin(conn) else { return };
+        let Some(origin) = self.connections.origin(conn) else { return };
         let begun = self.gate.begin(&origin, &connect.client_id, method);
         let packet_max = self.config.session.packet_bytes_max;
         let Some(begun) = begun else {
             let reason = ReasonCode::BadAuthenticationMethod; // MQTT-4.12.0-1
             return self.reject(conn, &connect, Cause::Other(reason, "the method is not offered"));
         };
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         // Copied, as it would keep its whole packet in memory.
         let method = ByteString::from(method.to_string());
         let data = connect.auth_data.clone();
@@ -72,7 +97,7 @@ impl Shard {
 
     /// AUTH from a client; the codec lets it through only when its CONNECT named a method.
     pub(crate) fn handle_auth(&mut self, conn: ConnId, auth: Auth) {
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         let phase = connection.phase;
         let Some(authentication) = connection.extras.auth_mut() else { return };
         if auth.method.as_ref() != Some(&authentication.method) {
@@ -118,16 +143,16 @@ impl Shard {
         self.set_now(now);
         match step {
             Step::Continue(data) => self.ask_client(conn, method, data),
-            Step::Done(admitted, data) => match self.connection(conn).map(|c| c.phase) {
+            Step::Done(admitted, data) => match self.connections.get(conn).map(|c| c.phase) {
                 Some(Phase::Authenticating) => {
-                    self.turn(conn, Turn::Over(data));
+                    self.connections.turn(conn, Turn::Over(data));
                     self.admit(conn, Admission::Admit(admitted));
                 }
                 Some(Phase::Open(session)) => {
                     let same = self.sessions.get(session).is_some_and(|s| s.user == admitted.user);
                     if same {
                         self.renew_admission(conn, session, admitted);
-                        self.turn(conn, Turn::Idle);
+                        self.connections.turn(conn, Turn::Idle);
                         self.send_auth(conn, ReasonCode::Success, data);
                     } else {
                         let text = "authenticated again as somebody else";
@@ -141,19 +166,7 @@ impl Shard {
             }
         }
         self.settle();
-        self.resume(conn);
-    }
-
-    /// Adds the method and the last data of its exchange to a CONNACK (MQTT-4.12.0-5).
-    pub(crate) fn authenticated(&mut self, conn: ConnId, connack: &mut Connack) {
-        let packet_max = self.config.session.packet_bytes_max;
-        let Some(connection) = self.connection_mut(conn) else { return };
-        let Some(auth) = connection.extras.auth_mut() else { return };
-        connection.decoder.set_packet_max(packet_max);
-        connack.auth_method = Some(auth.method.clone());
-        if let Turn::Over(data) = std::mem::replace(&mut auth.turn, Turn::Idle) {
-            connack.auth_data = data;
-        }
+        self.connections.resume(conn, &mut self.events);
     }
 
     fn renew_admission(&mut self, conn: ConnId, session: u32, admitted: Admitted) {
@@ -162,28 +175,33 @@ impl Shard {
         self.renew_will(session);
         let slot = &self.sessions[session];
         if slot.roles() != admitted.roles {
-            self.assign_user(session, &Identity { roles: admitted.roles, ..slot.identity() });
+            self.sessions.assign_user(
+                session,
+                &Identity { roles: admitted.roles, ..slot.identity() },
+                &mut self.router,
+                &mut self.events,
+            );
             self.review_rights(session);
             self.rewrite_session_row(session);
         }
     }
 
     fn ask_client(&mut self, conn: ConnId, method: Box<dyn Method>, data: Bytes) {
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         match connection.phase {
             Phase::Authenticating => connection.phase = Phase::Challenged,
             Phase::Open(_) => {}
             Phase::Opening | Phase::Challenged | Phase::Fetching | Phase::Closing => return,
         }
-        self.turn(conn, Turn::Client(method));
+        self.connections.turn(conn, Turn::Client(method));
         self.send_auth(conn, ReasonCode::ContinueAuthentication, Some(data));
     }
 
     fn authenticate_again(&mut self, conn: ConnId, session: u32, data: Option<Bytes>) {
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         let Some(auth) = connection.extras.auth() else { return };
         let Some(slot) = self.sessions.get(session) else { return };
-        let Some(origin) = self.origin(conn) else { return };
+        let Some(origin) = self.connections.origin(conn) else { return };
         match self.gate.begin(&origin, &slot.client_id, &auth.method) {
             Some(method) => self.events.push_back(Event::Step { conn, method, data }),
             None => self.fail_authentication(
@@ -194,21 +212,16 @@ impl Shard {
         }
     }
 
-    fn turn(&mut self, conn: ConnId, turn: Turn) {
-        if let Some(auth) = self.connection_mut(conn).and_then(|c| c.extras.auth_mut()) {
-            auth.turn = turn;
-        }
-    }
-
     fn send_auth(&mut self, conn: ConnId, reason: ReasonCode, data: Option<Bytes>) {
-        let method = self.connection(conn).and_then(|c| c.extras.auth()).map(|a| a.method.clone());
+        let method =
+            self.connections.get(conn).and_then(|c| c.extras.auth()).map(|a| a.method.clone());
         let auth = Auth { reason, method, data, ..Auth::default() };
         self.send_packet(conn, &Packet::Auth(Box::new(auth)));
     }
 
     /// Refuses the connection with a CONNACK (MQTT-4.12.0-4), or after that closes it with a DISCONNECT (MQTT-4.12.1-2).
     fn fail_authentication(&mut self, conn: ConnId, reason: ReasonCode, text: &'static str) {
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         match connection.phase {
             Phase::Open(_) => {
                 self.report_violation(conn, reason, text);
@@ -220,7 +233,13 @@ impl Shard {
                 } else {
                     IncidentKind::LoginRefused
                 };
-                self.report(self.incident(conn, kind, name(reason), text));
+                self.report(self.sessions.incident(
+                    conn,
+                    kind,
+                    name(reason),
+                    text,
+                    &self.connections,
+                ));
                 self.refuse(conn, reason);
             }
             Phase::Opening | Phase::Fetching | Phase::Closing => {}

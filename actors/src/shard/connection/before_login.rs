@@ -25,14 +25,14 @@ impl Connection {
 impl Shard {
     /// Whether the node reads more from a connection before its login: the CONNECT, or AUTH packets.
     pub fn reads_before_login(&self, conn: ConnId) -> bool {
-        let connection = self.connection(conn).filter(|c| c.bytes_before_login().is_some());
+        let connection = self.connections.get(conn).filter(|c| c.bytes_before_login().is_some());
         connection.is_some_and(|c| c.phase == Phase::Opening || c.extras.auth().is_some())
     }
 
     /// The transport has ended a connection for the size of its input.
     pub fn input_too_large(&mut self, conn: ConnId, now: Now) {
         self.set_now(now);
-        if self.connection(conn).and_then(Connection::session).is_some() {
+        if self.connections.get(conn).and_then(Connection::session).is_some() {
             self.ledger.protocol_errors += 1;
             return self.report_violation(
                 conn,
@@ -40,11 +40,12 @@ impl Shard {
                 "a WebSocket message is too large",
             );
         }
-        let incident = self.incident(
+        let incident = self.sessions.incident(
             conn,
             IncidentKind::ConnectionRefused,
             "connect_bytes_max".into(),
             "too many bytes before the login",
+            &self.connections,
         );
         self.report(Incident { limit: Some("limits.connect_bytes_max"), ..incident });
     }
@@ -54,31 +55,33 @@ impl Shard {
             Phase::Opening => (IncidentKind::HandshakeFailed, "no complete CONNECT came in time"),
             _ => (IncidentKind::ConnectionRefused, "the login was not checked in time"),
         };
-        let incident = self.incident(conn, kind, "connect_timeout".into(), detail);
+        let incident =
+            self.sessions.incident(conn, kind, "connect_timeout".into(), detail, &self.connections);
         self.report(Incident { limit: Some("limits.connect_timeout_s"), ..incident });
         self.end(conn);
     }
 
     /// Enforces [`LARGE_LOGINS_BYTES_MAX`] after a read.
     pub(super) fn limit_large_logins(&mut self, conn: ConnId) {
-        if self.connection(conn).and_then(Connection::bytes_before_login)
+        if self.connections.get(conn).and_then(Connection::bytes_before_login)
             <= Some(ORDINARY_LOGIN_BYTES)
         {
             return;
         }
         let mut all = std::mem::take(&mut self.connections.large_logins);
-        let bytes = |conn: &ConnId| self.connection(*conn)?.bytes_before_login();
+        let bytes = |conn: &ConnId| self.connections.get(*conn)?.bytes_before_login();
         all.retain(|other| *other != conn && bytes(other).is_some());
         all.push(conn);
         let is_full = all.iter().filter_map(bytes).sum::<u64>() > LARGE_LOGINS_BYTES_MAX;
         let largest = all.iter().copied().max_by_key(bytes).filter(|_| is_full);
         self.connections.large_logins = all;
         let Some(largest) = largest else { return };
-        let incident = self.incident(
+        let incident = self.sessions.incident(
             largest,
             IncidentKind::ConnectionRefused,
             "ServerBusy".into(),
             "too many large CONNECTs at once",
+            &self.connections,
         );
         self.report(Incident { limit: Some("LARGE_LOGINS_BYTES_MAX"), ..incident });
         self.ledger.refused_connects += 1;

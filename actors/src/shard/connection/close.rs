@@ -19,7 +19,7 @@ impl Shard {
 
     /// A deadline has passed: nothing came from the client for too long.
     pub(crate) fn connection_timeout(&mut self, conn: ConnId) {
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         match connection.phase {
             Phase::Open(_) if connection.is_admission_over(self.now.mono_ms) => {
                 let text = "the client's admission has ended";
@@ -32,16 +32,19 @@ impl Shard {
                 self.connections.deadlines.set(conn.index, due_ms);
             }
             // The disk is behind, so that its packets are not read.
-            Phase::Open(_) if self.journal.is_busy() => self.touch(conn),
+            Phase::Open(_) if self.journal.is_busy() => self.connections.touch(conn, self.now),
             // Its publishes are held back, so that its packets are not read.
-            Phase::Open(_) if connection.extras.blocks(|held| !held.is_empty()) => self.touch(conn),
+            Phase::Open(_) if connection.extras.blocks(|held| !held.is_empty()) => {
+                self.connections.touch(conn, self.now)
+            }
             Phase::Open(_) if !connection.welcomed => self.close(conn, ReasonCode::Success, ""),
             Phase::Open(session) => {
                 if connection.keep_alive_s == self.config.session.keep_alive_s_max {
-                    self.log_limit(
+                    self.events.log_limit(
                         "limits.keep_alive_s_max",
-                        Some(session),
+                        self.sessions.client_id(session),
                         "it was idle and is disconnected",
+                        self.now,
                     );
                 }
                 let text = "nothing heard for 1.5 times the keep alive";
@@ -69,7 +72,7 @@ impl Shard {
 
     /// Ends a connection from this side, with the reason for a client of version 5.
     pub(crate) fn close(&mut self, conn: ConnId, reason: ReasonCode, text: &'static str) {
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         if connection.phase == Phase::Closing {
             return;
         }
@@ -86,7 +89,7 @@ impl Shard {
 
     /// Parts a connection from its session. The driver closes it when its last bytes are written.
     pub(crate) fn end(&mut self, conn: ConnId) {
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         let phase = std::mem::replace(&mut connection.phase, Phase::Closing);
         let held = connection.extras.take_held();
         connection.extras.set_asking(false);
@@ -100,19 +103,19 @@ impl Shard {
         self.events.push_back(Event::Close(conn));
         match phase {
             Phase::Open(session) => {
-                self.note_last_packet(session, conn);
+                self.presence.note_last_packet(session, conn, &self.connections);
                 self.session_left(session, conn);
             }
-            Phase::Fetching => self.forget_pending_connect(conn),
+            Phase::Fetching => self.takeover.forget_pending_connect(conn),
             _ => {}
         }
     }
 
     fn forget_connection(&mut self, conn: ConnId) {
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         let phase = connection.phase;
         if let Phase::Open(session) = phase {
-            self.note_last_packet(session, conn);
+            self.presence.note_last_packet(session, conn, &self.connections);
         }
         let mut connection = self.connections.slots.remove(conn.index as usize);
         self.connections.count_closed(&mut connection);
@@ -127,7 +130,7 @@ impl Shard {
                 self.note_disconnected(session, "ConnectionLost".into(), "without a DISCONNECT");
                 self.session_left(session, conn);
             }
-            Phase::Fetching => self.forget_pending_connect(conn),
+            Phase::Fetching => self.takeover.forget_pending_connect(conn),
             _ => {}
         }
     }

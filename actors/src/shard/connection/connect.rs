@@ -1,11 +1,13 @@
 //! CONNECT: who is it, may it come in, is there a session already (MQTT 5, §3.1.4, §4.9 of 3.1.1 alike).
 
 use bytestring::ByteString;
+use outpost_flow::Budget;
 use outpost_flow::Pressure;
 use outpost_mqtt::alias::SentAliases;
 use outpost_mqtt::packet::{Connack, Connect, ReasonCode, Version};
 use outpost_mqtt::session::keep_alive_override;
 
+use crate::ports::Gate;
 use crate::ports::{
     Action, Admission, BRIDGE_CLIENTS, Credentials, FEED_CLIENTS, Identity, Standing,
 };
@@ -17,13 +19,58 @@ use crate::shard::connection::slot::Phase;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::ownership::SessionAccess;
 use crate::shard::session::slot::Deadline;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{
+    ConnId, Connections, Event, MessageIds, Sessions, Shard, ShardConfig, ShardJournal,
+};
+
+impl Connections {
+    /// The CONNECT of a connection that waits for the check of its credentials.
+    pub(crate) fn take_checked_connect(&mut self, conn: ConnId) -> Option<Box<Connect>> {
+        let connection = self.get_mut(conn).filter(|c| c.phase == Phase::Authenticating)?;
+        connection.extras.take_connect()
+    }
+}
+
+impl Sessions {
+    /// Whether there is no room for another session. Clients with a session may return, as they take messages away.
+    fn is_at_capacity(&self, budget: &Budget, config: &ShardConfig) -> bool {
+        budget.pressure() >= Pressure::Closed || self.len() >= config.sessions_max
+    }
+}
+
+impl MessageIds {
+    fn new_client_id(&mut self, journal: &mut ShardJournal) -> ByteString {
+        let id = self.next(journal);
+        format!("auto-{:08x}-{:x}", id.node.0 >> 32, id.seq).into()
+    }
+}
+
+impl ShardConfig {
+    /// Prefix for a client's response topics, if it may read there (MQTT 5, §3.2.2.3.15, §4.10.1).
+    fn response_information(&self, identity: &Identity, gate: &dyn Gate) -> Option<ByteString> {
+        let template = self.response_information.as_deref()?;
+        let user = identity.user.as_deref();
+        let used = [("%c", Some(&*identity.client_id)), ("%u", user)];
+        let mut prefix = template.to_owned();
+        for (placeholder, name) in
+            used.into_iter().filter(|(placeholder, _)| template.contains(placeholder))
+        {
+            // Such a name would be more than one level of the topic.
+            let name =
+                name.filter(|name| !name.is_empty() && !name.contains(['+', '#', '/', '%', '$']))?;
+            prefix = prefix.replace(placeholder, name);
+        }
+        let whole = mounted_name(&gate.mount_point(identity).unwrap_or_default(), &prefix)?;
+        let reads = gate.allows(identity, Action::Receive, &format!("{whole}/#"));
+        reads.then(|| prefix.into())
+    }
+}
 
 impl Shard {
     pub(crate) fn connect(&mut self, conn: ConnId, mut connect: Box<Connect>) {
         self.connections.totals.connects += 1;
         let alias_max = self.config.session.topic_alias_out_max;
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         connection.version = connect.version;
         connection.packet_max = connect.packet_max.unwrap_or(u32::MAX);
         let aliases = SentAliases::new(connect.topic_alias_max.unwrap_or(0).min(alias_max));
@@ -38,8 +85,8 @@ impl Shard {
             if !may_choose {
                 return self.reject(conn, &connect, Cause::ClientId);
             }
-            connect.client_id = self.new_client_id();
-            if let Some(connection) = self.connection_mut(conn) {
+            connect.client_id = self.message_ids.new_client_id(&mut self.journal);
+            if let Some(connection) = self.connections.get_mut(conn) {
                 connection.assigned = true;
             }
         } else if connect.client_id.len() > crate::shard::NAME_BYTES_MAX {
@@ -49,22 +96,22 @@ impl Shard {
             connect.client_id = ByteString::from(&*connect.client_id);
         }
         if connect.client_id.starts_with(FEED_CLIENTS)
-            || (connect.client_id.starts_with(BRIDGE_CLIENTS) && !self.is_own(conn))
+            || (connect.client_id.starts_with(BRIDGE_CLIENTS) && !self.connections.is_own(conn))
         {
             return self.reject(conn, &connect, Cause::NotAuthorized);
         }
         if let Some(method) = connect.auth_method.clone() {
             return self.begin_authentication(conn, &method, connect);
         }
-        let Some(origin) = self.origin(conn) else { return };
+        let Some(origin) = self.connections.origin(conn) else { return };
         let credentials =
             Credentials { username: connect.username.clone(), password: connect.password.clone() };
         let client_id = connect.client_id.clone();
         let admission = self.gate.admit(&origin, &client_id, &credentials);
         if admission == Admission::Ask {
-            self.ask_login(conn, origin.clone(), &connect);
+            self.events.ask_login(conn, origin.clone(), &connect);
         }
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         connection.phase = Phase::Authenticating;
         if admission == Admission::Ask {
             connection.extras.set_connect(connect);
@@ -81,19 +128,13 @@ impl Shard {
         self.set_now(now);
         self.admit(conn, admission);
         self.settle();
-        self.resume(conn);
+        self.connections.resume(conn, &mut self.events);
     }
 
     pub(crate) fn admit(&mut self, conn: ConnId, admission: Admission) {
-        if let Some(connect) = self.take_checked_connect(conn) {
+        if let Some(connect) = self.connections.take_checked_connect(conn) {
             self.admit_client(conn, connect, admission);
         }
-    }
-
-    /// The CONNECT of a connection that waits for the check of its credentials.
-    pub(crate) fn take_checked_connect(&mut self, conn: ConnId) -> Option<Box<Connect>> {
-        let connection = self.connection_mut(conn).filter(|c| c.phase == Phase::Authenticating)?;
-        connection.extras.take_connect()
     }
 
     pub(crate) fn admit_client(
@@ -137,7 +178,7 @@ impl Shard {
     pub(crate) fn set_admission_end(&mut self, conn: ConnId, until_ms: Option<u64>) {
         let now = self.now;
         let left_ms = until_ms.map(|until_ms| until_ms.saturating_sub(now.wall_ms));
-        if let Some(connection) = self.connection_mut(conn) {
+        if let Some(connection) = self.connections.get_mut(conn) {
             connection.extras.set_admission_end(left_ms.map(|ms| now.mono_ms + ms));
         }
     }
@@ -145,14 +186,14 @@ impl Shard {
     /// Like [`Shard::set_admission_end`], for a connected client.
     pub(crate) fn move_admission_end(&mut self, conn: ConnId, until_ms: Option<u64>) {
         let end_of =
-            |shard: &Self| shard.connection(conn).and_then(|c| c.extras.admission_end_ms());
+            |shard: &Self| shard.connections.get(conn).and_then(|c| c.extras.admission_end_ms());
         let earlier_ms = end_of(self).unwrap_or(u64::MAX);
         self.set_admission_end(conn, until_ms);
         // The two clocks tick apart by a millisecond now and then.
         let has_moved = end_of(self).unwrap_or(u64::MAX).abs_diff(earlier_ms) > 100;
-        if has_moved && self.connection(conn).is_some_and(|c| c.welcomed) {
+        if has_moved && self.connections.get(conn).is_some_and(|c| c.welcomed) {
             self.connections.deadlines.cancel(conn.index);
-            self.touch(conn);
+            self.connections.touch(conn, self.now);
         }
     }
 
@@ -166,26 +207,30 @@ impl Shard {
         has_sorted: bool,
     ) {
         // The credential may have been revoked during its check, or while the session was fetched.
-        if let Standing::Revoked(why) = self.standing(conn, &identity) {
+        if let Standing::Revoked(why) =
+            self.access.standing(conn, &identity, &self.connections, &*self.gate)
+        {
             return self.reject(conn, &connect, Cause::Login(why));
         }
-        let is_own = self.is_own(conn);
-        if let Some(connack) = self.refusal_elsewhere(&identity.client_id, is_own) {
+        let is_own = self.connections.is_own(conn);
+        if let Some(connack) =
+            self.departures.refusal_elsewhere(&identity.client_id, is_own, &self.sessions, self.now)
+        {
             return self.reject_to_other_server(conn, &connect, connack);
         }
         if self.is_stopping_for(conn) {
             let cause = Cause::Other(ReasonCode::ServerUnavailable, "the node stops");
             return self.reject(conn, &connect, cause);
         }
-        self.take_bridge_will(conn, &mut connect);
+        self.connections.take_bridge_will(conn, &mut connect);
         if let Some(will) = &connect.will
-            && !self.may_publish(&identity, &will.topic)
+            && !self.config.may_publish(&identity, &will.topic, &*self.gate)
             && !self.gate.admits_forbidden_wills()
         {
             return self.reject(conn, &connect, Cause::Will);
         }
         if let Some(will) = &connect.will
-            && !self.fits_format(Some(&will.properties), &will.payload)
+            && !self.config.fits_format(Some(&will.properties), &will.payload)
         {
             return self.reject(conn, &connect, Cause::WillFormat);
         }
@@ -195,7 +240,7 @@ impl Shard {
         let session_access = self.session_access(&identity, existing);
         let clean = connect.clean_start || session_access == SessionAccess::Replace;
         if session_access == SessionAccess::Replace {
-            self.log_replaced_user(existing, &identity);
+            self.sessions.log_replaced_user(existing, &identity, &mut self.events);
         }
         if self.journal.failed().is_some() {
             // Refused before the present client loses its session, as nothing can be written any more.
@@ -227,16 +272,22 @@ impl Shard {
             }
         }
         let stays = asks_s(&connect) > 0;
-        if is_new && self.is_at_capacity() {
+        if is_new && self.sessions.is_at_capacity(&self.budget, &self.config) {
             // Before the session is taken from another node.
             return self.reject(conn, &connect, Cause::Full);
         }
         if self.must_defer(conn, &identity.client_id, clean) {
-            return self.defer_connect(conn, connect, identity);
+            return self.takeover.defer_connect(
+                conn,
+                connect,
+                identity,
+                &mut self.connections,
+                self.now,
+            );
         }
         if !clean {
             let elsewhere = self.claim(&identity, false, stays);
-            let moving = existing.filter(|session| self.is_migrating(*session));
+            let moving = existing.filter(|session| self.takeover.is_migrating(*session));
             if let Some(session) = moving {
                 self.keep_session(session, !elsewhere.is_empty());
             }
@@ -262,32 +313,35 @@ impl Shard {
             self.claim(&identity, true, stays);
         }
         let session = match existing {
-            Some(session) if self.is_session_down(session) => {
+            Some(session) if self.sessions.is_session_down(session, &self.scheduler) => {
                 return self.reject(conn, &connect, Cause::SessionDown);
             }
             Some(session) => {
-                self.assign_user(session, &identity);
+                self.sessions.assign_user(session, &identity, &mut self.router, &mut self.events);
                 session
             }
             None => {
-                let session = self.new_session(&identity);
+                let session =
+                    self.sessions.new_session(&identity, &self.peers, &mut self.scheduler);
                 // Another node may still come with deliveries that have packet ids of this one.
-                let seq_below =
-                    self.session_claim(&identity.client_id).map_or(0, |(_, home)| home.seq_below);
+                let seq_below = self
+                    .cluster_state
+                    .session_claim(&identity.client_id, &self.config)
+                    .map_or(0, |(_, home)| home.seq_below);
                 let slot = &mut self.sessions[session];
                 slot.next_seq = slot.next_seq.max(seq_below);
                 session
             }
         };
         self.review_rights(session);
-        let is_present = existing.is_some() && !self.must_start_new(session);
+        let is_present = existing.is_some()
+            && !self.sessions.must_start_new(
+                session,
+                &self.peers,
+                &mut self.scheduler,
+                &mut self.journal,
+            );
         self.welcome(conn, session, connect, is_present, wait);
-    }
-
-    /// Whether there is no room for another session. Clients with a session may return, as they take messages away.
-    fn is_at_capacity(&self) -> bool {
-        self.budget.pressure() >= Pressure::Closed
-            || self.sessions.len() >= self.config.sessions_max
     }
 
     fn welcome(
@@ -298,7 +352,7 @@ impl Shard {
         session_present: bool,
         wait: bool,
     ) {
-        let kind = self.kind_of(conn, &connect);
+        let kind = self.connections.kind_of(conn, &connect);
         // The session of a bridge of this node lasts as long as the configuration says.
         let is_own = kind == Kind::Own;
         let expiry_max = if is_own { u32::MAX } else { self.config.session.session_expiry_s_max };
@@ -307,15 +361,15 @@ impl Shard {
         let keep_alive_s = keep_alive_override(connect.keep_alive_s, &self.config.session)
             .unwrap_or(connect.keep_alive_s);
         let now_ms = self.now.mono_ms;
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         let has_waited = connection.phase == Phase::Fetching;
         connection.phase = Phase::Open(session);
         connection.keep_alive_s = if is_own { 0 } else { keep_alive_s };
         let assigned = std::mem::take(&mut connection.assigned);
         self.connections.deadlines.set(conn.index, now_ms + self.config.connect_timeout_ms);
         self.connections.count_connected();
-        self.send_connection_change(session, true);
-        self.sign_opened(session, conn);
+        self.diagnostics.send_connection_change(session, true, &self.sessions);
+        self.signs.sign_opened(session, conn, &self.sessions, &self.connections, &mut self.events);
         self.raise_connected((session, conn), &connect, kind, expiry_s);
         let slot = &mut self.sessions[session];
         // A QoS 2 id may be used again only when the end of its last use is durable. QoS 2 messages that are sent from now on
@@ -332,7 +386,13 @@ impl Shard {
         if self.sessions.is_node_queue_full() {
             self.connections.retry_held_publishes();
         }
-        self.watch_bridge(session);
+        self.bridges.watch_bridge(
+            session,
+            &self.sessions,
+            &self.connections,
+            &mut self.events,
+            self.now,
+        );
         self.announce_live(session, true);
         self.expect_after_connect(session);
         self.sessions.cancel_wake(session);
@@ -342,7 +402,7 @@ impl Shard {
         let keeps_will = self.set_will(session, connect.will.as_deref());
         // A node that has passed the session on has closed its connection before.
         let predecessor = self.announce_connection(session).filter(|_| !has_waited);
-        let predecessor = predecessor.filter(|node| self.state_confirmed_by(*node).is_some());
+        let predecessor = predecessor.filter(|node| self.peers.state_confirmed_by(*node).is_some());
         let slot = &self.sessions[session];
         let mut connack = Connack {
             session_present,
@@ -351,12 +411,12 @@ impl Shard {
             assigned_client_id: (assigned && connect.version == Version::V5)
                 .then(|| slot.client_id()),
             response_info: (connect.request_response_info == Some(true))
-                .then(|| self.response_information(&slot.identity()))
+                .then(|| self.config.response_information(&slot.identity(), &*self.gate))
                 .flatten(),
             ..Connack::default()
         };
         let number = slot.number;
-        self.authenticated(conn, &mut connack);
+        self.connections.authenticated(conn, &mut connack, &self.config);
         let (slot, connack) = (&self.sessions[session], Box::new(connack));
         // While the disk takes nothing, the former row of a returning session is enough.
         let may_pass = self.journal.stalled().is_some() && (slot.on_disk || !slot.durable);
@@ -385,32 +445,8 @@ impl Shard {
         }
         self.sessions[session].on_disk |= self.sessions[session].durable;
         self.connections.deadlines.cancel(conn.index);
-        self.touch(conn);
+        self.connections.touch(conn, self.now);
         self.send(cell, SessionMsg::Connect(connect, connack));
-    }
-
-    /// Prefix for a client's response topics, if it may read there (MQTT 5, §3.2.2.3.15, §4.10.1).
-    fn response_information(&self, identity: &Identity) -> Option<ByteString> {
-        let template = self.config.response_information.as_deref()?;
-        let user = identity.user.as_deref();
-        let used = [("%c", Some(&*identity.client_id)), ("%u", user)];
-        let mut prefix = template.to_owned();
-        for (placeholder, name) in
-            used.into_iter().filter(|(placeholder, _)| template.contains(placeholder))
-        {
-            // Such a name would be more than one level of the topic.
-            let name =
-                name.filter(|name| !name.is_empty() && !name.contains(['+', '#', '/', '%', '$']))?;
-            prefix = prefix.replace(placeholder, name);
-        }
-        let whole = mounted_name(&self.gate.mount_point(identity).unwrap_or_default(), &prefix)?;
-        let reads = self.gate.allows(identity, Action::Receive, &format!("{whole}/#"));
-        reads.then(|| prefix.into())
-    }
-
-    fn new_client_id(&mut self) -> ByteString {
-        let id = self.message_ids.next(&mut self.journal);
-        format!("auto-{:08x}-{:x}", id.node.0 >> 32, id.seq).into()
     }
 }
 

@@ -11,7 +11,13 @@ use crate::shard::access::mount::mounted_name;
 use crate::shard::access::service::WaitingPacket;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Shard, ShardJournal};
+
+impl ShardJournal {
+    fn can_write(&self) -> bool {
+        self.failed().is_none() && self.stalled().is_none()
+    }
+}
 
 impl Shard {
     /// An eighth of the connections is reserved for MQTT, because UDP addresses can be forged.
@@ -21,7 +27,7 @@ impl Shard {
 
     /// Names the transport of a connection's listener, for the list of clients.
     pub fn set_gateway(&mut self, conn: ConnId, transport: &'static str) {
-        if let Some(listener) = self.connection(conn).map(|connection| connection.listener) {
+        if let Some(listener) = self.connections.get(conn).map(|connection| connection.listener) {
             self.connections.listeners[usize::from(listener)].gateway = Some(transport);
         }
     }
@@ -29,13 +35,13 @@ impl Shard {
     /// Counts a QoS 0 message that the gateway has taken and cannot pass on. The last hop is a delivery of its own.
     pub fn drop_in_gateway(&mut self, conn: ConnId, topic: &str) {
         self.ledger.drop_unqueued(DropReason::Gateway, 1);
-        if let Some(session) = self.connection(conn).and_then(Connection::session) {
+        if let Some(session) = self.connections.get(conn).and_then(Connection::session) {
             self.note_drop(session, DropReason::Gateway, 1, topic);
         }
     }
 
     pub fn has_queued(&self, conn: ConnId) -> bool {
-        let session = self.connection(conn).and_then(Connection::session);
+        let session = self.connections.get(conn).and_then(Connection::session);
         session.is_some_and(|session| self.sessions[session].waiting() > 0)
     }
 
@@ -47,9 +53,12 @@ impl Shard {
         now: Now,
     ) -> Result<(), ReasonCode> {
         self.set_now(now);
-        let session =
-            self.connection(conn).and_then(Connection::session).ok_or(ReasonCode::NotAuthorized)?;
-        if !self.can_write() {
+        let session = self
+            .connections
+            .get(conn)
+            .and_then(Connection::session)
+            .ok_or(ReasonCode::NotAuthorized)?;
+        if !self.journal.can_write() {
             return Err(ReasonCode::ServerUnavailable);
         }
         let slot = &self.sessions[session];
@@ -57,13 +66,13 @@ impl Shard {
         if let Some(will) = &mut will {
             will.topic = mounted_name(slot.mount().unwrap_or_default(), &will.topic)
                 .ok_or(ReasonCode::TopicNameInvalid)?;
-            if !self.may_publish(&identity, &will.topic) {
+            if !self.config.may_publish(&identity, &will.topic, &*self.gate) {
                 return Err(ReasonCode::NotAuthorized);
             }
         }
         match will {
-            _ if self.has_waiting_packet(session) => return Err(ReasonCode::ServerBusy),
-            Some(will) if self.is_asked(session) => {
+            _ if self.access.has_waiting_packet(session) => return Err(ReasonCode::ServerBusy),
+            Some(will) if self.access.is_asked(session, &self.sessions) => {
                 self.judge_packet(session, WaitingPacket::Will(Box::new(will)));
             }
             will => self.store_will(session, conn, will.as_ref()),
@@ -82,10 +91,15 @@ impl Shard {
     /// Raises the expiry interval of a connected client. A queue in memory has no rows, so it has to be empty first.
     pub fn persist(&mut self, conn: ConnId, expiry_s: u32, now: Now) {
         self.set_now(now);
-        let Some(session) = self.connection(conn).and_then(Connection::session) else { return };
+        let Some(session) = self.connections.get(conn).and_then(Connection::session) else {
+            return;
+        };
         let (slot, expiry_s) =
             (&self.sessions[session], expiry_s.min(self.config.session.session_expiry_s_max));
-        if expiry_s <= slot.expiry_s || (!slot.durable && slot.queued > 0) || !self.can_write() {
+        if expiry_s <= slot.expiry_s
+            || (!slot.durable && slot.queued > 0)
+            || !self.journal.can_write()
+        {
             return;
         }
         if !slot.durable {
@@ -97,30 +111,26 @@ impl Shard {
         self.router.receivers_changed();
     }
 
-    fn can_write(&self) -> bool {
-        self.journal.failed().is_none() && self.journal.stalled().is_none()
-    }
-
     /// Leaves the keep alive to the gateway, whose clients may sleep. The end of the admission still applies.
     pub fn stop_keep_alive(&mut self, conn: ConnId) {
-        if let Some(connection) = self.connection_mut(conn).filter(|c| c.session().is_some()) {
+        if let Some(connection) = self.connections.get_mut(conn).filter(|c| c.session().is_some()) {
             connection.keep_alive_s = 0;
             self.connections.deadlines.cancel(conn.index);
-            self.touch(conn);
+            self.connections.touch(conn, self.now);
         }
     }
 
     pub fn set_remote(&mut self, conn: ConnId, remote: SocketAddr) {
-        if let Some(connection) = self.connection_mut(conn) {
+        if let Some(connection) = self.connections.get_mut(conn) {
             connection.remote = remote.into();
         }
     }
 
     pub fn allows_publish(&self, conn: ConnId, topic: &str) -> bool {
-        self.connection(conn).and_then(Connection::session).is_some_and(|session| {
+        self.connections.get(conn).and_then(Connection::session).is_some_and(|session| {
             let slot = &self.sessions[session];
             mounted_name(slot.mount().unwrap_or_default(), topic)
-                .is_some_and(|whole| self.may_publish(&slot.identity(), &whole))
+                .is_some_and(|whole| self.config.may_publish(&slot.identity(), &whole, &*self.gate))
         })
     }
 
@@ -132,20 +142,24 @@ impl Shard {
         now: Now,
     ) -> Result<Option<Message>, ReasonCode> {
         self.set_now(now);
-        let session =
-            self.connection(conn).and_then(Connection::session).ok_or(ReasonCode::NotAuthorized)?;
+        let session = self
+            .connections
+            .get(conn)
+            .and_then(Connection::session)
+            .ok_or(ReasonCode::NotAuthorized)?;
         let slot = &self.sessions[session];
         let whole = mounted_name(slot.mount().unwrap_or_default(), topic)
             .ok_or(ReasonCode::TopicNameInvalid)?;
         // Dynamic security lets every client receive by default, and restricts subscriptions.
         if !self.gate.allows(&slot.identity(), Action::Subscribe, &whole)
-            || !self.may_receive(session, &whole)
+            || !self.access.may_receive(session, &whole, &self.sessions, &*self.gate)
             || !self.service_lets_read(session, &whole).ok_or(ReasonCode::ServerBusy)?
         {
             self.note_subscribe_refused(session, &whole, ReasonCode::NotAuthorized);
             return Err(ReasonCode::NotAuthorized);
         }
         Ok(self
+            .retained
             .retained_message(&whole, self.now)
             .map(|message| Message { topic: topic.into(), ..message }))
     }

@@ -2,6 +2,7 @@
 //! until the thread reports them as written.
 
 use bytes::Bytes;
+use outpost_flow::Budget;
 use outpost_flow::{Class, Pressure};
 use outpost_model::Now;
 use outpost_mqtt::codec::Decoder;
@@ -10,7 +11,7 @@ use outpost_mqtt::packet::Packet;
 use crate::io_queue::output_window_bytes;
 use crate::out_buffer::BY_REFERENCE_BYTES;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Connections, Sessions, Shard, ShardConfig};
 
 /// A part of a connection's output.
 pub(crate) enum Piece<'a> {
@@ -31,9 +32,49 @@ pub(crate) struct HandedOver {
     pub(crate) is_awaited: bool,
 }
 
-impl Shard {
+impl Connections {
+    /// The driver holds this many bytes of a connection that the shard has not used.
+    pub(crate) fn set_unread(
+        &mut self,
+        conn: ConnId,
+        count: usize,
+        sessions: &Sessions,
+        budget: &mut Budget,
+    ) {
+        let Some(connection) = self.get_mut(conn) else { return };
+        connection.unread = u32::try_from(count).unwrap_or(u32::MAX);
+        sessions.charge_buffers(conn, self, budget);
+    }
+}
+
+impl Sessions {
+    /// The open connection with the client id of the CONNECT that `input` begins with.
+    pub(crate) fn replaced_by(&self, mut input: &[u8], config: &ShardConfig) -> Option<ConnId> {
+        let packet = Decoder::new(config.session.packet_bytes_max).decode(&mut input);
+        let Ok(Some(Packet::Connect(connect))) = packet else { return None };
+        self.get(self.of_client(&connect.client_id)?)?.conn
+    }
+}
+
+impl ShardConfig {
     pub(crate) fn output_window_bytes(&self) -> usize {
-        output_window_bytes(self.config.out_bytes_max)
+        output_window_bytes(self.out_bytes_max)
+    }
+}
+
+impl Shard {
+    /// The driver holds this many bytes of a connection that the shard has not used.
+    pub(crate) fn set_unread(&mut self, conn: ConnId, count: usize) {
+        self.connections.set_unread(conn, count, &self.sessions, &mut self.budget)
+    }
+
+    /// The open connection with the client id of the CONNECT that `input` begins with.
+    pub(crate) fn replaced_by(&self, input: &[u8]) -> Option<ConnId> {
+        self.sessions.replaced_by(input, &self.config)
+    }
+
+    pub(crate) fn output_window_bytes(&self) -> usize {
+        self.config.output_window_bytes()
     }
 
     /// Moves bytes from a connection's out buffer to `take`, until `window_bytes` are in transit.
@@ -73,7 +114,7 @@ impl Shard {
             self.budget.recharge(Class::Buffers, before as u64, in_transit as u64);
         } else {
             connection.note_lag(connection.behind, self.now.mono_ms);
-            self.charge_buffers(conn);
+            self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
         }
         self.connections.totals.bytes_sent += sent;
         HandedOver { count: in_transit - before, in_transit, has_more, is_awaited }
@@ -99,28 +140,14 @@ impl Shard {
             self.set_now(now);
             self.handle_room(conn, count.into(), is_full);
         }
-        self.connection(conn).is_some_and(|connection| !connection.out.is_empty())
+        self.connections.get(conn).is_some_and(|connection| !connection.out.is_empty())
     }
 
     /// The worker has lost a connection whose last input the shard has not read yet.
     pub(crate) fn discard_output(&mut self, conn: ConnId) {
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         connection.out = crate::out_buffer::OutBuffer::default();
         (connection.in_transit, connection.flush_asked) = (0, false);
         self.handle_room(conn, 0, false);
-    }
-
-    /// The open connection with the client id of the CONNECT that `input` begins with.
-    pub(crate) fn replaced_by(&self, mut input: &[u8]) -> Option<ConnId> {
-        let packet = Decoder::new(self.config.session.packet_bytes_max).decode(&mut input);
-        let Ok(Some(Packet::Connect(connect))) = packet else { return None };
-        self.sessions.get(self.sessions.of_client(&connect.client_id)?)?.conn
-    }
-
-    /// The driver holds this many bytes of a connection that the shard has not used.
-    pub(crate) fn set_unread(&mut self, conn: ConnId, count: usize) {
-        let Some(connection) = self.connection_mut(conn) else { return };
-        connection.unread = u32::try_from(count).unwrap_or(u32::MAX);
-        self.charge_buffers(conn);
     }
 }

@@ -113,21 +113,21 @@ impl Shard {
     /// Publishes again what was held back, as far as receivers have room.
     pub(crate) fn publish_held(&mut self) {
         for conn in std::mem::take(&mut self.connections.holding) {
-            let Some(session) = self.connection(conn).and_then(Connection::session) else {
+            let Some(session) = self.connections.get(conn).and_then(Connection::session) else {
                 continue;
             };
-            while let Some(connection) = self.connection_mut(conn)
+            while let Some(connection) = self.connections.get_mut(conn)
                 && let Some(publish) = connection.extras.held_mut().pop_front()
             {
                 self.route_from_client(session, *publish, true);
                 let waits_again = self.connections.holding.last() == Some(&conn);
                 self.settle();
-                self.charge_buffers(conn);
+                self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
                 if waits_again {
                     break;
                 }
             }
-            self.resume(conn);
+            self.connections.resume(conn, &mut self.events);
         }
     }
 }

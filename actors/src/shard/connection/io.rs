@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use outpost_flow::Pressure;
 use outpost_flow::fair_share::Portion;
+use outpost_model::Now;
 use outpost_model::QoS;
 use outpost_mqtt::codec::{Decoder, encode_within};
 use outpost_mqtt::error::DecodeError;
@@ -17,7 +18,7 @@ use crate::shard::connection::extras::Extras;
 use crate::shard::connection::slot::Phase;
 use crate::shard::connection::traffic::Traffic;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{ConnId, Connections, Event, Events, Scheduler, Sessions, Shard};
 
 /// Packet type of PUBLISH in the first four bits of a packet (MQTT 5, §2.1.2).
 const PUBLISH_BITS: u8 = 3;
@@ -36,7 +37,96 @@ pub struct Received {
     pub paused: bool,
 }
 
+impl Connections {
+    /// Whether a packet is the next step of a QoS 2 exchange. The message has counted for its publisher already.
+    fn is_awaited(
+        &self,
+        conn: ConnId,
+        packet: &Packet,
+        sessions: &Sessions,
+        scheduler: &Scheduler,
+    ) -> bool {
+        let session = self.get(conn).and_then(Connection::session);
+        let slot = session.and_then(|session| sessions.get(session));
+        let session = slot.and_then(|slot| scheduler.session(slot.cell));
+        session.is_some_and(|session| session.awaits(packet))
+    }
+
+    /// Counts a packet that is no PUBLISH, and pushes its client's deadline back.
+    pub(crate) fn count_packet(&mut self, conn: ConnId, now: Now) {
+        self.totals.packets_received += 1;
+        self.note_activity(conn, now);
+    }
+
+    /// Notes that a client has sent something, and pushes its deadline back.
+    fn note_activity(&mut self, conn: ConnId, now: Now) -> Option<&mut Connection> {
+        let now_ms = now.mono_ms;
+        let connection = self.slots.get_mut(conn.index as usize);
+        let connection = connection.filter(|c| c.generation == conn.generation)?;
+        connection.traffic.record_activity(now_ms);
+        if let Some(deadline_ms) = connection.deadline_ms(now_ms) {
+            self.deadlines.set(conn.index, deadline_ms);
+        }
+        Some(connection)
+    }
+
+    pub(crate) fn origin(&self, conn: ConnId) -> Option<Origin> {
+        let connection = self.get(conn)?;
+        Some(Origin {
+            listener: Arc::clone(&self.listener_of(connection)?.name),
+            remote: connection.remote(),
+            certificate: connection.extras.certificate().cloned(),
+        })
+    }
+
+    /// The transport of a client of another protocol, and whether a certificate has named the client's user.
+    pub(crate) fn entrance(&self, connection: &Connection) -> (Option<&'static str>, bool) {
+        let gateway = self.listener_of(connection).and_then(|listener| listener.gateway);
+        (gateway, connection.extras.certificate().is_some_and(|shown| shown.user.is_some()))
+    }
+
+    /// Whether a connection belongs to a bridge of this node.
+    pub(crate) fn is_own(&self, conn: ConnId) -> bool {
+        let listener = self.get(conn).and_then(|c| self.listener_of(c));
+        listener.is_some_and(|listener| *listener.name == *BRIDGE_LISTENER)
+    }
+
+    pub(crate) fn resume(&mut self, conn: ConnId, events: &mut Events) {
+        if let Some(connection) = self.get_mut(conn)
+            && connection.paused
+        {
+            connection.paused = false;
+            events.push_back(Event::Resume(conn));
+        }
+    }
+
+    pub(crate) fn resume_all(&mut self, events: &mut Events) {
+        let all: Vec<ConnId> = self
+            .slots
+            .iter()
+            .filter(|(_, c)| c.paused)
+            .map(|(index, c)| ConnId { index: index as u32, generation: c.generation })
+            .collect();
+        all.into_iter().for_each(|conn| self.resume(conn, events));
+    }
+
+    pub(crate) fn touch(&mut self, conn: ConnId, now: Now) {
+        let now_ms = now.mono_ms;
+        if let Some(deadline_ms) = self.get(conn).and_then(|c| c.deadline_ms(now_ms)) {
+            self.deadlines.set(conn.index, deadline_ms);
+        }
+    }
+
+    pub(crate) fn out_len(&self, conn: ConnId) -> usize {
+        self.get(conn).map_or(0, Connection::unwritten_bytes)
+    }
+}
+
 impl Shard {
+    pub(crate) fn has_connection(&self, conn: ConnId) -> bool {
+        self.connections.get(conn).is_some()
+    }
+
     /// Accepts a connection. `None`: there are too many, close it.
     pub fn accept(&mut self, origin: Origin, now: outpost_model::Now) -> Option<ConnId> {
         self.accept_since(origin, now.mono_ms, now)
@@ -57,7 +147,7 @@ impl Shard {
         self.connections.generation = self.connections.generation.wrapping_add(1);
         let generation = self.connections.generation;
         let listener = self.connections.count_accepted(&origin.listener);
-        self.reserve_slots();
+        self.sessions.reserve_slots(&mut self.connections, &mut self.scheduler, &self.config);
         let index = self.connections.slots.insert(Connection {
             generation,
             remote: origin.remote.into(),
@@ -102,14 +192,14 @@ impl Shard {
         self.update_memory_use();
         let received = self.receive_packets(conn, input, packets_max);
         self.connections.totals.bytes_received += received.used as u64;
-        let Some(connection) = self.connection_mut(conn) else { return received };
+        let Some(connection) = self.connections.get_mut(conn) else { return received };
         connection.unread = u32::try_from(input.len() - received.used).unwrap_or(u32::MAX);
         connection.traffic.bytes_received += received.used as u64;
         if !connection.is_all_written() {
             if !connection.welcomed {
                 self.limit_large_logins(conn);
             }
-            self.charge_buffers(conn);
+            self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
         }
         received
     }
@@ -134,7 +224,7 @@ impl Shard {
                 portion += taken;
                 continue;
             }
-            let Some(connection) = self.connection_mut(conn) else {
+            let Some(connection) = self.connections.get_mut(conn) else {
                 return received(&[], portion, false);
             };
             let before = rest.len();
@@ -154,8 +244,9 @@ impl Shard {
     /// Handles a decoded packet of so many bytes. Returns what it counts for.
     #[inline]
     fn take_packet(&mut self, conn: ConnId, packet: Packet, bytes: usize) -> Portion {
-        let mark = matches!(packet, Packet::Publish(_)).then(|| self.mark());
-        let is_free = mark.is_none() && self.is_awaited(conn, &packet);
+        let mark = matches!(packet, Packet::Publish(_)).then(|| self.sessions.mark(&self.ledger));
+        let is_free = mark.is_none()
+            && self.connections.is_awaited(conn, &packet, &self.sessions, &self.scheduler);
         self.count_received(conn, &packet);
         if self.diagnostics.is_tracing() {
             self.trace_packet(conn, "received", &packet);
@@ -166,15 +257,7 @@ impl Shard {
             return Portion { packets: usize::from(!is_free), surcharge: 0 };
         };
         self.pace(conn, bytes as u64, mark);
-        Portion { packets: 1, surcharge: self.waiting_packets(mark) }
-    }
-
-    /// Whether a packet is the next step of a QoS 2 exchange. The message has counted for its publisher already.
-    fn is_awaited(&self, conn: ConnId, packet: &Packet) -> bool {
-        let session = self.connection(conn).and_then(Connection::session);
-        let slot = session.and_then(|session| self.sessions.get(session));
-        let session = slot.and_then(|slot| self.scheduler.session(slot.cell));
-        session.is_some_and(|session| session.awaits(packet))
+        Portion { packets: 1, surcharge: self.sessions.waiting_packets(mark, &self.ledger) }
     }
 
     /// Counts a packet, and pushes its client's deadline back.
@@ -182,14 +265,8 @@ impl Shard {
         if let Packet::Publish(publish) = packet {
             self.count_publish(conn, publish.qos, 1, publish.payload.len());
         } else {
-            self.count_packet(conn);
+            self.connections.count_packet(conn, self.now);
         }
-    }
-
-    /// Counts a packet that is no PUBLISH, and pushes its client's deadline back.
-    pub(crate) fn count_packet(&mut self, conn: ConnId) {
-        self.connections.totals.packets_received += 1;
-        self.note_activity(conn);
     }
 
     /// Counts PUBLISH packets with so many bytes of payload together, and pushes their client's deadline back.
@@ -197,41 +274,29 @@ impl Shard {
         self.connections.totals.packets_received += count;
         self.connections.totals.messages.count_received(qos, count, bytes);
         let now_ms = self.now.mono_ms;
-        if let Some(connection) = self.note_activity(conn)
+        if let Some(connection) = self.connections.note_activity(conn, self.now)
             && connection.traffic.count_received((qos, count, bytes), now_ms)
         {
-            self.sign_data(conn);
+            self.signs.sign_data(conn, &mut self.events, self.now);
         }
-    }
-
-    /// Notes that a client has sent something, and pushes its deadline back.
-    fn note_activity(&mut self, conn: ConnId) -> Option<&mut Connection> {
-        let now_ms = self.now.mono_ms;
-        let connection = self.connections.slots.get_mut(conn.index as usize);
-        let connection = connection.filter(|c| c.generation == conn.generation)?;
-        connection.traffic.record_activity(now_ms);
-        if let Some(deadline_ms) = connection.deadline_ms(now_ms) {
-            self.connections.deadlines.set(conn.index, deadline_ms);
-        }
-        Some(connection)
     }
 
     /// Bytes for a connection. The driver writes them and calls [`OutBuffer::advance`], then [`Shard::written`].
     pub fn out_buffer(&mut self, conn: ConnId) -> Option<&mut OutBuffer> {
-        let connection = self.connection_mut(conn)?;
+        let connection = self.connections.get_mut(conn)?;
         connection.flush_asked = false;
         Some(&mut connection.out)
     }
 
     /// Bytes for a connection, when they are in one piece.
     pub fn out_bytes(&self, conn: ConnId) -> Option<&[u8]> {
-        self.connection(conn)?.out.as_one()
+        self.connections.get(conn)?.out.as_one()
     }
 
     /// The driver has written to a connection. A paused one may be read from again.
     pub fn written(&mut self, conn: ConnId) {
         let now_ms = self.now.mono_ms;
-        if let Some(connection) = self.connection_mut(conn)
+        if let Some(connection) = self.connections.get_mut(conn)
             && connection.is_all_written()
         {
             connection.note_lag(false, now_ms);
@@ -245,67 +310,37 @@ impl Shard {
     }
 
     fn written_in_part(&mut self, conn: ConnId) {
-        let written = self.connection_mut(conn).map_or(0, Connection::take_written);
+        let written = self.connections.get_mut(conn).map_or(0, Connection::take_written);
         self.connections.totals.bytes_sent += written;
         self.handle_room(conn, written, false);
     }
 
     /// The client has taken `written` more bytes. `is_full`: an I/O thread has bytes that the client has not taken.
     pub(super) fn handle_room(&mut self, conn: ConnId, written: u64, is_full: bool) {
-        if let Some(Phase::Open(session)) = self.connection(conn).map(|c| c.phase)
+        if let Some(Phase::Open(session)) = self.connections.get(conn).map(|c| c.phase)
             && self.retained.wake_replays(session)
         {
             self.settle();
         }
         self.drain_qos0_buffer(conn);
-        self.charge_buffers(conn);
+        self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
         let now_ms = self.now.mono_ms;
-        if let Some(connection) = self.connection_mut(conn) {
+        if let Some(connection) = self.connections.get_mut(conn) {
             connection.note_lag(is_full, now_ms);
         }
         let limit = self.config.out_bytes_max / 2;
-        let Some(connection) = self.connection(conn).filter(|c| c.paused) else { return };
+        let Some(connection) = self.connections.get(conn).filter(|c| c.paused) else { return };
         let has_room = connection.backlog_bytes(limit) <= limit;
         if written > 0 && connection.welcomed {
-            self.touch(conn); // the client reads, and its pings wait in the socket
+            self.connections.touch(conn, self.now); // the client reads, and its pings wait in the socket
         }
         if has_room && !self.journal.is_busy() {
-            self.resume(conn);
+            self.connections.resume(conn, &mut self.events);
         }
-    }
-
-    pub(crate) fn connection(&self, conn: ConnId) -> Option<&Connection> {
-        self.connections.get(conn)
-    }
-
-    pub(crate) fn connection_mut(&mut self, conn: ConnId) -> Option<&mut Connection> {
-        self.connections.get_mut(conn)
-    }
-
-    pub(crate) fn origin(&self, conn: ConnId) -> Option<Origin> {
-        let connection = self.connection(conn)?;
-        Some(Origin {
-            listener: Arc::clone(&self.connections.listener_of(connection)?.name),
-            remote: connection.remote(),
-            certificate: connection.extras.certificate().cloned(),
-        })
-    }
-
-    /// The transport of a client of another protocol, and whether a certificate has named the client's user.
-    pub(crate) fn entrance(&self, connection: &Connection) -> (Option<&'static str>, bool) {
-        let gateway =
-            self.connections.listener_of(connection).and_then(|listener| listener.gateway);
-        (gateway, connection.extras.certificate().is_some_and(|shown| shown.user.is_some()))
-    }
-
-    /// Whether a connection belongs to a bridge of this node.
-    pub(crate) fn is_own(&self, conn: ConnId) -> bool {
-        let listener = self.connection(conn).and_then(|c| self.connections.listener_of(c));
-        listener.is_some_and(|listener| *listener.name == *BRIDGE_LISTENER)
     }
 
     fn packet(&mut self, conn: ConnId, packet: Packet) {
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         match (connection.phase, packet) {
             (Phase::Opening, Packet::Connect(connect)) => self.connect(conn, connect),
             (Phase::Open(_) | Phase::Challenged, Packet::Auth(auth)) => {
@@ -327,9 +362,17 @@ impl Shard {
     fn must_pause(&mut self, conn: ConnId, next: &[u8]) -> bool {
         let (busy, limit) = (self.journal.is_busy(), self.config.out_bytes_max);
         let is_publish = next.first().is_some_and(|b| b >> 4 == PUBLISH_BITS);
-        let paced = is_publish && self.paced_ms(conn) > 0;
+        let paced = is_publish
+            && self.connections.paced_ms(
+                conn,
+                &self.sessions,
+                &mut self.events,
+                &mut self.ledger,
+                &self.config,
+                self.now,
+            ) > 0;
         let part = if self.budget.pressure() >= Pressure::Slow { SHED_DIVISOR } else { 1 };
-        let Some(connection) = self.connection_mut(conn) else { return false };
+        let Some(connection) = self.connections.get_mut(conn) else { return false };
         let waits = match connection.phase {
             Phase::Authenticating | Phase::Fetching => true,
             Phase::Open(_) => !connection.welcomed,
@@ -347,35 +390,8 @@ impl Shard {
         connection.paused
     }
 
-    pub(crate) fn resume(&mut self, conn: ConnId) {
-        if let Some(connection) = self.connection_mut(conn)
-            && connection.paused
-        {
-            connection.paused = false;
-            self.events.push_back(Event::Resume(conn));
-        }
-    }
-
-    pub(crate) fn resume_all(&mut self) {
-        let all: Vec<ConnId> = self
-            .connections
-            .slots
-            .iter()
-            .filter(|(_, c)| c.paused)
-            .map(|(index, c)| ConnId { index: index as u32, generation: c.generation })
-            .collect();
-        all.into_iter().for_each(|conn| self.resume(conn));
-    }
-
-    pub(crate) fn touch(&mut self, conn: ConnId) {
-        let now_ms = self.now.mono_ms;
-        if let Some(deadline_ms) = self.connection(conn).and_then(|c| c.deadline_ms(now_ms)) {
-            self.connections.deadlines.set(conn.index, deadline_ms);
-        }
-    }
-
     fn refuse_bytes(&mut self, conn: ConnId, error: &DecodeError, bytes: &[u8]) {
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         match connection.phase {
             Phase::Open(_) => {
                 let reason = error.reason().unwrap_or(ReasonCode::MalformedPacket);
@@ -388,7 +404,7 @@ impl Shard {
     }
 
     pub(crate) fn send_packet(&mut self, conn: ConnId, packet: &Packet) {
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         if connection.phase == Phase::Closing {
             return;
         }
@@ -407,10 +423,6 @@ impl Shard {
         if written.is_err() && !matches!(packet, Packet::Disconnect(_)) {
             self.connections.cut_off(conn, ReasonCode::Success, "");
         }
-    }
-
-    pub(crate) fn out_len(&self, conn: ConnId) -> usize {
-        self.connection(conn).map_or(0, Connection::unwritten_bytes)
     }
 }
 

@@ -12,7 +12,34 @@ use crate::shard::connection::Connection;
 use crate::shard::connection::reject::Cause;
 use crate::shard::diagnostics::incident::{canonical, digest};
 use crate::shard::diagnostics::refusals::name;
-use crate::shard::{ConnId, Incident, IncidentKind, Shard};
+use crate::shard::{ConnId, Connections, Incident, IncidentKind, Sessions, Shard};
+
+impl Connections {
+    /// A connection ends with the client's DISCONNECT.
+    pub(crate) fn count_success(&mut self, conn: ConnId, sessions: &Sessions) {
+        if !self.breakers.is_empty()
+            && let Some(device) = self.connected_device(conn, sessions)
+        {
+            self.breakers.handle_success(device);
+        }
+    }
+
+    fn connected_device(&self, conn: ConnId, sessions: &Sessions) -> Option<u64> {
+        self.device(conn, &sessions.get(self.get(conn)?.session()?)?.identity())
+    }
+
+    /// The key of a breaker. Anonymous programs on this machine have none: they cannot be told apart, and test suites send
+    /// invalid packets on purpose.
+    fn device(&self, conn: ConnId, identity: &Identity) -> Option<u64> {
+        let address = self.ip_of(conn)?;
+        let is_exempt = self.is_own(conn) || (identity.user.is_none() && address.is_loopback());
+        (!is_exempt).then(|| digest((&identity.client_id, &identity.user, address)))
+    }
+
+    fn ip_of(&self, conn: ConnId) -> Option<IpAddr> {
+        Some(self.get(conn)?.remote().ip().to_canonical())
+    }
+}
 
 impl Shard {
     /// Refuses a client with an open breaker or a ban. `false`: the client may connect.
@@ -26,7 +53,7 @@ impl Shard {
         let is_open = |device| breakers.is_open(device, self.now.mono_ms);
         if !breakers.is_empty()
             && self.config.breaker.failures > 0
-            && self.device(conn, identity).is_some_and(is_open)
+            && self.connections.device(conn, identity).is_some_and(is_open)
         {
             let text =
                 "its circuit breaker is open after protocol errors (limits.breaker_failures)";
@@ -57,8 +84,10 @@ impl Shard {
         identity: &Identity,
     ) -> Option<(IpAddr, Takeover)> {
         let slot = self.sessions.get(self.sessions.of_client(&identity.client_id)?);
-        let old = slot.filter(|slot| slot.user == identity.user && !self.is_own(conn))?.conn?;
-        let (holder, new) = (self.ip_of(old)?, self.ip_of(conn)?);
+        let old = slot
+            .filter(|slot| slot.user == identity.user && !self.connections.is_own(conn))?
+            .conn?;
+        let (holder, new) = (self.connections.ip_of(old)?, self.connections.ip_of(conn)?);
         let (id, ban_ms) =
             (digest((&identity.client_id, &identity.user)), self.config.duplicate_id_ban_ms);
         let takeover = self.connections.duplicate_ids.handle_takeover(
@@ -73,7 +102,13 @@ impl Shard {
                 "{holder} uses this client id too and keeps it for {} s; give each device its own id",
                 ban_ms / 1_000
             );
-            let incident = self.rejection(conn, connect, Cause::Other(ReasonCode::Banned, &text));
+            let incident = self.connections.rejection(
+                conn,
+                connect,
+                Cause::Other(ReasonCode::Banned, &text),
+                &self.sessions,
+                &self.budget,
+            );
             self.report(Incident { kind: IncidentKind::DuplicateClientId, ..incident });
         }
         Some((holder, takeover))
@@ -83,19 +118,22 @@ impl Shard {
     pub(super) fn take_over(&mut self, old: ConnId, new: ConnId) {
         let (reason, text) =
             (ReasonCode::SessionTakenOver, "another connection uses this client id");
-        let from =
-            self.connection(new).map(|new| format!("{text}, from {}", canonical(new.remote())));
+        let from = self
+            .connections
+            .get(new)
+            .map(|new| format!("{text}, from {}", canonical(new.remote())));
         self.report_takeover(old, from.as_deref().unwrap_or(text));
         self.close(old, reason, text);
     }
 
     pub(crate) fn report_takeover(&mut self, old: ConnId, detail: &str) {
-        if !self.is_own(old) {
-            self.report(self.incident(
+        if !self.connections.is_own(old) {
+            self.report(self.sessions.incident(
                 old,
                 IncidentKind::TakenOver,
                 name(ReasonCode::SessionTakenOver),
                 detail,
+                &self.connections,
             ));
         }
     }
@@ -108,7 +146,13 @@ impl Shard {
             ReasonCode::TopicAliasInvalid => Some("limits.topic_alias_max"),
             _ => None,
         };
-        let incident = self.incident(conn, IncidentKind::ConnectionClosed, name(reason), detail);
+        let incident = self.sessions.incident(
+            conn,
+            IncidentKind::ConnectionClosed,
+            name(reason),
+            detail,
+            &self.connections,
+        );
         self.report(Incident { limit, ..incident });
         if matches!(reason, ReasonCode::MalformedPacket | ReasonCode::ProtocolError) {
             self.count_failure(conn, reason);
@@ -116,7 +160,7 @@ impl Shard {
     }
 
     fn count_failure(&mut self, conn: ConnId, reason: ReasonCode) {
-        let Some(device) = self.connected_device(conn) else { return };
+        let Some(device) = self.connections.connected_device(conn, &self.sessions) else { return };
         let policy = self.config.breaker;
         if self.connections.breakers.handle_failure(policy, device, self.now.mono_ms) {
             self.ledger.breakers_opened += 1;
@@ -124,35 +168,16 @@ impl Shard {
                 "refused for {} s after repeated protocol errors (limits.breaker_failures)",
                 policy.pause_ms / 1_000
             );
-            self.report(self.incident(conn, IncidentKind::BreakerOpened, name(reason), &text));
-            if let Some(session) = self.connection(conn).and_then(Connection::session) {
+            self.report(self.sessions.incident(
+                conn,
+                IncidentKind::BreakerOpened,
+                name(reason),
+                &text,
+                &self.connections,
+            ));
+            if let Some(session) = self.connections.get(conn).and_then(Connection::session) {
                 self.raise_quarantined(session, &text);
             }
         }
-    }
-
-    /// A connection ends with the client's DISCONNECT.
-    pub(crate) fn count_success(&mut self, conn: ConnId) {
-        if !self.connections.breakers.is_empty()
-            && let Some(device) = self.connected_device(conn)
-        {
-            self.connections.breakers.handle_success(device);
-        }
-    }
-
-    fn connected_device(&self, conn: ConnId) -> Option<u64> {
-        self.device(conn, &self.sessions.get(self.connection(conn)?.session()?)?.identity())
-    }
-
-    /// The key of a breaker. Anonymous programs on this machine have none: they cannot be told apart, and test suites send
-    /// invalid packets on purpose.
-    fn device(&self, conn: ConnId, identity: &Identity) -> Option<u64> {
-        let address = self.ip_of(conn)?;
-        let is_exempt = self.is_own(conn) || (identity.user.is_none() && address.is_loopback());
-        (!is_exempt).then(|| digest((&identity.client_id, &identity.user, address)))
-    }
-
-    fn ip_of(&self, conn: ConnId) -> Option<IpAddr> {
-        Some(self.connection(conn)?.remote().ip().to_canonical())
     }
 }

@@ -6,7 +6,7 @@ use outpost_mqtt::packet::{Connack, Disconnect, Packet, ReasonCode, Version};
 
 use crate::shard::bridge::Kind;
 use crate::shard::connection::slot::Phase;
-use crate::shard::{ConnId, Event, Kicked, LogLevel, Shard};
+use crate::shard::{ConnId, Connections, Departures, Event, Kicked, LogLevel, Sessions, Shard};
 
 /// Connected clients that are redirected in one step of a tenth of a second. Fewer: a full node takes long to empty;
 /// more: the other server has all of them at once.
@@ -81,29 +81,92 @@ pub struct RedirectInfo {
     pub connected: u64,
 }
 
+impl Connections {
+    pub(crate) fn redirection(&self, departures: &Departures) -> RedirectInfo {
+        let state = departures.redirecting.as_ref();
+        RedirectInfo {
+            redirect: departures.redirect_target().cloned(),
+            moved: state.map_or(0, |state| state.moved),
+            connected: self.totals.connected as u64,
+        }
+    }
+
+    /// The connected client at this index. Bridges of this node are left out, as they belong here.
+    fn client_at(&self, cursor: usize, sessions: &Sessions) -> Option<ConnId> {
+        let connection = self.slots.get(cursor)?;
+        let Phase::Open(session) = connection.phase else { return None };
+        let slot = sessions.get(session)?;
+        let conn = ConnId { index: cursor as u32, generation: connection.generation };
+        (slot.kind != Kind::Own).then_some(conn)
+    }
+}
+
+impl Departures {
+    pub(crate) fn redirect_target(&self) -> Option<&Redirect> {
+        self.redirecting.as_ref()?.to.as_ref()
+    }
+
+    /// The time for which a draining node still serves its clients.
+    pub(crate) fn grace_left_ms(&self, now: Now) -> u64 {
+        let state = self.redirecting.as_ref();
+        state.map_or(0, |state| state.from_ms.saturating_sub(now.mono_ms))
+    }
+
+    /// When the drain has disconnected a client last.
+    pub(crate) fn redirected_at_ms(&self) -> u64 {
+        self.redirecting.as_ref().map_or(0, |state| state.last_ms)
+    }
+
+    /// The CONNACK for an admitted client while all are redirected. In 3.1.1 it has return code 0x03 alone. `is_own`:
+    /// the client is a bridge of this node.
+    pub(crate) fn refusal_elsewhere(
+        &self,
+        client_id: &str,
+        is_own: bool,
+        sessions: &Sessions,
+        now: Now,
+    ) -> Option<Connack> {
+        let state = self.redirecting.as_ref()?;
+        if self.grace_left_ms(now) > 0 || (is_own && !sessions.is_bridge_done(client_id, self)) {
+            return None;
+        }
+        let to = state.to.as_ref().filter(|_| !is_own);
+        let reason = to.map_or(ReasonCode::ServerUnavailable, Redirect::reason);
+        let server_reference = to.map(Redirect::reference);
+        Some(Connack { reason, server_reference, ..Connack::default() })
+    }
+
+    pub(crate) fn redirect_due_ms(&self) -> Option<u64> {
+        self.redirecting.as_ref()?.next.map(|(_, due_ms)| due_ms)
+    }
+}
+
+impl Sessions {
+    /// Whether this node is about to leave the cluster, and has no messages for this bridge.
+    fn is_bridge_done(&self, client_id: &str, departures: &Departures) -> bool {
+        departures.is_closed_to_peers()
+            && self.of_client(client_id).is_none_or(|session| self[session].queued == 0)
+    }
+}
+
 impl Shard {
+    pub fn redirection(&self) -> RedirectInfo {
+        self.connections.redirection(&self.departures)
+    }
+
     /// Redirects all clients from now on: new ones after their authentication, connected ones some at a time. Their sessions
     /// and queues stay here. `None`: clients are served again, unless this node leaves the cluster.
     pub fn redirect(&mut self, to: Option<Redirect>, now: Now) -> RedirectInfo {
         self.set_now(now);
-        if to.is_some() || self.leaves_cluster() {
+        if to.is_some() || self.departures.leaves_cluster() {
             self.send_clients_away(to, 0, DRAIN_RATE_MAX);
         } else {
-            self.log(LogLevel::Info, "clients are served here again".to_owned());
+            self.events.log(LogLevel::Info, "clients are served here again".to_owned());
             self.departures.redirecting = None;
             self.events.push_back(Event::DrainChanged);
         }
         self.settle();
         self.redirection()
-    }
-
-    pub fn redirection(&self) -> RedirectInfo {
-        let state = self.departures.redirecting.as_ref();
-        RedirectInfo {
-            redirect: self.redirect_target().cloned(),
-            moved: state.map_or(0, |state| state.moved),
-            connected: self.connections.totals.connected as u64,
-        }
     }
 
     /// Redirects one client. Its session stays. `None`: it has no session.
@@ -132,7 +195,7 @@ impl Shard {
             Some(to) => format!("clients are sent to {:?} {when} ({:?})", to.to, to.reason()),
             None => format!("this node is drained: clients are sent away {when}"),
         };
-        self.log(LogLevel::Info, text);
+        self.events.log(LogLevel::Info, text);
         let (rate, next) = (rate.clamp(1, DRAIN_RATE_MAX), Some((0, from_ms)));
         let state = Redirecting { to, from_ms, rate, next, last_ms: from_ms, moved: 0 };
         self.departures.redirecting = Some(state);
@@ -140,45 +203,14 @@ impl Shard {
         self.redirect_timeout();
     }
 
-    pub(crate) fn redirect_target(&self) -> Option<&Redirect> {
-        self.departures.redirecting.as_ref()?.to.as_ref()
-    }
-
-    /// The time for which a draining node still serves its clients.
-    pub(crate) fn grace_left_ms(&self) -> u64 {
-        let state = self.departures.redirecting.as_ref();
-        state.map_or(0, |state| state.from_ms.saturating_sub(self.now.mono_ms))
-    }
-
-    /// When the drain has disconnected a client last.
-    pub(crate) fn redirected_at_ms(&self) -> u64 {
-        self.departures.redirecting.as_ref().map_or(0, |state| state.last_ms)
-    }
-
-    /// The CONNACK for an admitted client while all are redirected. In 3.1.1 it has return code 0x03 alone. `is_own`:
-    /// the client is a bridge of this node.
-    pub(crate) fn refusal_elsewhere(&self, client_id: &str, is_own: bool) -> Option<Connack> {
-        let state = self.departures.redirecting.as_ref()?;
-        if self.grace_left_ms() > 0 || (is_own && !self.is_bridge_done(client_id)) {
-            return None;
-        }
-        let to = state.to.as_ref().filter(|_| !is_own);
-        let reason = to.map_or(ReasonCode::ServerUnavailable, Redirect::reason);
-        let server_reference = to.map(Redirect::reference);
-        Some(Connack { reason, server_reference, ..Connack::default() })
-    }
-
     /// Disconnects the bridges that have sent everything. New messages then wait at the other broker.
     pub(crate) fn close_idle_bridges(&mut self) {
         let own = self.sessions.iter().filter(|(_, slot)| slot.kind == Kind::Own);
-        let done = own.filter(|(_, slot)| self.is_bridge_done(&slot.client_id));
+        let done =
+            own.filter(|(_, slot)| self.sessions.is_bridge_done(&slot.client_id, &self.departures));
         for conn in done.filter_map(|(_, slot)| slot.conn).collect::<Vec<_>>() {
             self.send_elsewhere(conn, None);
         }
-    }
-
-    pub(crate) fn redirect_due_ms(&self) -> Option<u64> {
-        self.departures.redirecting.as_ref()?.next.map(|(_, due_ms)| due_ms)
     }
 
     pub(crate) fn redirect_timeout(&mut self) {
@@ -191,7 +223,7 @@ impl Shard {
         let (to, rate, mut moved) = (state.to.clone(), u64::from(state.rate), 0);
         let at_once = (rate * STEP_MS / 1_000).max(1);
         while moved < at_once && cursor < self.connections.slots.capacity() {
-            let conn = self.client_at(cursor);
+            let conn = self.connections.client_at(cursor, &self.sessions);
             cursor += 1;
             if let Some(conn) = conn {
                 self.send_elsewhere(conn, to.as_ref());
@@ -205,27 +237,9 @@ impl Shard {
         }
     }
 
-    /// Whether this node is about to leave the cluster, and has no messages for this bridge.
-    fn is_bridge_done(&self, client_id: &str) -> bool {
-        self.is_closed_to_peers()
-            && self
-                .sessions
-                .of_client(client_id)
-                .is_none_or(|session| self.sessions[session].queued == 0)
-    }
-
-    /// The connected client at this index. Bridges of this node are left out, as they belong here.
-    fn client_at(&self, cursor: usize) -> Option<ConnId> {
-        let connection = self.connections.slots.get(cursor)?;
-        let Phase::Open(session) = connection.phase else { return None };
-        let slot = self.sessions.get(session)?;
-        let conn = ConnId { index: cursor as u32, generation: connection.generation };
-        (slot.kind != Kind::Own).then_some(conn)
-    }
-
     fn send_elsewhere(&mut self, conn: ConnId, to: Option<&Redirect>) {
         let reason = to.map_or(ReasonCode::ServerShuttingDown, Redirect::reason);
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         let Phase::Open(session) = connection.phase else { return };
         if connection.version == Version::V5 && connection.welcomed {
             let disconnect = Disconnect {

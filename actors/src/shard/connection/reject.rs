@@ -1,11 +1,12 @@
 //! Refuses connections before their CONNACK, and reports the cause.
 
+use outpost_flow::Budget;
 use outpost_flow::Pressure;
 use outpost_mqtt::error::DecodeError;
 use outpost_mqtt::packet::{Connack, Connect, Packet, ReasonCode};
 
 use crate::shard::diagnostics::refusals::{cut, name};
-use crate::shard::{ConnId, Incident, IncidentKind, Shard};
+use crate::shard::{ConnId, Connections, Incident, IncidentKind, Sessions, Shard};
 
 /// The cause of a refused CONNECT.
 #[derive(Debug, Clone, Copy)]
@@ -48,9 +49,40 @@ impl<'a> Cause<'a> {
     }
 }
 
+impl Connections {
+    pub(super) fn rejection(
+        &self,
+        conn: ConnId,
+        connect: &Connect,
+        cause: Cause<'_>,
+        sessions: &Sessions,
+        budget: &Budget,
+    ) -> Incident {
+        let (reason, detail) = cause.explained();
+        let mut incident =
+            sessions.incident(conn, IncidentKind::ConnectionRefused, name(reason), detail, self);
+        incident.client_id = cut(&connect.client_id);
+        if incident.user.is_empty() {
+            incident.user = cut(connect.username.as_deref().unwrap_or_default());
+        }
+        match cause {
+            Cause::BadCredentials | Cause::NotAuthorized | Cause::Login(_) => {
+                incident.kind = IncidentKind::LoginRefused
+            }
+            Cause::Will => incident.detail.extend(connect.will.as_ref().map(|will| &*will.topic)),
+            Cause::Full if budget.pressure() >= Pressure::Closed => {
+                incident.limit = Some("limits.memory_bytes_max")
+            }
+            Cause::Full => incident.limit = Some("limits.sessions_max"),
+            _ => {}
+        }
+        incident
+    }
+}
+
 impl Shard {
     pub(crate) fn reject(&mut self, conn: ConnId, connect: &Connect, cause: Cause<'_>) {
-        self.report(self.rejection(conn, connect, cause));
+        self.report(self.connections.rejection(conn, connect, cause, &self.sessions, &self.budget));
         self.raise_rejected(conn, connect, cause.explained().0);
         self.refuse(conn, cause.explained().0);
     }
@@ -61,34 +93,14 @@ impl Shard {
         connect: &Connect,
         connack: Connack,
     ) {
-        self.report(self.rejection(
+        self.report(self.connections.rejection(
             conn,
             connect,
             Cause::Other(connack.reason, "sent to another server"),
+            &self.sessions,
+            &self.budget,
         ));
         self.refuse_with(conn, connack);
-    }
-
-    pub(super) fn rejection(&self, conn: ConnId, connect: &Connect, cause: Cause<'_>) -> Incident {
-        let (reason, detail) = cause.explained();
-        let mut incident =
-            self.incident(conn, IncidentKind::ConnectionRefused, name(reason), detail);
-        incident.client_id = cut(&connect.client_id);
-        if incident.user.is_empty() {
-            incident.user = cut(connect.username.as_deref().unwrap_or_default());
-        }
-        match cause {
-            Cause::BadCredentials | Cause::NotAuthorized | Cause::Login(_) => {
-                incident.kind = IncidentKind::LoginRefused
-            }
-            Cause::Will => incident.detail.extend(connect.will.as_ref().map(|will| &*will.topic)),
-            Cause::Full if self.budget.pressure() >= Pressure::Closed => {
-                incident.limit = Some("limits.memory_bytes_max")
-            }
-            Cause::Full => incident.limit = Some("limits.sessions_max"),
-            _ => {}
-        }
-        incident
     }
 
     /// Refuses bytes that are no valid CONNECT, with a CONNACK where the standard has one (MQTT-3.1.4-1).
@@ -96,11 +108,12 @@ impl Shard {
         let is_version = matches!(error, DecodeError::UnsupportedVersion { .. });
         let (reason, hint) =
             if is_version { ("UnsupportedProtocolVersion", "") } else { looks_like(bytes) };
-        let incident = self.incident(
+        let incident = self.sessions.incident(
             conn,
             IncidentKind::HandshakeFailed,
             reason.into(),
             &format!("{error}{hint}"),
+            &self.connections,
         );
         let limit =
             matches!(error, DecodeError::TooLarge { .. }).then_some("listen.mqtt.packet_max_bytes");

@@ -7,7 +7,7 @@ use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::shard::connection::slot::Phase;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Connections, Scheduler, Sessions, Shard};
 
 /// Time that clients get to finish their exchanges when the node stops, milliseconds. Shorter: more messages are repeated
 /// after the reconnect; longer: a client that does not answer delays the stop as long.
@@ -23,6 +23,18 @@ pub(crate) struct Stopping {
     last_seq: u64,
     /// The next check; absent when all clients are disconnected.
     pub(crate) due_ms: Option<u64>,
+}
+
+impl Connections {
+    fn has_open_exchange(&self, session: u32, sessions: &Sessions, scheduler: &Scheduler) -> bool {
+        let Some(slot) = sessions.get(session) else { return false };
+        let body = scheduler.session(slot.cell);
+        let connection = slot.conn.and_then(|conn| self.get(conn));
+        // A QoS 2 message that is held back has an id too, and gets no answer any more.
+        let unanswered = connection.map_or(0, |connection| connection.extras.held_len());
+        let is_unreleased = body.is_some_and(|body| body.received().count() > unanswered);
+        slot.held > 0 || slot.queued > 0 || is_unreleased
+    }
 }
 
 impl Shard {
@@ -44,15 +56,16 @@ impl Shard {
             || self.journal.failed().is_some()
             || self.journal.stalled().is_some();
         self.stopping.is_some_and(|stopping| stopping.due_ms.is_none())
-            && !self.hands_over()
+            && !self.departures.hands_over()
             && is_written
-            && self.have_peers_all()
+            && self.cluster_state.have_peers_all(&self.peers, &self.retained)
     }
 
     /// Whether the stop ends this connection. Bridges and gateways belong to the node, and end with the process.
     pub(crate) fn is_stopping_for(&self, conn: ConnId) -> bool {
-        self.stopping.is_some() && !self.is_own(conn) && {
-            let listener = self.connection(conn).and_then(|it| self.connections.listener_of(it));
+        self.stopping.is_some() && !self.connections.is_own(conn) && {
+            let listener =
+                self.connections.get(conn).and_then(|it| self.connections.listener_of(it));
             listener.is_some_and(|listener| listener.gateway.is_none())
         }
     }
@@ -79,9 +92,18 @@ impl Shard {
                 has_more && self.sessions.get(session).is_some_and(|slot| slot.will.is_none());
             // Half of the time, so that the other half is left for its exchanges.
             let waits_for_copies = now_ms + STOP_GRACE_MS_MAX / 2 < end_ms
-                && (!has_sent_all || self.awaits_copies(session));
+                && (!has_sent_all
+                    || self.takeover.awaits_copies(
+                        session,
+                        &self.peers,
+                        &self.cluster_state,
+                        &self.sessions,
+                        &self.config,
+                    ));
             if now_ms < end_ms
-                && (waits_for_wills || waits_for_copies || self.has_open_exchange(session))
+                && (waits_for_wills
+                    || waits_for_copies
+                    || self.connections.has_open_exchange(session, &self.sessions, &self.scheduler))
             {
                 has_more = true;
             } else {
@@ -94,15 +116,5 @@ impl Shard {
         if !has_more {
             self.begin_handover();
         }
-    }
-
-    fn has_open_exchange(&self, session: u32) -> bool {
-        let Some(slot) = self.sessions.get(session) else { return false };
-        let body = self.scheduler.session(slot.cell);
-        let connection = slot.conn.and_then(|conn| self.connection(conn));
-        // A QoS 2 message that is held back has an id too, and gets no answer any more.
-        let unanswered = connection.map_or(0, |connection| connection.extras.held_len());
-        let is_unreleased = body.is_some_and(|body| body.received().count() > unanswered);
-        slot.held > 0 || slot.queued > 0 || is_unreleased
     }
 }

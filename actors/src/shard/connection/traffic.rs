@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use outpost_model::Now;
 use outpost_model::QoS;
 
+use crate::shard::ConnId;
 use crate::shard::connection::{Connection, Connections};
 use crate::shard::signs::SIGN_EVERY_MS;
-use crate::shard::{ConnId, Shard};
 
 /// PUBLISH packets and the bytes of their payloads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -192,19 +193,17 @@ impl Connections {
     pub(crate) fn count_session_expired(&mut self) {
         self.totals.sessions_expired += 1;
     }
-}
 
-impl Shard {
     /// Counts one or more packets that are no PUBLISH, and pushes their client's deadline back.
-    pub(crate) fn count_packets(&mut self, conn: ConnId, count: u64) {
-        self.connections.totals.packets_received += count - 1;
-        self.count_packet(conn);
+    pub(crate) fn count_packets(&mut self, conn: ConnId, count: u64, now: Now) {
+        self.totals.packets_received += count - 1;
+        self.count_packet(conn, now);
     }
 
     /// Listeners with their traffic, that of open connections included.
-    pub fn listener_stats(&self) -> Vec<ListenerStats> {
-        let mut all = self.connections.listeners.clone();
-        for (_, connection) in &self.connections.slots {
+    pub(crate) fn listener_stats(&self) -> Vec<ListenerStats> {
+        let mut all = self.listeners.clone();
+        for (_, connection) in &self.slots {
             if let Some(listener) = all.get_mut(usize::from(connection.listener)) {
                 listener.connections += 1;
                 listener.add(&connection.traffic);

@@ -45,7 +45,9 @@ impl Shard {
             group.mailbox += u64::from(waiting);
             group.restarts += restarts;
             match health {
-                Health::Running if self.is_hibernated(id) => group.hibernated += 1,
+                Health::Running if self.sessions.is_hibernated(id, &self.scheduler) => {
+                    group.hibernated += 1
+                }
                 Health::Running => group.running += 1,
                 Health::Restarting { .. } => group.restarting += 1,
                 Health::Quarantined { .. } => group.quarantined += 1,

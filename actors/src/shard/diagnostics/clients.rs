@@ -6,9 +6,9 @@ use outpost_model::Now;
 use outpost_mqtt::packet::{ReasonCode, Version};
 
 use crate::ledger::DropReason;
-use crate::shard::Shard;
 use crate::shard::diagnostics::refusals::Refusal;
 use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Connections, Diagnostics, Scheduler, Sessions, Shard, ShardConfig};
 
 /// Clients in one page. Lower: lists take more requests; higher: one answer holds the data thread for longer.
 pub const CLIENTS_PAGE_MAX: usize = 1_000;
@@ -123,32 +123,78 @@ pub struct Kicked {
     pub session_ended: bool,
 }
 
-impl Shard {
-    pub fn clients(&self, filter: &ClientFilter, now: Now) -> ClientPage {
+impl Diagnostics {
+    pub(crate) fn client(
+        &self,
+        client_id: &str,
+        now: Now,
+        sessions: &Sessions,
+        connections: &Connections,
+        scheduler: &Scheduler,
+        config: &ShardConfig,
+    ) -> Option<ClientDetail> {
+        let slot = sessions.get(sessions.of_client(client_id)?)?;
+        let filters = slot.subscriptions.iter().take(SUBSCRIPTIONS_SHOWN_MAX);
+        let filters = filters.filter_map(|(filter, cell)| {
+            let (options, id) = scheduler.subscription_of(*cell)?;
+            Some(SubscriptionInfo {
+                filter: filter.to_string(),
+                qos: options.qos as u8,
+                no_local: options.no_local,
+                retain_as_published: options.retain_as_published,
+                id,
+            })
+        });
+        Some(ClientDetail {
+            info: scheduler.client_info(slot, now, connections),
+            filters: filters.collect(),
+            will_topic: slot.will.as_ref().map(|t| t.will.topic.to_string()),
+            queue_messages_limit: config.queue_messages_max,
+            queue_bytes_limit: config.queue_bytes_max,
+            subscriptions_limit: config.subscriptions_max,
+            recent: self.refusals_about(client_id),
+        })
+    }
+
+    /// Recent refusals of a client, the newest first.
+    pub(crate) fn refusals_about(&self, client_id: &str) -> Vec<Refusal> {
+        self.refusals.find(REFUSALS_SHOWN_MAX, |refusal| refusal.client_id == client_id)
+    }
+}
+
+impl Sessions {
+    pub(crate) fn clients(
+        &self,
+        filter: &ClientFilter,
+        now: Now,
+        connections: &Connections,
+        scheduler: &Scheduler,
+    ) -> ClientPage {
         let limit = filter.limit.min(CLIENTS_PAGE_MAX);
         let mut page = ClientPage { clients: Vec::new(), next: None };
         let last = filter.after.saturating_add(CLIENTS_SCANNED_MAX);
         // By slot: a client that stays appears once, although others come and go between two pages.
         let mut index = filter.after;
-        while index < self.sessions.end() as usize {
+        while index < self.end() as usize {
             if page.clients.len() >= limit || index >= last {
                 page.next = Some(index);
                 return page;
             }
-            if let Some(slot) = self.sessions.get(index as u32)
-                && self.fits(filter, slot)
+            if let Some(slot) = self.get(index as u32)
+                && connections.fits(filter, slot)
             {
-                page.clients.push(self.client_info(slot, now));
+                page.clients.push(scheduler.client_info(slot, now, connections));
             }
             index += 1;
         }
         page
     }
+}
 
+impl Connections {
     pub(super) fn fits(&self, filter: &ClientFilter, slot: &SessionSlot) -> bool {
-        let connection = || slot.conn.and_then(|conn| self.connection(conn));
-        let listener =
-            || connection().and_then(|connection| self.connections.listener_of(connection));
+        let connection = || slot.conn.and_then(|conn| self.get(conn));
+        let listener = || connection().and_then(|connection| self.listener_of(connection));
         slot.client_id.starts_with(&filter.prefix)
             && filter.connected.is_none_or(|connected| connected == slot.conn.is_some())
             && filter.user.as_deref().is_none_or(|user| slot.user.as_deref() == Some(user))
@@ -159,69 +205,13 @@ impl Shard {
             && (!filter.queued || slot.queued > 0)
     }
 
-    pub fn client(&self, client_id: &str, now: Now) -> Option<ClientDetail> {
-        let slot = self.sessions.get(self.sessions.of_client(client_id)?)?;
-        let filters = slot.subscriptions.iter().take(SUBSCRIPTIONS_SHOWN_MAX);
-        let filters = filters.filter_map(|(filter, cell)| {
-            let (options, id) = self.subscription_of(*cell)?;
-            Some(SubscriptionInfo {
-                filter: filter.to_string(),
-                qos: options.qos as u8,
-                no_local: options.no_local,
-                retain_as_published: options.retain_as_published,
-                id,
-            })
-        });
-        Some(ClientDetail {
-            info: self.client_info(slot, now),
-            filters: filters.collect(),
-            will_topic: slot.will.as_ref().map(|t| t.will.topic.to_string()),
-            queue_messages_limit: self.config.queue_messages_max,
-            queue_bytes_limit: self.config.queue_bytes_max,
-            subscriptions_limit: self.config.subscriptions_max,
-            recent: self.refusals_about(client_id),
-        })
-    }
-
-    /// Recent refusals of a client, the newest first.
-    pub fn refusals_about(&self, client_id: &str) -> Vec<Refusal> {
-        self.diagnostics.refusals.find(REFUSALS_SHOWN_MAX, |refusal| refusal.client_id == client_id)
-    }
-
-    pub(super) fn client_info(&self, slot: &SessionSlot, now: Now) -> ClientInfo {
-        let session = self.scheduler.session(slot.cell);
-        let in_flight = session.map_or(0, |session| session.outbound.in_flight());
-        let dropped = slot.drops().map(|drops| {
-            let counts = DropReason::ALL.iter().map(|why| (why.name(), drops.count_of(*why)));
-            counts.filter(|(_, count)| *count > 0).collect()
-        });
-        ClientInfo {
-            client_id: slot.client_id.to_string(),
-            user: slot.user.as_deref().map(ToOwned::to_owned),
-            connection: self.link_info(slot, now),
-            session_expiry_s: slot.expiry_s,
-            session_ends_in_s: slot
-                .expires_ms
-                .get()
-                .filter(|_| slot.conn.is_none())
-                .map(|ms| ms.saturating_sub(now.mono_ms) / 1000),
-            will: slot.will.is_some(),
-            subscriptions: slot.subscriptions.len(),
-            queued: slot.queued,
-            queued_bytes: slot.queued_bytes,
-            in_flight,
-            full: slot.full,
-            dropped: dropped.unwrap_or_default(),
-        }
-    }
-
     fn link_info(&self, slot: &SessionSlot, now: Now) -> Option<LinkInfo> {
         let conn = slot.conn?;
-        let connection = self.connection(conn)?;
+        let connection = self.get(conn)?;
         let messages = connection.traffic().messages();
         let (opened_ms, last_received_ms) = connection.traffic().moments_ms();
         let ago_s = |ms: u64| now.mono_ms.saturating_sub(ms) / 1000;
-        let listener = self.connections.listener_of(connection)?;
+        let listener = self.listener_of(connection)?;
         Some(LinkInfo {
             address: connection.remote().to_string(),
             listener: listener.name.to_string(),
@@ -242,7 +232,43 @@ impl Shard {
             publishes_sent: messages.sent,
         })
     }
+}
 
+impl Scheduler {
+    pub(super) fn client_info(
+        &self,
+        slot: &SessionSlot,
+        now: Now,
+        connections: &Connections,
+    ) -> ClientInfo {
+        let session = self.session(slot.cell);
+        let in_flight = session.map_or(0, |session| session.outbound.in_flight());
+        let dropped = slot.drops().map(|drops| {
+            let counts = DropReason::ALL.iter().map(|why| (why.name(), drops.count_of(*why)));
+            counts.filter(|(_, count)| *count > 0).collect()
+        });
+        ClientInfo {
+            client_id: slot.client_id.to_string(),
+            user: slot.user.as_deref().map(ToOwned::to_owned),
+            connection: connections.link_info(slot, now),
+            session_expiry_s: slot.expiry_s,
+            session_ends_in_s: slot
+                .expires_ms
+                .get()
+                .filter(|_| slot.conn.is_none())
+                .map(|ms| ms.saturating_sub(now.mono_ms) / 1000),
+            will: slot.will.is_some(),
+            subscriptions: slot.subscriptions.len(),
+            queued: slot.queued,
+            queued_bytes: slot.queued_bytes,
+            in_flight,
+            full: slot.full,
+            dropped: dropped.unwrap_or_default(),
+        }
+    }
+}
+
+impl Shard {
     /// Disconnects a client and publishes its will. MQTT 5 clients get a DISCONNECT with Administrative action (0x98). With
     /// `end_session` the session ends as well, with its subscriptions and queue. `None`: the client has no session.
     pub fn kick(&mut self, client_id: &str, end_session: bool, now: Now) -> Option<Kicked> {

@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 
 use crate::ports::Identity;
 use crate::reserved::below_jobs;
-use crate::shard::Shard;
 use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Diagnostics, Sessions};
 
 /// A connected client.
 #[derive(Debug)]
@@ -30,28 +30,38 @@ pub enum ConnectionChange {
     },
 }
 
-impl Shard {
+impl Diagnostics {
     /// Returns the connected clients, and a channel of all later changes.
     ///
     /// The channel closes when more than `capacity` changes wait or the shard ends. The reader then calls again.
-    pub fn watch_connections(
+    pub(crate) fn watch_connections(
         &mut self,
         capacity: usize,
+        sessions: &Sessions,
     ) -> (Vec<Present>, mpsc::Receiver<ConnectionChange>) {
         let (sender, changes) = mpsc::channel(capacity);
-        self.diagnostics.connection_watch = Some(sender);
-        let connected = self.sessions.iter().filter(|(_, slot)| slot.conn.is_some());
+        self.connection_watch = Some(sender);
+        let connected = sessions.iter().filter(|(_, slot)| slot.conn.is_some());
         (connected.map(|(_, slot)| present(slot)).collect(), changes)
     }
 
-    pub(crate) fn send_connection_change(&mut self, session: u32, is_connected: bool) {
-        self.send_change(session, |slot| {
-            if is_connected {
-                ConnectionChange::Opened(present(slot))
-            } else {
-                ConnectionChange::Closed(slot.client_id())
-            }
-        });
+    pub(crate) fn send_connection_change(
+        &mut self,
+        session: u32,
+        is_connected: bool,
+        sessions: &Sessions,
+    ) {
+        self.send_change(
+            session,
+            |slot| {
+                if is_connected {
+                    ConnectionChange::Opened(present(slot))
+                } else {
+                    ConnectionChange::Closed(slot.client_id())
+                }
+            },
+            sessions,
+        );
     }
 
     pub(crate) fn send_subscription_change(
@@ -59,21 +69,31 @@ impl Shard {
         session: u32,
         filter: &str,
         is_subscribed: bool,
+        sessions: &Sessions,
     ) {
         if let Some(thing) = notified_thing(filter)
-            && self.sessions.get(session).is_some_and(|slot| slot.conn.is_some())
+            && sessions.get(session).is_some_and(|slot| slot.conn.is_some())
         {
-            self.send_change(session, |slot| ConnectionChange::Thing {
-                client_id: slot.client_id(),
-                thing: thing.into(),
-                is_subscribed,
-            });
+            self.send_change(
+                session,
+                |slot| ConnectionChange::Thing {
+                    client_id: slot.client_id(),
+                    thing: thing.into(),
+                    is_subscribed,
+                },
+                sessions,
+            );
         }
     }
 
-    fn send_change(&mut self, session: u32, change: impl FnOnce(&SessionSlot) -> ConnectionChange) {
-        let watch = &mut self.diagnostics.connection_watch;
-        watch.take_if(|watch| watch.try_send(change(&self.sessions[session])).is_err());
+    fn send_change(
+        &mut self,
+        session: u32,
+        change: impl FnOnce(&SessionSlot) -> ConnectionChange,
+        sessions: &Sessions,
+    ) {
+        let watch = &mut self.connection_watch;
+        watch.take_if(|watch| watch.try_send(change(&sessions[session])).is_err());
     }
 }
 

@@ -13,7 +13,7 @@ use outpost_flow::log_limit::{LineRates, LogLimiter};
 use outpost_model::Now;
 
 use crate::shard::diagnostics::refusals::cut;
-use crate::shard::{ConnId, Event, LogLevel, Shard};
+use crate::shard::{ConnId, Connections, Event, LogLevel, Sessions, Shard};
 
 /// Five lines are the default `maxretry` of fail2ban.
 const LOGIN_LINES: LineRates = LineRates { subject: 5, address: 15, all: 300 };
@@ -115,7 +115,7 @@ impl fmt::Display for Incident {
 }
 
 /// Client text cannot imitate the address, even for a filter that ignores quotes.
-fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     format!("{text:?}").replace("address=", "address\\u{3d}")
 }
 
@@ -129,13 +129,7 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-impl Shard {
-    /// A listener has refused a connection before its first MQTT byte.
-    pub fn listener_refused(&mut self, incident: Incident, now: Now) {
-        self.set_now(now);
-        self.report(incident);
-    }
-
+impl Sessions {
     /// An incident with the names that the connection has so far.
     pub(crate) fn incident(
         &self,
@@ -143,10 +137,11 @@ impl Shard {
         kind: IncidentKind,
         reason: Cow<'static, str>,
         detail: &str,
+        connections: &Connections,
     ) -> Incident {
-        let origin = self.origin(conn);
-        let connection = self.connection(conn);
-        let slot = connection.and_then(|c| self.sessions.get(c.session()?));
+        let origin = connections.origin(conn);
+        let connection = connections.get(conn);
+        let slot = connection.and_then(|c| self.get(c.session()?));
         let (client_id, user) = match (slot, connection.and_then(|c| c.pending_connect())) {
             (Some(slot), _) => (&*slot.client_id, slot.user.as_deref()),
             (None, Some(connect)) => (&*connect.client_id, connect.username.as_deref()),
@@ -164,16 +159,26 @@ impl Shard {
             limit: None,
         }
     }
+}
+
+impl Shard {
+    /// A listener has refused a connection before its first MQTT byte.
+    pub fn listener_refused(&mut self, incident: Incident, now: Now) {
+        self.set_now(now);
+        self.report(incident);
+    }
 
     pub(crate) fn report(&mut self, mut incident: Incident) {
         incident.address = incident.address.map(canonical);
         incident.detail.truncate(incident.detail.floor_char_boundary(DETAIL_BYTES_MAX));
-        self.note_incident(&incident);
+        self.diagnostics.note_incident(&incident, &self.clocks, &mut self.events, self.now);
         let lines = self.diagnostics.incident_lines.entry(incident.kind).or_default();
         let suppressed = incident.admit(lines, self.now.mono_ms);
         match suppressed {
-            Some(0) => self.log(incident.level(), incident.to_string()),
-            Some(count) => self.log(incident.level(), format!("{incident} suppressed={count}")),
+            Some(0) => self.events.log(incident.level(), incident.to_string()),
+            Some(count) => {
+                self.events.log(incident.level(), format!("{incident} suppressed={count}"))
+            }
             None => {}
         }
         let is_audited = match incident.kind {
@@ -184,19 +189,5 @@ impl Shard {
         if is_audited {
             self.events.push_back(Event::Audit(Box::new(incident)));
         }
-    }
-
-    /// Logs that a limit was reached, unless the log has a recent line with its key.
-    #[cold]
-    pub(crate) fn log_limit(&mut self, key: &'static str, session: Option<u32>, effect: &str) {
-        if !self.diagnostics.limit_notices.admit(key, self.now.mono_ms) {
-            return;
-        }
-        let slot = session.and_then(|session| self.sessions.get(session));
-        let client = slot.map(|slot| format!(" by client {}", quoted(&cut(&slot.client_id))));
-        self.log(
-            LogLevel::Warn,
-            format!("{key} is reached{}: {effect}", client.unwrap_or_default()),
-        );
     }
 }

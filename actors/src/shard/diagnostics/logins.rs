@@ -3,10 +3,12 @@
 
 use std::collections::VecDeque;
 
+use outpost_model::Now;
+
 use crate::ports::Identity;
-use crate::shard::Shard;
 use crate::shard::bridge::Kind;
 use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Clocks, Diagnostics, Sessions};
 
 /// Logins of ended sessions kept for `outpost why`; a new one replaces the oldest. Lower: `outpost why` gives no verdict
 /// about a client that left a moment ago; higher: more memory.
@@ -30,20 +32,19 @@ impl Login {
 #[derive(Debug, Default)]
 pub(super) struct EndedLogins(VecDeque<Login>);
 
-impl Shard {
+impl Diagnostics {
     /// The login of a client's session, or else of its last ended session.
-    pub fn login_of(&self, client_id: &str) -> Option<Login> {
-        let slot =
-            self.sessions.of_client(client_id).and_then(|session| self.sessions.get(session));
+    pub(crate) fn login_of(&self, client_id: &str, sessions: &Sessions) -> Option<Login> {
+        let slot = sessions.of_client(client_id).and_then(|session| sessions.get(session));
         slot.map(|slot| Login::of(slot, None)).or_else(|| {
-            let mut ended = self.diagnostics.ended_logins.0.iter().rev();
+            let mut ended = self.ended_logins.0.iter().rev();
             ended.find(|login| login.identity.client_id == client_id).cloned()
         })
     }
 
-    pub(crate) fn note_login_ended(&mut self, slot: &SessionSlot) {
-        let login = Login::of(slot, Some(self.wall_now().wall_ms));
-        let ended = &mut self.diagnostics.ended_logins.0;
+    pub(crate) fn note_login_ended(&mut self, slot: &SessionSlot, clocks: &Clocks, now: Now) {
+        let login = Login::of(slot, Some(clocks.wall_now(now).wall_ms));
+        let ended = &mut self.ended_logins.0;
         if ended.len() == ENDED_LOGINS_MAX {
             ended.pop_front();
         }

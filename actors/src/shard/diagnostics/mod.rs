@@ -9,6 +9,7 @@ pub(crate) mod interest;
 pub(crate) mod latency;
 pub(crate) mod logins;
 mod modes;
+mod queries;
 pub(crate) mod queues;
 pub(crate) mod refusals;
 pub(crate) mod retained;
@@ -23,7 +24,7 @@ pub(crate) mod why;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use outpost_flow::log_limit::{LimitNotices, LogLimiter};
+use outpost_flow::log_limit::LogLimiter;
 use outpost_flow::shedding::Steps;
 use outpost_model::{Message, TopicFilter};
 use outpost_telemetry::{Recorder, Sampler};
@@ -42,7 +43,6 @@ pub(crate) struct Diagnostics {
     refusals: Refusals,
     ended_logins: logins::EndedLogins,
     incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
-    limit_notices: LimitNotices,
     traces: Traces,
     connection_watch: Option<tokio::sync::mpsc::Sender<connection_watch::ConnectionChange>>,
 }
@@ -57,7 +57,6 @@ impl Diagnostics {
             refusals: Refusals::default(),
             ended_logins: logins::EndedLogins::default(),
             incident_lines: BTreeMap::new(),
-            limit_notices: LimitNotices::default(),
             traces: Traces::default(),
             connection_watch: None,
         }

@@ -7,10 +7,9 @@ use outpost_mqtt::window::{Delivery, HOT_MAX, Outbound};
 use outpost_store::Space;
 
 use crate::ledger::DropReason;
-use crate::shard::clocks::Clocks;
 use crate::shard::durability::after_sync::{AckTo, AfterSync};
 use crate::shard::session::queue::{ReadFailure, queue_key, seq_of};
-use crate::shard::{Event, LogLevel, Shard};
+use crate::shard::{Clocks, Event, Events, LogLevel, Shard, ShardJournal};
 
 /// Messages in one page of a queue.
 pub const QUEUE_PAGE_MAX: usize = 256;
@@ -70,6 +69,35 @@ pub struct Drained {
     pub again_upto: Option<u64>,
 }
 
+impl ShardJournal {
+    /// Synced rows of deliveries with sequence numbers from `from` up to but not including `end`, in order. `None`: the disk does
+    /// not answer.
+    pub(crate) fn cold_rows(
+        &self,
+        number: u64,
+        from: u64,
+        end: u64,
+        limit: usize,
+        events: &mut Events,
+    ) -> Option<Vec<(u64, Bytes)>> {
+        if from >= end {
+            return Some(Vec::new());
+        }
+        let prefix = queue_key(number, 0)[..9].to_vec();
+        let start = queue_key(number, from);
+        match self.store().scan(Space::Queues, &prefix, &start, limit) {
+            Ok(rows) => {
+                let rows = rows.into_iter().filter_map(|(key, row)| Some((seq_of(&key)?, row)));
+                Some(rows.filter(|(seq, _)| *seq < end).collect())
+            }
+            Err(error) => {
+                events.log(LogLevel::Warn, format!("a queue cannot be looked at: {error}"));
+                None
+            }
+        }
+    }
+}
+
 impl Shard {
     pub fn queue(&self, client_id: &str) -> Option<QueueInfo> {
         let slot = self.sessions.get(self.sessions.of_client(client_id)?)?;
@@ -104,12 +132,17 @@ impl Shard {
         }
         let from = cold.start.max(after + 1);
         // A disk that does not answer ends the page.
-        let rows = self.cold_rows(number, from, cold.end, QUEUE_PAGE_MAX + 1).unwrap_or_default();
+        let rows = self
+            .journal
+            .cold_rows(number, from, cold.end, QUEUE_PAGE_MAX + 1, &mut self.events)
+            .unwrap_or_default();
         for (seq, row) in rows {
             if page.is_full() {
                 return Some(page.finish());
             }
-            if let Ok((delivery, _)) = self.read_delivery(seq, &row) {
+            if let Ok((delivery, _)) =
+                self.clocks.read_delivery(seq, &row, &self.journal, &mut self.events)
+            {
                 page.push(&delivery, "on_disk", &self.clocks, now);
             }
         }
@@ -136,14 +169,20 @@ impl Shard {
         let mut again = more_in_memory;
         if !more_in_memory && cold.start < upto.min(cold.end) {
             let end = upto.min(cold.end);
-            let found = self.cold_rows(number, cold.start, end, DRAIN_AT_ONCE_MAX);
+            let found = self.journal.cold_rows(
+                number,
+                cold.start,
+                end,
+                DRAIN_AT_ONCE_MAX,
+                &mut self.events,
+            );
             let readable = self.journal.is_readable() && found.is_some();
             let rows = found.unwrap_or_default();
             let all = readable && rows.len() < DRAIN_AT_ONCE_MAX;
             let next = rows.last().map_or(cold.start, |(seq, _)| seq + 1);
             let mut next = if all { end } else { next };
             for (seq, row) in rows {
-                match self.read_delivery(seq, &row) {
+                match self.clocks.read_delivery(seq, &row, &self.journal, &mut self.events) {
                     Ok((delivery, _)) => gone.push(delivery),
                     Err(ReadFailure::Damaged(message, cost_bytes)) => {
                         self.ledger.drop(DropReason::Damaged, 1);
@@ -200,32 +239,6 @@ impl Shard {
             self.events.push_back(Event::Published(job, ReasonCode::ServerUnavailable));
         } else {
             self.journal.hold(AfterSync::Settle(AckTo::Node(job), ReasonCode::Success));
-        }
-    }
-
-    /// Synced rows of deliveries with sequence numbers from `from` up to but not including `end`, in order. `None`: the disk does
-    /// not answer.
-    pub(crate) fn cold_rows(
-        &mut self,
-        number: u64,
-        from: u64,
-        end: u64,
-        limit: usize,
-    ) -> Option<Vec<(u64, Bytes)>> {
-        if from >= end {
-            return Some(Vec::new());
-        }
-        let prefix = queue_key(number, 0)[..9].to_vec();
-        let start = queue_key(number, from);
-        match self.journal.store().scan(Space::Queues, &prefix, &start, limit) {
-            Ok(rows) => {
-                let rows = rows.into_iter().filter_map(|(key, row)| Some((seq_of(&key)?, row)));
-                Some(rows.filter(|(seq, _)| *seq < end).collect())
-            }
-            Err(error) => {
-                self.log(LogLevel::Warn, format!("a queue cannot be looked at: {error}"));
-                None
-            }
         }
     }
 }

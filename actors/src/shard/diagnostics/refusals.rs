@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use bytestring::ByteString;
+use outpost_model::Now;
 use outpost_model::{Message, TopicFilter};
 use outpost_mqtt::packet::{Publish, ReasonCode};
 use outpost_telemetry::{Step, Subject};
@@ -17,7 +18,7 @@ use crate::reserved::refusal;
 use crate::shard::diagnostics::incident::{Incident, IncidentKind, canonical};
 use crate::shard::feed::Fate;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Clocks, Diagnostics, Events, LogLevel, Sessions, Shard};
 
 /// Refusals kept in memory of each sort; a new one replaces the oldest. Lower: a storm hides earlier ones; higher: memory and
 /// longer answers.
@@ -186,95 +187,27 @@ impl SessionDrops {
     }
 }
 
-impl Shard {
-    fn note(
-        &mut self,
-        kind: RefusalKind,
-        (client_id, topic): (ByteString, &str),
-        reason: Cow<'static, str>,
-        detail: Cow<'static, str>,
-        count: u64,
-    ) {
-        let wall_ms = self.wall_now().wall_ms;
-        let slot =
-            self.sessions.of_client(&client_id).and_then(|session| self.sessions.get(session));
-        let user = slot.and_then(|slot| slot.user.as_deref()).map(cut).unwrap_or_default();
-        let address =
-            slot.and_then(|slot| self.connection(slot.conn?)).map(|c| canonical(c.remote()));
-        let client_id = if client_id.len() > TEXT_BYTES_MAX { cut(&client_id) } else { client_id };
-        // Copied: the topic must not keep the buffer of its packet in memory.
-        let topic = cut(topic);
-        self.keep_refusal(Refusal {
-            wall_ms,
-            kind,
-            client_id,
-            user,
-            address,
-            topic,
-            reason,
-            detail,
-            count,
-        });
-    }
-
-    fn keep_refusal(&mut self, refusal: Refusal) {
-        if self.diagnostics.is_tracing() {
-            self.trace_refusal(&refusal);
+impl Diagnostics {
+    fn keep_refusal(&mut self, refusal: Refusal, clocks: &Clocks, events: &mut Events, now: Now) {
+        if self.is_tracing() {
+            self.trace_refusal(&refusal, clocks, events, now);
         }
-        self.diagnostics.refusals.note(refusal);
-    }
-
-    fn client_id_of(&self, session: u32) -> ByteString {
-        self.sessions.get(session).map(SessionSlot::client_id).unwrap_or_default()
-    }
-
-    /// Drops a delivery to a session that the ledger already counts as owed.
-    pub(crate) fn drop_message(&mut self, session: u32, why: DropReason, message: &Message) {
-        self.note_fate(Fate::Dropped(why), session, message, message.qos);
-        self.count_drop(session, why, Subject::of(message));
-    }
-
-    /// Like [`Shard::drop_message`], for a message that may be on disk only.
-    pub(crate) fn drop_for(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
-        self.note_lost(session, why, &subject);
-        self.count_drop(session, why, subject);
-    }
-
-    fn count_drop(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
-        self.ledger.drop(why, 1);
-        self.note_drop(session, why, 1, subject.topic);
-        self.span_dropped(Step::Deliver(Some(session)), subject, why);
-    }
-
-    /// Notes dropped deliveries that the ledger already counts as dropped.
-    pub(crate) fn note_drop(&mut self, session: u32, why: DropReason, count: u64, topic: &str) {
-        let wall_ms = self.wall_now().wall_ms;
-        let Some(slot) = self.sessions.get_mut(session) else { return };
-        let drops = slot.drops_mut();
-        if let Some(count) = drops.count(why, count, wall_ms) {
-            let subject = (slot.client_id(), topic);
-            self.note(RefusalKind::Dropped, subject, why.name().into(), "".into(), count);
-            if why == DropReason::SlowClient {
-                let effect = "it reads too slowly and loses QoS 0 messages";
-                self.log_limit("limits.write_buffer_bytes_max", Some(session), effect);
-            }
-        }
-    }
-
-    /// Notes the queue of an ended session.
-    pub(crate) fn note_session_ended(&mut self, slot: &SessionSlot) {
-        let (why, count) = (DropReason::SessionEnded.name().into(), u64::from(slot.queued));
-        let subject = (slot.client_id(), "");
-        self.note(RefusalKind::Dropped, subject, why, "what was queued for it".into(), count);
+        self.refusals.note(refusal);
     }
 
     /// Notes a refused connection. [`Shard::note_disconnected`] notes closed ones.
-    pub(super) fn note_incident(&mut self, incident: &Incident) {
+    pub(super) fn note_incident(
+        &mut self,
+        incident: &Incident,
+        clocks: &Clocks,
+        events: &mut Events,
+        now: Now,
+    ) {
         use IncidentKind::{CertificateExpired, ConnectionRefused, HandshakeFailed, LoginRefused};
         let limit = incident.limit.map(|key| format!(" ({key})")).unwrap_or_default();
         if matches!(incident.kind, IncidentKind::ConnectionClosed | IncidentKind::TakenOver) {
             let detail = format!("{}{limit}", incident.detail);
-            self.diagnostics.refusals.closing = Some((incident.client_id.clone(), detail));
+            self.refusals.closing = Some((incident.client_id.clone(), detail));
         }
         if !matches!(
             incident.kind,
@@ -287,17 +220,107 @@ impl Shard {
             return;
         }
         let from = incident.address.map(|address| format!("from {address}: ")).unwrap_or_default();
-        self.keep_refusal(Refusal {
-            wall_ms: self.wall_now().wall_ms,
-            kind: RefusalKind::ConnectRefused,
-            client_id: incident.client_id.clone(),
-            user: incident.user.clone(),
-            address: incident.address,
-            topic: ByteString::new(),
-            reason: incident.reason.clone(),
-            detail: format!("{from}{}{limit}", incident.detail).into(),
-            count: 1,
-        });
+        self.keep_refusal(
+            Refusal {
+                wall_ms: clocks.wall_now(now).wall_ms,
+                kind: RefusalKind::ConnectRefused,
+                client_id: incident.client_id.clone(),
+                user: incident.user.clone(),
+                address: incident.address,
+                topic: ByteString::new(),
+                reason: incident.reason.clone(),
+                detail: format!("{from}{}{limit}", incident.detail).into(),
+                count: 1,
+            },
+            clocks,
+            events,
+            now,
+        );
+    }
+}
+
+impl Sessions {
+    fn client_id_of(&self, session: u32) -> ByteString {
+        self.get(session).map(SessionSlot::client_id).unwrap_or_default()
+    }
+}
+
+impl Shard {
+    fn note(
+        &mut self,
+        kind: RefusalKind,
+        (client_id, topic): (ByteString, &str),
+        reason: Cow<'static, str>,
+        detail: Cow<'static, str>,
+        count: u64,
+    ) {
+        let wall_ms = self.clocks.wall_now(self.now).wall_ms;
+        let slot =
+            self.sessions.of_client(&client_id).and_then(|session| self.sessions.get(session));
+        let user = slot.and_then(|slot| slot.user.as_deref()).map(cut).unwrap_or_default();
+        let address =
+            slot.and_then(|slot| self.connections.get(slot.conn?)).map(|c| canonical(c.remote()));
+        let client_id = if client_id.len() > TEXT_BYTES_MAX { cut(&client_id) } else { client_id };
+        // Copied: the topic must not keep the buffer of its packet in memory.
+        let topic = cut(topic);
+        self.diagnostics.keep_refusal(
+            Refusal { wall_ms, kind, client_id, user, address, topic, reason, detail, count },
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
+    }
+
+    /// Drops a delivery to a session that the ledger already counts as owed.
+    pub(crate) fn drop_message(&mut self, session: u32, why: DropReason, message: &Message) {
+        self.feeds.note_fate(
+            Fate::Dropped(why),
+            session,
+            message,
+            message.qos,
+            &self.sessions,
+            &self.connections,
+        );
+        self.count_drop(session, why, Subject::of(message));
+    }
+
+    /// Like [`Shard::drop_message`], for a message that may be on disk only.
+    pub(crate) fn drop_for(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
+        self.feeds.note_lost(session, why, &subject, &self.sessions, &self.connections);
+        self.count_drop(session, why, subject);
+    }
+
+    fn count_drop(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
+        self.ledger.drop(why, 1);
+        self.note_drop(session, why, 1, subject.topic);
+        self.span_dropped(Step::Deliver(Some(session)), subject, why);
+    }
+
+    /// Notes dropped deliveries that the ledger already counts as dropped.
+    pub(crate) fn note_drop(&mut self, session: u32, why: DropReason, count: u64, topic: &str) {
+        let wall_ms = self.clocks.wall_now(self.now).wall_ms;
+        let Some(slot) = self.sessions.get_mut(session) else { return };
+        let drops = slot.drops_mut();
+        if let Some(count) = drops.count(why, count, wall_ms) {
+            let subject = (slot.client_id(), topic);
+            self.note(RefusalKind::Dropped, subject, why.name().into(), "".into(), count);
+            if why == DropReason::SlowClient {
+                let effect = "it reads too slowly and loses QoS 0 messages";
+                self.events.log_limit(
+                    "limits.write_buffer_bytes_max",
+                    self.sessions.client_id(session),
+                    effect,
+                    self.now,
+                );
+            }
+        }
+    }
+
+    /// Notes the queue of an ended session.
+    pub(crate) fn note_session_ended(&mut self, slot: &SessionSlot) {
+        let (why, count) = (DropReason::SessionEnded.name().into(), u64::from(slot.queued));
+        let subject = (slot.client_id(), "");
+        self.note(RefusalKind::Dropped, subject, why, "what was queued for it".into(), count);
     }
 
     pub(crate) fn note_disconnected(
@@ -306,9 +329,9 @@ impl Shard {
         reason: Cow<'static, str>,
         detail: &'static str,
     ) {
-        self.expect_disconnect(&reason);
+        self.feeds.expect_disconnect(&reason);
         self.signs.expect_parting(&reason);
-        let subject = (self.client_id_of(session), "");
+        let subject = (self.sessions.client_id_of(session), "");
         let closing = self.diagnostics.refusals.closing.take().filter(|(id, _)| *id == subject.0);
         let detail = closing.map_or(detail.into(), |(_, detail)| detail.into());
         self.note(RefusalKind::Disconnected, subject, reason, detail, 1);
@@ -322,7 +345,7 @@ impl Shard {
     ) {
         self.span_refused(Some(session), publish, reason);
         let topic = &*publish.topic;
-        let subject = (self.client_id_of(session), topic);
+        let subject = (self.sessions.client_id_of(session), topic);
         let detail = self.refusal_detail(session, Action::Publish, topic, reason);
         self.log_refused("a PUBLISH to", &subject, reason, &detail);
         self.note(RefusalKind::PublishRefused, subject, name(reason), detail.into(), 1);
@@ -335,7 +358,7 @@ impl Shard {
         reason: ReasonCode,
     ) {
         self.ledger.refused_subscriptions += 1;
-        let subject = (self.client_id_of(session), filter);
+        let subject = (self.sessions.client_id_of(session), filter);
         let pattern = TopicFilter::pattern_of(filter);
         // A shared subscription needs the right to receive its whole filter.
         let action = if pattern == filter { Action::Subscribe } else { Action::Receive };
@@ -359,11 +382,11 @@ impl Shard {
         let slot = self.sessions.get(session).filter(|_| reason == ReasonCode::NotAuthorized);
         if slot.is_some()
             && action == Action::Publish
-            && let Some(why) = self.owner_refusal_for(session, topic)
+            && let Some(why) = self.sessions.owner_refusal_for(session, topic, &self.config)
         {
             return why.to_owned();
         }
-        if let Some(why) = slot.and_then(|_| self.service_refusal(session)) {
+        if let Some(why) = slot.and_then(|_| self.access.service_refusal(session)) {
             return why.to_owned();
         }
         let verdict = slot.map(|slot| self.gate.explain(&slot.identity(), action, topic));
@@ -389,11 +412,11 @@ impl Shard {
         let text = format!(
             "refused {what} {topic:?} of client {client_id:?}: {reason:?}{detail}{user} ({others} more refused since this was last said)"
         );
-        self.log(LogLevel::Info, text);
+        self.events.log(LogLevel::Info, text);
     }
 
     pub(crate) fn note_revoked(&mut self, session: u32, filter: &str, detail: String) {
-        let subject = (self.client_id_of(session), filter);
+        let subject = (self.sessions.client_id_of(session), filter);
         let why = name(ReasonCode::NotAuthorized);
         self.note(RefusalKind::SubscriptionRevoked, subject, why, detail.into(), 1);
     }

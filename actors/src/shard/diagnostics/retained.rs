@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use outpost_model::{Message, Now, TopicFilter};
 
-use crate::shard::Shard;
+use crate::shard::Retained;
 
 /// Retained messages in one page.
 pub const RETAINED_PAGE_MAX: usize = 1_000;
@@ -35,28 +35,28 @@ pub struct RetainedPage {
     pub next: Option<String>,
 }
 
-impl Shard {
+impl Retained {
     /// At most `limit` retained messages whose topic matches and comes after `after`, and the next `after`.
-    pub fn retained_matching(
+    pub(crate) fn retained_matching(
         &self,
         filter: &TopicFilter,
         after: &str,
         limit: usize,
     ) -> (Vec<Arc<Message>>, Option<String>) {
-        self.retained.matching(filter, after, limit)
+        self.matching(filter, after, limit)
     }
 
-    pub fn retained_info(&self, topic: &str, now: Now) -> Option<RetainedInfo> {
-        self.retained.get(topic).map(|message| info(message, now))
+    pub(crate) fn retained_info(&self, topic: &str, now: Now) -> Option<RetainedInfo> {
+        self.get(topic).map(|message| info(message, now))
     }
 
     /// The message retained on a topic, with its payload, unless expired.
-    pub fn retained_message(&self, topic: &str, now: Now) -> Option<Message> {
-        let message = self.retained.get(topic)?;
+    pub(crate) fn retained_message(&self, topic: &str, now: Now) -> Option<Message> {
+        let message = self.get(topic)?;
         (message.expiry_left_s(now.wall_ms) != Some(0)).then(|| message.clone())
     }
 
-    pub fn retained_page(
+    pub(crate) fn retained_page(
         &self,
         filter: &TopicFilter,
         after: &str,
@@ -66,7 +66,7 @@ impl Shard {
         let mut page = RetainedPage { retained: Vec::new(), next: None };
         let (mut looked, mut last) = (0, None);
         let limit = limit.min(RETAINED_PAGE_MAX);
-        for (topic, message) in self.retained.after(after) {
+        for (topic, message) in self.after(after) {
             if page.retained.len() >= limit || looked >= RETAINED_SCANNED_MAX {
                 page.next = last;
                 return page;

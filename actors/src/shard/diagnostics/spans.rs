@@ -1,16 +1,18 @@
 //! Records the steps of sampled, refused and dropped messages. A message without properties costs one comparison a step.
 
+use outpost_model::Now;
 use outpost_model::{Message, MessageId, TopicFilter};
 use outpost_mqtt::packet::{Publish, ReasonCode};
 use outpost_telemetry::context::is_sampled;
 use outpost_telemetry::{Ending, Outcome, Recorder, Span, Step, Subject};
 
 use crate::ledger::DropReason;
+use crate::ledger::Ledger;
 use crate::ports::Action;
-use crate::shard::Shard;
 use crate::shard::diagnostics::refusals::name;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
+use crate::shard::{Clocks, Diagnostics, Shard, ShardConfig};
 
 /// An older message has waited in a queue, or is a retained one for a new subscription.
 const FRESH_MS: u64 = 1_000;
@@ -23,6 +25,51 @@ pub struct SpanConfig {
     pub is_exporting: bool,
     /// The driver's clock, microseconds since 1970. No decision depends on it. `None`: the time of the turn.
     pub clock_us: Option<fn() -> u64>,
+}
+
+impl Diagnostics {
+    pub(crate) fn configure_spans(&mut self, ledger: &Ledger, config: &ShardConfig) {
+        self.sampler.set_ratio(config.spans.sample_one_in, ledger.accepted);
+        self.recorder.set_exporting(config.spans.is_exporting);
+    }
+
+    pub(crate) fn is_sample_due(&self, ledger: &Ledger) -> bool {
+        self.sampler.is_due(ledger.accepted)
+    }
+
+    pub(crate) fn messages_until_sample(&self, ledger: &Ledger) -> usize {
+        self.sampler.unsampled(ledger.accepted)
+    }
+
+    /// A refused client cannot lift the bound by marking its messages.
+    fn admit_failure(&mut self, subject: Subject<'_>, outcome: Outcome, now: Now) -> bool {
+        if outcome == Outcome::Dropped && is_sampled(subject.properties) {
+            self.recorder.admit(now.mono_ms)
+        } else {
+            self.recorder.admit_failure(outcome, now.mono_ms)
+        }
+    }
+
+    #[cold]
+    fn end_pending(
+        &mut self,
+        step: Step,
+        id: MessageId,
+        ending: Ending,
+        clocks: &Clocks,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        let now_us = clocks.span_time_us(config, now);
+        self.recorder.end(step, id, ending, now_us);
+    }
+}
+
+impl Clocks {
+    fn span_time_us(&self, config: &ShardConfig, now: Now) -> u64 {
+        let of_turn = || self.wall_now(now).wall_ms.saturating_mul(1_000);
+        config.spans.clock_us.map_or_else(of_turn, |clock| clock())
+    }
 }
 
 impl Shard {
@@ -40,22 +87,9 @@ impl Shard {
         self.diagnostics.sampler.watch(now_ms)
     }
 
-    pub(crate) fn configure_spans(&mut self) {
-        self.diagnostics.sampler.set_ratio(self.config.spans.sample_one_in, self.ledger.accepted);
-        self.diagnostics.recorder.set_exporting(self.config.spans.is_exporting);
-    }
-
-    pub(crate) fn is_sample_due(&self) -> bool {
-        self.diagnostics.sampler.is_due(self.ledger.accepted)
-    }
-
-    pub(crate) fn messages_until_sample(&self) -> usize {
-        self.diagnostics.sampler.unsampled(self.ledger.accepted)
-    }
-
     /// Samples a new message of this node, and begins its `accept`.
     pub(crate) fn span_accept(&mut self, message: &mut Message, from: Option<u32>) {
-        if self.is_sample_due() {
+        if self.diagnostics.is_sample_due(&self.ledger) {
             self.diagnostics.sampler.mark(message, self.ledger.accepted, self.now.mono_ms);
         }
         if is_sampled(message.properties.as_deref()) {
@@ -79,7 +113,14 @@ impl Shard {
             self.journal.hold(AfterSync::Stored(id));
         } else {
             let reason = if has_receivers { "" } else { "NoMatchingSubscribers" };
-            self.end_pending(Step::Accept, id, Ending::new(Outcome::Ok, reason, ""));
+            self.diagnostics.end_pending(
+                Step::Accept,
+                id,
+                Ending::new(Outcome::Ok, reason, ""),
+                &self.clocks,
+                &self.config,
+                self.now,
+            );
         }
     }
 
@@ -110,14 +151,28 @@ impl Shard {
 
     pub(crate) fn span_end(&mut self, step: Step, id: MessageId) {
         if self.diagnostics.recorder.is_pending(step, id) {
-            self.end_pending(step, id, Ending::OK);
+            self.diagnostics.end_pending(
+                step,
+                id,
+                Ending::OK,
+                &self.clocks,
+                &self.config,
+                self.now,
+            );
         }
     }
 
     pub(crate) fn span_dropped(&mut self, step: Step, subject: Subject<'_>, why: DropReason) {
         if let Some(id) = subject.id.filter(|id| self.diagnostics.recorder.is_pending(step, *id)) {
-            self.end_pending(step, id, dropped(why));
-        } else if self.admit_failure(subject, Outcome::Dropped) {
+            self.diagnostics.end_pending(
+                step,
+                id,
+                dropped(why),
+                &self.clocks,
+                &self.config,
+                self.now,
+            );
+        } else if self.diagnostics.admit_failure(subject, Outcome::Dropped, self.now) {
             let span = self.new_span(step, subject, None);
             self.diagnostics.recorder.finish(span, dropped(why));
         }
@@ -128,7 +183,14 @@ impl Shard {
         let mut unsampled = count;
         while let Some(id) = self.diagnostics.recorder.first_pending(step) {
             let moved = Ending::new(Outcome::Ok, "session_moved", "");
-            self.end_pending(step, id, if count == 0 { moved } else { dropped(why) });
+            self.diagnostics.end_pending(
+                step,
+                id,
+                if count == 0 { moved } else { dropped(why) },
+                &self.clocks,
+                &self.config,
+                self.now,
+            );
             unsampled = unsampled.saturating_sub(1);
         }
         if unsampled > 0 {
@@ -157,22 +219,13 @@ impl Shard {
             properties: publish.properties.as_deref(),
         };
         if self.diagnostics.sampler.admit_watched(subject.topic, self.now.mono_ms)
-            || self.admit_failure(subject, Outcome::Refused)
+            || self.diagnostics.admit_failure(subject, Outcome::Refused, self.now)
         {
             let rule =
                 from.map(|from| self.refusal_detail(from, Action::Publish, subject.topic, reason));
             let ending = Ending::refused(name(reason), &rule.unwrap_or_default());
             let span = self.new_span(Step::Accept, subject, from);
             self.diagnostics.recorder.finish(span, ending);
-        }
-    }
-
-    /// A refused client cannot lift the bound by marking its messages.
-    fn admit_failure(&mut self, subject: Subject<'_>, outcome: Outcome) -> bool {
-        if outcome == Outcome::Dropped && is_sampled(subject.properties) {
-            self.diagnostics.recorder.admit(self.now.mono_ms)
-        } else {
-            self.diagnostics.recorder.admit_failure(outcome, self.now.mono_ms)
         }
     }
 
@@ -187,12 +240,6 @@ impl Shard {
     }
 
     #[cold]
-    fn end_pending(&mut self, step: Step, id: MessageId, ending: Ending) {
-        let now_us = self.span_time_us();
-        self.diagnostics.recorder.end(step, id, ending, now_us);
-    }
-
-    #[cold]
     fn new_span(&mut self, step: Step, subject: Subject<'_>, from: Option<u32>) -> Span {
         let (node, random) = (self.config.node, self.diagnostics.sampler.random());
         let (session, peer) = match step {
@@ -202,14 +249,9 @@ impl Shard {
             Step::Forward(peer) => (None, Some(peer)),
         };
         let slot = session.and_then(|session| self.sessions.get(session));
-        let peer = peer.map(|peer| self.peer_name(peer)).unwrap_or_default();
-        Span::new(node, step, subject, self.span_time_us(), random)
+        let peer = peer.map(|peer| self.peers.peer_name(peer)).unwrap_or_default();
+        Span::new(node, step, subject, self.clocks.span_time_us(&self.config, self.now), random)
             .with_names(slot.map_or("", |slot| &slot.client_id), &peer)
-    }
-
-    fn span_time_us(&self) -> u64 {
-        let of_turn = || self.wall_now().wall_ms.saturating_mul(1_000);
-        self.config.spans.clock_us.map_or_else(of_turn, |clock| clock())
     }
 
     fn message_age_ms(&self, message: &Message) -> u64 {

@@ -5,11 +5,11 @@ use outpost_model::NodeId;
 
 use crate::cell::{CellId, MAILBOX_MAX};
 use crate::ledger::Ledger;
-use crate::shard::Shard;
 use crate::shard::cluster::peers::backlog::PeerBacklog;
 use crate::shard::cluster::peers::custody::CustodyStats;
 use crate::shard::connection::traffic::{ListenerStats, Totals};
 use crate::shard::scheduler::Cell;
+use crate::shard::{Scheduler, Sessions, Shard};
 
 /// An actor as `outpost actors` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,6 +140,26 @@ impl ShardStats {
     }
 }
 
+impl Sessions {
+    pub(super) fn is_hibernated(&self, id: CellId, scheduler: &Scheduler) -> bool {
+        let slot = scheduler.slot_of(id).and_then(|session| self.get(session));
+        slot.is_some_and(|slot| slot.conn.is_none())
+    }
+
+    fn detail(&self, id: CellId, scheduler: &Scheduler) -> String {
+        match scheduler.cell(id) {
+            Some(Cell::Session(session)) => {
+                self.get(session.slot).map_or_else(String::new, |slot| {
+                    format!("queued {}{}", slot.queued, if slot.full { ", full" } else { "" })
+                })
+            }
+            Some(Cell::Channel(channel)) => format!("published {}", channel.published),
+            Some(Cell::Subscriber(subscriber)) => format!("forwarded {}", subscriber.forwarded),
+            None => String::new(),
+        }
+    }
+}
+
 impl Shard {
     /// At most `limit` cells, failed ones first. `parent` is the id of the shard's own entry.
     pub fn actors(&self, parent: &str, limit: usize) -> Vec<ActorInfo> {
@@ -153,10 +173,10 @@ impl Shard {
     }
 
     pub(super) fn actor(&self, parent: &str, id: CellId) -> ActorInfo {
-        let (role, name) = self.name_of(id);
+        let (role, name) = self.scheduler.name_of(id, &self.sessions);
         let (health, restarts, waiting) = self.scheduler.inspect(id);
         let state = match health {
-            Health::Running if self.is_hibernated(id) => "hibernated",
+            Health::Running if self.sessions.is_hibernated(id, &self.scheduler) => "hibernated",
             Health::Running => "running",
             Health::Restarting { .. } => "restarting",
             Health::Quarantined { .. } => "quarantined",
@@ -172,7 +192,7 @@ impl Shard {
             mailbox_max: usize::from(MAILBOX_MAX),
             restarts,
             cause: self.scheduler.last_cause(id).map(ToOwned::to_owned),
-            detail: self.detail(id),
+            detail: self.sessions.detail(id, &self.scheduler),
         }
     }
 
@@ -186,24 +206,6 @@ impl Shard {
         }
     }
 
-    pub(super) fn is_hibernated(&self, id: CellId) -> bool {
-        let slot = self.scheduler.slot_of(id).and_then(|session| self.sessions.get(session));
-        slot.is_some_and(|slot| slot.conn.is_none())
-    }
-
-    fn detail(&self, id: CellId) -> String {
-        match self.scheduler.cell(id) {
-            Some(Cell::Session(session)) => {
-                self.sessions.get(session.slot).map_or_else(String::new, |slot| {
-                    format!("queued {}{}", slot.queued, if slot.full { ", full" } else { "" })
-                })
-            }
-            Some(Cell::Channel(channel)) => format!("published {}", channel.published),
-            Some(Cell::Subscriber(subscriber)) => format!("forwarded {}", subscriber.forwarded),
-            None => String::new(),
-        }
-    }
-
     pub fn stats(&self) -> ShardStats {
         let peers = self.peers.every().map(|(_, peer)| peer);
         ShardStats {
@@ -211,7 +213,7 @@ impl Shard {
             ack_latency: self.ack_latency.histogram.clone(),
             delivery_latency: self.delivery_latency.histogram.clone(),
             totals: self.connections.totals().clone(),
-            listeners: self.listener_stats(),
+            listeners: self.connections.listener_stats(),
             connections: self.connections.len(),
             sessions: self.sessions.len(),
             sessions_connected: self.sessions.iter().filter(|(_, s)| s.conn.is_some()).count(),
@@ -229,7 +231,7 @@ impl Shard {
             wills_skipped: self.presence.wills_skipped(),
             directory_tombstones: self.cluster_state.tombstones(),
             directory_refused: self.cluster_state.refused(),
-            rules_epochs: self.rules_epochs(),
+            rules_epochs: self.cluster_state.rules_epochs(),
             sessions_arrived: self.takeover.arrived(),
             moves_unordered: self.takeover.unordered(),
             sessions_left: self.takeover.left(),
@@ -254,7 +256,7 @@ impl Shard {
             outbox_marks: self.sessions.watermarks().outbox_marks,
             backlogs: self.backlogs(),
             interest: self.peers.interest_stats(),
-            custody: self.custody_stats(),
+            custody: self.peers.custody_stats(&self.takeover),
             leaves: self.peers.leaf_totals(),
             peer_events_in: peers.clone().map(|p| p.traffic().events_in).sum(),
             peer_duplicates_in: peers.clone().map(|p| p.traffic().duplicates_in).sum(),

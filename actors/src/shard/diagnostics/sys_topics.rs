@@ -9,15 +9,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_flow::LoadAverage;
+use outpost_model::Now;
 use outpost_model::{Message, QoS, TopicFilter};
 
 use crate::channel::Recipient;
+use crate::ledger::Ledger;
 #[cfg(debug_assertions)]
 use crate::shard::CHECKED_MAX;
-use crate::shard::Shard;
 use crate::shard::routing::deliver::Outgoing;
 #[cfg(debug_assertions)]
 use crate::shard::session::Sessions;
+use crate::shard::{
+    Connections, Diagnostics, MessageIds, Scheduler, Shard, ShardConfig, ShardJournal,
+};
 use crate::subscriber::{Grant, Offer};
 
 /// Prefix of all `$SYS` topics. Clients may not publish there.
@@ -27,7 +31,7 @@ const PREFIX: &str = "$SYS/";
 /// higher: new subscribers get older figures.
 const REFRESH_MS: u64 = 1_000;
 
-/// The counters with load averages, in the order of [`Shard::load_counters`].
+/// The counters with load averages, in the order of `Connections::load_counters`.
 const LOADS: [&str; 9] = [
     "messages/received",
     "messages/sent",
@@ -108,6 +112,82 @@ impl Sys {
     }
 }
 
+impl Diagnostics {
+    /// Counts a new (`more`) or removed subscription, if it is to `$SYS` topics.
+    pub(crate) fn count_sys_subscription(&mut self, pattern: &str, more: bool) {
+        if is_sys(pattern) {
+            self.sys.subscriptions = if more {
+                self.sys.subscriptions + 1
+            } else {
+                self.sys.subscriptions.saturating_sub(1)
+            };
+        }
+    }
+
+    pub(crate) fn restart_sys_timer(&mut self, config: &ShardConfig, now: Now) {
+        let (sys, interval_ms) = (&mut self.sys, config.sys_interval_ms);
+        sys.due_ms = (interval_ms > 0).then_some(now.mono_ms + interval_ms);
+        if interval_ms == 0 {
+            sys.values.clear();
+        }
+    }
+}
+
+impl Sessions {
+    fn session_sums(&self, scheduler: &Scheduler) -> SessionSums {
+        let mut sums = SessionSums::default();
+        for (_, slot) in self.iter() {
+            sums.queued += u64::from(slot.queued);
+            sums.queued_bytes += slot.queued_bytes;
+            sums.subscriptions += slot.subscriptions.len() as u64;
+            if slot.queued > 0
+                && let Some(session) = scheduler.session(slot.cell)
+            {
+                sums.in_flight += session.outbound.in_flight() as u64;
+            }
+        }
+        sums
+    }
+}
+
+impl Connections {
+    fn load_counters(&self, ledger: &Ledger) -> [u64; LOADS.len()] {
+        let totals = self.totals();
+        [
+            totals.packets_received,
+            totals.packets_sent,
+            ledger.dropped_all(),
+            totals.messages.received.iter().sum(),
+            totals.messages.sent.iter().sum(),
+            totals.bytes_received,
+            totals.bytes_sent,
+            ledger.connections,
+            totals.connects,
+        ]
+    }
+}
+
+impl MessageIds {
+    fn sys_message(
+        &mut self,
+        topic: &str,
+        payload: Bytes,
+        journal: &mut ShardJournal,
+        now: Now,
+    ) -> Arc<Message> {
+        Arc::new(Message {
+            id: self.next(journal),
+            topic: topic.into(),
+            payload,
+            qos: QoS::AtMostOnce,
+            retain: true,
+            properties: None,
+            accepted_wall_ms: now.wall_ms,
+            expiry_s: None,
+        })
+    }
+}
+
 impl Shard {
     /// Whether the driver should call [`Shard::set_memory`] before the next [`Shard::tick`].
     pub fn wants_memory(&self, now_ms: u64) -> bool {
@@ -118,17 +198,6 @@ impl Shard {
     /// Sets the resident memory of the process now and at most, bytes.
     pub fn set_memory(&mut self, current: u64, maximum: u64) {
         self.diagnostics.sys.memory = Some((current, maximum));
-    }
-
-    /// Counts a new (`more`) or removed subscription, if it is to `$SYS` topics.
-    pub(crate) fn count_sys_subscription(&mut self, pattern: &str, more: bool) {
-        if is_sys(pattern) {
-            self.diagnostics.sys.subscriptions = if more {
-                self.diagnostics.sys.subscriptions + 1
-            } else {
-                self.diagnostics.sys.subscriptions.saturating_sub(1)
-            };
-        }
     }
 
     /// Updates the figures for a new subscriber.
@@ -150,31 +219,11 @@ impl Shard {
                 continue;
             }
             let published = known.map(|value| value.published.clone());
-            let message = self.sys_message(&topic, text.into());
+            let message =
+                self.message_ids.sys_message(&topic, text.into(), &mut self.journal, self.now);
             // Subscribers get the first figure of a topic with their subscription.
             let published = published.unwrap_or_else(|| message.payload.clone());
             self.diagnostics.sys.values.insert(topic, Value { message, published });
-        }
-    }
-
-    fn sys_message(&mut self, topic: &str, payload: Bytes) -> Arc<Message> {
-        Arc::new(Message {
-            id: self.message_ids.next(&mut self.journal),
-            topic: topic.into(),
-            payload,
-            qos: QoS::AtMostOnce,
-            retain: true,
-            properties: None,
-            accepted_wall_ms: self.now.wall_ms,
-            expiry_s: None,
-        })
-    }
-
-    pub(crate) fn restart_sys_timer(&mut self) {
-        let (sys, interval_ms) = (&mut self.diagnostics.sys, self.config.sys_interval_ms);
-        sys.due_ms = (interval_ms > 0).then_some(self.now.mono_ms + interval_ms);
-        if interval_ms == 0 {
-            sys.values.clear();
         }
     }
 
@@ -186,7 +235,7 @@ impl Shard {
         }
         self.diagnostics.sys.due_ms = Some(now_ms + self.config.sys_interval_ms);
         let elapsed_ms = now_ms - std::mem::replace(&mut self.diagnostics.sys.looked_ms, now_ms);
-        let counters = self.load_counters();
+        let counters = self.connections.load_counters(&self.ledger);
         for (load, count) in self.diagnostics.sys.loads.iter_mut().zip(counters) {
             load.observe(count, elapsed_ms);
         }
@@ -227,7 +276,8 @@ impl Shard {
             return sys.values.clear(); // the next subscriber gets fresh values
         }
         let topic = node_topic(name);
-        let message = self.sys_message(&topic, state.into());
+        let message =
+            self.message_ids.sys_message(&topic, state.into(), &mut self.journal, self.now);
         let values = &mut self.diagnostics.sys.values;
         if state == "forgotten" {
             values.remove(&topic);
@@ -271,23 +321,9 @@ impl Shard {
         }
     }
 
-    fn load_counters(&self) -> [u64; LOADS.len()] {
-        let totals = self.connections.totals();
-        [
-            totals.packets_received,
-            totals.packets_sent,
-            self.ledger.dropped_all(),
-            totals.messages.received.iter().sum(),
-            totals.messages.sent.iter().sum(),
-            totals.bytes_received,
-            totals.bytes_sent,
-            self.ledger.connections,
-            totals.connects,
-        ]
-    }
-
     fn sys_values(&self) -> Vec<(String, String)> {
-        let (sessions, totals) = (self.session_sums(), self.connections.totals());
+        let (sessions, totals) =
+            (self.sessions.session_sums(&self.scheduler), self.connections.totals());
         let away = self.sessions.len().saturating_sub(totals.connected);
         let stored = sessions.queued + self.retained.len() as u64;
         let figures: [(&str, u64); 23] = [
@@ -312,7 +348,7 @@ impl Shard {
             ("bytes/received", totals.bytes_received),
             ("bytes/sent", totals.bytes_sent),
             ("subscriptions/count", sessions.subscriptions),
-            ("shared_subscriptions/count", self.shared_subscriptions()),
+            ("shared_subscriptions/count", self.router.shared_subscriptions()),
             ("retained messages/count", self.retained.len() as u64),
         ];
         let topic = |name: &str| format!("{PREFIX}broker/{name}");
@@ -322,8 +358,10 @@ impl Shard {
             (topic("uptime"), format!("{uptime_s} seconds")),
         ];
         values.extend(figures.iter().map(|(name, value)| (topic(name), value.to_string())));
-        values.extend(self.bridge_states());
-        values.extend(self.node_states().map(|(name, state)| (node_topic(&name), state.into())));
+        values.extend(self.bridges.bridge_states());
+        values.extend(
+            self.peers.node_states().map(|(name, state)| (node_topic(&name), state.into())),
+        );
         if let Some((current, maximum)) = self.diagnostics.sys.memory {
             values.push((topic("heap/current"), current.to_string()));
             values.push((topic("heap/maximum"), maximum.to_string()));
@@ -336,21 +374,6 @@ impl Shard {
             );
         }
         values
-    }
-
-    fn session_sums(&self) -> SessionSums {
-        let mut sums = SessionSums::default();
-        for (_, slot) in self.sessions.iter() {
-            sums.queued += u64::from(slot.queued);
-            sums.queued_bytes += slot.queued_bytes;
-            sums.subscriptions += slot.subscriptions.len() as u64;
-            if slot.queued > 0
-                && let Some(session) = self.scheduler.session(slot.cell)
-            {
-                sums.in_flight += session.outbound.in_flight() as u64;
-            }
-        }
-        sums
     }
 }
 

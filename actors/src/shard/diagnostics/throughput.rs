@@ -1,6 +1,6 @@
 //! The few figures that are sampled all the time. Reading them visits no session.
 
-use crate::shard::Shard;
+use crate::shard::{Connections, Peers};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Throughput {
@@ -15,16 +15,16 @@ pub struct Throughput {
     pub connections: usize,
 }
 
-impl Shard {
-    pub fn throughput(&self) -> Throughput {
-        let messages = &self.connections.totals().messages;
+impl Peers {
+    pub(crate) fn throughput(&self, connections: &Connections) -> Throughput {
+        let messages = &connections.totals().messages;
         Throughput {
             received: messages.received.iter().sum(),
             sent: messages.sent.iter().sum(),
-            bytes_sent: self.connections.totals().bytes_sent,
-            outbox: self.peers.with_our_interest().map(|(_, peer)| peer.owed()).sum::<usize>()
-                + self.peers.leaf_totals().messages as usize,
-            connections: self.connections.len(),
+            bytes_sent: connections.totals().bytes_sent,
+            outbox: self.with_our_interest().map(|(_, peer)| peer.owed()).sum::<usize>()
+                + self.leaf_totals().messages as usize,
+            connections: connections.len(),
         }
     }
 }

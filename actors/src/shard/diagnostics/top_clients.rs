@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::ledger::DropReason;
 use crate::ports::FEED_CLIENTS;
-use crate::shard::Shard;
 use crate::shard::diagnostics::clients::{CLIENTS_SCANNED_MAX, ClientFilter, ClientInfo};
 use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Connections, Diagnostics, Scheduler, Sessions};
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -60,16 +60,25 @@ pub struct TopClients {
     pub next: Option<usize>,
 }
 
-impl Shard {
-    pub fn top_clients(&self, filter: &ClientFilter, order: ClientOrder, now: Now) -> TopClients {
-        let refused = self.diagnostics.refusals.by_client();
-        let end = self.sessions.end() as usize;
+impl Diagnostics {
+    pub(crate) fn top_clients(
+        &self,
+        filter: &ClientFilter,
+        order: ClientOrder,
+        now: Now,
+        sessions: &Sessions,
+        connections: &Connections,
+        scheduler: &Scheduler,
+    ) -> TopClients {
+        let refused = self.refusals.by_client();
+        let end = sessions.end() as usize;
         let last = filter.after.saturating_add(CLIENTS_SCANNED_MAX).min(end);
-        let slots = (filter.after..last).filter_map(|index| self.sessions.get(index as u32));
-        let measures = |slot: &SessionSlot| self.measures(slot, &refused, now);
+        let slots = (filter.after..last).filter_map(|index| sessions.get(index as u32));
+        let measures = |slot: &SessionSlot| connections.measures(slot, &refused, now);
         // The queues of rules and sinks are no absent clients. A prefix such as `$feed/` still finds them.
         let is_listed = |id: &str| !id.starts_with(FEED_CLIENTS) || !filter.prefix.is_empty();
-        let fitting = slots.filter(|slot| self.fits(filter, slot) && is_listed(&slot.client_id));
+        let fitting =
+            slots.filter(|slot| connections.fits(filter, slot) && is_listed(&slot.client_id));
         let mut found: Vec<_> = fitting.map(|slot| (measures(slot).rank(order), slot)).collect();
         let matched = found.len();
         if matched > filter.limit {
@@ -77,10 +86,14 @@ impl Shard {
                 .select_nth_unstable_by_key(filter.limit, |&(rank, slot)| (rank, &*slot.client_id));
             found.truncate(filter.limit);
         }
-        let clients = found.iter().map(|(_, slot)| (measures(slot), self.client_info(slot, now)));
+        let clients = found
+            .iter()
+            .map(|(_, slot)| (measures(slot), scheduler.client_info(slot, now, connections)));
         TopClients { clients: clients.collect(), matched, next: (last < end).then_some(last) }
     }
+}
 
+impl Connections {
     fn measures(
         &self,
         slot: &SessionSlot,
@@ -95,7 +108,7 @@ impl Shard {
             refused: refused.get(&*slot.client_id).copied().unwrap_or(0),
             ..ClientMeasures::default()
         };
-        if let Some(connection) = slot.conn.and_then(|conn| self.connection(conn)) {
+        if let Some(connection) = slot.conn.and_then(|conn| self.get(conn)) {
             let traffic = connection.traffic();
             let seconds = now.mono_ms.saturating_sub(traffic.moments_ms().0) / 1_000;
             measures.bytes = traffic.bytes_received + traffic.bytes_sent;

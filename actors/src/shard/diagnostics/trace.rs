@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::reserved::is_control;
 use crate::shard::diagnostics::refusals::{Refusal, name};
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{Clocks, ConnId, Diagnostics, Event, Events, Sessions, Shard};
 
 /// Running traces. Higher: every packet is compared with each of them.
 pub const TRACES_MAX: usize = 8;
@@ -134,9 +134,9 @@ struct Fact<'a> {
     payload: Option<&'a Bytes>,
 }
 
-impl Shard {
+impl Diagnostics {
     /// `false` when [`TRACES_MAX`] run already.
-    pub fn trace_start(
+    pub(crate) fn trace_start(
         &mut self,
         id: u64,
         target: TraceTarget,
@@ -144,27 +144,20 @@ impl Shard {
         payload: bool,
         now: Now,
     ) -> bool {
-        if self.diagnostics.traces.all.len() >= TRACES_MAX {
+        if self.traces.all.len() >= TRACES_MAX {
             return false;
         }
         let until_ms = now.mono_ms + for_ms.min(TRACE_MS_MAX);
-        self.diagnostics.traces.all.push(Trace {
-            id,
-            target,
-            payload,
-            until_ms,
-            records: 0,
-            bytes: 0,
-        });
+        self.traces.all.push(Trace { id, target, payload, until_ms, records: 0, bytes: 0 });
         true
     }
 
     /// `false` when no trace of this number runs.
-    pub fn trace_stop(&mut self, id: u64) -> bool {
-        self.end_traces(|trace| trace.id == id)
+    pub(crate) fn trace_stop(&mut self, id: u64, events: &mut Events) -> bool {
+        self.end_traces(|trace| trace.id == id, events)
     }
 
-    pub fn trace_list(&self, now: Now) -> Vec<TraceInfo> {
+    pub(crate) fn trace_list(&self, now: Now) -> Vec<TraceInfo> {
         let info = |trace: &Trace| TraceInfo {
             id: trace.id,
             target: match &trace.target {
@@ -175,26 +168,121 @@ impl Shard {
             records: trace.records,
             payload: trace.payload,
         };
-        self.diagnostics.traces.all.iter().map(info).collect()
+        self.traces.all.iter().map(info).collect()
     }
 
-    pub(crate) fn trace_timeout(&mut self) {
-        let now_ms = self.now.mono_ms;
-        self.end_traces(|trace| trace.until_ms <= now_ms);
+    pub(crate) fn trace_timeout(&mut self, events: &mut Events, now: Now) {
+        let now_ms = now.mono_ms;
+        self.end_traces(|trace| trace.until_ms <= now_ms, events);
     }
 
-    fn end_traces(&mut self, ends: impl Fn(&Trace) -> bool) -> bool {
-        let before = self.diagnostics.traces.all.len();
-        for trace in self.diagnostics.traces.all.extract_if(.., |trace| ends(trace)) {
-            self.events.push_back(Event::TraceEnded(trace.id));
+    fn end_traces(&mut self, ends: impl Fn(&Trace) -> bool, events: &mut Events) -> bool {
+        let before = self.traces.all.len();
+        for trace in self.traces.all.extract_if(.., |trace| ends(trace)) {
+            events.push_back(Event::TraceEnded(trace.id));
         }
-        self.diagnostics.traces.all.len() < before
+        self.traces.all.len() < before
+    }
+
+    /// Records an accepted message of a client, a peer or the node itself.
+    #[cold]
+    pub(crate) fn trace_accepted(
+        &mut self,
+        from: Option<u32>,
+        message: &Message,
+        sessions: &Sessions,
+        clocks: &Clocks,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let client_id = from.and_then(|session| sessions.get(session));
+        let client_id = client_id.map(|slot| slot.client_id.clone()).unwrap_or_default();
+        self.trace(
+            &Fact {
+                what: "accepted",
+                client_id: &client_id,
+                topic: &message.topic,
+                qos: Some(message.qos),
+                retain: message.retain,
+                payload: Some(&message.payload),
+                ..Fact::default()
+            },
+            clocks,
+            events,
+            now,
+        );
+    }
+
+    #[cold]
+    pub(super) fn trace_refusal(
+        &mut self,
+        refusal: &Refusal,
+        clocks: &Clocks,
+        events: &mut Events,
+        now: Now,
+    ) {
+        self.trace(
+            &Fact {
+                what: refusal.kind.name(),
+                client_id: &refusal.client_id,
+                topic: &refusal.topic,
+                reason: match &*refusal.detail {
+                    "" => refusal.reason.to_string(),
+                    detail => format!("{}: {detail}", refusal.reason),
+                },
+                ..Fact::default()
+            },
+            clocks,
+            events,
+            now,
+        );
+    }
+
+    fn trace(&mut self, fact: &Fact<'_>, clocks: &Clocks, events: &mut Events, now: Now) {
+        let wall_ms = clocks.wall_now(now).wall_ms;
+        for trace in &mut self.traces.all {
+            let wanted = match &trace.target {
+                TraceTarget::Client(id) => id == fact.client_id,
+                TraceTarget::Topic(filter) => !fact.topic.is_empty() && filter.matches(fact.topic),
+            };
+            if !wanted {
+                continue;
+            }
+            let record = fact.record(wall_ms, trace.payload);
+            trace.records += 1;
+            trace.bytes += record.cost_bytes();
+            events.push_back(Event::Traced(trace.id, Box::new(record)));
+        }
+        self.end_traces(|t| t.records >= TRACE_RECORDS_MAX || t.bytes >= TRACE_BYTES_MAX, events);
+    }
+}
+
+impl Shard {
+    pub fn trace_list(&self, now: Now) -> Vec<TraceInfo> {
+        self.diagnostics.trace_list(now)
+    }
+
+    /// `false` when no trace of this number runs.
+    pub fn trace_stop(&mut self, id: u64) -> bool {
+        self.diagnostics.trace_stop(id, &mut self.events)
+    }
+
+    /// `false` when [`TRACES_MAX`] run already.
+    pub fn trace_start(
+        &mut self,
+        id: u64,
+        target: TraceTarget,
+        for_ms: u64,
+        payload: bool,
+        now: Now,
+    ) -> bool {
+        self.diagnostics.trace_start(id, target, for_ms, payload, now)
     }
 
     /// Records a packet from a client (`received`) or to a client (`sent`).
     #[cold]
     pub(crate) fn trace_packet(&mut self, conn: ConnId, what: &'static str, packet: &Packet) {
-        let Some(connection) = self.connection(conn) else { return };
+        let Some(connection) = self.connections.get(conn) else { return };
         let slot = connection.session().and_then(|id| self.sessions.get(id));
         let of_session = slot.map(crate::shard::session::slot::SessionSlot::client_id);
         let waiting = connection.pending_connect().map(|connect| connect.client_id.clone());
@@ -208,7 +296,7 @@ impl Shard {
         if fact.topic.is_empty() {
             fact.topic = &topics;
         }
-        self.trace(&fact);
+        self.diagnostics.trace(&fact, &self.clocks, &mut self.events, self.now);
     }
 
     #[cold]
@@ -221,66 +309,23 @@ impl Shard {
     ) {
         let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id.clone();
-        self.trace(&Fact {
-            what: "sent",
-            client_id: &client_id,
-            packet: "PUBLISH",
-            topic: &outgoing.message.topic,
-            qos: Some(outgoing.qos),
-            retain: outgoing.retain,
-            dup,
-            packet_id,
-            payload: Some(&outgoing.message.payload),
-            ..Fact::default()
-        });
-    }
-
-    /// Records an accepted message of a client, a peer or the node itself.
-    #[cold]
-    pub(crate) fn trace_accepted(&mut self, from: Option<u32>, message: &Message) {
-        let client_id = from.and_then(|session| self.sessions.get(session));
-        let client_id = client_id.map(|slot| slot.client_id.clone()).unwrap_or_default();
-        self.trace(&Fact {
-            what: "accepted",
-            client_id: &client_id,
-            topic: &message.topic,
-            qos: Some(message.qos),
-            retain: message.retain,
-            payload: Some(&message.payload),
-            ..Fact::default()
-        });
-    }
-
-    #[cold]
-    pub(super) fn trace_refusal(&mut self, refusal: &Refusal) {
-        self.trace(&Fact {
-            what: refusal.kind.name(),
-            client_id: &refusal.client_id,
-            topic: &refusal.topic,
-            reason: match &*refusal.detail {
-                "" => refusal.reason.to_string(),
-                detail => format!("{}: {detail}", refusal.reason),
+        self.diagnostics.trace(
+            &Fact {
+                what: "sent",
+                client_id: &client_id,
+                packet: "PUBLISH",
+                topic: &outgoing.message.topic,
+                qos: Some(outgoing.qos),
+                retain: outgoing.retain,
+                dup,
+                packet_id,
+                payload: Some(&outgoing.message.payload),
+                ..Fact::default()
             },
-            ..Fact::default()
-        });
-    }
-
-    fn trace(&mut self, fact: &Fact<'_>) {
-        let wall_ms = self.wall_now().wall_ms;
-        for trace in &mut self.diagnostics.traces.all {
-            let wanted = match &trace.target {
-                TraceTarget::Client(id) => id == fact.client_id,
-                TraceTarget::Topic(filter) => !fact.topic.is_empty() && filter.matches(fact.topic),
-            };
-            if !wanted {
-                continue;
-            }
-            let record = fact.record(wall_ms, trace.payload);
-            trace.records += 1;
-            trace.bytes += record.cost_bytes();
-            self.events.push_back(Event::Traced(trace.id, Box::new(record)));
-        }
-        self.end_traces(|t| t.records >= TRACE_RECORDS_MAX || t.bytes >= TRACE_BYTES_MAX);
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
     }
 }
 

@@ -60,13 +60,13 @@ impl Shard {
             Source::User(name) => slot.user.as_deref() == Some(name),
             Source::Address(ip) => slot
                 .conn
-                .and_then(|conn| self.connection(conn))
+                .and_then(|conn| self.connections.get(conn))
                 .is_some_and(|c| c.remote().ip().to_canonical() == ip),
         });
         let clients: Vec<_> = slots
             .by_ref()
             .take(RECEIVERS_SHOWN_MAX)
-            .map(|slot| self.client_info(slot, now))
+            .map(|slot| self.scheduler.client_info(slot, now, &self.connections))
             .collect();
         let recent = self.diagnostics.refusals.find(REFUSALS_SHOWN_MAX, |refusal| match source {
             // SDKs of AWS IoT append a query to the name.
@@ -88,7 +88,7 @@ impl Shard {
                 .into_iter()
                 .chain(shown.map(|recipient| self.receiver(recipient)))
                 .collect(),
-            retained: self.retained_info(topic, now),
+            retained: self.retained.retained_info(topic, now),
             recent: self.diagnostics.refusals.find(REFUSALS_SHOWN_MAX, |refusal| {
                 let filter = matches!(
                     refusal.kind,
@@ -107,7 +107,7 @@ impl Shard {
                     Some(slot) if slot.full && *qos as u8 > 0 => {
                         "its queue is full: it loses its oldest message, or what limits.queue_full says"
                     }
-                    Some(slot) if self.lacks_room(slot) && *qos as u8 > 0 => {
+                    Some(slot) if self.sessions.lacks_room(slot) && *qos as u8 > 0 => {
                         "queued; the longest queue of this node gives up messages (limits.node_queue_…)"
                     }
                     Some(slot) if slot.conn.is_some() => "delivered",
@@ -123,9 +123,9 @@ impl Shard {
             }
             Recipient::Group(group) => Receiver {
                 kind: "group",
-                name: self.group_name(*group),
+                name: self.router.group_name(*group),
                 qos: None,
-                fate: if self.is_group_full(*group) {
+                fate: if self.router.is_group_full(*group, &self.access, &self.sessions) {
                     "no member has room: one loses its oldest message"
                 } else {
                     "one member gets it"
@@ -143,7 +143,7 @@ impl Shard {
             },
             Recipient::Peer { peer, .. } if !self.peers.contains(*peer) => Receiver {
                 kind: "lost store",
-                name: self.former_name(*peer),
+                name: self.peers.former_name(*peer),
                 qos: None,
                 fate: "held until its clients subscribe again",
             },
@@ -151,7 +151,7 @@ impl Shard {
                 Receiver {
                     kind: "peer",
                     name: if self.peers.is_leaf(*peer) {
-                        self.peer_name(*peer)
+                        self.peers.peer_name(*peer)
                     } else {
                         peer.to_string()
                     },

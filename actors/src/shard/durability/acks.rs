@@ -8,7 +8,7 @@ use outpost_mqtt::packet::{ReasonCode, Version};
 use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::{AckTo, AfterSync};
 use crate::shard::routing::service::Service;
-use crate::shard::{Event, Shard};
+use crate::shard::{Event, Retained, Scheduler, Sessions, Shard, ShardJournal, Takeover};
 
 /// Publishes that are still to be acknowledged.
 #[derive(Default)]
@@ -69,29 +69,17 @@ impl Acks {
     }
 }
 
-impl Shard {
-    pub(crate) fn settle_acks(&mut self) {
-        let mut acks = std::mem::take(&mut self.acks.pending);
-        for (ack_to, id, mut reason) in acks.drain(..) {
-            if self.acks.crashed.contains(&id) {
-                reason = ReasonCode::UnspecifiedError;
-            }
-            if reason.is_error() {
-                self.forget_received(ack_to);
-            }
-            if self.must_wait(ack_to, id, reason) {
-                self.hold_ack(ack_to, reason);
-            } else {
-                self.settle_ack(ack_to, reason);
-            }
-        }
-        if self.acks.pending.is_empty() {
-            self.acks.pending = acks; // its memory is used again
-        }
-    }
-
-    pub(crate) fn must_wait(&self, ack_to: AckTo, id: MessageId, reason: ReasonCode) -> bool {
-        if self.has_held(ack_to) {
+impl Takeover {
+    pub(crate) fn must_wait(
+        &self,
+        ack_to: AckTo,
+        id: MessageId,
+        reason: ReasonCode,
+        retained: &Retained,
+        sessions: &Sessions,
+        journal: &ShardJournal,
+    ) -> bool {
+        if sessions.has_held(ack_to) {
             return true; // acknowledgements keep their order
         }
         if reason.is_error() {
@@ -100,39 +88,77 @@ impl Shard {
         // The QoS 2 packet id of a durable session is written to disk.
         let is_written = match ack_to {
             AckTo::Client { session, qos: QoS::ExactlyOnce, .. } => {
-                self.sessions.get(session).is_some_and(|s| s.durable)
+                sessions.get(session).is_some_and(|s| s.durable)
             }
             _ => false,
         };
-        is_written
-            || self.journal.is_needed(id)
-            || self.retained.was_written(id)
-            || self.takeover.was_forwarded(id)
+        is_written || journal.is_needed(id) || retained.was_written(id) || self.was_forwarded(id)
     }
+}
 
+impl Sessions {
     pub(crate) fn has_held(&self, ack_to: AckTo) -> bool {
         let AckTo::Client { session, number, .. } = ack_to else { return false };
-        let slot = self.sessions.get(session);
+        let slot = self.get(session);
         slot.is_some_and(|s| s.number == number && s.held > 0)
     }
 
-    pub(crate) fn hold_ack(&mut self, ack_to: AckTo, reason: ReasonCode) {
+    pub(crate) fn hold_ack(
+        &mut self,
+        ack_to: AckTo,
+        reason: ReasonCode,
+        journal: &mut ShardJournal,
+    ) {
         if let AckTo::Client { session, number, .. } = ack_to
-            && let Some(slot) = self.sessions.get_mut(session)
+            && let Some(slot) = self.get_mut(session)
             && slot.number == number
         {
             slot.held += 1;
         }
-        self.journal.hold(AfterSync::Settle(ack_to, reason));
+        journal.hold(AfterSync::Settle(ack_to, reason));
     }
 
     /// Deletes the QoS 2 packet id of a refused message, in the batch that would have stored the id. Otherwise a copy
     /// sent later would be acknowledged as if the message were safe.
-    pub(crate) fn forget_received(&mut self, ack_to: AckTo) {
+    pub(crate) fn forget_received(
+        &mut self,
+        ack_to: AckTo,
+        scheduler: &Scheduler,
+        journal: &mut ShardJournal,
+    ) {
         if let AckTo::Client { session, number, id, qos: QoS::ExactlyOnce, .. } = ack_to
             && self.slot_of(session, number).is_some()
         {
-            self.write_received(session, id, false);
+            self.write_received(session, id, false, scheduler, journal);
+        }
+    }
+}
+
+impl Shard {
+    pub(crate) fn settle_acks(&mut self) {
+        let mut acks = std::mem::take(&mut self.acks.pending);
+        for (ack_to, id, mut reason) in acks.drain(..) {
+            if self.acks.crashed.contains(&id) {
+                reason = ReasonCode::UnspecifiedError;
+            }
+            if reason.is_error() {
+                self.sessions.forget_received(ack_to, &self.scheduler, &mut self.journal);
+            }
+            if self.takeover.must_wait(
+                ack_to,
+                id,
+                reason,
+                &self.retained,
+                &self.sessions,
+                &self.journal,
+            ) {
+                self.sessions.hold_ack(ack_to, reason, &mut self.journal);
+            } else {
+                self.settle_ack(ack_to, reason);
+            }
+        }
+        if self.acks.pending.is_empty() {
+            self.acks.pending = acks; // its memory is used again
         }
     }
 
@@ -145,9 +171,9 @@ impl Shard {
                     return;
                 };
                 let (cell, same_link) = (slot.cell, slot.conn == Some(conn));
-                let is_v5 = self.connection(conn).is_some_and(|c| c.version() == Version::V5);
+                let is_v5 = self.connections.get(conn).is_some_and(|c| c.version() == Version::V5);
                 if reason.is_error() {
-                    self.forget_received(ack_to);
+                    self.sessions.forget_received(ack_to, &self.scheduler, &mut self.journal);
                 } else {
                     self.ack_latency.record(self.now.mono_ms.saturating_sub(received_ms));
                 }

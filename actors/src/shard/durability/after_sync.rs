@@ -10,7 +10,7 @@ use outpost_mqtt::window::SentMark;
 
 use crate::session::SessionMsg;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Sessions, Shard};
 
 /// Work held in the journal.
 #[derive(Debug)]
@@ -157,6 +157,18 @@ pub(crate) enum AckTo {
     Node(u64),
 }
 
+impl Sessions {
+    /// The session in this slot, unless the slot was reused since.
+    pub(crate) fn slot_of(&mut self, session: u32, number: u64) -> Option<&mut SessionSlot> {
+        self.get_mut(session).filter(|slot| slot.number == number)
+    }
+
+    fn unhold(&mut self, session: u32, number: u64) -> bool {
+        let slot = self.slot_of(session, number);
+        slot.map(|slot| slot.held = slot.held.saturating_sub(1)).is_some()
+    }
+}
+
 impl Shard {
     /// Carries out held work, in order.
     pub(crate) fn release(&mut self, free: Vec<AfterSync>) {
@@ -169,30 +181,38 @@ impl Shard {
     fn release_one(&mut self, hold: AfterSync) {
         match hold {
             AfterSync::Welcome { session, number, conn, connect, connack } => {
-                if self.unhold(session, number) {
+                if self.sessions.unhold(session, number) {
                     let slot = &mut self.sessions[session];
                     slot.expiry_kept |= slot.conn == Some(conn);
                     self.welcome_now(session, conn, connect, connack);
-                    self.resume(conn);
+                    self.connections.resume(conn, &mut self.events);
                 }
             }
             AfterSync::Rows { session, number, upto } => {
-                if let Some(slot) = self.slot_of(session, number) {
+                if let Some(slot) = self.sessions.slot_of(session, number) {
                     let cell = slot.cell;
                     self.send(cell, SessionMsg::RowsSynced(upto));
                 }
             }
-            AfterSync::Feed { session, number, upto } => self.feed_synced(session, number, upto),
+            AfterSync::Feed { session, number, upto } => {
+                self.feeds.feed_synced(session, number, upto, &mut self.sessions, &mut self.events)
+            }
             AfterSync::Revive { session, number } => {
-                if self.slot_of(session, number).is_some() {
-                    self.revive_session(session);
+                if self.sessions.slot_of(session, number).is_some() {
+                    self.sessions.revive_session(
+                        session,
+                        &mut self.scheduler,
+                        &self.journal,
+                        &mut self.events,
+                        self.now,
+                    );
                 }
             }
             AfterSync::Hello { peer, link, hello, state_seen } => {
                 self.send_hello(peer, link, hello, state_seen);
             }
             AfterSync::Packet { session, number, conn, packet } => {
-                if self.unhold(session, number) {
+                if self.sessions.unhold(session, number) {
                     self.send_answer(session, conn, &packet);
                 } else {
                     self.send_packet(conn, &packet);
@@ -200,11 +220,11 @@ impl Shard {
             }
             AfterSync::Settle(ack_to, reason) => {
                 if let AckTo::Client { session, number, .. } = ack_to {
-                    self.unhold(session, number);
+                    self.sessions.unhold(session, number);
                 }
                 self.settle_ack(ack_to, reason);
             }
-            AfterSync::Peer(peer, frame) => self.send_to_peer(peer, frame),
+            AfterSync::Peer(peer, frame) => self.peers.send_to_peer(peer, frame, &mut self.events),
             AfterSync::Stored(id) => self.span_stored(id),
             AfterSync::Outbox { peer, seq } => self.outbox_durable(peer, seq),
             AfterSync::Transient { peer, message } => self.send_transient(peer, message, None),
@@ -212,7 +232,14 @@ impl Shard {
             AfterSync::Share { peer, link, seen, upto } => {
                 self.share_durable(peer, link, seen, upto)
             }
-            AfterSync::State { peer, feed_seq } => self.state_durable(peer, feed_seq),
+            AfterSync::State { peer, feed_seq } => self.cluster_state.state_durable(
+                peer,
+                feed_seq,
+                &mut self.peers,
+                &mut self.events,
+                &self.config,
+                self.now,
+            ),
             AfterSync::Leave { session, step } => self.send_session(session, step),
             AfterSync::Arrive { session, step } => self.open_arrived(session, step),
             AfterSync::Load { session, number, from, count, upto } => {
@@ -222,15 +249,5 @@ impl Shard {
             AfterSync::Sweep(ended) => self.sweep(ended),
             AfterSync::Expire { session, number, from } => self.expire_rows(session, number, from),
         }
-    }
-
-    /// The session in this slot, unless the slot was reused since.
-    pub(crate) fn slot_of(&mut self, session: u32, number: u64) -> Option<&mut SessionSlot> {
-        self.sessions.get_mut(session).filter(|slot| slot.number == number)
-    }
-
-    fn unhold(&mut self, session: u32, number: u64) -> bool {
-        let slot = self.slot_of(session, number);
-        slot.map(|slot| slot.held = slot.held.saturating_sub(1)).is_some()
     }
 }

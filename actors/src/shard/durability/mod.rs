@@ -9,3 +9,6 @@ pub(crate) mod outage;
 pub(crate) mod recover;
 mod row_buffer;
 pub(crate) mod salvage;
+
+/// The journal of a shard: what waits for a sync is an [`after_sync::AfterSync`].
+pub(crate) type ShardJournal = journal::Journal<after_sync::AfterSync>;

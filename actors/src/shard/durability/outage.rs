@@ -11,7 +11,7 @@ use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Connections, LogLevel, Sessions, Shard, ShardJournal};
 
 /// Pause before a row that could not be read is read again. Shorter: a failing disk is asked more often; longer:
 /// clients wait longer for their messages.
@@ -21,60 +21,31 @@ const DISK: &str = "this node's disk takes no writes now (full or failing); try 
 const QUEUE: &str =
     "no room: a receiver's queue or the memory of this node is full; try again later";
 
-impl Shard {
-    /// The store stopped for good.
-    pub fn store_failed(&mut self, cause: String, now: Now) {
-        self.set_now(now);
-        self.log(
-            LogLevel::Warn,
-            format!("the store failed: {cause}; nothing is acknowledged any more, QoS 0 goes on"),
-        );
-        self.journal.fail(cause);
-        self.resume_all(); // publishers must not wait for a disk that is gone
-    }
-
-    /// The store writes nothing, or is nearly full: new work for the disk is refused.
-    pub fn store_stalled(&mut self, cause: &str, now: Now) {
-        self.set_now(now);
-        if self.journal.stall(cause) {
-            self.log(LogLevel::Warn, format!("store.stalled: {cause}; QoS 1 and 2 that need the disk are refused (0x97) or wait (3.1.1), QoS 0 and deliveries go on"));
+impl ShardJournal {
+    /// Adds a reason string to an acknowledgement that refuses a message for lack of room.
+    pub(crate) fn explain(
+        &self,
+        session: u32,
+        packet: &mut Packet,
+        sessions: &Sessions,
+        connections: &Connections,
+    ) {
+        if let Packet::Puback(ack) | Packet::Pubrec(ack) = packet
+            && ack.reason == ReasonCode::QuotaExceeded
+            && ack.reason_string.is_none()
+            && let Some(conn) = sessions.get(session).and_then(|slot| slot.conn)
+            && connections.get(conn).is_some_and(Connection::wants_reasons)
+        {
+            let text = if self.stalled().is_some() { DISK } else { QUEUE };
+            ack.reason_string = Some(ByteString::from_static(text));
         }
     }
+}
 
-    pub fn store_resumed(&mut self, now: Now) {
-        self.set_now(now);
-        if !self.journal.resume() {
-            return;
-        }
-        self.log(LogLevel::Warn, "store.resumed: everything is accepted again".to_owned());
-        self.connections.retry_held_publishes();
-        self.resume_all();
-        self.read_again();
-        self.settle();
-    }
-
-    /// Reads rows again that could not be read while the disk was away.
-    fn read_again(&mut self) {
-        let waiting: Vec<u32> = self.sessions.iter().map(|(index, _)| index).collect();
-        for session in waiting {
-            self.transmit_again(session);
-        }
-        self.pump_all();
-    }
-
-    pub(crate) fn reread_later(&mut self, session: u32) {
-        if self.sessions.get(session).is_some_and(|slot| slot.conn.is_some()) {
-            self.sessions.wake_at(session, self.now.mono_ms + REREAD_MS);
-        }
-    }
-
-    /// Lets a connected session send what it can.
-    pub(crate) fn transmit_again(&mut self, session: u32) {
-        let Some(slot) = self.sessions.get(session) else { return };
-        if slot.conn.is_some() && slot.next_seq > 1 {
-            let cell = slot.cell;
-            self.send(cell, SessionMsg::Transmit);
-            self.run_cells();
+impl Sessions {
+    pub(crate) fn reread_later(&mut self, session: u32, now: Now) {
+        if self.get(session).is_some_and(|slot| slot.conn.is_some()) {
+            self.wake_at(session, now.mono_ms + REREAD_MS);
         }
     }
 
@@ -85,7 +56,7 @@ impl Shard {
         ack_to: AckTo,
         recipients: &[Recipient],
     ) -> bool {
-        let keeps = |session: u32| self.sessions.get(session).is_some_and(|s| s.durable);
+        let keeps = |session: u32| self.get(session).is_some_and(|s| s.durable);
         let is_written = match ack_to {
             AckTo::Client { session, qos: QoS::ExactlyOnce, .. } => keeps(session),
             _ => false,
@@ -102,24 +73,63 @@ impl Shard {
         };
         is_written || publish.retain || recipients.iter().any(recipient)
     }
+}
+
+impl Shard {
+    /// The store stopped for good.
+    pub fn store_failed(&mut self, cause: String, now: Now) {
+        self.set_now(now);
+        self.events.log(
+            LogLevel::Warn,
+            format!("the store failed: {cause}; nothing is acknowledged any more, QoS 0 goes on"),
+        );
+        self.journal.fail(cause);
+        self.connections.resume_all(&mut self.events); // publishers must not wait for a disk that is gone
+    }
+
+    /// The store writes nothing, or is nearly full: new work for the disk is refused.
+    pub fn store_stalled(&mut self, cause: &str, now: Now) {
+        self.set_now(now);
+        if self.journal.stall(cause) {
+            self.events.log(LogLevel::Warn, format!("store.stalled: {cause}; QoS 1 and 2 that need the disk are refused (0x97) or wait (3.1.1), QoS 0 and deliveries go on"));
+        }
+    }
+
+    pub fn store_resumed(&mut self, now: Now) {
+        self.set_now(now);
+        if !self.journal.resume() {
+            return;
+        }
+        self.events.log(LogLevel::Warn, "store.resumed: everything is accepted again".to_owned());
+        self.connections.retry_held_publishes();
+        self.connections.resume_all(&mut self.events);
+        self.read_again();
+        self.settle();
+    }
+
+    /// Reads rows again that could not be read while the disk was away.
+    fn read_again(&mut self) {
+        let waiting: Vec<u32> = self.sessions.iter().map(|(index, _)| index).collect();
+        for session in waiting {
+            self.transmit_again(session);
+        }
+        self.pump_all();
+    }
+
+    /// Lets a connected session send what it can.
+    pub(crate) fn transmit_again(&mut self, session: u32) {
+        let Some(slot) = self.sessions.get(session) else { return };
+        if slot.conn.is_some() && slot.next_seq > 1 {
+            let cell = slot.cell;
+            self.send(cell, SessionMsg::Transmit);
+            self.run_cells();
+        }
+    }
 
     /// Whether a CONNECT must be refused while the disk takes no writes, because a durable session would have to be
     /// written or deleted. A session that is on disk already may resume.
     pub(crate) fn cannot_keep(existing: Option<&SessionSlot>, clean: bool, asks_s: u32) -> bool {
         let Some(slot) = existing.filter(|slot| slot.durable) else { return asks_s > 0 };
         clean || !slot.on_disk
-    }
-
-    /// Adds a reason string to an acknowledgement that refuses a message for lack of room.
-    pub(crate) fn explain(&self, session: u32, packet: &mut Packet) {
-        if let Packet::Puback(ack) | Packet::Pubrec(ack) = packet
-            && ack.reason == ReasonCode::QuotaExceeded
-            && ack.reason_string.is_none()
-            && let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn)
-            && self.connection(conn).is_some_and(Connection::wants_reasons)
-        {
-            let text = if self.journal.stalled().is_some() { DISK } else { QUEUE };
-            ack.reason_string = Some(ByteString::from_static(text));
-        }
     }
 }

@@ -8,6 +8,7 @@ use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Outbound, SentMark};
 use outpost_store::{ReadError, Space};
 
+use crate::ledger::Ledger;
 use crate::ports::Identity;
 use crate::record::{self, DeliveryRecord, RetainedFloor, SessionRecord, SubscriptionRecord};
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
@@ -15,7 +16,7 @@ use crate::shard::durability::message_ids;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::queue::{received_id, seq_of};
 use crate::shard::session::slot::Deadline;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Events, LogLevel, Sessions, Shard, ShardConfig};
 
 type Numbers = hashbrown::HashMap<u64, u32>;
 
@@ -32,50 +33,79 @@ struct RecoveredQueue {
 /// boot. Shorter: the clock has to be right sooner; longer: expired sessions occupy room.
 const BACK_WITHIN_S: u64 = 300;
 
+impl Sessions {
+    fn count_owed(
+        &mut self,
+        session: u32,
+        seq: u64,
+        bytes: u64,
+        events: &mut Events,
+        ledger: &mut Ledger,
+        config: &ShardConfig,
+    ) {
+        let slot = &mut self[session];
+        slot.next_seq = slot.next_seq.max(seq + 1);
+        slot.queued += 1;
+        slot.queued_bytes += bytes;
+        ledger.owed += 1;
+        self.add_to_node_queue(bytes, events, config);
+    }
+}
+
 impl Shard {
     pub(crate) fn recover(&mut self) -> Result<(), ReadError> {
         if let Some(value) = self.journal.store().get(Space::Meta, message_ids::RESERVED_KEY)? {
             let reserved = value.get(..8).and_then(|b| b.try_into().ok());
             self.message_ids.skip_to(reserved.map_or(0, u64::from_be_bytes));
         }
-        let newest = self.recover_state()?;
+        let newest = self.cluster_state.recover_state(&self.journal, &mut self.events)?;
         self.recover_ages(newest.ms())?;
         self.recover_retained(newest)?;
         self.begin_life()?;
         self.recover_leaf_links()?;
         self.each_row(Space::Peers, |shard, key, value| {
             if shard.recover_peer_row(key, value).is_none() {
-                shard.log(
+                shard.events.log(
                     LogLevel::Warn,
                     "a record of a peer cannot be read; it is left out".to_owned(),
                 );
             }
         })?;
-        self.recover_peer_names()?;
-        self.recover_nodes()?;
-        self.reset_cursors_if_renamed();
+        self.peers.recover_peer_names(&self.journal)?;
+        self.peers.recover_nodes(&self.journal, self.now)?;
+        self.peers.reset_cursors_if_renamed(
+            &mut self.retained,
+            &self.clocks,
+            &mut self.journal,
+            &self.config,
+        );
         self.each_row(Space::Outbox, |shard, key, row| {
             if shard.recover_outbox_row(key, row).is_none() {
-                shard.log(
+                shard.events.log(
                     LogLevel::Warn,
                     "a record of the outbox cannot be read; it is left out".to_owned(),
                 );
             }
         })?;
-        self.recover_interest()?;
-        self.assign_packet_ids();
+        self.peers.recover_interest(&mut self.journal, &mut self.events, &self.config)?;
+        self.peers.assign_packet_ids(&mut self.takeover, &self.config);
         self.each_row(Space::Sessions, Self::recover_session)?;
         let numbers = self.sessions.iter().map(|(i, s)| (s.number, i)).collect();
         self.recover_subscriptions(&numbers)?;
         self.recover_queues(&numbers)?;
         self.recover_receipts()?;
         self.recover_parked(&numbers)?;
-        self.recover_unsettled()?;
+        self.retained.recover_unsettled(
+            &mut self.journal,
+            &mut self.events,
+            &self.config,
+            self.now,
+        )?;
         let is_anything_owed = self.sessions.iter().any(|(_, slot)| slot.queued > 0);
         self.clocks.set_ages_settled(!is_anything_owed);
-        self.raise_limits();
+        self.sessions.raise_limits(&self.peers, &self.config);
         self.journal.begin_body_sweep(self.now.mono_ms)?;
-        self.review_all();
+        self.takeover.review_all(&self.sessions);
         // Before the wills, which must not reach a client without the right to them.
         self.review_at_start();
         self.recover_wills()?;
@@ -106,7 +136,7 @@ impl Shard {
                 }
                 Err(error) => {
                     shard.retained.note_lost_row();
-                    shard.log(LogLevel::Warn, format!("{error}; peers are asked for it"));
+                    shard.events.log(LogLevel::Warn, format!("{error}; peers are asked for it"));
                 }
             }
         })?;
@@ -117,7 +147,7 @@ impl Shard {
         let floor: RetainedFloor = match floor.map(|row| record::decode("retained floor", &row)) {
             Some(Ok(floor)) => floor,
             Some(Err(error)) => {
-                self.log(LogLevel::Warn, error.to_string());
+                self.events.log(LogLevel::Warn, error.to_string());
                 RetainedFloor::default()
             }
             None => RetainedFloor::default(),
@@ -130,7 +160,7 @@ impl Shard {
     fn recover_session(&mut self, key: &[u8], value: &[u8]) {
         let record: Result<SessionRecord, _> = record::decode("session", value);
         let (Ok(record), Ok(client_id)) = (record, String::from_utf8(key.to_vec())) else {
-            return self.log(
+            return self.events.log(
                 LogLevel::Warn,
                 "a session record cannot be read; the session is left out".to_owned(),
             );
@@ -140,7 +170,7 @@ impl Shard {
             user: record.username.as_deref().map(Into::into),
             roles: Vec::new(),
         };
-        let session = self.new_session(&identity);
+        let session = self.sessions.new_session(&identity, &self.peers, &mut self.scheduler);
         self.sessions.skip_to(record.number);
         // The expiry interval of a client that was connected begins with this start.
         let away_s = record.left_wall_ms.map_or(0, |left| {
@@ -162,7 +192,7 @@ impl Shard {
         });
         self.sessions.wake_at(session, self.now.mono_ms + left_s * 1000);
         if let Some(feed) = record.feed {
-            self.make_feed(session, feed);
+            self.feeds.make_feed(session, feed, &mut self.sessions);
         }
         if let Some(to) = record.leaves_to {
             self.recover_leaving(session, NodeId(to), record.all_parts_sent == Some(true));
@@ -176,7 +206,7 @@ impl Shard {
                 return; // of a session that could not be read
             };
             if shard.recover_subscription(*session, &key[8..], value).is_none() {
-                shard.log(
+                shard.events.log(
                     LogLevel::Warn,
                     "a subscription record cannot be read; it is left out".to_owned(),
                 );
@@ -223,7 +253,14 @@ impl Shard {
                 (Some(0), Some(seq)) => {
                     queues.first.get_or_insert(seq);
                     let bytes = record.as_ref().ok().and_then(|record| record.bytes).unwrap_or(0);
-                    shard.count_owed(*session, seq, bytes.into());
+                    shard.sessions.count_owed(
+                        *session,
+                        seq,
+                        bytes.into(),
+                        &mut shard.events,
+                        &mut shard.ledger,
+                        &shard.config,
+                    );
                     if record.as_ref().is_ok_and(|record| record.origin.is_some()) {
                         shard.takeover.note_unsorted(*session);
                     }
@@ -244,7 +281,7 @@ impl Shard {
             let outbound = Outbound::from_disk(first.unwrap_or(upto)..upto);
             let body = Session::from_disk(received, outbound);
             self.scheduler.revive_session(cell, body);
-            self.mark_full(session);
+            self.sessions.mark_full(session, &mut self.events, &self.config);
         }
         for number in orphans {
             let (sent, mark, counted) = (BTreeSet::new(), SentMark::unknown(u64::MAX), false);
@@ -256,15 +293,6 @@ impl Shard {
             }));
         }
         Ok(())
-    }
-
-    fn count_owed(&mut self, session: u32, seq: u64, bytes: u64) {
-        let slot = &mut self.sessions[session];
-        slot.next_seq = slot.next_seq.max(seq + 1);
-        slot.queued += 1;
-        slot.queued_bytes += bytes;
-        self.ledger.owed += 1;
-        self.add_to_node_queue(bytes);
     }
 }
 

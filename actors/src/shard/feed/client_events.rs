@@ -13,7 +13,7 @@ use super::events::{
 };
 use crate::shard::bridge::Kind;
 use crate::shard::diagnostics::refusals::name;
-use crate::shard::{ConnId, NAME_BYTES_MAX, Shard};
+use crate::shard::{ConnId, Connections, Feeds, NAME_BYTES_MAX, Sessions, Shard};
 
 /// The reason of a disconnect, in the words of EMQX and of AWS IoT.
 pub(super) type Departure = [&'static str; 2];
@@ -28,10 +28,10 @@ pub(super) struct Connected {
     version: u8,
 }
 
-impl Shard {
+impl Feeds {
     /// Keeps the reason for the event of the connection that ends next.
     pub(crate) fn expect_disconnect(&mut self, reason: &str) {
-        self.feeds.departure = Some(match reason {
+        self.departure = Some(match reason {
             "Success" => ["normal", "CLIENT_INITIATED_DISCONNECT"],
             "ConnectionLost" => ["tcp_closed", "CONNECTION_LOST"],
             "KeepAliveTimeout" => ["keepalive_timeout", "MQTT_KEEP_ALIVE_TIMEOUT"],
@@ -42,6 +42,20 @@ impl Shard {
         });
     }
 
+    /// `None` also on a node without feeds.
+    fn connected(&self, conn: ConnId, connections: &Connections) -> Option<Connected> {
+        let found = connections.get(conn).filter(|_| !self.by_session.is_empty())?;
+        Some(Connected { wall_ms: None, remote: found.remote(), version: found.version() as u8 })
+    }
+}
+
+impl Sessions {
+    pub(super) fn remote_of(&self, session: u32, connections: &Connections) -> Option<SocketAddr> {
+        Some(connections.get(self.get(session)?.conn?)?.remote())
+    }
+}
+
+impl Shard {
     pub(crate) fn raise_connected(
         &mut self,
         (session, conn): (u32, ConnId),
@@ -49,8 +63,8 @@ impl Shard {
         kind: Kind,
         expiry_s: u32,
     ) {
-        let Some(found) = self.connected(conn) else { return };
-        let found = Connected { wall_ms: Some(self.wall_ms()), ..found };
+        let Some(found) = self.feeds.connected(conn, &self.connections) else { return };
+        let found = Connected { wall_ms: Some(self.clocks.wall_ms(self.now)), ..found };
         if self.feeds.watched.disconnects {
             self.feeds.connects.insert(session, found);
         }
@@ -84,7 +98,7 @@ impl Shard {
 
     /// A CONNECT is refused. The names in the events are those that the client has claimed.
     pub(crate) fn raise_rejected(&mut self, conn: ConnId, connect: &Connect, reason: ReasonCode) {
-        let Some(found) = self.connected(conn) else { return };
+        let Some(found) = self.feeds.connected(conn, &self.connections) else { return };
         let code = reason_code(reason);
         let claimed = |mut event: Value| {
             let cut = |text: &str| text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
@@ -104,7 +118,11 @@ impl Shard {
 
     pub(crate) fn raise_disconnected(&mut self, session: u32, conn: ConnId) {
         let [emqx, aws] = self.feeds.departure.take().unwrap_or(UNEXPLAINED);
-        let found = self.feeds.connects.remove(&session).or_else(|| self.connected(conn));
+        let found = self
+            .feeds
+            .connects
+            .remove(&session)
+            .or_else(|| self.feeds.connected(conn, &self.connections));
         if self.feeds.by_session.is_empty() {
             return;
         }
@@ -112,7 +130,7 @@ impl Shard {
             json!({
                 "event": "client.disconnected",
                 "reason": emqx,
-                "disconnected_at": shard.wall_ms(),
+                "disconnected_at": shard.clocks.wall_ms(shard.now),
                 "connected_at": found.and_then(|found| found.wall_ms),
                 "peername": found.map(|found| found.remote),
                 "proto_name": found.map(|found| protocol_name(found.version)),
@@ -145,7 +163,7 @@ impl Shard {
                 let event = json!({
                     "event": format!("session.{what}"), "topic": &**filter, "qos": *qos as u8, "client_attrs": {},
                 });
-                with_peer(event, shard.remote_of(session))
+                with_peer(event, shard.sessions.remote_of(session, &shard.connections))
             });
         }
         self.raise_for_aws(
@@ -177,18 +195,8 @@ impl Shard {
                 "authz_source": if shard.access.is_open() { "default" } else { "access_rules" },
                 "client_attrs": {},
             });
-            with_peer(event, shard.remote_of(session))
+            with_peer(event, shard.sessions.remote_of(session, &shard.connections))
         });
-    }
-
-    pub(super) fn remote_of(&self, session: u32) -> Option<SocketAddr> {
-        Some(self.connection(self.sessions.get(session)?.conn?)?.remote())
-    }
-
-    /// `None` also on a node without feeds.
-    fn connected(&self, conn: ConnId) -> Option<Connected> {
-        let found = self.connection(conn).filter(|_| !self.feeds.by_session.is_empty())?;
-        Some(Connected { wall_ms: None, remote: found.remote(), version: found.version() as u8 })
     }
 
     fn raise_for_aws(

@@ -6,7 +6,7 @@ use outpost_model::{Now, QoS};
 use serde_json::{Value, json};
 
 use crate::channel::Recipient;
-use crate::shard::{LocalPublish, Shard};
+use crate::shard::{Clocks, Feeds, LocalPublish, Sessions, Shard};
 
 pub(super) const CONNECTED: &str = "$events/client_connected";
 pub(super) const DISCONNECTED: &str = "$events/client_disconnected";
@@ -82,6 +82,32 @@ impl Watched {
     }
 }
 
+impl Feeds {
+    /// A session has a new filter, also from the disk.
+    pub(crate) fn watch_events(&mut self, session: u32, filter: &str) {
+        if self.contains(session) {
+            self.watched.add(filter);
+        }
+    }
+
+    pub(super) fn review_watched(&mut self, sessions: &Sessions) {
+        let before = std::mem::take(&mut self.watched);
+        if !before.disconnects && !before.messages {
+            return;
+        }
+        for session in self.by_session.keys() {
+            let filters = sessions[*session].subscriptions.iter();
+            filters.for_each(|(filter, _)| self.watched.add(filter));
+        }
+    }
+}
+
+impl Clocks {
+    pub(super) fn wall_ms(&self, now: Now) -> u64 {
+        self.to_wall(now.wall_ms)
+    }
+}
+
 impl Shard {
     /// A hardware device is paused or quarantined.
     pub fn hardware_quarantined(&mut self, device: &str, cause: &str, now: Now) {
@@ -108,7 +134,7 @@ impl Shard {
     }
 
     pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
-        self.sign_quarantined(session, cause);
+        self.signs.sign_quarantined(session, cause, &self.sessions, &mut self.events);
         self.raise(QUARANTINED, Some(session), |shard| {
             quarantine(&shard.sessions[session].client_id, "client", cause)
         });
@@ -119,28 +145,6 @@ impl Shard {
         let event = |_: &Self| json!({ "event": format!("node.{state}"), "name": name });
         self.raise(&format!("{NODE_EVENTS}{state}"), None, event);
         self.publish_node_state(name, state);
-    }
-
-    /// A session has a new filter, also from the disk.
-    pub(crate) fn watch_events(&mut self, session: u32, filter: &str) {
-        if self.feeds.contains(session) {
-            self.feeds.watched.add(filter);
-        }
-    }
-
-    pub(super) fn review_watched(&mut self) {
-        let before = std::mem::take(&mut self.feeds.watched);
-        if !before.disconnects && !before.messages {
-            return;
-        }
-        for session in self.feeds.by_session.keys() {
-            let filters = self.sessions[*session].subscriptions.iter();
-            filters.for_each(|(filter, _)| self.feeds.watched.add(filter));
-        }
-    }
-
-    pub(super) fn wall_ms(&self) -> u64 {
-        self.clocks.to_wall(self.now.wall_ms)
     }
 
     /// `fields` is called only if a feed has a filter for the topic.
@@ -156,7 +160,7 @@ impl Shard {
         }
         let mut event = fields(self);
         if event["timestamp"].is_null() {
-            event["timestamp"] = self.wall_ms().into();
+            event["timestamp"] = self.clocks.wall_ms(self.now).into();
         }
         if let Some(slot) = from.filter(|_| topic.starts_with("$events/")) {
             let slot = &self.sessions[slot];
@@ -185,7 +189,12 @@ impl Shard {
         qos: QoS,
         from: Option<u32>,
     ) {
-        let message = self.unrouted(LocalPublish { qos, ..LocalPublish::new(topic, json) });
+        let message = self.message_ids.unrouted(
+            LocalPublish { qos, ..LocalPublish::new(topic, json) },
+            &mut self.journal,
+            &mut self.ledger,
+            self.now,
+        );
         for feed in feeds {
             let entry = self.new_entry(*feed, &message, from);
             self.add_entry(*feed, entry, false);

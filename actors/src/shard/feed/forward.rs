@@ -22,8 +22,8 @@ use super::{FeedEntry, FeedError, RULE_FEEDS};
 use crate::ledger::DropReason;
 use crate::record;
 use crate::reserved::is_job_notification;
-use crate::shard::Shard;
 use crate::shard::diagnostics::sys_topics::is_sys;
+use crate::shard::{Clocks, Shard};
 
 /// The name of the feed follows.
 const TOPICS: &str = "$CONTROL/";
@@ -51,6 +51,29 @@ pub fn is_of_each_node(topic: &str) -> bool {
     is_sys(topic) || topic.starts_with(super::events::NODE_EVENTS) || is_job_notification(topic)
 }
 
+impl Clocks {
+    fn unpack(&self, parcel: &Message) -> Option<FeedEntry> {
+        let Parcel { message, client_id, user, lineage, remote } =
+            record::decode("forwarded entry", &parcel.payload).ok()?;
+        let mut message = record::decode_message(message).ok()?;
+        topic::check_name(&message.topic).ok()?;
+        // The link has converted this time to the clock of this node.
+        (message.id, message.accepted_wall_ms) = (parcel.id, parcel.accepted_wall_ms);
+        Some(FeedEntry {
+            seq: parcel.id.seq,
+            wall_ms: self.to_wall(parcel.accepted_wall_ms),
+            shift_ms: 0,
+            arrived_ms: None,
+            source: Some(parcel.id.node),
+            remote,
+            message: Arc::new(message),
+            client_id: client_id.map(Into::into),
+            user: user.map(Into::into),
+            lineage: Bytes::copy_from_slice(lineage),
+        })
+    }
+}
+
 impl Shard {
     /// Whether a peer is reachable, and its outbox is far from its limit.
     pub fn may_forward(&self, to: NodeId) -> bool {
@@ -68,7 +91,12 @@ impl Shard {
             remote: entry.remote,
         });
         if payload.len() > BODY_BYTES_MAX - FRAME_BYTES {
-            self.log_limit("BODY_BYTES_MAX", None, "a message does not reach the node of its rule");
+            self.events.log_limit(
+                "BODY_BYTES_MAX",
+                None,
+                "a message does not reach the node of its rule",
+                self.now,
+            );
             return self.ledger.drop_unqueued(DropReason::TooLarge, 1);
         }
         let parcel = Message {
@@ -99,7 +127,8 @@ impl Shard {
         for id in absent.collect::<Vec<_>>() {
             let parcels = self.owed_on(id, TopicId::of(&topic_of(feed)), count_max);
             let parcels = parcels.map_err(|_| FeedError::Unreadable)?;
-            let entries: Vec<_> = parcels.iter().filter_map(|parcel| self.unpack(parcel)).collect();
+            let entries: Vec<_> =
+                parcels.iter().filter_map(|parcel| self.clocks.unpack(parcel)).collect();
             if !entries.is_empty() {
                 return Ok(Some((id, entries)));
             }
@@ -128,14 +157,14 @@ impl Shard {
     pub(crate) fn receive_entry(&mut self, parcel: &Message) -> bool {
         let Some(feed) = feed_of(parcel) else { return false };
         self.ledger.accept_wanted(1);
-        match (self.feeds.find(feed), self.unpack(parcel)) {
+        match (self.feeds.find(feed), self.clocks.unpack(parcel)) {
             (Some(session), Some(sent)) => {
                 let message = Message {
                     id: self.message_ids.next(&mut self.journal),
                     ..Message::clone(&sent.message)
                 };
                 let seq = self.new_entry(session, &sent.message, None).seq;
-                let arrived_ms = Some(self.wall_ms());
+                let arrived_ms = Some(self.clocks.wall_ms(self.now));
                 let entry = FeedEntry { seq, arrived_ms, message: Arc::new(message), ..sent };
                 self.add_entry(session, entry, true);
             }
@@ -148,28 +177,9 @@ impl Shard {
     /// Whether an event has an entry that `limits.queue_full` holds back now.
     pub(crate) fn refuses_entry(&self, parcel: &Message) -> bool {
         feed_of(parcel).is_some_and(|feed| {
-            self.unpack(parcel).is_some_and(|entry| self.feed_refuses(feed, &entry.message.topic))
-        })
-    }
-
-    fn unpack(&self, parcel: &Message) -> Option<FeedEntry> {
-        let Parcel { message, client_id, user, lineage, remote } =
-            record::decode("forwarded entry", &parcel.payload).ok()?;
-        let mut message = record::decode_message(message).ok()?;
-        topic::check_name(&message.topic).ok()?;
-        // The link has converted this time to the clock of this node.
-        (message.id, message.accepted_wall_ms) = (parcel.id, parcel.accepted_wall_ms);
-        Some(FeedEntry {
-            seq: parcel.id.seq,
-            wall_ms: self.clocks.to_wall(parcel.accepted_wall_ms),
-            shift_ms: 0,
-            arrived_ms: None,
-            source: Some(parcel.id.node),
-            remote,
-            message: Arc::new(message),
-            client_id: client_id.map(Into::into),
-            user: user.map(Into::into),
-            lineage: Bytes::copy_from_slice(lineage),
+            self.clocks
+                .unpack(parcel)
+                .is_some_and(|entry| self.feed_refuses(feed, &entry.message.topic))
         })
     }
 }

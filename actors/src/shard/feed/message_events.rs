@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use base64ct::{Base64, Encoding};
 use bytestring::ByteString;
+use outpost_model::Now;
 use outpost_model::{Message, MessageId, QoS};
 use outpost_telemetry::Subject;
 use serde::Serialize;
@@ -18,7 +19,7 @@ use super::events::{ACKED, DELIVERED, DELIVERY_DROPPED, DROPPED};
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::rules::INGEST_TOPICS;
-use crate::shard::Shard;
+use crate::shard::{Clocks, Connections, Sessions, Shard, ShardConfig};
 
 /// Messages whose publisher is kept for `from_clientid` and `from_username`. The events of an older message have null there.
 const PUBLISHERS_KEPT: usize = 16_384;
@@ -78,9 +79,7 @@ impl Feeds {
     pub(crate) fn has_noted(&self) -> bool {
         !self.messages.noted.is_empty()
     }
-}
 
-impl Shard {
     /// The node has accepted a message of the client of this session.
     #[cold]
     pub(crate) fn note_published(
@@ -88,40 +87,67 @@ impl Shard {
         session: u32,
         message: &Message,
         recipients: &[Recipient],
+        sessions: &Sessions,
+        connections: &Connections,
+        config: &ShardConfig,
     ) {
-        let Some(client) = self.client_of(session) else { return };
-        let publishers = &mut self.feeds.messages.publishers;
+        let Some(client) = self.client_of(session, sessions) else { return };
+        let publishers = &mut self.messages.publishers;
         publishers.insert(message.id.seq, client);
         if publishers.len() > PUBLISHERS_KEPT {
             publishers.pop_first();
         }
         // As in EMQX, a rule is no subscriber.
         if recipients.iter().all(|recipient| matches!(recipient, Recipient::Feed(_)))
-            && self.config.service_of(&message.topic).is_none()
+            && config.service_of(&message.topic).is_none()
             && !message.topic.starts_with(INGEST_TOPICS)
         {
-            self.note_fate(Fate::Unwanted, session, message, message.qos);
+            self.note_fate(Fate::Unwanted, session, message, message.qos, sessions, connections);
         }
     }
 
     /// `qos` is that of the delivery.
     #[inline]
-    pub(crate) fn note_fate(&mut self, fate: Fate, session: u32, message: &Message, qos: QoS) {
-        if self.feeds.watches_messages() && !message.topic.starts_with("$SYS/") {
+    pub(crate) fn note_fate(
+        &mut self,
+        fate: Fate,
+        session: u32,
+        message: &Message,
+        qos: QoS,
+        sessions: &Sessions,
+        connections: &Connections,
+    ) {
+        if self.watches_messages() && !message.topic.starts_with("$SYS/") {
             self.note_event(
                 fate,
                 session,
                 (message.id, message.topic.clone()),
                 Some(Message { qos, ..message.clone() }),
+                sessions,
+                connections,
             );
         }
     }
 
     /// A session has lost a message. Of one on disk, only the subject is known.
     #[inline]
-    pub(crate) fn note_lost(&mut self, session: u32, why: DropReason, subject: &Subject<'_>) {
-        if let Some(id) = subject.id.filter(|_| self.feeds.watches_messages()) {
-            self.note_event(Fate::Dropped(why), session, (id, subject.topic.into()), None);
+    pub(crate) fn note_lost(
+        &mut self,
+        session: u32,
+        why: DropReason,
+        subject: &Subject<'_>,
+        sessions: &Sessions,
+        connections: &Connections,
+    ) {
+        if let Some(id) = subject.id.filter(|_| self.watches_messages()) {
+            self.note_event(
+                Fate::Dropped(why),
+                session,
+                (id, subject.topic.into()),
+                None,
+                sessions,
+                connections,
+            );
         }
     }
 
@@ -132,12 +158,49 @@ impl Shard {
         session: u32,
         (id, topic): (MessageId, ByteString),
         message: Option<Message>,
+        sessions: &Sessions,
+        connections: &Connections,
     ) {
-        let Some(client) = self.client_of(session) else { return };
-        let remote = self.remote_of(session);
-        self.feeds.messages.noted.push_back(Noted { fate, client, remote, id, topic, message });
+        let Some(client) = self.client_of(session, sessions) else { return };
+        let remote = sessions.remote_of(session, connections);
+        self.messages.noted.push_back(Noted { fate, client, remote, id, topic, message });
     }
 
+    fn columns(&self, noted: &Noted, clocks: &Clocks, config: &ShardConfig, now: Now) -> Value {
+        let Noted { fate, client, remote, id, topic, message } = noted;
+        let message = message.as_ref();
+        let pairs = message
+            .and_then(|message| message.properties.as_ref())
+            .into_iter()
+            .flat_map(|all| &all.user);
+        let pairs = pairs.map(|(key, value)| (key.to_string(), Value::from(&**value)));
+        let mut columns = json!({
+            "id": format!("{:032X}", u128::from_be_bytes(id.to_bytes())),
+            "clientid": &*client.id,
+            "username": client.user.as_deref(),
+            "topic": Some(&**topic).filter(|topic| !topic.is_empty()),
+            "qos": message.map(|message| message.qos as u8),
+            "flags": { "dup": false, "retain": message.is_some_and(|message| message.retain) },
+            "pub_props": { "User-Property": pairs.collect::<Map<_, _>>() },
+            "publish_received_at": message.map(|message| clocks.to_wall(message.accepted_wall_ms)),
+            "timestamp": clocks.wall_ms(now),
+        });
+        if *fate != Fate::Unwanted {
+            let from = self.messages.publishers.get(&id.seq).filter(|_| id.node == config.node);
+            columns["from_clientid"] = from.map(|from| &*from.id).into();
+            columns["from_username"] = from.and_then(|from| from.user.as_deref()).into();
+        }
+        with_peer(columns, *remote)
+    }
+
+    /// `None` for a feed, whose drops must not raise further events.
+    fn client_of(&self, session: u32, sessions: &Sessions) -> Option<Client> {
+        let slot = sessions.get(session).filter(|_| !self.contains(session))?;
+        Some(Client { id: slot.client_id(), user: slot.user.clone() })
+    }
+}
+
+impl Shard {
     /// `false`: no event was noted.
     #[inline]
     pub(crate) fn raise_noted(&mut self) -> bool {
@@ -158,7 +221,7 @@ impl Shard {
         if feeds.is_empty() {
             return;
         }
-        let mut columns = self.columns(noted);
+        let mut columns = self.feeds.columns(noted, &self.clocks, &self.config, self.now);
         columns["event"] = event.into();
         if let Some(reason) = reason {
             columns["reason"] = reason.into();
@@ -173,40 +236,6 @@ impl Shard {
             .expect("the columns are an object");
         let qos = noted.message.as_ref().map_or(QoS::AtLeastOnce, |message| message.qos);
         self.add_event(&feeds, (topic, json.into()), qos.min(QoS::AtLeastOnce), None);
-    }
-
-    fn columns(&self, noted: &Noted) -> Value {
-        let Noted { fate, client, remote, id, topic, message } = noted;
-        let message = message.as_ref();
-        let pairs = message
-            .and_then(|message| message.properties.as_ref())
-            .into_iter()
-            .flat_map(|all| &all.user);
-        let pairs = pairs.map(|(key, value)| (key.to_string(), Value::from(&**value)));
-        let mut columns = json!({
-            "id": format!("{:032X}", u128::from_be_bytes(id.to_bytes())),
-            "clientid": &*client.id,
-            "username": client.user.as_deref(),
-            "topic": Some(&**topic).filter(|topic| !topic.is_empty()),
-            "qos": message.map(|message| message.qos as u8),
-            "flags": { "dup": false, "retain": message.is_some_and(|message| message.retain) },
-            "pub_props": { "User-Property": pairs.collect::<Map<_, _>>() },
-            "publish_received_at": message.map(|message| self.clocks.to_wall(message.accepted_wall_ms)),
-            "timestamp": self.wall_ms(),
-        });
-        if *fate != Fate::Unwanted {
-            let from =
-                self.feeds.messages.publishers.get(&id.seq).filter(|_| id.node == self.config.node);
-            columns["from_clientid"] = from.map(|from| &*from.id).into();
-            columns["from_username"] = from.and_then(|from| from.user.as_deref()).into();
-        }
-        with_peer(columns, *remote)
-    }
-
-    /// `None` for a feed, whose drops must not raise further events.
-    fn client_of(&self, session: u32) -> Option<Client> {
-        let slot = self.sessions.get(session).filter(|_| !self.feeds.contains(session))?;
-        Some(Client { id: slot.client_id(), user: slot.user.clone() })
     }
 }
 

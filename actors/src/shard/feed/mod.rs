@@ -35,7 +35,7 @@ use crate::rules::ResultOrigin;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::slot::Deadline;
-use crate::shard::{Event, NAME_BYTES_MAX, Shard};
+use crate::shard::{Event, Events, NAME_BYTES_MAX, Sessions, Shard, ShardJournal};
 
 /// The prefix of the feeds of rules.
 pub const RULE_FEEDS: &str = "rule/";
@@ -165,6 +165,42 @@ impl Feeds {
     fn of(&mut self, session: u32) -> &mut Feed {
         self.by_session.get_mut(&session).expect("only close_feed ends the session of a feed")
     }
+
+    /// Turns a new or recovered session into a feed, which does not expire.
+    pub(crate) fn make_feed(&mut self, session: u32, record: FeedRecord, sessions: &mut Sessions) {
+        sessions.cancel_wake(session);
+        let slot = &mut sessions[session];
+        slot.expires_ms = Deadline::NEVER;
+        let name: Arc<str> = slot.client_id.strip_prefix(FEED_CLIENTS).unwrap_or_default().into();
+        self.by_name.insert(Arc::clone(&name), session);
+        self.unannounced.insert(session);
+        self.by_session.insert(session, Feed { name, record, ..Feed::default() });
+    }
+
+    /// Makes the new entries of each feed wait for the next sync.
+    pub(crate) fn announce_feeds(&mut self, sessions: &Sessions, journal: &mut ShardJournal) {
+        while let Some(session) = self.unannounced.pop_first() {
+            let (number, upto) = (sessions[session].number, sessions[session].next_seq);
+            journal.hold_for_reading(AfterSync::Feed { session, number, upto });
+        }
+    }
+
+    pub(crate) fn feed_synced(
+        &mut self,
+        session: u32,
+        number: u64,
+        upto: u64,
+        sessions: &mut Sessions,
+        events: &mut Events,
+    ) {
+        if sessions.slot_of(session, number).is_some() {
+            let feed = self.of(session);
+            feed.readable_below = upto;
+            let name = Arc::clone(&feed.name);
+            self.ready.insert(Arc::clone(&name));
+            events.push_back(Event::Feed(name));
+        }
+    }
 }
 
 impl Shard {
@@ -179,7 +215,7 @@ impl Shard {
             self.write_session(session, None);
         }
         self.set_feed_filters(session, &spec.filters);
-        self.review_watched();
+        self.feeds.review_watched(&self.sessions);
         self.expect_held_for_feed(session);
         self.announce_shadow_reader(name);
     }
@@ -194,7 +230,7 @@ impl Shard {
         self.feeds.by_name.remove(name);
         self.feeds.unannounced.remove(&session);
         self.feeds.ready.remove(name);
-        self.review_watched();
+        self.feeds.review_watched(&self.sessions);
         self.announce_shadow_reader(name);
     }
 
@@ -233,22 +269,15 @@ impl Shard {
         if let Some(session) = self.sessions.of_client(&client_id) {
             self.end_session(session);
         }
-        let session = self.new_session(&Identity { client_id, user: None, roles: Vec::new() });
+        let session = self.sessions.new_session(
+            &Identity { client_id, user: None, roles: Vec::new() },
+            &self.peers,
+            &mut self.scheduler,
+        );
         self.set_expiry(session, self.config.session.session_expiry_s_max.max(1));
-        self.make_feed(session, record);
+        self.feeds.make_feed(session, record, &mut self.sessions);
         self.write_session(session, None);
         session
-    }
-
-    /// Turns a new or recovered session into a feed, which does not expire.
-    pub(crate) fn make_feed(&mut self, session: u32, record: FeedRecord) {
-        self.sessions.cancel_wake(session);
-        let slot = &mut self.sessions[session];
-        slot.expires_ms = Deadline::NEVER;
-        let name: Arc<str> = slot.client_id.strip_prefix(FEED_CLIENTS).unwrap_or_default().into();
-        self.feeds.by_name.insert(Arc::clone(&name), session);
-        self.feeds.unannounced.insert(session);
-        self.feeds.by_session.insert(session, Feed { name, record, ..Feed::default() });
     }
 
     fn set_feed_filters(&mut self, session: u32, filters: &[TopicFilter]) {
@@ -259,7 +288,7 @@ impl Shard {
         for (text, filter) in &wanted {
             if self.sessions[session].subscriptions.get(text).is_none() {
                 self.insert_subscription(session, filter, options, None);
-                self.write_subscription(session, text, options, None);
+                self.sessions.write_subscription(session, text, options, None, &mut self.journal);
             }
         }
         // After the new filters, so that peers see no gap in the interest.
@@ -267,24 +296,6 @@ impl Shard {
         let gone: Vec<_> = present.filter(|f| !wanted.contains_key(&***f)).cloned().collect();
         for filter in gone {
             self.remove_subscription(session, &filter);
-        }
-    }
-
-    /// Makes the new entries of each feed wait for the next sync.
-    pub(crate) fn announce_feeds(&mut self) {
-        while let Some(session) = self.feeds.unannounced.pop_first() {
-            let (number, upto) = (self.sessions[session].number, self.sessions[session].next_seq);
-            self.journal.hold_for_reading(AfterSync::Feed { session, number, upto });
-        }
-    }
-
-    pub(crate) fn feed_synced(&mut self, session: u32, number: u64, upto: u64) {
-        if self.slot_of(session, number).is_some() {
-            let feed = self.feeds.of(session);
-            feed.readable_below = upto;
-            let name = Arc::clone(&feed.name);
-            self.feeds.ready.insert(Arc::clone(&name));
-            self.events.push_back(Event::Feed(name));
         }
     }
 }

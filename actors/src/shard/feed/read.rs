@@ -9,11 +9,92 @@ use outpost_telemetry::{Step, Subject};
 use super::{FeedEntry, FeedError};
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
-use crate::shard::Shard;
 use crate::shard::session::queue::ReadFailure;
+use crate::shard::{Clocks, Events, Feeds, Scheduler, Sessions, Shard, ShardJournal};
 
 /// Rows of one scan.
 const PAGE_ROWS: usize = 128;
+
+impl Feeds {
+    /// `None`: the row is damaged.
+    fn read_entry(
+        &mut self,
+        session: u32,
+        seq: u64,
+        row: &[u8],
+        clocks: &Clocks,
+        journal: &ShardJournal,
+        events: &mut Events,
+    ) -> Result<Option<FeedEntry>, FeedError> {
+        let message = match clocks.read_delivery(seq, row, journal, events) {
+            Ok((delivery, _)) => delivery.message,
+            Err(ReadFailure::Later) => return Err(FeedError::Unreadable),
+            Err(ReadFailure::Damaged(..)) => {
+                self.of(session).damaged.insert(seq);
+                return Ok(None);
+            }
+        };
+        // An earlier release writes rows without the record.
+        let entry = decode(row).entry;
+        Ok(Some(FeedEntry {
+            seq,
+            wall_ms: entry.as_ref().map_or(message.accepted_wall_ms, |entry| entry.wall_ms),
+            shift_ms: entry.as_ref().and_then(|entry| entry.shift_ms).unwrap_or(0),
+            arrived_ms: entry.as_ref().and_then(|entry| entry.arrived_ms),
+            source: entry.as_ref().and_then(|entry| entry.source).map(NodeId),
+            remote: entry.as_ref().and_then(|entry| entry.remote),
+            message,
+            client_id: entry.as_ref().and_then(|entry| entry.client_id.as_deref()).map(Into::into),
+            user: entry.as_ref().and_then(|entry| entry.user.as_deref()).map(Into::into),
+            lineage: entry.map(|entry| Vec::from(entry.lineage).into()).unwrap_or_default(),
+        }))
+    }
+}
+
+impl Sessions {
+    fn rows_below(
+        &self,
+        session: u32,
+        end: u64,
+        scheduler: &Scheduler,
+        journal: &ShardJournal,
+        events: &mut Events,
+    ) -> Result<Vec<(u64, Bytes)>, FeedError> {
+        let mut rows = Vec::new();
+        loop {
+            let page = self.feed_rows(
+                session,
+                rows.last().map_or(0, |(seq, _)| *seq),
+                end,
+                scheduler,
+                journal,
+                events,
+            )?;
+            if page.is_empty() {
+                return Ok(rows);
+            }
+            rows.extend(page);
+        }
+    }
+
+    /// The next rows between `after` and `end`, both excluded.
+    fn feed_rows(
+        &self,
+        session: u32,
+        after: u64,
+        end: u64,
+        scheduler: &Scheduler,
+        journal: &ShardJournal,
+        events: &mut Events,
+    ) -> Result<Vec<(u64, Bytes)>, FeedError> {
+        let slot = &self[session];
+        let cold = scheduler.session(slot.cell).ok_or(FeedError::Unreadable)?.outbound.cold();
+        let from = cold.start.max(after.saturating_add(1));
+        journal
+            .cold_rows(slot.number, from, cold.end.min(end), PAGE_ROWS, events)
+            .ok_or(FeedError::Unreadable)
+    }
+}
 
 impl Shard {
     /// The synced, unacknowledged entries above `after`, in order. The last one may exceed `bytes_max`.
@@ -57,21 +138,20 @@ impl Shard {
         for (name, seq) in cursors {
             let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
             let end = seq.saturating_add(1).min(self.feeds.of(session).readable_below);
-            read.push((session, end, self.rows_below(session, end)?));
+            read.push((
+                session,
+                end,
+                self.sessions.rows_below(
+                    session,
+                    end,
+                    &self.scheduler,
+                    &self.journal,
+                    &mut self.events,
+                )?,
+            ));
         }
         read.into_iter().for_each(|(session, end, rows)| self.delete_below(session, end, rows));
         Ok(())
-    }
-
-    fn rows_below(&mut self, session: u32, end: u64) -> Result<Vec<(u64, Bytes)>, FeedError> {
-        let mut rows = Vec::new();
-        loop {
-            let page = self.feed_rows(session, rows.last().map_or(0, |(seq, _)| *seq), end)?;
-            if page.is_empty() {
-                return Ok(rows);
-            }
-            rows.extend(page);
-        }
     }
 
     fn delete_below(&mut self, session: u32, end: u64, rows: Vec<(u64, Bytes)>) {
@@ -98,13 +178,30 @@ impl Shard {
     ) -> Result<Vec<FeedEntry>, FeedError> {
         let (mut entries, mut bytes, end) = (Vec::new(), 0, self.feeds.of(session).readable_below);
         loop {
-            let page = self.feed_rows(session, after, end)?;
+            let page = self.sessions.feed_rows(
+                session,
+                after,
+                end,
+                &self.scheduler,
+                &self.journal,
+                &mut self.events,
+            )?;
             if page.is_empty() {
                 return Ok(entries);
             }
             for (seq, row) in page {
                 after = seq;
-                let Some(entry) = self.read_entry(session, seq, &row)? else { continue };
+                let Some(entry) = self.feeds.read_entry(
+                    session,
+                    seq,
+                    &row,
+                    &self.clocks,
+                    &self.journal,
+                    &mut self.events,
+                )?
+                else {
+                    continue;
+                };
                 bytes += entry.message.cost_bytes();
                 entries.push(entry);
                 if entries.len() >= count_max || bytes >= bytes_max {
@@ -112,50 +209,6 @@ impl Shard {
                 }
             }
         }
-    }
-
-    /// The next rows between `after` and `end`, both excluded.
-    fn feed_rows(
-        &mut self,
-        session: u32,
-        after: u64,
-        end: u64,
-    ) -> Result<Vec<(u64, Bytes)>, FeedError> {
-        let slot = &self.sessions[session];
-        let cold = self.scheduler.session(slot.cell).ok_or(FeedError::Unreadable)?.outbound.cold();
-        let from = cold.start.max(after.saturating_add(1));
-        self.cold_rows(slot.number, from, cold.end.min(end), PAGE_ROWS).ok_or(FeedError::Unreadable)
-    }
-
-    /// `None`: the row is damaged.
-    fn read_entry(
-        &mut self,
-        session: u32,
-        seq: u64,
-        row: &[u8],
-    ) -> Result<Option<FeedEntry>, FeedError> {
-        let message = match self.read_delivery(seq, row) {
-            Ok((delivery, _)) => delivery.message,
-            Err(ReadFailure::Later) => return Err(FeedError::Unreadable),
-            Err(ReadFailure::Damaged(..)) => {
-                self.feeds.of(session).damaged.insert(seq);
-                return Ok(None);
-            }
-        };
-        // An earlier release writes rows without the record.
-        let entry = decode(row).entry;
-        Ok(Some(FeedEntry {
-            seq,
-            wall_ms: entry.as_ref().map_or(message.accepted_wall_ms, |entry| entry.wall_ms),
-            shift_ms: entry.as_ref().and_then(|entry| entry.shift_ms).unwrap_or(0),
-            arrived_ms: entry.as_ref().and_then(|entry| entry.arrived_ms),
-            source: entry.as_ref().and_then(|entry| entry.source).map(NodeId),
-            remote: entry.as_ref().and_then(|entry| entry.remote),
-            message,
-            client_id: entry.as_ref().and_then(|entry| entry.client_id.as_deref()).map(Into::into),
-            user: entry.as_ref().and_then(|entry| entry.user.as_deref()).map(Into::into),
-            lineage: entry.map(|entry| Vec::from(entry.lineage).into()).unwrap_or_default(),
-        }))
     }
 
     fn delete_entry(&mut self, session: u32, seq: u64, row: &[u8]) {

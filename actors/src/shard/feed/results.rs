@@ -16,7 +16,7 @@ use crate::reserved::OF_DEVICE;
 use crate::rules::ResultOrigin;
 use crate::shard::clocks::CLOCK_AHEAD_MS_MAX;
 use crate::shard::routing::publish::Audience;
-use crate::shard::{LocalPublish, Shard};
+use crate::shard::{Clocks, Feeds, LocalPublish, Shard, ShardConfig};
 
 impl LocalPublish {
     /// Gives a rule's result the age that its cause had on arrival, for example from a wait in Kafka or behind a bridge.
@@ -25,6 +25,22 @@ impl LocalPublish {
         if age_ms > 0 {
             age::set(self.properties.get_or_insert_default(), age_ms, "");
         }
+    }
+}
+
+impl Feeds {
+    /// The time of acceptance of a message. A result has the time of its message, so the feeds of other nodes get that time
+    /// too. Expiry and retained messages count from now.
+    pub(crate) fn acceptance_ms(&self, publish: &Publish, clocks: &Clocks, now: Now) -> u64 {
+        let result = self.result.as_ref().filter(|_| !publish.retain && publish.expiry_s.is_none());
+        let age_ms = result.map_or(0, |result| clocks.wall_ms(now).saturating_sub(result.wall_ms));
+        now.wall_ms.saturating_sub(age_ms)
+    }
+}
+
+impl ShardConfig {
+    fn refuses_when_full(&self, topic: &str) -> bool {
+        self.when_full(topic) == outpost_flow::QueueFull::Refuse
     }
 }
 
@@ -45,7 +61,7 @@ impl Shard {
         }
         if local.retain || local.expiry_s.is_some() {
             // Such a result is accepted as new, and a command must still be as old as its cause.
-            let age_ms = self.wall_ms().saturating_sub(origin.wall_ms);
+            let age_ms = self.clocks.wall_ms(self.now).saturating_sub(origin.wall_ms);
             age::add(&local.topic, &mut local.properties, age_ms);
         }
         self.feeds.result = Some(origin);
@@ -69,13 +85,14 @@ impl Shard {
     ) -> Result<(), &'static str> {
         self.set_now(now);
         // On any topic, because a rule may make a command of the message.
-        let written_ms =
-            written_ms.filter(|ms| *ms <= self.wall_ms().saturating_add(CLOCK_AHEAD_MS_MAX));
-        let age_ms = written_ms.map_or(age::UNKNOWN, |ms| self.wall_ms().saturating_sub(ms));
+        let written_ms = written_ms
+            .filter(|ms| *ms <= self.clocks.wall_ms(self.now).saturating_add(CLOCK_AHEAD_MS_MAX));
+        let age_ms =
+            written_ms.map_or(age::UNKNOWN, |ms| self.clocks.wall_ms(self.now).saturating_sub(ms));
         age::set(local.properties.get_or_insert_default(), age_ms, "");
         self.publish_result(
             local,
-            ResultOrigin { lineage, wall_ms: self.wall_ms(), source: None },
+            ResultOrigin { lineage, wall_ms: self.clocks.wall_ms(self.now), source: None },
             now,
         )
     }
@@ -87,11 +104,15 @@ impl Shard {
             return Some("the store takes no new work".into());
         }
         let is_short = self.budget.pressure() >= Pressure::Refuse;
-        if !(is_short || self.has_full_receiver()) || !(spares_all || self.refuses_when_full(topic))
+        if !(is_short || self.sessions.has_full_receiver(&self.peers, &self.config))
+            || !(spares_all || self.config.refuses_when_full(topic))
         {
             return None;
         }
-        let lacks_room = |r: &&Recipient| self.is_full(r) || (is_short && self.would_pile_up(r));
+        let lacks_room = |r: &&Recipient| {
+            self.is_full(r)
+                || (is_short && self.router.would_pile_up(r, &self.sessions, &self.budget))
+        };
         Some(match self.find_recipients(topic).iter().find(lacks_room)? {
             Recipient::Session { session, .. } | Recipient::Feed(session) => {
                 let slot = &self.sessions[*session];
@@ -103,22 +124,16 @@ impl Shard {
                 format!("the queue of {:?} is full{away}", slot.client_id())
             }
             Recipient::Group(group) => {
-                format!("the queues of all members of {:?} are full", self.group_name(*group))
+                format!(
+                    "the queues of all members of {:?} are full",
+                    self.router.group_name(*group)
+                )
             }
             Recipient::ClusterGroup(shared) => {
                 format!("the queues of all members of {:?} are full", shared.name)
             }
             _ => "the queue for another node is full".into(),
         })
-    }
-
-    /// The time of acceptance of a message. A result has the time of its message, so the feeds of other nodes get that time
-    /// too. Expiry and retained messages count from now.
-    pub(crate) fn acceptance_ms(&self, publish: &Publish) -> u64 {
-        let result =
-            self.feeds.result.as_ref().filter(|_| !publish.retain && publish.expiry_s.is_none());
-        let age_ms = result.map_or(0, |result| self.wall_ms().saturating_sub(result.wall_ms));
-        self.now.wall_ms.saturating_sub(age_ms)
     }
 
     /// Adds a result to one feed. `false`: there is no such feed.
@@ -131,7 +146,8 @@ impl Shard {
     ) -> bool {
         self.set_now(now);
         let Some(session) = self.feeds.find(feed) else { return false };
-        let message = self.unrouted(local);
+        let message =
+            self.message_ids.unrouted(local, &mut self.journal, &mut self.ledger, self.now);
         let mut entry = self.new_entry(session, &message, None);
         (entry.arrived_ms, entry.source) = (Some(entry.wall_ms), Some(self.config.node));
         origin(&mut entry);
@@ -143,15 +159,18 @@ impl Shard {
     pub fn refuses_topic(&self, topic: &str, reader: &str) -> bool {
         let own = self.feeds.find(reader);
         let is_other = |r: &&Recipient| !matches!(r, Recipient::Feed(feed) if Some(*feed) == own);
-        self.has_full_receiver()
-            && self.refuses_when_full(topic)
+        self.sessions.has_full_receiver(&self.peers, &self.config)
+            && self.config.refuses_when_full(topic)
             && self.find_recipients(topic).iter().filter(is_other).any(|r| self.is_full(r))
     }
 
     /// Whether `limits.queue_full` holds back messages on this topic for a feed now.
     pub fn feed_refuses(&self, feed: &str, topic: &str) -> bool {
-        self.refuses_when_full(topic)
-            && self.feeds.find(feed).is_some_and(|session| self.lacks_room(&self.sessions[session]))
+        self.config.refuses_when_full(topic)
+            && self
+                .feeds
+                .find(feed)
+                .is_some_and(|session| self.sessions.lacks_room(&self.sessions[session]))
     }
 
     /// Writes or deletes a row of a reader in `Space::Meta`, in the batch of this turn.
@@ -166,9 +185,5 @@ impl Shard {
     pub fn clear_reader_rows(&mut self, prefix: &[u8]) {
         let keys = self.journal.store().scan_keys(Space::Meta, prefix, &[], usize::MAX);
         keys.into_iter().flatten().for_each(|key| self.journal.delete(Space::Meta, key));
-    }
-
-    fn refuses_when_full(&self, topic: &str) -> bool {
-        self.config.when_full(topic) == outpost_flow::QueueFull::Refuse
     }
 }

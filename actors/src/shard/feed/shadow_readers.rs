@@ -7,7 +7,7 @@ use bytes::Bytes;
 use outpost_model::NodeId;
 
 use crate::rules::INGEST_TOPICS;
-use crate::shard::Shard;
+use crate::shard::{ClusterState, Feeds, Peers, Shard, ShardConfig};
 
 /// Prefix of the key of an entry; the node id and the feed's name follow. The value is empty.
 pub(crate) const SHADOW_READER: &str = "shadow_reader/";
@@ -16,15 +16,24 @@ fn key_of(node: NodeId, name: &str) -> String {
     format!("{SHADOW_READER}{}/{name}", node.0)
 }
 
-impl Shard {
+impl Feeds {
     /// Whether a feed of this node gets a change that the node `origin` has made.
-    pub(crate) fn stands_in_for(&self, origin: NodeId, feed: u32) -> bool {
-        let Some(feed) = self.feeds.by_session.get(&feed) else { return false };
-        let reads = |node| self.cluster_state.get(&key_of(node, &feed.name)).is_some();
-        let mut earlier = self.peers.iter().filter(|(id, _)| *id < self.config.node);
+    pub(crate) fn stands_in_for(
+        &self,
+        origin: NodeId,
+        feed: u32,
+        peers: &Peers,
+        cluster_state: &ClusterState,
+        config: &ShardConfig,
+    ) -> bool {
+        let Some(feed) = self.by_session.get(&feed) else { return false };
+        let reads = |node| cluster_state.get(&key_of(node, &feed.name)).is_some();
+        let mut earlier = peers.iter().filter(|(id, _)| *id < config.node);
         !reads(origin) && !earlier.any(|(id, peer)| peer.is_up() && reads(id))
     }
+}
 
+impl Shard {
     /// Brings the entry of a feed up to date, after the feed was opened, changed or closed.
     pub(super) fn announce_shadow_reader(&mut self, name: &str) {
         let reads = self.feeds.find(name).is_some_and(|session| {

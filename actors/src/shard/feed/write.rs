@@ -3,26 +3,73 @@
 use std::sync::Arc;
 
 use outpost_flow::QueueFull;
+use outpost_model::Now;
 use outpost_model::{Message, QoS};
 use outpost_mqtt::window::Outbound;
 use outpost_telemetry::Step;
 
 use super::{FeedEntry, is_event_topic};
 use crate::ledger::DropReason;
+use crate::ledger::Ledger;
 use crate::record::{DeliveryRecord, EntryRecord};
 use crate::shard::session::queue::queue_key;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LocalPublish, Shard};
+use crate::shard::{LocalPublish, MessageIds, Scheduler, Sessions, Shard, ShardJournal};
 
 /// Bytes of QoS 0 entries that a feed keeps in memory. Further entries go to disk.
 const BUFFER_BYTES: usize = 4 << 20;
 
-impl Shard {
+impl Sessions {
+    fn write_feed_row(
+        &mut self,
+        session: u32,
+        entry: &FeedEntry,
+        scheduler: &mut Scheduler,
+        journal: &mut ShardJournal,
+    ) {
+        let message = &entry.message;
+        let record = DeliveryRecord {
+            node: message.id.node.0,
+            seq: message.id.seq,
+            qos: QoS::AtLeastOnce as u8,
+            retain: message.retain,
+            bytes: Some(message.cost_bytes() as u32),
+            entry: Some(Box::new(EntryRecord {
+                wall_ms: entry.wall_ms,
+                shift_ms: Some(entry.shift_ms).filter(|ms| *ms > 0),
+                arrived_ms: entry.arrived_ms,
+                source: entry.source.map(|node| node.0),
+                remote: entry.remote,
+                client_id: entry.client_id.as_deref().map(Into::into),
+                user: entry.user.as_deref().map(Into::into),
+                lineage: entry.lineage.to_vec().into(),
+            })),
+            ..DeliveryRecord::default()
+        };
+        let slot = &mut self[session];
+        slot.rows_mark = journal.mark();
+        journal.put_delivery(&queue_key(slot.number, entry.seq), &record);
+        journal.need_body(message);
+        // The cell of a feed has no turns. It holds only the range of the rows.
+        if let Some(body) = scheduler.session_mut(slot.cell) {
+            let first = body.outbound.first_unsent().unwrap_or(entry.seq);
+            body.outbound = Outbound::from_disk(first..entry.seq + 1);
+        }
+    }
+}
+
+impl MessageIds {
     /// Accepts a message that only feeds receive.
-    pub(super) fn unrouted(&mut self, local: LocalPublish) -> Arc<Message> {
+    pub(super) fn unrouted(
+        &mut self,
+        local: LocalPublish,
+        journal: &mut ShardJournal,
+        ledger: &mut Ledger,
+        now: Now,
+    ) -> Arc<Message> {
         let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
-        let (id, accepted_wall_ms) = (self.message_ids.next(&mut self.journal), self.now.wall_ms);
-        self.ledger.accept_wanted(1);
+        let (id, accepted_wall_ms) = (self.next(journal), now.wall_ms);
+        ledger.accept_wanted(1);
         Arc::new(Message {
             id,
             topic,
@@ -34,7 +81,9 @@ impl Shard {
             expiry_s,
         })
     }
+}
 
+impl Shard {
     /// Adds a routed message. `from` is the publishing session.
     pub(crate) fn enqueue_feed(&mut self, session: u32, message: &Arc<Message>, from: Option<u32>) {
         if is_event_topic(&message.topic) {
@@ -62,11 +111,11 @@ impl Shard {
             seq,
             wall_ms: result.map_or(accepted_ms, |result| result.wall_ms),
             shift_ms: 0,
-            arrived_ms: is_passed_on.then(|| self.wall_ms()),
+            arrived_ms: is_passed_on.then(|| self.clocks.wall_ms(self.now)),
             source: result
                 .and_then(|result| result.source)
                 .or(is_passed_on.then_some(message.id.node)),
-            remote: from.and_then(|slot| Some(self.connection(slot.conn?)?.remote())),
+            remote: from.and_then(|slot| Some(self.connections.get(slot.conn?)?.remote())),
             message: Arc::clone(message),
             client_id: from.map(SessionSlot::client_id),
             user: from.and_then(|slot| slot.user.clone()),
@@ -94,44 +143,19 @@ impl Shard {
             }
         }
         let is_refused = !is_admitted
-            && self.lacks_room(&self.sessions[session])
+            && self.sessions.lacks_room(&self.sessions[session])
             && self.config.when_full(&message.topic) == QueueFull::Refuse;
         if is_refused || !self.make_room(session, &message.topic) {
             return self.drop_message(session, DropReason::QueueFull, message);
         }
-        self.write_feed_row(session, &entry);
-        self.count_queued(session, message.cost_bytes() as u64);
+        self.sessions.write_feed_row(session, &entry, &mut self.scheduler, &mut self.journal);
+        self.sessions.count_queued(
+            session,
+            message.cost_bytes() as u64,
+            &mut self.events,
+            &mut self.budget,
+            &self.config,
+        );
         self.shorten_longest();
-    }
-
-    fn write_feed_row(&mut self, session: u32, entry: &FeedEntry) {
-        let message = &entry.message;
-        let record = DeliveryRecord {
-            node: message.id.node.0,
-            seq: message.id.seq,
-            qos: QoS::AtLeastOnce as u8,
-            retain: message.retain,
-            bytes: Some(message.cost_bytes() as u32),
-            entry: Some(Box::new(EntryRecord {
-                wall_ms: entry.wall_ms,
-                shift_ms: Some(entry.shift_ms).filter(|ms| *ms > 0),
-                arrived_ms: entry.arrived_ms,
-                source: entry.source.map(|node| node.0),
-                remote: entry.remote,
-                client_id: entry.client_id.as_deref().map(Into::into),
-                user: entry.user.as_deref().map(Into::into),
-                lineage: entry.lineage.to_vec().into(),
-            })),
-            ..DeliveryRecord::default()
-        };
-        let slot = &mut self.sessions[session];
-        slot.rows_mark = self.journal.mark();
-        self.journal.put_delivery(&queue_key(slot.number, entry.seq), &record);
-        self.journal.need_body(message);
-        // The cell of a feed has no turns. It holds only the range of the rows.
-        if let Some(body) = self.scheduler.session_mut(slot.cell) {
-            let first = body.outbound.first_unsent().unwrap_or(entry.seq);
-            body.outbound = Outbound::from_disk(first..entry.seq + 1);
-        }
     }
 }

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use outpost_model::Now;
 use outpost_model::{LwwStamp, Message, NodeId, QoS, TopicFilter};
 
 use crate::channel::Recipient;
-use crate::shard::Shard;
-use crate::shard::retained::Retained;
 use crate::shard::retained::expiry::due_ms;
 use crate::shard::retained::unsettled::{Seen, Shown, Unsettled, Value, Watcher};
+use crate::shard::{Events, Peers, Retained, Sessions, Shard, ShardConfig};
 
 /// Unsettled topics that a node has room for, however low `limits.retained_max` is.
 const UNSETTLED_MIN: usize = 1_024;
@@ -28,6 +28,172 @@ impl Retained {
             expires_ms: self.get(topic).and_then(due_ms),
         }
     }
+
+    /// A session has a new subscription, and has missed the events so far. The replay may leave a topic out: its entry may still be
+    /// on its way, or may be a will that such an entry replaces.
+    pub(crate) fn note_subscribed(
+        &mut self,
+        session: u32,
+        filter: &TopicFilter,
+        sessions: &Sessions,
+    ) {
+        let Some(slot) = sessions.get(session) else { return };
+        let (watcher, retained) = (Watcher::Session(slot.number), self);
+        let missed = retained.unsettled.matching(filter);
+        for topic in missed.cloned().collect::<Vec<_>>() {
+            if retained.unsettled.has_room_for_seen(1)
+                && let Some((topic, mut state)) = retained.unsettled.take(&topic)
+            {
+                state.seen.entry(watcher).or_insert(Seen { value: None, replaces_event: false });
+                retained.unsettled.put(topic, state);
+            }
+        }
+    }
+
+    /// A session got a retained message for a SUBSCRIBE.
+    pub(super) fn note_replayed(&mut self, session: u32, message: &Message, sessions: &Sessions) {
+        let unsettled = &mut self.unsettled;
+        let Some(slot) = sessions.get(session).filter(|_| unsettled.has_room_for_seen(1)) else {
+            return;
+        };
+        let Some((topic, mut state)) = unsettled.take(&message.topic) else { return };
+        let replayed = Seen { value: Some(message.origin()), replaces_event: false };
+        let seen = state.seen.entry(Watcher::Session(slot.number)).or_insert(replayed);
+        if seen.value != replayed.value {
+            *seen = replayed;
+        }
+        unsettled.put(topic, state);
+    }
+
+    /// Remembers a publisher that must never get its message back (No Local, MQTT-3.8.3-3).
+    fn note_publisher(
+        &mut self,
+        message: &Message,
+        from: Option<u32>,
+        recipients: &[Recipient],
+        sessions: &Sessions,
+    ) {
+        let is_publisher = |recipient: &Recipient| match recipient {
+            Recipient::Session { session, no_local, .. } => *no_local && Some(*session) == from,
+            _ => false,
+        };
+        if let Some(slot) = from.and_then(|session| sessions.get(session))
+            && recipients.iter().any(is_publisher)
+            && self.retained_stamp(&message.topic).is_some()
+        {
+            self.publishers.insert((*message.topic).into(), slot.number);
+        }
+    }
+
+    pub(super) fn take_unsettled(&mut self, topic: &str, shown: Shown) -> (Arc<str>, Unsettled) {
+        let known = self.unsettled.take(topic);
+        known.unwrap_or_else(|| (topic.into(), Unsettled::new(shown, self.retained_stamp(topic))))
+    }
+
+    /// Puts a topic back after an event or an entry, unless its subscribers have the retained message now.
+    pub(super) fn put_changed(
+        &mut self,
+        topic: Arc<str>,
+        mut state: Unsettled,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        if state.has_shown(self.value(&topic)) {
+            return;
+        }
+        if self.unsettled.len() >= config.unsettled_max() {
+            self.counts.overflows += 1;
+            let effect = "subscribers may miss retained messages of a cut, or get them twice";
+            events.log_limit("limits.retained_max", None, effect, now);
+            if !self.unsettled.drop_parked() {
+                return;
+            }
+        }
+        state.change(self.unsettled.next_number(), now.mono_ms);
+        self.unsettled.put(topic, state);
+    }
+}
+
+impl Peers {
+    /// A hub follows a topic for its leaves too, which ask the hub whether something is still on its way.
+    fn has_watcher(
+        &self,
+        topic: &str,
+        recipients: &[Recipient],
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        recipients.iter().any(|recipient| match recipient {
+            Recipient::LeafLink { .. } => self.hub().is_none(),
+            _ => sessions.watcher(topic, recipient, config).is_some(),
+        })
+    }
+}
+
+impl Sessions {
+    /// Whether a recipient got an event's message, or a later one in its place, before the event. If not, the recipient gets the
+    /// event, and is like all other subscribers again.
+    fn has_had(
+        &self,
+        state: &mut Unsettled,
+        event: &Message,
+        recipient: &Recipient,
+        config: &ShardConfig,
+    ) -> bool {
+        let Some(watcher) = self.watcher(&event.topic, recipient, config) else { return false };
+        let Some(seen) = state.seen.remove(&watcher).filter(|seen| seen.replaces_event) else {
+            return false;
+        };
+        let (is_same, is_older) = if let Some(id) = seen.value {
+            let origin = event.origin();
+            (id == origin, id.node == origin.node && id.seq > origin.seq)
+        } else {
+            let removal = state.stamp.filter(|stamp| stamp.node == event.id.node);
+            let is_older = removal.is_some_and(|at| state.shown.event_ms <= Some(at.hlc.ms()));
+            (removal.is_some() && event.payload.is_empty(), is_older)
+        };
+        let has_had = is_same || (is_older && !self.is_owed_all(recipient, event.qos));
+        if has_had {
+            state.seen.insert(watcher, seen);
+        }
+        has_had
+    }
+
+    /// The subscriber behind a recipient, if it gets retained changes.
+    ///
+    /// Share groups get no retained messages (MQTT 5, §4.8.2), and each node would deliver one. Feeds record each message once,
+    /// and get it through the outbox. A hardware device must not repeat a command.
+    pub(super) fn watcher(
+        &self,
+        topic: &str,
+        recipient: &Recipient,
+        config: &ShardConfig,
+    ) -> Option<Watcher> {
+        match recipient {
+            Recipient::Session { session, .. } => {
+                self.get(*session).map(|slot| Watcher::Session(slot.number))
+            }
+            Recipient::Local(number) if !config.device_topics.is_command(topic) => {
+                Some(Watcher::Local(*number))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether peers keep messages of this QoS for a recipient during a cut, so that it gets all of them, in order.
+    pub(super) fn is_owed_all(&self, recipient: &Recipient, published: QoS) -> bool {
+        let Recipient::Session { session, qos, .. } = recipient else { return false };
+        (*qos).min(published) > QoS::AtMostOnce
+            && self.get(*session).is_some_and(|slot| slot.durable)
+    }
+}
+
+impl ShardConfig {
+    /// Each message that a node can hold may have been removed during a cut, and another one added.
+    pub(super) fn unsettled_max(&self) -> usize {
+        self.retained_max.saturating_mul(3).max(UNSETTLED_MIN)
+    }
 }
 
 impl Shard {
@@ -40,14 +206,14 @@ impl Shard {
         recipients: &[Recipient],
     ) -> Option<Vec<Recipient>> {
         if message.id.node == self.config.node {
-            self.note_publisher(message, from, recipients);
+            self.retained.note_publisher(message, from, recipients, &self.sessions);
             return None;
         }
         if self.retained.withholds(message) {
             return Some(Vec::new());
         }
         let topic = &*message.topic;
-        if !self.has_watcher(topic, recipients) {
+        if !self.peers.has_watcher(topic, recipients, &self.sessions, &self.config) {
             return None;
         }
         let value = (!message.payload.is_empty()).then_some(message.origin());
@@ -68,36 +234,16 @@ impl Shard {
             event_ms: Some(accepted_ms),
             expires_ms: due_ms(message).map(|due_ms| self.clocks.to_wall(due_ms)),
         };
-        let (key, mut state) = self.take_unsettled(topic, shown);
+        let (key, mut state) = self.retained.take_unsettled(topic, shown);
         (state.shown, state.unasked_since_ms) = (shown, None);
         let chosen = (!state.seen.is_empty()).then(|| {
-            let gets_it = |recipient: &&Recipient| !self.has_had(&mut state, message, recipient);
+            let gets_it = |recipient: &&Recipient| {
+                !self.sessions.has_had(&mut state, message, recipient, &self.config)
+            };
             recipients.iter().filter(gets_it).cloned().collect()
         });
-        self.put_changed(key, state);
+        self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
         chosen
-    }
-
-    /// Whether a recipient got an event's message, or a later one in its place, before the event. If not, the recipient gets the
-    /// event, and is like all other subscribers again.
-    fn has_had(&self, state: &mut Unsettled, event: &Message, recipient: &Recipient) -> bool {
-        let Some(watcher) = self.watcher(&event.topic, recipient) else { return false };
-        let Some(seen) = state.seen.remove(&watcher).filter(|seen| seen.replaces_event) else {
-            return false;
-        };
-        let (is_same, is_older) = if let Some(id) = seen.value {
-            let origin = event.origin();
-            (id == origin, id.node == origin.node && id.seq > origin.seq)
-        } else {
-            let removal = state.stamp.filter(|stamp| stamp.node == event.id.node);
-            let is_older = removal.is_some_and(|at| state.shown.event_ms <= Some(at.hlc.ms()));
-            (removal.is_some() && event.payload.is_empty(), is_older)
-        };
-        let has_had = is_same || (is_older && !self.is_owed_all(recipient, event.qos));
-        if has_had {
-            state.seen.insert(watcher, seen);
-        }
-        has_had
     }
 
     /// The entry of a topic has changed by a peer's write. `before`: the entry until now.
@@ -107,119 +253,15 @@ impl Shard {
         if !is_open && (is_same || !self.is_watched(topic)) {
             return;
         }
-        let (key, mut state) = self.take_unsettled(topic, before);
+        let (key, mut state) = self.retained.take_unsettled(topic, before);
         state.stamp = Some(stamp);
         if is_same && state.has_shown(before.value) {
             return self.retained.unsettled.put(key, state); // its event may still come
         }
-        self.put_changed(key, state);
-    }
-
-    /// A session has a new subscription, and has missed the events so far. The replay may leave a topic out: its entry may still be
-    /// on its way, or may be a will that such an entry replaces.
-    pub(crate) fn note_subscribed(&mut self, session: u32, filter: &TopicFilter) {
-        let Some(slot) = self.sessions.get(session) else { return };
-        let (watcher, retained) = (Watcher::Session(slot.number), &mut self.retained);
-        let missed = retained.unsettled.matching(filter);
-        for topic in missed.cloned().collect::<Vec<_>>() {
-            if retained.unsettled.has_room_for_seen(1)
-                && let Some((topic, mut state)) = retained.unsettled.take(&topic)
-            {
-                state.seen.entry(watcher).or_insert(Seen { value: None, replaces_event: false });
-                retained.unsettled.put(topic, state);
-            }
-        }
-    }
-
-    /// A session got a retained message for a SUBSCRIBE.
-    pub(super) fn note_replayed(&mut self, session: u32, message: &Message) {
-        let unsettled = &mut self.retained.unsettled;
-        let Some(slot) = self.sessions.get(session).filter(|_| unsettled.has_room_for_seen(1))
-        else {
-            return;
-        };
-        let Some((topic, mut state)) = unsettled.take(&message.topic) else { return };
-        let replayed = Seen { value: Some(message.origin()), replaces_event: false };
-        let seen = state.seen.entry(Watcher::Session(slot.number)).or_insert(replayed);
-        if seen.value != replayed.value {
-            *seen = replayed;
-        }
-        unsettled.put(topic, state);
-    }
-
-    /// Remembers a publisher that must never get its message back (No Local, MQTT-3.8.3-3).
-    fn note_publisher(&mut self, message: &Message, from: Option<u32>, recipients: &[Recipient]) {
-        let is_publisher = |recipient: &Recipient| match recipient {
-            Recipient::Session { session, no_local, .. } => *no_local && Some(*session) == from,
-            _ => false,
-        };
-        if let Some(slot) = from.and_then(|session| self.sessions.get(session))
-            && recipients.iter().any(is_publisher)
-            && self.retained_stamp(&message.topic).is_some()
-        {
-            self.retained.publishers.insert((*message.topic).into(), slot.number);
-        }
-    }
-
-    /// The subscriber behind a recipient, if it gets retained changes.
-    ///
-    /// Share groups get no retained messages (MQTT 5, §4.8.2), and each node would deliver one. Feeds record each message once,
-    /// and get it through the outbox. A hardware device must not repeat a command.
-    pub(super) fn watcher(&self, topic: &str, recipient: &Recipient) -> Option<Watcher> {
-        match recipient {
-            Recipient::Session { session, .. } => {
-                self.sessions.get(*session).map(|slot| Watcher::Session(slot.number))
-            }
-            Recipient::Local(number) if !self.config.device_topics.is_command(topic) => {
-                Some(Watcher::Local(*number))
-            }
-            _ => None,
-        }
-    }
-
-    /// Whether peers keep messages of this QoS for a recipient during a cut, so that it gets all of them, in order.
-    pub(super) fn is_owed_all(&self, recipient: &Recipient, published: QoS) -> bool {
-        let Recipient::Session { session, qos, .. } = recipient else { return false };
-        (*qos).min(published) > QoS::AtMostOnce
-            && self.sessions.get(*session).is_some_and(|slot| slot.durable)
+        self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
     }
 
     fn is_watched(&self, topic: &str) -> bool {
-        self.has_watcher(topic, &self.find_recipients(topic))
-    }
-
-    /// A hub follows a topic for its leaves too, which ask the hub whether something is still on its way.
-    fn has_watcher(&self, topic: &str, recipients: &[Recipient]) -> bool {
-        recipients.iter().any(|recipient| match recipient {
-            Recipient::LeafLink { .. } => self.peers.hub().is_none(),
-            _ => self.watcher(topic, recipient).is_some(),
-        })
-    }
-
-    pub(super) fn take_unsettled(&mut self, topic: &str, shown: Shown) -> (Arc<str>, Unsettled) {
-        let known = self.retained.unsettled.take(topic);
-        known.unwrap_or_else(|| (topic.into(), Unsettled::new(shown, self.retained_stamp(topic))))
-    }
-
-    /// Puts a topic back after an event or an entry, unless its subscribers have the retained message now.
-    pub(super) fn put_changed(&mut self, topic: Arc<str>, mut state: Unsettled) {
-        if state.has_shown(self.retained.value(&topic)) {
-            return;
-        }
-        if self.retained.unsettled.len() >= self.unsettled_max() {
-            self.retained.counts.overflows += 1;
-            let effect = "subscribers may miss retained messages of a cut, or get them twice";
-            self.log_limit("limits.retained_max", None, effect);
-            if !self.retained.unsettled.drop_parked() {
-                return;
-            }
-        }
-        state.change(self.retained.unsettled.next_number(), self.now.mono_ms);
-        self.retained.unsettled.put(topic, state);
-    }
-
-    /// Each message that a node can hold may have been removed during a cut, and another one added.
-    pub(super) fn unsettled_max(&self) -> usize {
-        self.config.retained_max.saturating_mul(3).max(UNSETTLED_MIN)
+        self.peers.has_watcher(topic, &self.find_recipients(topic), &self.sessions, &self.config)
     }
 }

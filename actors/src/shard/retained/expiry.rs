@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use outpost_model::Now;
 use outpost_model::age_clock::ClockSet;
 use outpost_model::{LwwEntry, Message, NodeId};
 
-use crate::shard::Shard;
 use crate::shard::retained::{Kept, Retained};
+use crate::shard::{Clocks, Shard};
 
 /// Messages that expire in one turn. More: the turn takes longer; fewer: expired messages use memory for longer.
 const EXPIRED_AT_ONCE: usize = 256;
@@ -41,13 +42,15 @@ pub(super) fn due_ms(message: &Message) -> Option<u64> {
     Some(message.accepted_wall_ms.saturating_add(left_ms))
 }
 
-impl Shard {
+impl Retained {
     /// When the next message expires, milliseconds of the monotonic clock.
-    pub(super) fn retained_expiry_due_ms(&self) -> Option<u64> {
-        let (due_ms, _) = self.retained.expiring.first()?;
-        Some(self.now.mono_ms + due_ms.saturating_sub(self.wall_now().wall_ms))
+    pub(super) fn retained_expiry_due_ms(&self, clocks: &Clocks, now: Now) -> Option<u64> {
+        let (due_ms, _) = self.expiring.first()?;
+        Some(now.mono_ms + due_ms.saturating_sub(clocks.wall_now(now).wall_ms))
     }
+}
 
+impl Shard {
     /// The clock was set: own retained messages that expire and came since the start keep their age.
     pub(crate) fn restamp_expiring(&mut self, set: &ClockSet) {
         let topics: Vec<Arc<str>> =
@@ -65,7 +68,7 @@ impl Shard {
 
     /// Removes messages that have expired.
     pub(super) fn expire_retained(&mut self) {
-        let wall_ms = self.wall_now().wall_ms;
+        let wall_ms = self.clocks.wall_now(self.now).wall_ms;
         for _ in 0..EXPIRED_AT_ONCE {
             let over = self.retained.expiring.first().filter(|(due, _)| *due <= wall_ms);
             let Some((_, topic)) = over.cloned() else { return };

@@ -14,13 +14,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use outpost_model::Now;
 use outpost_model::{Message, NodeId, QoS};
 
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
-use crate::shard::Shard;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::retained::unsettled::{SETTLE_MS, Seen, Unsettled, Value, Watcher};
+use crate::shard::{Events, Retained, Sessions, Shard, ShardConfig};
 
 /// Time for which a persistent session waits for a node that is away, when a third node has brought its retained message.
 /// Milliseconds. Lower: the message more often overtakes older ones in that node's outbox, and is then delivered again after
@@ -46,16 +47,58 @@ struct Lacking {
     full: Vec<(Watcher, u32)>,
 }
 
-impl Shard {
+impl Retained {
     /// When unsettled topics are reviewed next, milliseconds of the monotonic clock.
     pub(super) fn healing_due_ms(&self) -> Option<u64> {
-        self.retained.unsettled.due_ms().map(|due_ms| due_ms.max(self.retained.next_review_ms))
+        self.unsettled.due_ms().map(|due_ms| due_ms.max(self.next_review_ms))
     }
 
+    /// Whether the retained message is from the same node as the last event, and later.
+    fn is_entry_next(&self, topic: &str, state: &Unsettled) -> bool {
+        let both = self.value(topic).zip(state.shown.value);
+        both.is_some_and(|(entry, event)| entry.node == event.node && entry.seq > event.seq)
+    }
+
+    /// Publishers are not stored, so each session may have published a message from before this start.
+    fn may_have_published(
+        &self,
+        session: u32,
+        topic: &str,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        let own = self.retained_stamp(topic).filter(|stamp| stamp.node == config.node);
+        own.is_some_and(|stamp| stamp.hlc <= self.own_at_start)
+            || self.publishers.get(topic) == Some(&sessions[session].number)
+    }
+
+    pub(super) fn make_room_for_seen(
+        &mut self,
+        more: usize,
+        events: &mut Events,
+        now: Now,
+    ) -> bool {
+        while !self.unsettled.has_room_for_seen(more) {
+            self.counts.overflows += 1;
+            events.log_limit(
+                "SEEN_EARLY_MAX",
+                None,
+                "subscribers may get retained messages of a cut twice",
+                now,
+            );
+            if !self.unsettled.drop_parked() {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl Shard {
     /// Reviews the unsettled topics that are due.
     pub(super) fn review_unsettled(&mut self) {
         let now_ms = self.now.mono_ms;
-        if self.healing_due_ms().is_none_or(|due_ms| due_ms > now_ms) {
+        if self.retained.healing_due_ms().is_none_or(|due_ms| due_ms > now_ms) {
             return;
         }
         let mut work = 0;
@@ -69,7 +112,7 @@ impl Shard {
             self.retained.next_review_ms = now_ms + REVIEW_PAUSE_MS;
         }
         for id in self.peers.ids().chain(self.peers.hub()).collect::<Vec<NodeId>>() {
-            self.send_question(id);
+            self.retained.send_question(id, &mut self.peers, &mut self.events, self.now);
         }
     }
 
@@ -84,7 +127,7 @@ impl Shard {
         // A node that has left sends nothing more, unless it has returned under its name and written since.
         let is_gone = |node: NodeId| {
             let written = state.stamp.filter(|stamp| stamp.node == node).map(|stamp| stamp.hlc);
-            self.forgotten_at(node).is_some_and(|at| written <= Some(at))
+            self.departures.forgotten_at(node).is_some_and(|at| written <= Some(at))
                 && !self.peers.contains(node)
         };
         let is_open =
@@ -94,7 +137,8 @@ impl Shard {
         let is_event = state.shown.event_ms.is_some();
         let has_say = is_event || self.retained.marks.contains_key(&topic);
         let rival = Some(state.shown.node).filter(|node| has_say && is_open(node));
-        let asked = [writer, rival].map(|node| node.is_some_and(|id| self.ask_about(id, &topic)));
+        let asked = [writer, rival]
+            .map(|node| node.is_some_and(|id| self.peers.ask_about(id, &topic, &self.config)));
         if asked.contains(&true) {
             state.unasked_since_ms = None;
             state.back_off(now_ms);
@@ -102,7 +146,8 @@ impl Shard {
             return 0;
         }
         // The nodes that are left are away, or run an earlier release.
-        let is_unordered = is_event && rival.is_some() && !self.is_entry_next(&topic, &state);
+        let is_unordered =
+            is_event && rival.is_some() && !self.retained.is_entry_next(&topic, &state);
         let is_linked = writer.and_then(|id| self.peers.all.get(&id)).is_some_and(Peer::is_up);
         let mut wait_ends_ms = None;
         if writer.is_some() || is_unordered {
@@ -120,12 +165,6 @@ impl Shard {
         0
     }
 
-    /// Whether the retained message is from the same node as the last event, and later.
-    fn is_entry_next(&self, topic: &str, state: &Unsettled) -> bool {
-        let both = self.retained.value(topic).zip(state.shown.value);
-        both.is_some_and(|(entry, event)| entry.node == event.node && entry.seq > event.seq)
-    }
-
     /// Delivers the entry of a topic to the subscribers that lack it. `may_follow`: the event may still come. `waits`: persistent
     /// sessions wait for that event.
     fn deliver_entry(
@@ -139,7 +178,13 @@ impl Shard {
         let Lacking { mut ready, mut later, full } = self.lacking(&topic, &state, value, waits);
         let count = ready.len() + later.len() + full.len();
         let mut is_kept = may_follow || !later.is_empty();
-        if is_kept && !self.make_room_for_seen(state.seen.len() + count) {
+        if is_kept
+            && !self.retained.make_room_for_seen(
+                state.seen.len() + count,
+                &mut self.events,
+                self.now,
+            )
+        {
             ready.append(&mut later);
             is_kept = false;
         }
@@ -172,12 +217,13 @@ impl Shard {
 
     fn lacking(&self, topic: &str, state: &Unsettled, value: Value, waits: bool) -> Lacking {
         let mut lacking = Lacking::default();
-        let wall_ms = self.wall_now().wall_ms;
+        let wall_ms = self.clocks.wall_now(self.now).wall_ms;
         let message = self.retained.get(topic);
         // Subscribers get no message when a retained message expires.
         let is_expired = match message {
             Some(message) => {
-                message.expiry_left_s(wall_ms) == Some(0) || self.is_from_the_future(message)
+                message.expiry_left_s(wall_ms) == Some(0)
+                    || self.clocks.is_from_the_future(message, self.now)
             }
             None => state.shown.expires_ms.is_some_and(|due_ms| due_ms <= wall_ms),
         };
@@ -186,7 +232,9 @@ impl Shard {
         }
         let published = message.map_or(QoS::AtLeastOnce, |message| message.qos);
         for recipient in self.find_recipients(topic) {
-            let Some(watcher) = self.watcher(topic, &recipient) else { continue };
+            let Some(watcher) = self.sessions.watcher(topic, &recipient, &self.config) else {
+                continue;
+            };
             if state.seen.get(&watcher).map_or(state.shown.value, |seen| seen.value) == value {
                 continue;
             }
@@ -194,41 +242,32 @@ impl Shard {
                 lacking.ready.push((watcher, recipient));
                 continue;
             };
-            if self.is_leaving(session) || (no_local && self.may_have_published(session, topic)) {
+            if self.takeover.is_leaving(session)
+                || (no_local
+                    && self.retained.may_have_published(
+                        session,
+                        topic,
+                        &self.sessions,
+                        &self.config,
+                    ))
+            {
                 continue;
             }
-            let has_room = self.has_retained_turn(session);
+            let has_room = self.sessions.has_retained_turn(
+                session,
+                &self.access,
+                &self.connections,
+                &self.config,
+            );
             if !has_room && self.sessions[session].conn.is_none() {
                 lacking.full.push((watcher, session));
-            } else if !has_room || (waits && self.is_owed_all(&recipient, published)) {
+            } else if !has_room || (waits && self.sessions.is_owed_all(&recipient, published)) {
                 lacking.later.push((watcher, recipient));
             } else {
                 lacking.ready.push((watcher, recipient));
             }
         }
         lacking
-    }
-
-    /// Publishers are not stored, so each session may have published a message from before this start.
-    fn may_have_published(&self, session: u32, topic: &str) -> bool {
-        let own = self.retained_stamp(topic).filter(|stamp| stamp.node == self.config.node);
-        own.is_some_and(|stamp| stamp.hlc <= self.retained.own_at_start)
-            || self.retained.publishers.get(topic) == Some(&self.sessions[session].number)
-    }
-
-    pub(super) fn make_room_for_seen(&mut self, more: usize) -> bool {
-        while !self.retained.unsettled.has_room_for_seen(more) {
-            self.retained.counts.overflows += 1;
-            self.log_limit(
-                "SEEN_EARLY_MAX",
-                None,
-                "subscribers may get retained messages of a cut twice",
-            );
-            if !self.retained.unsettled.drop_parked() {
-                return false;
-            }
-        }
-        true
     }
 
     /// The retained message of a topic, or an empty message for a removal.
@@ -250,7 +289,7 @@ impl Shard {
                 expiry_s: None,
             });
         };
-        let message = self.in_own_time(&kept.0);
+        let message = self.clocks.in_own_time(&kept.0);
         if state.shown.event_ms.is_none() && state.repeat_ms.is_none() && !may_follow {
             return message;
         }

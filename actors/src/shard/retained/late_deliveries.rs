@@ -34,7 +34,7 @@ impl Shard {
             return true;
         }
         // Without an entry, the topic was cleared and all nodes have confirmed that, or the entry is still on its way.
-        let stamp = self.retained_stamp(topic);
+        let stamp = self.retained.retained_stamp(topic);
         if stamp.is_none()
             && (record.is_will.is_some()
                 || self.retained.room(&self.config, &self.budget).is_full())
@@ -63,18 +63,18 @@ impl Shard {
             self.retained.counts.late_wills += 1;
             return false;
         }
-        if self.make_room_for_seen(1) {
+        if self.retained.make_room_for_seen(1, &mut self.events, self.now) {
             let mut shown = self.retained.shown(self.config.node, topic);
             if stamp.is_none() {
                 // The removal follows only when the node of the message has no entry on its way.
                 (shown.node, shown.event_ms) = (NodeId(record.node), Some(accepted_ms));
             }
-            let (topic, mut state) = self.take_unsettled(topic, shown);
+            let (topic, mut state) = self.retained.take_unsettled(topic, shown);
             state
                 .seen
                 .insert(watcher, Seen { value: Some(message.origin()), replaces_event: false });
             state.repeat_ms = Some(self.now.mono_ms + REPEAT_AFTER_MS);
-            self.put_changed(topic, state);
+            self.retained.put_changed(topic, state, &mut self.events, &self.config, self.now);
         }
         true
     }

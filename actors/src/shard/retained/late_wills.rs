@@ -16,7 +16,7 @@ use outpost_membership::{Lane, PeerFrame, RetainedMark, RetainedNote};
 use outpost_model::{Hlc, LwwEntry, LwwStamp, Message, MessageId, NodeId};
 
 use crate::shard::retained::{Kept, Retained};
-use crate::shard::{Event, Shard};
+use crate::shard::{Event, Events, Peers, Shard, ShardConfig};
 
 /// Retained wills that a node remembers, of its own and of other nodes each. Fewer: after a long cut, subscribers may get a late
 /// will before they get the retained message again; more: some 40 bytes of memory each.
@@ -113,6 +113,43 @@ impl Retained {
         self.counts.late_wills += u64::from(is_late);
         is_late
     }
+
+    /// Sends an event to a peer. The mark of a retained will goes first, as the event may arrive before the entry.
+    pub(crate) fn send_event(
+        &self,
+        id: NodeId,
+        event: PeerFrame,
+        peers: &Peers,
+        events: &mut Events,
+    ) {
+        if let PeerFrame::Event { message, .. } | PeerFrame::EventAhead { message, .. } = &event
+            && message.retain
+            && !peers.has_leaf_link(id)
+            && let Some(&since) = self.wills.own.get(&message.id.seq)
+        {
+            let (topic, seq) = (message.topic.to_string(), message.id.seq);
+            let is_express = event.lane() == Lane::Express;
+            let note = RetainedNote::Will { topic, seq, since, is_express };
+            events.push_back(Event::Peer(id, PeerFrame::RetainedNote(note)));
+        }
+        events.push_back(Event::Peer(id, event));
+    }
+
+    /// A peer announces that its next event is a retained will.
+    pub(super) fn peer_will(&mut self, will: MessageId, since: Hlc, peers: &Peers) {
+        let since = Some(since).filter(|_| !peers.has_clock_skew(will.node));
+        self.note_will(will, since);
+    }
+
+    /// The field of a delivery's record that marks a retained will.
+    pub(crate) fn will_flag(&self, message: &Message, config: &ShardConfig) -> Option<bool> {
+        let wills = &self.wills;
+        let is_will = || {
+            (message.id.node == config.node && wills.own.contains_key(&message.id.seq))
+                || wills.foreign.contains_key(&message.id)
+        };
+        (message.retain && is_will()).then_some(true)
+    }
 }
 
 impl Shard {
@@ -136,36 +173,5 @@ impl Shard {
         let mark = self.retained.marks.get(topic).copied().unwrap_or(first);
         let stamp = self.own_stamp();
         self.merge_marked(topic, LwwEntry { stamp, ..entry }, Some(mark));
-    }
-
-    /// Sends an event to a peer. The mark of a retained will goes first, as the event may arrive before the entry.
-    pub(crate) fn send_event(&mut self, id: NodeId, event: PeerFrame) {
-        if let PeerFrame::Event { message, .. } | PeerFrame::EventAhead { message, .. } = &event
-            && message.retain
-            && !self.peers.has_leaf_link(id)
-            && let Some(&since) = self.retained.wills.own.get(&message.id.seq)
-        {
-            let (topic, seq) = (message.topic.to_string(), message.id.seq);
-            let is_express = event.lane() == Lane::Express;
-            let note = RetainedNote::Will { topic, seq, since, is_express };
-            self.events.push_back(Event::Peer(id, PeerFrame::RetainedNote(note)));
-        }
-        self.events.push_back(Event::Peer(id, event));
-    }
-
-    /// A peer announces that its next event is a retained will.
-    pub(super) fn peer_will(&mut self, will: MessageId, since: Hlc) {
-        let since = Some(since).filter(|_| !self.has_clock_skew(will.node));
-        self.retained.note_will(will, since);
-    }
-
-    /// The field of a delivery's record that marks a retained will.
-    pub(crate) fn will_flag(&self, message: &Message) -> Option<bool> {
-        let wills = &self.retained.wills;
-        let is_will = || {
-            (message.id.node == self.config.node && wills.own.contains_key(&message.id.seq))
-                || wills.foreign.contains_key(&message.id)
-        };
-        (message.retain && is_will()).then_some(true)
     }
 }

@@ -19,12 +19,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use outpost_membership::{RetainedEntry, RetainedMark};
+use outpost_model::Now;
 use outpost_model::lww::OwnWrites;
 use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, Message, MessageId, NodeId, TopicFilter};
 use outpost_store::Space;
 
 use crate::record::{self, RetainedFloor};
-use crate::shard::Shard;
 use crate::shard::cluster::peers::peer_clocks::stamps_of;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::expiry::own_due_ms;
@@ -32,6 +32,7 @@ use crate::shard::retained::late_wills::LateWills;
 use crate::shard::retained::replay::Replays;
 use crate::shard::retained::room::Usage;
 use crate::shard::retained::unsettled::UnsettledTopics;
+use crate::shard::{Clocks, Shard};
 
 /// A retained message. Two messages under one stamp come only from a faulty node; then the one with the greater bytes wins.
 #[derive(Debug, Clone, PartialEq)]
@@ -301,12 +302,24 @@ pub(crate) fn to_wire(topic: &str, entry: &LwwEntry<Kept>) -> RetainedEntry {
     }
 }
 
+impl Retained {
+    /// Stamp and writer of the last write of a topic, which may be a removal.
+    pub(crate) fn retained_stamp(&self, topic: &str) -> Option<LwwStamp> {
+        self.map.entry(topic).map(|entry| entry.stamp)
+    }
+
+    /// When [`Shard::retained_timeout`] has work, milliseconds of the monotonic clock.
+    pub(crate) fn retained_due_ms(&self, clocks: &Clocks, now: Now) -> Option<u64> {
+        self.retained_expiry_due_ms(clocks, now).into_iter().chain(self.healing_due_ms()).min()
+    }
+}
+
 impl Shard {
     /// A message with the retain flag was accepted here. For a will, `connected` is the stamp of its client's CONNECT.
     pub(crate) fn retain(&mut self, message: &Arc<Message>, connected: Option<Hlc>) {
         self.retained.unsettled.take(&message.topic); // subscribers get the new entry now
         self.retained.publishers.remove(&*message.topic);
-        let kept = (!message.payload.is_empty()).then(|| Kept(self.in_wall_time(message)));
+        let kept = (!message.payload.is_empty()).then(|| Kept(self.clocks.in_wall_time(message)));
         // A peer may have a message on this topic that this node lacks, and must clear it too.
         let alone = self.peers.is_empty() && !self.peers.has_leaf_links();
         if kept.is_none() && alone && self.retained.map.entry(&*message.topic).is_none() {
@@ -322,16 +335,6 @@ impl Shard {
         }
     }
 
-    /// Stamp and writer of the last write of a topic, which may be a removal.
-    pub(crate) fn retained_stamp(&self, topic: &str) -> Option<LwwStamp> {
-        self.retained.map.entry(topic).map(|entry| entry.stamp)
-    }
-
-    /// When [`Shard::retained_timeout`] has work, milliseconds of the monotonic clock.
-    pub(crate) fn retained_due_ms(&self) -> Option<u64> {
-        self.retained_expiry_due_ms().into_iter().chain(self.healing_due_ms()).min()
-    }
-
     pub(crate) fn retained_timeout(&mut self) {
         self.expire_retained();
         self.review_unsettled();
@@ -341,7 +344,7 @@ impl Shard {
     pub(crate) fn own_stamp(&mut self) -> LwwStamp {
         let stamp = LwwStamp { hlc: self.new_stamp(), node: self.config.node };
         if self.retained.own.note(stamp.hlc) {
-            self.write_retained_floor();
+            self.retained.write_retained_floor(&self.clocks, &mut self.journal);
         }
         stamp
     }

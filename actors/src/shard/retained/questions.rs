@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::{PeerFrame, QUESTION_TOPICS_MAX, RetainedNote, TopicId};
+use outpost_model::Now;
 use outpost_model::{LwwStamp, NodeId};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::retained::Retained;
-use crate::shard::{Event, Shard};
+use crate::shard::{Event, Events, Peers, Retained, Shard, ShardConfig};
 
 /// Bytes of topic names in one question, and one name more. Fewer: more round trips after a cut; more: a question delays retained
 /// messages and shadows on a slow link.
@@ -76,13 +76,62 @@ impl Retained {
     fn message_stamp(&self, topic: &str) -> Option<LwwStamp> {
         self.map.entry(topic).filter(|entry| entry.value.is_some()).map(|entry| entry.stamp)
     }
+
+    /// Sends the next question to a peer, or repeats the open one.
+    pub(super) fn send_question(
+        &mut self,
+        id: NodeId,
+        peers: &mut Peers,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let now_ms = now.mono_ms;
+        let Some(peer) = peers.all.get_mut(&id).filter(|peer| peer.takes_retained()) else {
+            return;
+        };
+        let questions = &mut peer.retained_mut().questions;
+        let question = match &mut questions.open {
+            Some(open) if now_ms < open.sent_ms + REPEAT_MS => return,
+            Some(open) => open,
+            None => {
+                let topics = questions.next_topics(self);
+                if topics.is_empty() {
+                    return;
+                }
+                let number = self.unsettled.next_number();
+                let question = Question { number, sent_ms: now_ms, topics, answered: [false; 2] };
+                questions.open.insert(question)
+            }
+        };
+        question.sent_ms = now_ms;
+        let topics = question.topics.iter().map(|one| (one.topic.to_string(), one.stamp)).collect();
+        let note = RetainedNote::Question { number: question.number, topics };
+        events.push_back(Event::Peer(id, PeerFrame::RetainedNote(note)));
+    }
+
+    /// Whether the peer retains something else than this node, or is still to get an event of the topic from the outbox.
+    fn owes_more(
+        &self,
+        id: NodeId,
+        topic: &str,
+        theirs: Option<LwwStamp>,
+        peers: &Peers,
+        config: &ShardConfig,
+    ) -> bool {
+        let differs = self.retained_stamp(topic).is_some() && self.message_stamp(topic) != theirs;
+        // Later events are not retained, and a steady flow of them must not hold up the answer.
+        let own = self.get(topic).filter(|message| message.id.node == config.node);
+        let upto = own.map_or(u64::MAX, |message| message.id.seq);
+        let peer = peers.all.get(&id);
+        differs || peer.is_some_and(|peer| peer.overtaking().owes(TopicId::of(topic), upto))
+    }
 }
 
-impl Shard {
+impl Peers {
     /// Adds a topic to the next question for a peer. False when the peer cannot be asked.
-    pub(super) fn ask_about(&mut self, id: NodeId, topic: &Arc<str>) -> bool {
-        let topics_max = self.unsettled_max();
-        let peer = self.peers.all.get_mut(&id).filter(|peer| peer.takes_retained());
+    pub(super) fn ask_about(&mut self, id: NodeId, topic: &Arc<str>, config: &ShardConfig) -> bool {
+        let topics_max = config.unsettled_max();
+        let peer = self.all.get_mut(&id).filter(|peer| peer.takes_retained());
         let Some(questions) = peer.map(|peer| &mut peer.retained_mut().questions) else {
             return false;
         };
@@ -91,33 +140,9 @@ impl Shard {
         }
         questions.is_answered
     }
+}
 
-    /// Sends the next question to a peer, or repeats the open one.
-    pub(super) fn send_question(&mut self, id: NodeId) {
-        let now_ms = self.now.mono_ms;
-        let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| peer.takes_retained()) else {
-            return;
-        };
-        let questions = &mut peer.retained_mut().questions;
-        let question = match &mut questions.open {
-            Some(open) if now_ms < open.sent_ms + REPEAT_MS => return,
-            Some(open) => open,
-            None => {
-                let topics = questions.next_topics(&self.retained);
-                if topics.is_empty() {
-                    return;
-                }
-                let number = self.retained.unsettled.next_number();
-                let question = Question { number, sent_ms: now_ms, topics, answered: [false; 2] };
-                questions.open.insert(question)
-            }
-        };
-        question.sent_ms = now_ms;
-        let topics = question.topics.iter().map(|one| (one.topic.to_string(), one.stamp)).collect();
-        let note = RetainedNote::Question { number: question.number, topics };
-        self.events.push_back(Event::Peer(id, PeerFrame::RetainedNote(note)));
-    }
-
+impl Shard {
     /// Answers the question of a peer.
     pub(super) fn peer_question(
         &mut self,
@@ -132,25 +157,15 @@ impl Shard {
         if topics.is_empty() {
             return;
         }
-        let busy =
-            (0..).zip(topics).filter(|(_, (topic, stamp))| self.owes_more(id, topic, *stamp));
+        let busy = (0..).zip(topics).filter(|(_, (topic, stamp))| {
+            self.retained.owes_more(id, topic, *stamp, &self.peers, &self.config)
+        });
         let busy: Vec<u32> = busy.map(|(position, _)| position).collect();
         for is_express in [false, true] {
             let answer = RetainedNote::Answer { number, busy: busy.clone(), is_express };
             // Held, to stay behind the QoS 2 events that wait for the disk.
             self.journal.hold(AfterSync::Peer(id, PeerFrame::RetainedNote(answer)));
         }
-    }
-
-    /// Whether the peer retains something else than this node, or is still to get an event of the topic from the outbox.
-    fn owes_more(&self, id: NodeId, topic: &str, theirs: Option<LwwStamp>) -> bool {
-        let differs =
-            self.retained_stamp(topic).is_some() && self.retained.message_stamp(topic) != theirs;
-        // Later events are not retained, and a steady flow of them must not hold up the answer.
-        let own = self.retained.get(topic).filter(|message| message.id.node == self.config.node);
-        let upto = own.map_or(u64::MAX, |message| message.id.seq);
-        let peer = self.peers.all.get(&id);
-        differs || peer.is_some_and(|peer| peer.overtaking().owes(TopicId::of(topic), upto))
     }
 
     /// Handles one of the two copies of an answer.
@@ -176,6 +191,6 @@ impl Shard {
             self.retained.unsettled.put(topic, state);
         }
         self.review_unsettled();
-        self.send_question(id);
+        self.retained.send_question(id, &mut self.peers, &mut self.events, self.now);
     }
 }

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use outpost_model::{Message, QoS, TopicFilter};
 use outpost_mqtt::packet::PacketId;
 
-use crate::shard::Shard;
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::retained::Retained;
 use crate::shard::routing::deliver::Outgoing;
+use crate::shard::{Access, Connections, Retained, Sessions, Shard, ShardConfig};
 
 /// Retained messages sent to a session at once. More would not fit into the mailbox of its cell.
 const RETAINED_AT_ONCE: usize = 64;
@@ -162,6 +161,22 @@ impl Retained {
     }
 }
 
+impl Sessions {
+    pub(super) fn has_retained_turn(
+        &self,
+        session: u32,
+        access: &Access,
+        connections: &Connections,
+        config: &ShardConfig,
+    ) -> bool {
+        self.get(session).is_none_or(|slot| {
+            !slot.full
+                && !access.holds_deliveries(session)
+                && slot.conn.is_none_or(|c| connections.out_len(c) <= config.out_bytes_max / 4)
+        })
+    }
+}
+
 impl Shard {
     /// Sends some retained messages to a session that has replays and room. False when there is no such session.
     pub(crate) fn send_retained_due(&mut self) -> bool {
@@ -169,7 +184,9 @@ impl Shard {
             return false;
         }
         let mut replays = std::mem::take(&mut self.retained.replays);
-        let taken = replays.take(|session| self.has_retained_turn(session));
+        let taken = replays.take(|session| {
+            self.sessions.has_retained_turn(session, &self.access, &self.connections, &self.config)
+        });
         self.retained.replays = replays;
         let Some((session, mut due)) = taken else { return false };
         let (mut messages, mut last) = if is_sys(due.filter.pattern()) {
@@ -182,19 +199,19 @@ impl Shard {
             messages.truncate(fitting);
             last = messages.last().map(|message| message.topic.to_string());
         }
-        let wall_ms = self.wall_now().wall_ms;
+        let wall_ms = self.clocks.wall_now(self.now).wall_ms;
         for message in messages {
             if message.expiry_left_s(wall_ms) != Some(0)
-                && !self.is_from_the_future(&message)
+                && !self.clocks.is_from_the_future(&message, self.now)
                 && !self.retained.is_will_overtaken(&message.topic)
-                && self.may_receive(session, &message.topic)
+                && self.access.may_receive(session, &message.topic, &self.sessions, &*self.gate)
             {
-                let message = self.in_own_time(&message);
+                let message = self.clocks.in_own_time(&message);
                 let qos = due.qos.min(message.qos);
                 let ids = due.id.as_slice();
                 let outgoing = Outgoing { message: &message, qos, retain: true, ids, waits: false };
                 self.enqueue(session, outgoing, None);
-                self.note_replayed(session, &message);
+                self.retained.note_replayed(session, &message, &self.sessions);
             }
         }
         // A full queue may have closed the connection meanwhile, and the session may have ended with it.
@@ -206,14 +223,6 @@ impl Shard {
             None => self.retained.replays.forget_if_done(session),
         }
         true
-    }
-
-    pub(super) fn has_retained_turn(&self, session: u32) -> bool {
-        self.sessions.get(session).is_none_or(|slot| {
-            !slot.full
-                && !self.holds_deliveries(session)
-                && slot.conn.is_none_or(|c| self.out_len(c) <= self.config.out_bytes_max / 4)
-        })
     }
 }
 

@@ -12,13 +12,125 @@ use crate::record::{self, RetainedFloor};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::{Kept, from_wire, to_wire};
-use crate::shard::{Event, LogLevel, Shard};
+use crate::shard::{
+    Clocks, Event, Events, LogLevel, Peers, Retained, Shard, ShardConfig, ShardJournal,
+};
 
 /// Removals dropped in one turn. More: the turn after a peer has come back takes longer; fewer: removals use memory for longer.
 pub(crate) const COLLECTED_AT_ONCE: usize = 1_024;
 
 /// Key of [`RetainedFloor`] in `Space::Meta`.
 pub(crate) const FLOOR_KEY: &[u8] = b"retained_floor";
+
+impl Retained {
+    /// Whether a peer has corrected the wrong stamp of an entry of this node, to a time before later writes of this node. Passed on
+    /// behind these writes, the entry would count as removed at a node that lacks it.
+    fn is_behind_own_writes(
+        &self,
+        topic: &str,
+        entry: &LwwEntry<Kept>,
+        config: &ShardConfig,
+    ) -> bool {
+        let (own, stamp) = (config.node, entry.stamp);
+        entry.value.is_some()
+            && stamp.node == own
+            && self.retained_stamp(topic).is_some_and(|here| here.node == own && here < stamp)
+            && self.own.span.is_some_and(|(first, last)| (first..last).contains(&stamp.hlc))
+    }
+
+    /// Whether an entry was here before and was removed.
+    fn is_late(
+        &mut self,
+        topic: &Arc<str>,
+        entry: &LwwEntry<Kept>,
+        peers: &Peers,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) -> bool {
+        let LwwStamp { hlc, node } = entry.stamp;
+        if node != config.node {
+            let Some(seen_own) = peers.retained_seen_own(node) else { return false };
+            return was_removed(&self.map, topic, entry, seen_own)
+                && !peers.is_write_unknown(node, hlc);
+        }
+        let before = self.own;
+        let is_own = self.own.wrote(hlc);
+        if self.own != before {
+            self.write_retained_floor(clocks, journal);
+        }
+        is_own && self.map.entry(topic).is_none()
+    }
+
+    /// Refuses a change for lack of room. It does not count as seen, so the peer sends it again on the next link.
+    fn reject_retained(&mut self, id: NodeId, peers: &mut Peers, events: &mut Events) {
+        self.counts.left_out += 1;
+        if peers.get_mut(id).is_some_and(|peer| peer.retained_mut().record_rejected()) {
+            let text = format!(
+                "no room for retained messages of peer {}; they are left out (limits.retained_max, memory_bytes_max)",
+                peers.name(id)
+            );
+            events.log(LogLevel::Warn, text);
+        }
+    }
+
+    /// Ends a turn: confirms the changes of peers once they are on disk, and drops removals that all peers have confirmed.
+    pub(crate) fn end_retained_turn(
+        &mut self,
+        peers: &mut Peers,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        self.write_unsettled(journal);
+        while let Some(id) = self.unconfirmed.pop_first() {
+            let Some(peer) = peers.get(id) else { continue };
+            let frame = PeerFrame::RetainedSeen { feed_seq: peer.retained().seen() };
+            // Sent after the changes that this turn passes on, which were held first.
+            journal.hold(AfterSync::Peer(id, frame));
+        }
+        if peers.has_leaf_links() {
+            self.end_shares_turn(peers, journal);
+            self.collect_shared(peers, clocks, journal, config);
+        } else if self.map.tombstones() > 0 {
+            self.collect_retained(peers, clocks, journal, config);
+        }
+    }
+
+    fn collect_retained(
+        &mut self,
+        peers: &mut Peers,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let confirmed = peers.retained_confirmed();
+        let gone = self.map.collect_some(confirmed, COLLECTED_AT_ONCE, config.retained_max);
+        if gone.keys.is_empty() {
+            return;
+        }
+        if gone.too_early > 0 {
+            self.forgotten += gone.too_early as u64;
+            peers.note_forgotten(gone.last_seq, Peer::retained_mut, journal);
+        } else {
+            self.wills.collected = clocks.last_stamp();
+        }
+        for topic in gone.keys {
+            self.marks.remove(&topic);
+            self.publishers.remove(&topic);
+            journal.delete(Space::Retained, topic.as_bytes().to_vec());
+        }
+        self.write_retained_floor(clocks, journal);
+    }
+
+    /// Writes the last sequence number and stamp, so that those of dropped removals are not used again.
+    pub(crate) fn write_retained_floor(&self, clocks: &Clocks, journal: &mut ShardJournal) {
+        let (feed_seq, stamp) = (self.map.last_seq(), clocks.last_stamp().0);
+        let own = self.own.span.map(|(first, last)| (first.0, last.0));
+        let floor = record::encode(&RetainedFloor { feed_seq, stamp, own });
+        journal.put(Space::Meta, FLOOR_KEY.to_vec(), floor);
+    }
+}
 
 impl Shard {
     /// A peer sends a change.
@@ -30,7 +142,7 @@ impl Shard {
     ) -> Result<(), String> {
         let mark = self.peers.get_mut(id).and_then(|peer| peer.retained_mut().next_mark.take());
         let mark = mark.filter(|(seq, _)| *seq == feed_seq).map(|(_, mark)| mark);
-        if self.has_clock_skew(id) {
+        if self.peers.has_clock_skew(id) {
             return Ok(()); // the peer sends the change again on the next link
         }
         // The topic becomes a key of the store.
@@ -41,10 +153,18 @@ impl Shard {
         }
         self.observe_stamp(entry.stamp)?;
         let (topic, entry) = from_wire(entry);
-        if self.was_removed_by_mistake(&entry, self.retained.map.entry(&*topic)) {
+        if self.peers.was_removed_by_mistake(&entry, self.retained.map.entry(&*topic), &self.config)
+        {
             self.write_again(&topic);
         }
-        if self.is_late(&topic, &entry) {
+        if self.retained.is_late(
+            &topic,
+            &entry,
+            &self.peers,
+            &self.clocks,
+            &mut self.journal,
+            &self.config,
+        ) {
             if entry.value.is_some() {
                 // The peer still has the message, and this node may be the last one that remembers the removal.
                 self.merge_marked(&topic, LwwEntry { value: None, stamp: entry.stamp }, None);
@@ -54,7 +174,7 @@ impl Shard {
                 self.overrule_marked(&topic, entry.stamp, mark);
             }
             if let Some(kept) = &entry.value
-                && self.retained_stamp(&topic) < Some(entry.stamp)
+                && self.retained.retained_stamp(&topic) < Some(entry.stamp)
                 && !self.retained.room(&self.config, &self.budget).takes_write(
                     entry.stamp.node,
                     &topic,
@@ -62,13 +182,13 @@ impl Shard {
                 )
             {
                 self.retained.unsettled.take(&topic);
-                self.reject_retained(id);
+                self.retained.reject_retained(id, &mut self.peers, &mut self.events);
                 return Ok(());
             }
             if self.peers.has_leaf_links() {
                 self.prefer_later_write(&topic, &entry, mark);
             }
-            let is_out_of_order = self.is_behind_own_writes(&topic, &entry);
+            let is_out_of_order = self.retained.is_behind_own_writes(&topic, &entry, &self.config);
             self.merge_from_peer(&topic, entry.clone(), mark);
             if is_out_of_order {
                 self.write_again(&topic);
@@ -77,7 +197,7 @@ impl Shard {
         let Some(peer) = self.peers.get_mut(id) else { return Ok(()) };
         if peer.retained_mut().record_seen(id, feed_seq, &entry) {
             self.retained.unconfirmed.insert(id);
-            self.write_peer(id);
+            self.peers.write_peer(id, &mut self.journal);
         }
         Ok(())
     }
@@ -87,21 +207,7 @@ impl Shard {
         let hlc = self.new_stamp();
         self.retained.own.note(hlc);
         self.restamp_retained(topic, hlc);
-        self.write_retained_floor();
-    }
-
-    /// Whether a peer has corrected the wrong stamp of an entry of this node, to a time before later writes of this node. Passed on
-    /// behind these writes, the entry would count as removed at a node that lacks it.
-    fn is_behind_own_writes(&self, topic: &str, entry: &LwwEntry<Kept>) -> bool {
-        let (own, stamp) = (self.config.node, entry.stamp);
-        entry.value.is_some()
-            && stamp.node == own
-            && self.retained_stamp(topic).is_some_and(|here| here.node == own && here < stamp)
-            && self
-                .retained
-                .own
-                .span
-                .is_some_and(|(first, last)| (first..last).contains(&stamp.hlc))
+        self.retained.write_retained_floor(&self.clocks, &mut self.journal);
     }
 
     /// Handles a frame that goes with a peer's changes or events.
@@ -113,9 +219,11 @@ impl Shard {
                 }
             }
             RetainedNote::ListBegins | RetainedNote::ListEnds { .. } => {} // only a hub sends them
-            RetainedNote::FirstWrite { stamp } => self.peer_first_write(id, stamp),
+            RetainedNote::FirstWrite { stamp } => {
+                self.peers.peer_first_write(id, stamp, &mut self.journal)
+            }
             RetainedNote::Will { seq, since, .. } => {
-                self.peer_will(MessageId { node: id, seq }, since);
+                self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);
             }
             RetainedNote::Question { number, topics } => self.peer_question(id, number, &topics),
             RetainedNote::Answer { number, busy, is_express } => {
@@ -131,7 +239,7 @@ impl Shard {
         mark: Option<RetainedMark>,
     ) {
         let (mut before, stamp) = (self.retained.shown(self.config.node, topic), entry.stamp);
-        if self.retained_stamp(topic) == Some(stamp) {
+        if self.retained.retained_stamp(topic) == Some(stamp) {
             // The writer has removed its message at the expiry, by a clock that may be ahead of this node's.
             before.expires_ms = before.expires_ms.map(|_| 0);
         }
@@ -139,80 +247,6 @@ impl Shard {
             self.retained.publishers.remove(topic);
             self.note_entry(topic, before, stamp);
         }
-    }
-
-    /// Whether an entry was here before and was removed.
-    fn is_late(&mut self, topic: &Arc<str>, entry: &LwwEntry<Kept>) -> bool {
-        let LwwStamp { hlc, node } = entry.stamp;
-        if node != self.config.node {
-            let Some(seen_own) = self.peers.retained_seen_own(node) else { return false };
-            return was_removed(&self.retained.map, topic, entry, seen_own)
-                && !self.is_write_unknown(node, hlc);
-        }
-        let before = self.retained.own;
-        let is_own = self.retained.own.wrote(hlc);
-        if self.retained.own != before {
-            self.write_retained_floor();
-        }
-        is_own && self.retained.map.entry(topic).is_none()
-    }
-
-    /// Refuses a change for lack of room. It does not count as seen, so the peer sends it again on the next link.
-    fn reject_retained(&mut self, id: NodeId) {
-        self.retained.counts.left_out += 1;
-        if self.peers.get_mut(id).is_some_and(|peer| peer.retained_mut().record_rejected()) {
-            let text = format!(
-                "no room for retained messages of peer {}; they are left out (limits.retained_max, memory_bytes_max)",
-                self.peers.name(id)
-            );
-            self.log(LogLevel::Warn, text);
-        }
-    }
-
-    /// Ends a turn: confirms the changes of peers once they are on disk, and drops removals that all peers have confirmed.
-    pub(crate) fn end_retained_turn(&mut self) {
-        self.write_unsettled();
-        while let Some(id) = self.retained.unconfirmed.pop_first() {
-            let Some(peer) = self.peers.get(id) else { continue };
-            let frame = PeerFrame::RetainedSeen { feed_seq: peer.retained().seen() };
-            // Sent after the changes that this turn passes on, which were held first.
-            self.journal.hold(AfterSync::Peer(id, frame));
-        }
-        if self.peers.has_leaf_links() {
-            self.end_shares_turn();
-            self.collect_shared();
-        } else if self.retained.map.tombstones() > 0 {
-            self.collect_retained();
-        }
-    }
-
-    fn collect_retained(&mut self) {
-        let confirmed = self.peers.retained_confirmed();
-        let gone =
-            self.retained.map.collect_some(confirmed, COLLECTED_AT_ONCE, self.config.retained_max);
-        if gone.keys.is_empty() {
-            return;
-        }
-        if gone.too_early > 0 {
-            self.retained.forgotten += gone.too_early as u64;
-            self.note_forgotten(gone.last_seq, Peer::retained_mut);
-        } else {
-            self.retained.wills.collected = self.clocks.last_stamp();
-        }
-        for topic in gone.keys {
-            self.retained.marks.remove(&topic);
-            self.retained.publishers.remove(&topic);
-            self.journal.delete(Space::Retained, topic.as_bytes().to_vec());
-        }
-        self.write_retained_floor();
-    }
-
-    /// Writes the last sequence number and stamp, so that those of dropped removals are not used again.
-    pub(crate) fn write_retained_floor(&mut self) {
-        let (feed_seq, stamp) = (self.retained.map.last_seq(), self.clocks.last_stamp().0);
-        let own = self.retained.own.span.map(|(first, last)| (first.0, last.0));
-        let floor = record::encode(&RetainedFloor { feed_seq, stamp, own });
-        self.journal.put(Space::Meta, FLOOR_KEY.to_vec(), floor);
     }
 
     /// A peer has stored this node's changes up to `feed_seq`.
@@ -259,6 +293,6 @@ impl Shard {
             self.events.push_back(Event::Peer(id, PeerFrame::Retained { feed_seq, entry }));
         }
         let due_ms = feed.due_ms();
-        self.note_feed_due(due_ms);
+        self.peers.note_feed_due(due_ms);
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! The row is written in the batch of that delivery. After the start, [`super::healing`] goes on with the topic.
 
+use outpost_model::Now;
 use outpost_model::{MessageId, NodeId};
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, UnsettledRecord};
 use crate::shard::retained::unsettled::{Seen, Shown, Unsettled, Watcher};
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Events, LogLevel, Retained, ShardConfig, ShardJournal};
 
 /// Before the topic in `Space::Meta`.
 const PREFIX: &[u8] = b"unsettled/";
@@ -18,38 +19,44 @@ const MIXED: (u64, u64) = (0, 0);
 /// Sessions that a row names. With more, all subscribers get the retained message again after a restart.
 const OTHERS_MAX: usize = 256;
 
-impl Shard {
-    pub(super) fn write_unsettled(&mut self) {
-        while let Some((topic, state)) = self.retained.unsettled.next_row() {
+impl Retained {
+    pub(super) fn write_unsettled(&mut self, journal: &mut ShardJournal) {
+        while let Some((topic, state)) = self.unsettled.next_row() {
             let key = [PREFIX, topic.as_bytes()].concat();
             match state.map(record_of) {
-                Some(record) => self.journal.put(Space::Meta, key, record::encode(&record)),
-                None => self.journal.delete(Space::Meta, key),
+                Some(record) => journal.put(Space::Meta, key, record::encode(&record)),
+                None => journal.delete(Space::Meta, key),
             }
         }
     }
 
     /// At start, after the retained messages.
-    pub(crate) fn recover_unsettled(&mut self) -> Result<(), ReadError> {
-        self.journal.shared_store().visit(Space::Meta, PREFIX, &mut |key, row| {
+    pub(crate) fn recover_unsettled(
+        &mut self,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) -> Result<(), ReadError> {
+        journal.shared_store().visit(Space::Meta, PREFIX, &mut |key, row| {
             let topic = std::str::from_utf8(&key[PREFIX.len()..]).ok();
             let record = record::decode::<UnsettledRecord>("unsettled topic", row).ok();
             let Some((topic, UnsettledRecord { value, node, event_ms, others, common })) = topic.zip(record) else {
                 let text = "a record of a retained topic cannot be read; its subscribers may keep an old message";
-                self.log(LogLevel::Warn, text.to_owned());
-                return self.journal.delete(Space::Meta, key.to_vec());
+                events.log(LogLevel::Warn, text.to_owned());
+                return journal.delete(Space::Meta, key.to_vec());
             };
             let id = |(node, seq)| MessageId { node: NodeId(node), seq };
-            let others = others.filter(|all| self.retained.unsettled.has_room_for_seen(all.len()));
+            let others = others.filter(|all| self.unsettled.has_room_for_seen(all.len()));
             let value = if others.is_some() { common } else { value }.map(id);
             let shown = Shown { value, node: NodeId(node), event_ms, expires_ms: None };
             let (topic, mut state) = self.take_unsettled(topic, shown);
             let other = Seen { value: Some(id(MIXED)), replaces_event: false };
             let others = others.into_iter().flatten();
             state.seen.extend(others.map(|number| (Watcher::Session(number), other)));
-            state.repeat_ms = Some(self.now.mono_ms);
-            self.retained.unsettled.note_row(&topic);
-            self.put_changed(topic, state);
+            state.repeat_ms = Some(now.mono_ms);
+            self.unsettled.note_row(&topic);
+            self.put_changed(topic, state, events, config, now);
         })
     }
 }

@@ -6,7 +6,7 @@
 use crate::cell::CellId;
 use crate::ports::Action;
 use crate::reserved::refusal;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{Access, ConnId, Router, Shard};
 
 /// Pairs of client and topic in the ACL cache. Lower: with many publishers the access rules are evaluated again for known
 /// pairs; higher: 20 bytes of memory each, on a node with access rules.
@@ -48,17 +48,24 @@ impl Grant {
     }
 }
 
-impl Shard {
+impl Router {
     /// Whether the cache allows a client to publish on the topic of this channel. `false`: ask the gate.
-    pub(super) fn may_publish_cached(&self, conn: ConnId, channel: CellId) -> bool {
-        let known = || self.router.acl_cache.has(Grant { conn, channel }, self.access.version());
-        self.access.is_open() || known()
+    pub(super) fn may_publish_cached(
+        &self,
+        conn: ConnId,
+        channel: CellId,
+        access: &Access,
+    ) -> bool {
+        let known = || self.acl_cache.has(Grant { conn, channel }, access.version());
+        access.is_open() || known()
     }
+}
 
+impl Shard {
     /// Whether the connected client of a session may publish on a topic. The cache keeps a yes when the topic has a channel.
     pub(super) fn may_publish_now(&mut self, session: u32, conn: ConnId, topic: &str) -> bool {
         if refusal(Action::Publish, topic).is_some()
-            || self.owner_refusal_for(session, topic).is_some()
+            || self.sessions.owner_refusal_for(session, topic, &self.config).is_some()
         {
             return false;
         }
@@ -66,10 +73,13 @@ impl Shard {
             return true;
         }
         let channel = self.router.channels.get(topic).map(|entry| entry.cell);
-        if channel.is_some_and(|channel| self.may_publish_cached(conn, channel)) {
+        if channel
+            .is_some_and(|channel| self.router.may_publish_cached(conn, channel, &self.access))
+        {
             return true;
         }
-        let is_allowed = self.is_allowed(session, Action::Publish, topic);
+        let is_allowed =
+            self.access.is_allowed(session, Action::Publish, topic, &self.sessions, &*self.gate);
         if let Some(channel) = channel.filter(|_| is_allowed) {
             self.router.acl_cache.remember(Grant { conn, channel }, self.access.version());
         }

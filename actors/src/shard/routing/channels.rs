@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use hashbrown::{Equivalent, HashMap};
+use outpost_model::Now;
 use outpost_model::{Message, NodeId};
 
 use crate::cell::CellId;
@@ -13,10 +14,10 @@ use crate::channel::{
 };
 use crate::ledger::DropReason;
 use crate::reserved::is_control;
-use crate::shard::Shard;
 use crate::shard::routing::Route;
 use crate::shard::scheduler::Cell;
 use crate::shard::signs::SIGN_EVERY_MS;
+use crate::shard::{Feeds, Router, Scheduler, Shard, ShardConfig};
 
 /// Idle milliseconds after which a channel is stopped when memory is reclaimed. Lower: each infrequent message restarts
 /// its channel; higher: unused topics cost memory.
@@ -79,7 +80,7 @@ impl Receivers for Shard {
     }
 
     fn reads_for(&self, node: NodeId, feed: u32) -> bool {
-        self.stands_in_for(node, feed)
+        self.feeds.stands_in_for(node, feed, &self.peers, &self.cluster_state, &self.config)
     }
 
     fn has_hub(&self) -> bool {
@@ -88,6 +89,98 @@ impl Receivers for Shard {
 
     fn choose_node(&self, group: &ClusterGroup, message: &Message) -> Option<Destination> {
         self.choose(group, message.qos, message.id.seq)
+    }
+}
+
+impl Router {
+    /// Starts the channel when there is none.
+    fn channel(
+        &mut self,
+        topic: &str,
+        scheduler: &mut Scheduler,
+        config: &ShardConfig,
+        now: Now,
+    ) -> CellId {
+        let used_ms = now.mono_ms;
+        if let Some(entry) = self.channels.get_mut(topic) {
+            entry.used_ms = used_ms;
+            return entry.cell;
+        }
+        if self.channels.len() >= config.channels_max {
+            self.retire_channels(scheduler);
+        }
+        // Copied: the channel must not keep the buffer of its first packet in memory.
+        let topic = ByteString::from(topic);
+        let cell = scheduler.spawn(Cell::Channel(Box::new(Channel::new(topic.clone()))));
+        self.channels.insert(topic, ChannelEntry { cell, used_ms });
+        cell
+    }
+
+    /// Whether a message on this topic is a sensor's first one for a while.
+    pub(crate) fn take_sensor_turn(
+        &self,
+        topic: &str,
+        scheduler: &mut Scheduler,
+        now: Now,
+    ) -> bool {
+        let entry = self.channels.get(topic);
+        let channel = entry.and_then(|entry| scheduler.channel_mut(entry.cell));
+        channel.is_some_and(|channel| channel.take_sign(now.mono_ms, SIGN_EVERY_MS))
+    }
+
+    /// Stops channels without a message for [`CHANNEL_IDLE_MS_MAX`].
+    pub(crate) fn retire_unused_channels(&mut self, scheduler: &mut Scheduler, now: Now) {
+        let before_ms = now.mono_ms.saturating_sub(CHANNEL_IDLE_MS_MAX);
+        let unused = self.channels.extract_if(|_, entry| entry.used_ms < before_ms);
+        let mut cells: Vec<CellId> = unused.map(|(_, entry)| entry.cell).collect();
+        cells.sort_unstable();
+        for cell in cells {
+            scheduler.stop(cell);
+        }
+    }
+
+    /// Makes room for new channels: stops the eighth that was unused for longest.
+    fn retire_channels(&mut self, scheduler: &mut Scheduler) {
+        let mut ages: Vec<(u64, ByteString)> =
+            self.channels.iter().map(|(t, e)| (e.used_ms, t.clone())).collect();
+        let count = (ages.len() / 8).max(1);
+        ages.select_nth_unstable(count - 1);
+        for (_, topic) in ages.into_iter().take(count) {
+            if let Some(entry) = self.channels.remove(&topic) {
+                scheduler.stop(entry.cell);
+            }
+        }
+    }
+}
+
+impl Feeds {
+    /// A session is one recipient, however many of its subscriptions match.
+    fn merge_recipient(
+        &self,
+        cell: CellId,
+        found: &mut Vec<Recipient>,
+        of_session: &mut HashMap<u32, usize>,
+        scheduler: &Scheduler,
+    ) {
+        let Some(subscriber) = scheduler.subscriber(cell) else { return };
+        let (session, options) = (subscriber.session(), subscriber.options());
+        let has_ids = subscriber.id().is_some();
+        if let Some(index) = of_session.get(&session) {
+            if let Recipient::Session { subscribers, qos, no_local, .. } = &mut found[*index] {
+                subscribers.others.push(cell);
+                subscribers.has_ids |= has_ids;
+                *qos = (*qos).max(options.qos);
+                *no_local &= options.no_local;
+            }
+            return;
+        }
+        of_session.insert(session, found.len());
+        if self.contains(session) {
+            return found.push(Recipient::Feed(session));
+        }
+        let subscribers = Subscribers { first: cell, others: Vec::new(), has_ids };
+        let (qos, no_local) = (options.qos, options.no_local);
+        found.push(Recipient::Session { session, subscribers, qos, no_local });
     }
 }
 
@@ -101,7 +194,7 @@ impl Shard {
         topic: &ByteString,
         source: Source,
     ) -> Result<Addressed, DropReason> {
-        let channel = self.channel(topic);
+        let channel = self.router.channel(topic, &mut self.scheduler, &self.config, self.now);
         let recipients = self.channel_turn(channel, |it, shard| it.handle_source(source, shard))?;
         Ok(Addressed { channel, source, recipients })
     }
@@ -111,32 +204,12 @@ impl Shard {
     pub(crate) fn address_event(&mut self, topic: &ByteString, source: Source) -> Addressed {
         self.address(topic, source).unwrap_or_else(|_| {
             let recipients = Channel::new(topic.clone()).handle_source(source, self);
-            Addressed { channel: self.channel(topic), source, recipients }
+            Addressed {
+                channel: self.router.channel(topic, &mut self.scheduler, &self.config, self.now),
+                source,
+                recipients,
+            }
         })
-    }
-
-    /// Starts the channel when there is none.
-    fn channel(&mut self, topic: &str) -> CellId {
-        let used_ms = self.now.mono_ms;
-        if let Some(entry) = self.router.channels.get_mut(topic) {
-            entry.used_ms = used_ms;
-            return entry.cell;
-        }
-        if self.router.channels.len() >= self.config.channels_max {
-            self.retire_channels();
-        }
-        // Copied: the channel must not keep the buffer of its first packet in memory.
-        let topic = ByteString::from(topic);
-        let cell = self.scheduler.spawn(Cell::Channel(Box::new(Channel::new(topic.clone()))));
-        self.router.channels.insert(topic, ChannelEntry { cell, used_ms });
-        cell
-    }
-
-    /// Whether a message on this topic is a sensor's first one for a while.
-    pub(crate) fn take_sensor_turn(&mut self, topic: &str) -> bool {
-        let entry = self.router.channels.get(topic);
-        let channel = entry.and_then(|entry| self.scheduler.channel_mut(entry.cell));
-        channel.is_some_and(|channel| channel.take_sign(self.now.mono_ms, SIGN_EVERY_MS))
     }
 
     pub(crate) fn find_recipients(&self, topic: &str) -> Vec<Recipient> {
@@ -146,16 +219,28 @@ impl Shard {
         let mut found: Vec<Recipient> = Vec::new();
         let mut of_session: HashMap<u32, usize> = HashMap::new();
         self.router.table.matches(topic, |route| match *route {
-            Route::Group(group) if self.has_reader(group, topic) => {
+            Route::Group(group)
+                if self.router.has_reader(
+                    group,
+                    topic,
+                    &self.access,
+                    &self.sessions,
+                    &*self.gate,
+                ) =>
+            {
                 found.push(Recipient::Group(group))
             }
             Route::Group(_) => {}
             Route::Local(subscription) => found.push(Recipient::Local(subscription)),
             Route::Subscriber(cell) if self.access.is_revoked(cell) => {}
-            Route::Subscriber(cell) => self.merge_recipient(cell, &mut found, &mut of_session),
+            Route::Subscriber(cell) => {
+                self.feeds.merge_recipient(cell, &mut found, &mut of_session, &self.scheduler)
+            }
         });
         found.retain(|recipient| match recipient {
-            Recipient::Session { session, .. } => self.may_receive(*session, topic),
+            Recipient::Session { session, .. } => {
+                self.access.may_receive(*session, topic, &self.sessions, &*self.gate)
+            }
             _ => true,
         });
         for (id, peer) in self.peers.iter() {
@@ -163,63 +248,11 @@ impl Shard {
                 found.push(Recipient::Peer { peer: id, durable, target: None });
             }
         }
-        self.join_shares(topic, &mut found);
+        self.router.join_shares(topic, &mut found, &self.peers);
         if self.peers.has_leaf_links() {
             self.peers.find_leaf_links(topic, &mut found);
         }
         found
-    }
-
-    /// A session is one recipient, however many of its subscriptions match.
-    fn merge_recipient(
-        &self,
-        cell: CellId,
-        found: &mut Vec<Recipient>,
-        of_session: &mut HashMap<u32, usize>,
-    ) {
-        let Some(subscriber) = self.scheduler.subscriber(cell) else { return };
-        let (session, options) = (subscriber.session(), subscriber.options());
-        let has_ids = subscriber.id().is_some();
-        if let Some(index) = of_session.get(&session) {
-            if let Recipient::Session { subscribers, qos, no_local, .. } = &mut found[*index] {
-                subscribers.others.push(cell);
-                subscribers.has_ids |= has_ids;
-                *qos = (*qos).max(options.qos);
-                *no_local &= options.no_local;
-            }
-            return;
-        }
-        of_session.insert(session, found.len());
-        if self.feeds.contains(session) {
-            return found.push(Recipient::Feed(session));
-        }
-        let subscribers = Subscribers { first: cell, others: Vec::new(), has_ids };
-        let (qos, no_local) = (options.qos, options.no_local);
-        found.push(Recipient::Session { session, subscribers, qos, no_local });
-    }
-
-    /// Stops channels without a message for [`CHANNEL_IDLE_MS_MAX`].
-    pub(crate) fn retire_unused_channels(&mut self) {
-        let before_ms = self.now.mono_ms.saturating_sub(CHANNEL_IDLE_MS_MAX);
-        let unused = self.router.channels.extract_if(|_, entry| entry.used_ms < before_ms);
-        let mut cells: Vec<CellId> = unused.map(|(_, entry)| entry.cell).collect();
-        cells.sort_unstable();
-        for cell in cells {
-            self.scheduler.stop(cell);
-        }
-    }
-
-    /// Makes room for new channels: stops the eighth that was unused for longest.
-    fn retire_channels(&mut self) {
-        let mut ages: Vec<(u64, ByteString)> =
-            self.router.channels.iter().map(|(t, e)| (e.used_ms, t.clone())).collect();
-        let count = (ages.len() / 8).max(1);
-        ages.select_nth_unstable(count - 1);
-        for (_, topic) in ages.into_iter().take(count) {
-            if let Some(entry) = self.router.channels.remove(&topic) {
-                self.scheduler.stop(entry.cell);
-            }
-        }
     }
 }
 

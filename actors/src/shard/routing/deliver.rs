@@ -19,7 +19,7 @@ use crate::shard::connection::Connection;
 use crate::shard::feed::Fate;
 use crate::shard::memory::SHED_DIVISOR;
 use crate::shard::routing::channels::Addressed;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{ConnId, Event, Sessions, Shard};
 use crate::subscriber::{Grant, Offer};
 
 /// A message with the options of one recipient.
@@ -92,6 +92,14 @@ impl LastFrame {
     /// Releases the message at the end of a turn.
     pub(super) fn forget(&mut self) {
         self.of = None;
+    }
+}
+
+impl Sessions {
+    /// The connection of an ordinary client with no QoS 0 message queued.
+    pub(super) fn plain_connection(&self, session: u32) -> Option<ConnId> {
+        let slot = self.get(session)?;
+        slot.conn.filter(|_| slot.is_plain() && slot.qos0_buffer.is_none())
     }
 }
 
@@ -171,7 +179,9 @@ impl Shard {
                     let message = if message.id.node == self.config.node {
                         message
                     } else {
-                        &*for_leaves.get_or_insert_with(|| self.copy_for_leaves(message))
+                        &*for_leaves.get_or_insert_with(|| {
+                            self.message_ids.copy_for_leaves(message, &mut self.journal)
+                        })
                     };
                     self.enqueue_peer(*peer, *durable, None, waits, Arc::clone(message));
                 }
@@ -228,7 +238,7 @@ impl Shard {
         if self.budget.pressure() >= Pressure::Shed {
             return false;
         }
-        let Some(conn) = self.plain_connection(session) else { return false };
+        let Some(conn) = self.sessions.plain_connection(session) else { return false };
         let out_max = self.config.out_bytes_max / SHED_DIVISOR;
         let Some(writer) = self.connections.writer(conn) else { return false };
         let connection = writer.connection();
@@ -251,16 +261,10 @@ impl Shard {
         true
     }
 
-    /// The connection of an ordinary client with no QoS 0 message queued.
-    pub(super) fn plain_connection(&self, session: u32) -> Option<ConnId> {
-        let slot = self.sessions.get(session)?;
-        slot.conn.filter(|_| slot.is_plain() && slot.qos0_buffer.is_none())
-    }
-
     /// Delivers a QoS 0 message to a session whose client is connected, and drops one whose client is away.
     pub(crate) fn deliver_at_once(&mut self, session: u32, outgoing: Outgoing<'_>) {
         let conn = self.sessions.get(session).and_then(|s| s.conn);
-        match conn.filter(|conn| self.connection(*conn).is_some_and(Connection::is_welcomed)) {
+        match conn.filter(|conn| self.connections.get(*conn).is_some_and(Connection::is_welcomed)) {
             None => self.drop_message(session, DropReason::Offline, outgoing.message),
             // It has waited in the outbox of another node. An interval of 0 allows a delivery at once.
             Some(_)
@@ -269,7 +273,7 @@ impl Shard {
             {
                 self.drop_message(session, DropReason::Expired, outgoing.message);
             }
-            Some(_) if self.is_asked(session) => {
+            Some(_) if self.access.is_asked(session, &self.sessions) => {
                 self.judge_delivery(session, outgoing.to_delivery(0, None), None, false);
             }
             Some(conn) => self.enqueue_qos0(session, conn, outgoing),
@@ -318,7 +322,7 @@ impl Shard {
             self.span_resume(Step::Deliver(Some(session)), &delivery.message);
         }
         let outgoing = Outgoing::of(delivery);
-        if self.connection(conn).is_some_and(Connection::is_welcomed)
+        if self.connections.get(conn).is_some_and(Connection::is_welcomed)
             && !self.write_publish(session, conn, outgoing, id, dup)
             && let Some(id) = id
         {
@@ -337,7 +341,8 @@ impl Shard {
         dup: bool,
     ) -> bool {
         let Outgoing { message, qos, retain, ids, .. } = outgoing;
-        let with_path = self.with_path(session, message);
+        let with_path =
+            self.sessions.with_path(session, message, &self.clocks, &self.config, self.now);
         if with_path.is_some() && !dup {
             self.note_sent(session, &message.topic, &message.payload);
         }
@@ -376,7 +381,14 @@ impl Shard {
             self.trace_delivery(session, outgoing, id, dup);
         }
         if is_written {
-            self.note_fate(Fate::Delivered, session, message, qos);
+            self.feeds.note_fate(
+                Fate::Delivered,
+                session,
+                message,
+                qos,
+                &self.sessions,
+                &self.connections,
+            );
         }
         is_written
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use outpost_flow::Pressure;
 use outpost_flow::fair_share::Portion;
+use outpost_model::Now;
 use outpost_model::{Message, QoS};
 use outpost_mqtt::packet::Version;
 use outpost_mqtt::plain::{FIRST_BYTE, FIRST_BYTE_ACKED, FIRST_BYTE_OF_ACK, PlainRun};
@@ -22,7 +23,9 @@ use crate::shard::connection::Connection;
 use crate::shard::memory::SHED_DIVISOR;
 use crate::shard::routing::channels::NameBytes;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{
+    ConnId, Connections, MessageIds, Router, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
+};
 use crate::subscriber::Offer;
 
 /// Bytes of a run that is copied for each recipient. Larger packets take the ordinary path, by reference.
@@ -51,6 +54,68 @@ impl Incoming<'_> {
     }
 }
 
+impl Router {
+    /// The channel of a topic and its recipients, when these are up to date and all are sessions.
+    #[allow(clippy::inline_always, reason = "a call for each delivery shows in `hot_path`")]
+    #[inline(always)]
+    pub(crate) fn fast_path_channel(
+        &mut self,
+        topic: &[u8],
+        scheduler: &Scheduler,
+        now: Now,
+    ) -> Option<(CellId, Arc<[Recipient]>)> {
+        let entry = self.channels.get_mut(&NameBytes(topic))?;
+        let channel = scheduler.channel(entry.cell)?;
+        let recipients = channel.plain_recipients(self.epoch, now.mono_ms)?;
+        entry.used_ms = now.mono_ms;
+        Some((entry.cell, Arc::clone(recipients)))
+    }
+}
+
+impl Sessions {
+    fn takes_run(
+        &self,
+        recipient: &Recipient,
+        incoming: &Incoming<'_>,
+        connections: &Connections,
+        config: &ShardConfig,
+    ) -> bool {
+        let Recipient::Session { subscribers, session, no_local, .. } = recipient else {
+            return false;
+        };
+        if *no_local && *session == incoming.from {
+            return true; // No Local: nothing is sent
+        }
+        let conn = self.plain_connection(*session).filter(|_| !subscribers.has_ids);
+        let connection = conn.and_then(|conn| connections.get(conn));
+        connection.is_some_and(|to| incoming.fits(to, config.out_bytes_max))
+    }
+}
+
+impl MessageIds {
+    /// The first message of a run, for recipients on the ordinary path.
+    fn message_of(
+        &mut self,
+        incoming: Incoming<'_>,
+        journal: &mut ShardJournal,
+        now: Now,
+    ) -> Arc<Message> {
+        let payload = incoming.run.first(incoming.version).map_or(&[][..], |(_, payload)| payload);
+        // A topic with a channel is valid UTF-8.
+        let topic = String::from_utf8_lossy(incoming.run.topic).into_owned();
+        Arc::new(Message {
+            id: self.next(journal),
+            topic: topic.into(),
+            payload: payload.to_vec().into(),
+            qos: QoS::AtMostOnce,
+            retain: false,
+            properties: None,
+            accepted_wall_ms: now.wall_ms,
+            expiry_s: None,
+        })
+    }
+}
+
 impl Shard {
     /// Handles packets at the front of `input` without the decoder, at most `count_max`. Returns their bytes and what they
     /// count for. `None`: the input is unchanged and takes the ordinary path.
@@ -74,16 +139,24 @@ impl Shard {
         input: &[u8],
         count_max: usize,
     ) -> Option<(usize, Portion)> {
-        let mark = self.mark();
+        let mark = self.sessions.mark(&self.ledger);
         let (bytes, portion) = match *input.first()? {
-            FIRST_BYTE | FIRST_BYTE_ACKED if self.is_sample_due() => return None,
+            FIRST_BYTE | FIRST_BYTE_ACKED if self.diagnostics.is_sample_due(&self.ledger) => {
+                return None;
+            }
             FIRST_BYTE => {
                 let (bytes, packets) = self.publish_qos0_fast(conn, input, count_max)?;
                 (bytes, Portion { packets, surcharge: 0 })
             }
             FIRST_BYTE_ACKED => {
                 let bytes = self.publish_qos1_fast(conn, input)?;
-                (bytes, Portion { packets: 1, surcharge: self.waiting_packets(mark) })
+                (
+                    bytes,
+                    Portion {
+                        packets: 1,
+                        surcharge: self.sessions.waiting_packets(mark, &self.ledger),
+                    },
+                )
             }
             // At most as many as deliveries in flight, and each makes room for another delivery.
             FIRST_BYTE_OF_ACK => return Some((self.puback_fast(conn, input)?, Portion::default())),
@@ -101,7 +174,7 @@ impl Shard {
         input: &[u8],
         count_max: usize,
     ) -> Option<(usize, usize)> {
-        let connection = self.connection(conn)?;
+        let connection = self.connections.get(conn)?;
         let (from, version) = (connection.session()?, connection.version());
         // Pacing counts each message.
         let is_paced = !self.config.pace.is_none() || connection.is_paced();
@@ -112,16 +185,21 @@ impl Shard {
         if run.topic.first() == Some(&b'$') || !self.is_fast_path_open(from) {
             return None;
         }
-        let (channel, recipients) = self.fast_path_channel(run.topic)?;
-        if !self.may_publish_cached(conn, channel) {
+        let (channel, recipients) =
+            self.router.fast_path_channel(run.topic, &self.scheduler, self.now)?;
+        if !self.router.may_publish_cached(conn, channel, &self.access) {
             return None;
         }
         let mut incoming = Incoming { from, version, run };
         if run.frames.len() < input.len() {
-            let count_max = count_max.min(self.messages_until_sample());
+            let count_max = count_max.min(self.diagnostics.messages_until_sample(&self.ledger));
             incoming.run = run.with_followers(version, input, count_max, bytes_max);
         }
-        if incoming.run.count > 1 && !recipients.iter().all(|to| self.takes_run(to, &incoming)) {
+        if incoming.run.count > 1
+            && !recipients
+                .iter()
+                .all(|to| self.sessions.takes_run(to, &incoming, &self.connections, &self.config))
+        {
             incoming.run = run;
         }
         let PlainRun { frames, count, payload_bytes, .. } = incoming.run;
@@ -156,7 +234,9 @@ impl Shard {
                 incoming.run.count, 1,
                 "takes_run is true for all recipients of a longer run"
             );
-            let message = message.get_or_insert_with(|| self.message_of(incoming));
+            let message = message.get_or_insert_with(|| {
+                self.message_ids.message_of(incoming, &mut self.journal, self.now)
+            });
             let outgoing =
                 Outgoing { message, qos: QoS::AtMostOnce, retain: false, ids: &ids, waits: false };
             self.enqueue(*session, outgoing, None);
@@ -179,33 +259,10 @@ impl Shard {
         session.is_some_and(Session::is_connected)
     }
 
-    /// The channel of a topic and its recipients, when these are up to date and all are sessions.
-    #[allow(clippy::inline_always, reason = "a call for each delivery shows in `hot_path`")]
-    #[inline(always)]
-    pub(crate) fn fast_path_channel(&mut self, topic: &[u8]) -> Option<(CellId, Arc<[Recipient]>)> {
-        let entry = self.router.channels.get_mut(&NameBytes(topic))?;
-        let channel = self.scheduler.channel(entry.cell)?;
-        let recipients = channel.plain_recipients(self.router.epoch, self.now.mono_ms)?;
-        entry.used_ms = self.now.mono_ms;
-        Some((entry.cell, Arc::clone(recipients)))
-    }
-
-    fn takes_run(&self, recipient: &Recipient, incoming: &Incoming<'_>) -> bool {
-        let Recipient::Session { subscribers, session, no_local, .. } = recipient else {
-            return false;
-        };
-        if *no_local && *session == incoming.from {
-            return true; // No Local: nothing is sent
-        }
-        let conn = self.plain_connection(*session).filter(|_| !subscribers.has_ids);
-        let connection = conn.and_then(|conn| self.connection(conn));
-        connection.is_some_and(|to| incoming.fits(to, self.config.out_bytes_max))
-    }
-
     /// Copies frames to a recipient of the same protocol version with nothing queued. `false`: the recipient is not like that,
     /// and nothing was done.
     fn pass_frames(&mut self, session: u32, incoming: Incoming<'_>) -> bool {
-        let Some(conn) = self.plain_connection(session) else { return false };
+        let Some(conn) = self.sessions.plain_connection(session) else { return false };
         let Some(writer) = self.connections.writer(conn) else { return false };
         if !incoming.fits(writer.connection(), self.config.out_bytes_max) {
             return false;
@@ -217,22 +274,5 @@ impl Shard {
         self.delivery_latency.record_in_turn(count);
         writer.messages(QoS::AtMostOnce, count, payload_bytes, |out| out.put(frames));
         true
-    }
-
-    /// The first message of a run, for recipients on the ordinary path.
-    fn message_of(&mut self, incoming: Incoming<'_>) -> Arc<Message> {
-        let payload = incoming.run.first(incoming.version).map_or(&[][..], |(_, payload)| payload);
-        // A topic with a channel is valid UTF-8.
-        let topic = String::from_utf8_lossy(incoming.run.topic).into_owned();
-        Arc::new(Message {
-            id: self.message_ids.next(&mut self.journal),
-            topic: topic.into(),
-            payload: payload.to_vec().into(),
-            qos: QoS::AtMostOnce,
-            retain: false,
-            properties: None,
-            accepted_wall_ms: self.now.wall_ms,
-            expiry_s: None,
-        })
     }
 }

@@ -12,10 +12,68 @@ use outpost_model::{Message, NodeId, QoS};
 use crate::channel::Source;
 use crate::ledger::DropReason;
 use crate::shard::diagnostics::refusals::cut;
-use crate::shard::{NAME_BYTES_MAX, Shard};
+use crate::shard::{Events, MessageIds, NAME_BYTES_MAX, Peers, Shard, ShardConfig, ShardJournal};
 
 /// Room in a frame for what the hub adds to a message of a leaf.
 const ADDED_BYTES: usize = 4_096;
+
+impl Peers {
+    /// What is wrong with a message of a leaf, for the audit log.
+    pub(crate) fn outside_share(
+        &self,
+        leaf: NodeId,
+        message: &Message,
+        target: Option<&EventTarget>,
+        config: &ShardConfig,
+    ) -> Option<&'static str> {
+        let topic = &*message.topic;
+        let is_shared = outpost_model::topic::check_name(topic).is_ok()
+            && self.share_of(leaf).is_some_and(|share| share.goes_up(topic));
+        if !is_shared || config.owner_refusal(topic).is_some() {
+            Some("a message")
+        } else if message.id.node != leaf {
+            Some("a message in the name of another node")
+        } else if !is_like_a_publish(message) {
+            Some("a message that no client could publish")
+        } else {
+            target.map(|_| "a message for a session or share group")
+        }
+    }
+
+    /// The message of a leaf as the hub's own. A response topic outside the share is removed, because a service in the cloud
+    /// would publish there on the leaf's behalf.
+    pub(crate) fn take_into_custody(
+        &mut self,
+        leaf: NodeId,
+        sent: &Message,
+        message_ids: &mut MessageIds,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+    ) -> Message {
+        let mut message = Message { id: message_ids.next(journal), ..sent.clone() };
+        let properties = message.properties.get_or_insert_default();
+        properties.origin = Some(sent.id);
+        let share = self.share_of(leaf);
+        let is_shared = |to: &str| share.is_some_and(|it| it.is_up(to) || it.is_down(to));
+        if let Some(to) = properties.response_topic.take_if(|to| !is_shared(to)) {
+            self.note_outside(leaf, format!("the response topic {:?}", cut(&to)), events);
+        }
+        message
+    }
+}
+
+impl MessageIds {
+    /// A member's message for the leaves of this hub. A leaf accepts only the numbers of its hub.
+    pub(super) fn copy_for_leaves(
+        &mut self,
+        message: &Message,
+        journal: &mut ShardJournal,
+    ) -> Arc<Message> {
+        let mut copy = Message { id: self.next(journal), ..message.clone() };
+        copy.properties.get_or_insert_default().origin = Some(message.origin());
+        Arc::new(copy)
+    }
+}
 
 impl Shard {
     /// Routes an event of a leaf, or drops it. `numbered`: the event's sequence number is written to disk.
@@ -26,16 +84,33 @@ impl Shard {
         target: Option<&EventTarget>,
         numbered: bool,
     ) {
-        if let Some(what) = self.outside_share(leaf, sent, target) {
+        if let Some(what) = self.peers.outside_share(leaf, sent, target, &self.config) {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
-            return self.note_outside(leaf, format!("{what} on {:?}", cut(&sent.topic)));
+            return self.peers.note_outside(
+                leaf,
+                format!("{what} on {:?}", cut(&sent.topic)),
+                &mut self.events,
+            );
         }
-        let mut message = self.take_into_custody(leaf, sent);
+        let mut message = self.peers.take_into_custody(
+            leaf,
+            sent,
+            &mut self.message_ids,
+            &mut self.journal,
+            &mut self.events,
+        );
         message.accepted_wall_ms = message.accepted_wall_ms.min(self.now.wall_ms);
         message.retain = message.retain && self.may_retain_for(leaf, &message);
         let message = Arc::new(message);
         if self.diagnostics.is_tracing() {
-            self.trace_accepted(None, &message);
+            self.diagnostics.trace_accepted(
+                None,
+                &message,
+                &self.sessions,
+                &self.clocks,
+                &mut self.events,
+                self.now,
+            );
         }
         let to = self.address_event(&message.topic, Source::Leaf(leaf));
         let has_receivers = !to.recipients.is_empty();
@@ -49,48 +124,6 @@ impl Shard {
             self.publish_on(&to, &message, None, waits);
         }
         self.span_routed(&message, has_receivers);
-    }
-
-    /// What is wrong with a message of a leaf, for the audit log.
-    pub(crate) fn outside_share(
-        &self,
-        leaf: NodeId,
-        message: &Message,
-        target: Option<&EventTarget>,
-    ) -> Option<&'static str> {
-        let topic = &*message.topic;
-        let is_shared = outpost_model::topic::check_name(topic).is_ok()
-            && self.peers.share_of(leaf).is_some_and(|share| share.goes_up(topic));
-        if !is_shared || self.config.owner_refusal(topic).is_some() {
-            Some("a message")
-        } else if message.id.node != leaf {
-            Some("a message in the name of another node")
-        } else if !is_like_a_publish(message) {
-            Some("a message that no client could publish")
-        } else {
-            target.map(|_| "a message for a session or share group")
-        }
-    }
-
-    /// The message of a leaf as the hub's own. A response topic outside the share is removed, because a service in the cloud
-    /// would publish there on the leaf's behalf.
-    pub(crate) fn take_into_custody(&mut self, leaf: NodeId, sent: &Message) -> Message {
-        let mut message = Message { id: self.message_ids.next(&mut self.journal), ..sent.clone() };
-        let properties = message.properties.get_or_insert_default();
-        properties.origin = Some(sent.id);
-        let share = self.peers.share_of(leaf);
-        let is_shared = |to: &str| share.is_some_and(|it| it.is_up(to) || it.is_down(to));
-        if let Some(to) = properties.response_topic.take_if(|to| !is_shared(to)) {
-            self.note_outside(leaf, format!("the response topic {:?}", cut(&to)));
-        }
-        message
-    }
-
-    /// A member's message for the leaves of this hub. A leaf accepts only the numbers of its hub.
-    pub(super) fn copy_for_leaves(&mut self, message: &Message) -> Arc<Message> {
-        let mut copy = Message { id: self.message_ids.next(&mut self.journal), ..message.clone() };
-        copy.properties.get_or_insert_default().origin = Some(message.origin());
-        Arc::new(copy)
     }
 }
 

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use outpost_flow::Budget;
 use outpost_model::{Message, QoS, TopicFilter};
 
 use crate::cell::CellId;
 use crate::ledger::DropReason;
-use crate::shard::Shard;
+use crate::ports::Gate;
 use crate::shard::routing::deliver::Outgoing;
+use crate::shard::{Access, Router, Sessions, Shard};
 use crate::subscriber::{Grant, Offer};
 
 /// The groups with a member here.
@@ -117,75 +119,111 @@ impl Group {
     }
 }
 
-impl Shard {
+impl Router {
     /// The group of a shared filter, when it has members here.
     pub(super) fn group_of(&self, share: &str) -> Option<u32> {
         let filter = TopicFilter::new(share.to_owned()).ok()?;
-        self.router.groups.id(filter.share_group()?, filter.pattern())
+        self.groups.id(filter.share_group()?, filter.pattern())
     }
 
     pub(crate) fn group_name(&self, id: u32) -> String {
-        self.router.groups.name(id)
+        self.groups.name(id)
     }
 
     pub(crate) fn shared_subscriptions(&self) -> u64 {
-        self.router.groups.members() as u64
+        self.groups.members() as u64
     }
 
+    /// Whether a member of the group may read this topic.
+    pub(super) fn has_reader(
+        &self,
+        id: u32,
+        topic: &str,
+        access: &Access,
+        sessions: &Sessions,
+        gate: &dyn Gate,
+    ) -> bool {
+        let reads = |member: &Member| {
+            !access.is_revoked(member.subscriber)
+                && access.may_receive(member.session, topic, sessions, gate)
+        };
+        self.groups.all.get(&id).is_some_and(|group| group.members.iter().any(reads))
+    }
+
+    /// Whether every member that could take a QoS 1 or 2 message is full.
+    pub(crate) fn is_group_full(&self, id: u32, access: &Access, sessions: &Sessions) -> bool {
+        self.has_member(id, QoS::AtLeastOnce, false, false, access, sessions)
+            && !self.has_member(id, QoS::AtLeastOnce, false, true, access, sessions)
+    }
+
+    /// Whether a group has a member here that takes a message: one that is connected or, unless `connected`, one that is away
+    /// and has messages queued. With `room`, members with a full queue do not count.
+    pub(super) fn has_member(
+        &self,
+        id: u32,
+        qos: QoS,
+        connected: bool,
+        room: bool,
+        access: &Access,
+        sessions: &Sessions,
+    ) -> bool {
+        let group = self.groups.all.get(&id);
+        group.is_some_and(|g| {
+            g.members.iter().any(|m| access.fits_member(m, qos, connected, room, sessions))
+        })
+    }
+
+    /// Whether a message for the group would wait in memory with any of its members.
+    pub(crate) fn is_group_behind(&self, id: u32, sessions: &Sessions, budget: &Budget) -> bool {
+        let Some(group) = self.groups.all.get(&id) else { return false };
+        group.members.iter().all(|m| sessions.is_behind(m.session, budget))
+    }
+}
+
+impl Access {
     /// Index of the next member: one that is connected and has room, else a durable one with room, else a durable one that
     /// gives up an older message.
-    fn next_member(&self, group: &Group, message: &Message) -> Option<usize> {
+    fn next_member(
+        &self,
+        group: &Group,
+        message: &Message,
+        sessions: &Sessions,
+        gate: &dyn Gate,
+    ) -> Option<usize> {
         let count = group.members.len();
         let find = |connected: bool, room: bool| {
             let mut turns = (0..count).map(|i| (group.next + i) % count);
             turns.find(|index| {
                 let member = &group.members[*index];
-                self.fits_member(member, message.qos, connected, room)
-                    && self.may_receive(member.session, &message.topic)
+                self.fits_member(member, message.qos, connected, room, sessions)
+                    && self.may_receive(member.session, &message.topic, sessions, gate)
             })
         };
         find(true, true).or_else(|| find(false, true)).or_else(|| find(false, false))
     }
 
-    fn fits_member(&self, member: &Member, qos: QoS, connected: bool, room: bool) -> bool {
+    fn fits_member(
+        &self,
+        member: &Member,
+        qos: QoS,
+        connected: bool,
+        room: bool,
+        sessions: &Sessions,
+    ) -> bool {
         let waits = qos.min(member.qos) > QoS::AtMostOnce;
-        self.sessions.get(member.session).is_some_and(|s| {
+        sessions.get(member.session).is_some_and(|s| {
             let here = s.conn.is_some() || (!connected && s.durable && waits);
-            here && (!room || !self.lacks_room(s)) && !self.access.is_revoked(member.subscriber)
+            here && (!room || !sessions.lacks_room(s)) && !self.is_revoked(member.subscriber)
         })
     }
+}
 
-    /// Whether a member of the group may read this topic.
-    pub(super) fn has_reader(&self, id: u32, topic: &str) -> bool {
-        let reads = |member: &Member| {
-            !self.access.is_revoked(member.subscriber) && self.may_receive(member.session, topic)
-        };
-        self.router.groups.all.get(&id).is_some_and(|group| group.members.iter().any(reads))
-    }
-
-    /// Whether every member that could take a QoS 1 or 2 message is full.
-    pub(crate) fn is_group_full(&self, id: u32) -> bool {
-        self.has_member(id, QoS::AtLeastOnce, false, false)
-            && !self.has_member(id, QoS::AtLeastOnce, false, true)
-    }
-
-    /// Whether a group has a member here that takes a message: one that is connected or, unless `connected`, one that is away
-    /// and has messages queued. With `room`, members with a full queue do not count.
-    pub(super) fn has_member(&self, id: u32, qos: QoS, connected: bool, room: bool) -> bool {
-        let group = self.router.groups.all.get(&id);
-        group.is_some_and(|g| g.members.iter().any(|m| self.fits_member(m, qos, connected, room)))
-    }
-
-    /// Whether a message for the group would wait in memory with any of its members.
-    pub(crate) fn is_group_behind(&self, id: u32) -> bool {
-        let Some(group) = self.router.groups.all.get(&id) else { return false };
-        group.members.iter().all(|m| self.is_behind(m.session))
-    }
-
+impl Shard {
     /// Passes a message to one member of a group; `waits` as in [`Outgoing`].
     pub(crate) fn enqueue_group(&mut self, id: u32, message: &Arc<Message>, waits: bool) {
         let group = self.router.groups.all.get(&id);
-        let chosen = group.and_then(|group| self.next_member(group, message));
+        let chosen = group
+            .and_then(|group| self.access.next_member(group, message, &self.sessions, &*self.gate));
         let (Some(index), Some(group)) = (chosen, self.router.groups.all.get_mut(&id)) else {
             return self.drop_unrouted(message, DropReason::Offline, 1);
         };

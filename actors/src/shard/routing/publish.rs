@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use outpost_flow::Budget;
 use outpost_flow::{Pressure, QueueFull};
 use outpost_model::{Hlc, Message, MessageProperties, QoS};
 use outpost_mqtt::packet::{Publish, ReasonCode, Version};
@@ -11,6 +12,7 @@ use outpost_shadow::ChangeOrigin;
 
 use crate::channel::{Recipient, Source};
 use crate::ledger::DropReason;
+use crate::ports::Gate;
 use crate::ports::{Action, Identity};
 use crate::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
 use crate::rules::INGEST_TOPICS;
@@ -22,7 +24,9 @@ use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::service::{SERVICE_REQUESTS_MAX, Service};
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{
+    Access, Acks, ConnId, Event, Events, Peers, Retained, Router, Sessions, Shard, ShardConfig,
+};
 
 /// The receivers a message may reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +79,104 @@ impl LocalPublish {
     }
 }
 
+impl Router {
+    /// Whether a topic without recipients has subscribers that may not read it.
+    fn is_withheld(&self, topic: &str, access: &Access) -> bool {
+        let mut is_matched = false;
+        if !access.is_open() {
+            self.table.matches(topic, |_| is_matched = true);
+        }
+        is_matched
+    }
+}
+
+impl Peers {
+    /// Whether the acknowledgement may have the reason "no matching subscribers". The server must know that there are none
+    /// (MQTT 5, §3.4.2.1), so every peer's interest must be complete. A PUBREC may be repeated after the reason is forgotten, so
+    /// only a PUBACK has this reason.
+    fn may_report_no_subscribers(&self, ack_to: AckTo) -> bool {
+        matches!(ack_to, AckTo::Client { qos: QoS::AtLeastOnce, .. }) && self.has_all_interest()
+    }
+
+    /// Whether a peer's outbox is full for a message. QoS 0 messages are queued in the outbox only while the link is up.
+    pub(crate) fn is_peer_full(&self, peer: outpost_model::NodeId, durable: bool) -> bool {
+        self.get(peer).is_some_and(|p| p.quota().is_full() && (durable || p.is_up()))
+    }
+}
+
+impl Retained {
+    /// A bridge brings retained messages again with each new link. A hardware device must not repeat such a command.
+    fn is_replayed_command(
+        &self,
+        session: u32,
+        publish: &Publish,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        publish.retain
+            && config.device_topics.is_command(&publish.topic)
+            && sessions.get(session).is_some_and(|slot| slot.kind != Kind::Client)
+            && self.get(&publish.topic).is_some_and(|kept| kept.payload == publish.payload)
+    }
+
+    fn lacks_retained_room(
+        &self,
+        publish: &Publish,
+        budget: &Budget,
+        config: &ShardConfig,
+    ) -> bool {
+        publish.retain
+            && !publish.payload.is_empty()
+            && !self.room(config, budget).takes_own(&publish.topic, publish.payload.len())
+    }
+}
+
+impl Sessions {
+    /// Whether a client's accepted QoS 2 messages are on disk: as packet ids of a durable session, or through the row of its will.
+    fn is_noted(&self, session: u32) -> bool {
+        let slot = self.get(session);
+        slot.is_none_or(|slot| slot.durable || slot.will_kept)
+    }
+
+    fn request(
+        &self,
+        service: Service,
+        message: &Arc<Message>,
+        from: Option<u32>,
+        ack_to: AckTo,
+        acks: &mut Acks,
+        events: &mut Events,
+    ) {
+        let mut request_id = 0;
+        if ack_to != AckTo::None {
+            request_id = acks.begin_request(service, ack_to);
+        }
+        let (topic, payload) = (message.topic.clone(), message.payload.clone());
+        let from = from.and_then(|session| self.get(session));
+        let client = from.map(SessionSlot::client_id).unwrap_or_default();
+        events.push_back(Event::Request { service, topic, payload, client, request_id });
+    }
+}
+
+impl ShardConfig {
+    pub(crate) fn may_publish(&self, identity: &Identity, topic: &str, gate: &dyn Gate) -> bool {
+        refusal(Action::Publish, topic).is_none()
+            && self.owner_refusal(topic).is_none()
+            && shadow_refusal(topic, None).is_none()
+            && gate.allows(identity, Action::Publish, topic)
+    }
+
+    /// Whether a payload agrees with its payload format indicator (MQTT 5, §3.3.2.3.2), if the configuration asks for the check.
+    pub(crate) fn fits_format(
+        &self,
+        properties: Option<&MessageProperties>,
+        payload: &[u8],
+    ) -> bool {
+        let is_marked_utf8 = || properties.is_some_and(|p| p.payload_is_utf8 == Some(true));
+        !self.payload_format_check || !is_marked_utf8() || std::str::from_utf8(payload).is_ok()
+    }
+}
+
 impl Shard {
     /// Handles a PUBLISH as its client has sent it.
     pub(crate) fn take_publish(&mut self, session: u32, mut publish: Publish) {
@@ -82,8 +184,8 @@ impl Shard {
             // The empty name is rejected in its turn, behind held publishes.
             publish.topic = mounted_name(mount, &publish.topic).unwrap_or_default();
         }
-        self.note_command_age(session, &mut publish);
-        if self.is_asked(session) {
+        self.bridges.note_command_age(session, &mut publish, &self.sessions, self.now);
+        if self.access.is_asked(session, &self.sessions) {
             return self.judge_packet(session, WaitingPacket::Publish(Box::new(publish)));
         }
         self.route_from_client(session, publish, false);
@@ -94,7 +196,7 @@ impl Shard {
         let Some(conn) = self.sessions.get(session).and_then(|s| s.conn) else {
             return;
         };
-        let Some(connection) = self.connection_mut(conn) else { return };
+        let Some(connection) = self.connections.get_mut(conn) else { return };
         let version = connection.version();
         if !again && publish.qos > QoS::AtMostOnce && connection.held_publishes() > 0 {
             return connection.hold_behind(Box::new(publish));
@@ -138,7 +240,7 @@ impl Shard {
             self.note_publish_refused(session, &publish, ReasonCode::NotAuthorized);
             return self.answer(ack_to, ReasonCode::NotAuthorized);
         }
-        if !self.fits_format(publish.properties.as_deref(), &publish.payload) {
+        if !self.config.fits_format(publish.properties.as_deref(), &publish.payload) {
             return self.refuse_format(session, conn, &publish, ack_to);
         }
         if publish.topic.starts_with(INGEST_TOPICS)
@@ -147,19 +249,34 @@ impl Shard {
             // As in AWS, the message is acknowledged, and the log names it.
             self.note_publish_refused(session, &publish, ReasonCode::NoMatchingSubscribers);
         }
-        let taken = self.judge_path(session, &mut publish, again);
-        if matches!(taken, Taken::Not) || self.is_replayed_command(session, &publish) {
+        let taken = self.bridges.judge_path(
+            session,
+            &mut publish,
+            again,
+            &self.sessions,
+            &self.config,
+            self.now,
+        );
+        if matches!(taken, Taken::Not)
+            || self.retained.is_replayed_command(session, &publish, &self.sessions, &self.config)
+        {
             return self.drop_copy(ack_to);
         }
         match self.route(publish, Some(session), ack_to) {
             Ok(()) => {
                 match taken {
-                    Taken::Event(arrival) => self.remember_event(arrival),
-                    Taken::Noted(note) => self.note_received(session, &note),
+                    Taken::Event(arrival) => self.bridges.remember_event(arrival),
+                    Taken::Noted(note) => self.bridges.note_received(session, &note, self.now),
                     Taken::Plain | Taken::Not => {}
                 }
                 if let AckTo::Client { id, qos: QoS::ExactlyOnce, .. } = ack_to {
-                    self.write_received(session, id, true);
+                    self.sessions.write_received(
+                        session,
+                        id,
+                        true,
+                        &self.scheduler,
+                        &mut self.journal,
+                    );
                 }
             }
             Err((publish, ReasonCode::QuotaExceeded)) if version != Version::V5 || own_bridge => {
@@ -168,7 +285,9 @@ impl Shard {
             }
             Err((publish, mut reason)) => {
                 // This node's bridges recognize the limit by the other code, and publish again without the retain flag.
-                if !own_bridge && self.lacks_retained_room(&publish) {
+                if !own_bridge
+                    && self.retained.lacks_retained_room(&publish, &self.budget, &self.config)
+                {
                     reason = ReasonCode::QuotaExceeded;
                 }
                 self.ledger.refused += 1;
@@ -176,33 +295,6 @@ impl Shard {
                 self.answer(ack_to, reason);
             }
         }
-    }
-
-    /// A bridge brings retained messages again with each new link. A hardware device must not repeat such a command.
-    fn is_replayed_command(&self, session: u32, publish: &Publish) -> bool {
-        publish.retain
-            && self.config.device_topics.is_command(&publish.topic)
-            && self.sessions.get(session).is_some_and(|slot| slot.kind != Kind::Client)
-            && self.retained.get(&publish.topic).is_some_and(|kept| kept.payload == publish.payload)
-    }
-
-    pub(crate) fn may_publish(&self, identity: &Identity, topic: &str) -> bool {
-        refusal(Action::Publish, topic).is_none()
-            && self.config.owner_refusal(topic).is_none()
-            && shadow_refusal(topic, None).is_none()
-            && self.gate.allows(identity, Action::Publish, topic)
-    }
-
-    /// Whether a payload agrees with its payload format indicator (MQTT 5, §3.3.2.3.2), if the configuration asks for the check.
-    pub(crate) fn fits_format(
-        &self,
-        properties: Option<&MessageProperties>,
-        payload: &[u8],
-    ) -> bool {
-        let is_marked_utf8 = || properties.is_some_and(|p| p.payload_is_utf8 == Some(true));
-        !self.config.payload_format_check
-            || !is_marked_utf8()
-            || std::str::from_utf8(payload).is_ok()
     }
 
     /// Rejects a payload that is not UTF-8 as declared. QoS 0 has no acknowledgement, so the client gets a DISCONNECT.
@@ -222,8 +314,8 @@ impl Shard {
 
     /// Rejects a publish after earlier acknowledgements that wait for the disk (MQTT-4.6.0-2).
     pub(crate) fn answer(&mut self, ack_to: AckTo, reason: ReasonCode) {
-        if self.has_held(ack_to) && self.journal.failed().is_none() {
-            self.hold_ack(ack_to, reason);
+        if self.sessions.has_held(ack_to) && self.journal.failed().is_none() {
+            self.sessions.hold_ack(ack_to, reason, &mut self.journal);
         } else {
             self.settle_ack(ack_to, reason);
         }
@@ -265,10 +357,11 @@ impl Shard {
         let is_will = matches!(audience, Audience::Subscribers | Audience::Will { .. });
         if let Some(reason) = self.cannot_take((&publish, is_will), ack_to, recipients) {
             if publish.retain && self.retained.room(&self.config, &self.budget).is_full() {
-                self.log_limit(
+                self.events.log_limit(
                     "limits.retained_max",
-                    from,
+                    from.and_then(|session| self.sessions.client_id(session)),
                     "retained messages on new topics are refused",
+                    self.now,
                 );
             }
             return Err((Box::new(publish), reason));
@@ -277,7 +370,7 @@ impl Shard {
         if service.is_some_and(|service| self.acks.requests(service) >= SERVICE_REQUESTS_MAX) {
             return Err((Box::new(publish), ReasonCode::QuotaExceeded));
         }
-        let accepted_wall_ms = self.acceptance_ms(&publish);
+        let accepted_wall_ms = self.feeds.acceptance_ms(&publish, &self.clocks, self.now);
         let mut message = Message {
             id: self.message_ids.next(&mut self.journal),
             topic: publish.topic,
@@ -297,15 +390,35 @@ impl Shard {
         if self.signs.has_sensors() && audience == Audience::All {
             self.sign_sensor(&message, from);
         }
-        let requester = self.unsubscribed_requester(audience, &message.topic, recipients);
+        let requester = self.access.unsubscribed_requester(
+            audience,
+            &message.topic,
+            recipients,
+            &self.sessions,
+            &*self.gate,
+        );
         let is_wanted = !recipients.is_empty() || requester.is_some();
         let has_receivers = is_wanted || service.is_some();
         self.ledger.accept(is_wanted, message.retain, service.is_some());
         if self.diagnostics.is_tracing() {
-            self.trace_accepted(from, &message);
+            self.diagnostics.trace_accepted(
+                from,
+                &message,
+                &self.sessions,
+                &self.clocks,
+                &mut self.events,
+                self.now,
+            );
         }
         if let Some(session) = from.filter(|_| self.feeds.watches_messages()) {
-            self.note_published(session, &message, recipients);
+            self.feeds.note_published(
+                session,
+                &message,
+                recipients,
+                &self.sessions,
+                &self.connections,
+                &self.config,
+            );
         }
         if message.retain {
             let connected = match audience {
@@ -315,11 +428,18 @@ impl Shard {
             self.retain(&message, connected);
         }
         if let Some(service) = service {
-            self.request(service, &message, from, ack_to);
+            self.sessions.request(
+                service,
+                &message,
+                from,
+                ack_to,
+                &mut self.acks,
+                &mut self.events,
+            );
         } else {
             let has_no_subscribers = recipients.is_empty()
-                && self.may_report_no_subscribers(ack_to)
-                && !self.is_withheld(&message.topic)
+                && self.peers.may_report_no_subscribers(ack_to)
+                && !self.router.is_withheld(&message.topic, &self.access)
                 && !(self.peers.has_leaf_links() && self.peers.may_go_down(&message.topic));
             let reason = if has_no_subscribers {
                 ReasonCode::NoMatchingSubscribers
@@ -331,7 +451,8 @@ impl Shard {
             }
         }
         if !recipients.is_empty() {
-            let waits = message.qos == QoS::ExactlyOnce && from.is_some_and(|s| self.is_noted(s));
+            let waits =
+                message.qos == QoS::ExactlyOnce && from.is_some_and(|s| self.sessions.is_noted(s));
             self.publish_on(&to, &message, from, waits);
         }
         if let Some(session) = requester {
@@ -343,45 +464,6 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether a client's accepted QoS 2 messages are on disk: as packet ids of a durable session, or through the row of its will.
-    fn is_noted(&self, session: u32) -> bool {
-        let slot = self.sessions.get(session);
-        slot.is_none_or(|slot| slot.durable || slot.will_kept)
-    }
-
-    /// Whether the acknowledgement may have the reason "no matching subscribers". The server must know that there are none
-    /// (MQTT 5, §3.4.2.1), so every peer's interest must be complete. A PUBREC may be repeated after the reason is forgotten, so
-    /// only a PUBACK has this reason.
-    fn may_report_no_subscribers(&self, ack_to: AckTo) -> bool {
-        matches!(ack_to, AckTo::Client { qos: QoS::AtLeastOnce, .. }) && self.has_all_interest()
-    }
-
-    /// Whether a topic without recipients has subscribers that may not read it.
-    fn is_withheld(&self, topic: &str) -> bool {
-        let mut is_matched = false;
-        if !self.access.is_open() {
-            self.router.table.matches(topic, |_| is_matched = true);
-        }
-        is_matched
-    }
-
-    fn request(
-        &mut self,
-        service: Service,
-        message: &Arc<Message>,
-        from: Option<u32>,
-        ack_to: AckTo,
-    ) {
-        let mut request_id = 0;
-        if ack_to != AckTo::None {
-            request_id = self.acks.begin_request(service, ack_to);
-        }
-        let (topic, payload) = (message.topic.clone(), message.payload.clone());
-        let from = from.and_then(|session| self.sessions.get(session));
-        let client = from.map(SessionSlot::client_id).unwrap_or_default();
-        self.events.push_back(Event::Request { service, topic, payload, client, request_id });
-    }
-
     /// The reason why a message cannot be accepted now. QoS 0 is always accepted, and dropped by slow recipients.
     fn cannot_take(
         &self,
@@ -389,7 +471,7 @@ impl Shard {
         ack_to: AckTo,
         recipients: &[Recipient],
     ) -> Option<ReasonCode> {
-        if self.lacks_retained_room(publish) {
+        if self.retained.lacks_retained_room(publish, &self.budget, &self.config) {
             // Not QuotaExceeded yet, which would hold a 3.1.1 client's publishes: this limit does not free itself.
             return Some(ReasonCode::ImplementationSpecificError);
         }
@@ -403,44 +485,37 @@ impl Shard {
         if self.journal.stalled().is_some()
             && !is_will
             && (self.config.service_of(&publish.topic).is_some()
-                || self.needs_disk(publish, ack_to, recipients))
+                || self.sessions.needs_disk(publish, ack_to, recipients))
         {
             return Some(ReasonCode::QuotaExceeded);
         }
         let is_short = self.budget.pressure() >= Pressure::Refuse;
-        let lacks_room = |r: &Recipient| self.is_full(r) || (is_short && self.would_pile_up(r));
-        ((is_short || self.has_full_receiver())
+        let lacks_room = |r: &Recipient| {
+            self.is_full(r)
+                || (is_short && self.router.would_pile_up(r, &self.sessions, &self.budget))
+        };
+        ((is_short || self.sessions.has_full_receiver(&self.peers, &self.config))
             && self.config.when_full(&publish.topic) == QueueFull::Refuse
             && recipients.iter().any(lacks_room))
         .then_some(ReasonCode::QuotaExceeded)
-    }
-
-    fn lacks_retained_room(&self, publish: &Publish) -> bool {
-        publish.retain
-            && !publish.payload.is_empty()
-            && !self
-                .retained
-                .room(&self.config, &self.budget)
-                .takes_own(&publish.topic, publish.payload.len())
-    }
-
-    /// Whether a peer's outbox is full for a message. QoS 0 messages are queued in the outbox only while the link is up.
-    pub(crate) fn is_peer_full(&self, peer: outpost_model::NodeId, durable: bool) -> bool {
-        self.peers.get(peer).is_some_and(|p| p.quota().is_full() && (durable || p.is_up()))
     }
 
     pub(crate) fn is_full(&self, recipient: &Recipient) -> bool {
         match recipient {
             Recipient::Session { session, qos, .. } => {
                 *qos > QoS::AtMostOnce
-                    && (self.sessions.get(*session).is_some_and(|s| self.lacks_room(s))
-                        || self.is_forwarding_full(*session))
+                    && (self.sessions.get(*session).is_some_and(|s| self.sessions.lacks_room(s))
+                        || self.takeover.is_forwarding_full(*session, &self.peers))
             }
-            Recipient::Peer { peer, durable, .. } => self.is_peer_full(*peer, *durable),
-            Recipient::LeafLink { peer, durable } => self.is_leaf_link_full(*peer, *durable),
-            Recipient::Group(group) => self.is_group_full(*group),
+            Recipient::Peer { peer, durable, .. } => self.peers.is_peer_full(*peer, *durable),
+            Recipient::LeafLink { peer, durable } => {
+                self.peers.is_leaf_link_full(*peer, *durable, &self.config)
+            }
+            Recipient::Group(group) => {
+                self.router.is_group_full(*group, &self.access, &self.sessions)
+            }
             Recipient::ClusterGroup(shared) => self.is_shared_full(shared),
-            Recipient::Feed(session) => self.lacks_room(&self.sessions[*session]),
+            Recipient::Feed(session) => self.sessions.lacks_room(&self.sessions[*session]),
             Recipient::Local(_) => false,
         }
     }

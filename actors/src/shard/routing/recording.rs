@@ -10,7 +10,7 @@ use outpost_flow::shedding::Step;
 use outpost_model::{Message, QoS};
 
 use crate::reserved::is_control;
-use crate::shard::{Event, Shard, ShardConfig};
+use crate::shard::{Event, Router, Shard, ShardConfig};
 
 /// The name in the [`Event::Feed`] that announces the first message of a batch.
 pub const RECORDING: &str = "recording";
@@ -105,9 +105,15 @@ impl ShardConfig {
     }
 }
 
+impl Router {
+    pub(crate) fn take_recording(&mut self) -> Recording {
+        std::mem::take(&mut self.recording)
+    }
+}
+
 impl Shard {
     pub fn take_recording(&mut self) -> Recording {
-        std::mem::take(&mut self.router.recording)
+        self.router.take_recording()
     }
 
     /// `from` is the publishing session.
@@ -115,8 +121,9 @@ impl Shard {
         if !self.config.records(&message.topic) {
             return;
         }
-        let wall_ms = self.wall_now().wall_ms;
-        let is_short = self.budget.pressure() >= Pressure::Shed || self.sheds(Step::History);
+        let wall_ms = self.clocks.wall_now(self.now).wall_ms;
+        let is_short =
+            self.budget.pressure() >= Pressure::Shed || self.diagnostics.sheds(Step::History);
         let batch = &mut self.router.recording;
         if batch.is_empty() {
             self.events.push_back(Event::Feed(RECORDING.into()));

@@ -9,11 +9,12 @@
 use outpost_model::Now;
 
 use crate::channel::Recipient;
+use crate::ports::Gate;
 use crate::reserved::{OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs, shadow_refusal};
 use crate::shard::bridge::Kind;
 use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LocalPublish, Shard, ShardConfig};
+use crate::shard::{Access, LocalPublish, Sessions, Shard, ShardConfig};
 
 /// Unanswered requests to one service. More are rejected with 0x97.
 pub(crate) const SERVICE_REQUESTS_MAX: usize = 10_000;
@@ -58,34 +59,45 @@ impl ShardConfig {
     }
 }
 
-impl Shard {
-    /// The reason why a session may not publish on a topic of the node.
-    pub(crate) fn owner_refusal_for(&self, session: u32, topic: &str) -> Option<&'static str> {
-        self.config.owner_refusal(topic).or_else(|| {
-            shadow_refusal(topic, None)?;
-            let bridge = self.sessions.get(session).filter(|slot| slot.kind != Kind::Client);
-            shadow_refusal(topic, bridge.map(SessionSlot::identity).as_ref())
-        })
-    }
-
-    /// Publishes a service's answer. The requesting client gets it even without a subscription, as AWS's Jobs clients expect.
-    pub fn publish_answer(&mut self, client_id: &str, answer: LocalPublish, now: Now) {
-        let session =
-            self.sessions.of_client(client_id).filter(|one| self.sessions[*one].conn.is_some());
-        self.publish_local(answer, session.map_or(Audience::All, Audience::AndRequester), 0, now);
-    }
-
+impl Access {
     /// The requester, if it may read the answer and no subscription brings it.
     pub(super) fn unsubscribed_requester(
         &self,
         audience: Audience,
         topic: &str,
         recipients: &[Recipient],
+        sessions: &Sessions,
+        gate: &dyn Gate,
     ) -> Option<u32> {
         let Audience::AndRequester(requester) = audience else { return None };
         let is_requester = |one: &Recipient| matches!(one, Recipient::Session { session, .. } if *session == requester);
-        (!recipients.iter().any(is_requester) && self.may_receive(requester, topic))
+        (!recipients.iter().any(is_requester) && self.may_receive(requester, topic, sessions, gate))
             .then_some(requester)
+    }
+}
+
+impl Sessions {
+    /// The reason why a session may not publish on a topic of the node.
+    pub(crate) fn owner_refusal_for(
+        &self,
+        session: u32,
+        topic: &str,
+        config: &ShardConfig,
+    ) -> Option<&'static str> {
+        config.owner_refusal(topic).or_else(|| {
+            shadow_refusal(topic, None)?;
+            let bridge = self.get(session).filter(|slot| slot.kind != Kind::Client);
+            shadow_refusal(topic, bridge.map(SessionSlot::identity).as_ref())
+        })
+    }
+}
+
+impl Shard {
+    /// Publishes a service's answer. The requesting client gets it even without a subscription, as AWS's Jobs clients expect.
+    pub fn publish_answer(&mut self, client_id: &str, answer: LocalPublish, now: Now) {
+        let session =
+            self.sessions.of_client(client_id).filter(|one| self.sessions[*one].conn.is_some());
+        self.publish_local(answer, session.map_or(Audience::All, Audience::AndRequester), 0, now);
     }
 }
 

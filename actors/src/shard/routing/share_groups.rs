@@ -17,10 +17,11 @@ use outpost_model::{Message, NodeId, QoS};
 
 use crate::channel::{ClusterGroup, Destination, Recipient, Source};
 use crate::ledger::DropReason;
-use crate::shard::Shard;
+use crate::ports::Gate;
 use crate::shard::cluster::peers::links::PEER_WINDOW_BYTES;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::channels::Addressed;
+use crate::shard::{Access, Peers, Router, Sessions, Shard, ShardConfig};
 
 /// Times a message is passed on because the node chosen for a share group has no member left. Lower: messages are dropped
 /// although another node has a member; higher: messages of groups with changing members travel longer.
@@ -31,11 +32,11 @@ pub const SHARE_HOPS_MAX: u8 = 3;
 /// memory and disk beyond the limit.
 pub const PASSING_MAX: u64 = 1_024;
 
-impl Shard {
+impl Router {
     /// Merges the share groups of peers into the recipients found on this node.
-    pub(super) fn join_shares(&self, topic: &str, found: &mut Vec<Recipient>) {
+    pub(super) fn join_shares(&self, topic: &str, found: &mut Vec<Recipient>, peers: &Peers) {
         let mut away: BTreeMap<Arc<str>, Vec<(NodeId, ShareInterest)>> = BTreeMap::new();
-        for (id, peer) in self.peers.iter() {
+        for (id, peer) in peers.iter() {
             peer.interest().shares(topic, |name, share| {
                 away.entry(Arc::clone(name)).or_default().push((id, share));
             });
@@ -45,7 +46,8 @@ impl Shard {
                 .iter()
                 .any(|r| matches!(r, Recipient::Group(group) if self.group_name(*group) == name))
         };
-        let former = self.former_recipients(topic, |name| away.contains_key(name) || is_here(name));
+        let former =
+            peers.former_recipients(topic, |name| away.contains_key(name) || is_here(name));
         found.extend(former);
         if away.is_empty() {
             return;
@@ -64,13 +66,35 @@ impl Shard {
     }
 
     /// The nodes with members of a share group, by its name. Members here count if they may read the topic.
-    pub(crate) fn shared(&self, name: Arc<str>, topic: &str) -> ClusterGroup {
+    pub(crate) fn shared(
+        &self,
+        name: Arc<str>,
+        topic: &str,
+        peers: &Peers,
+        access: &Access,
+        sessions: &Sessions,
+        gate: &dyn Gate,
+    ) -> ClusterGroup {
         let of = |(id, peer): (NodeId, &Peer)| Some((id, peer.interest().share(&name)?));
-        let away = self.peers.iter().filter_map(of).collect();
-        let here = self.group_of(&name).filter(|group| self.has_reader(*group, topic));
+        let away = peers.iter().filter_map(of).collect();
+        let here = self
+            .group_of(&name)
+            .filter(|group| self.has_reader(*group, topic, access, sessions, gate));
         ClusterGroup { name, here, away }
     }
+}
 
+impl Peers {
+    /// Whether a peer's outbox has room for a message that another peer sent.
+    pub(crate) fn has_passing_room(&self, peer: NodeId, config: &ShardConfig) -> bool {
+        let messages_max = config.outbox_messages_max.saturating_add(PASSING_MAX);
+        let bytes_max = config.outbox_bytes_max.saturating_add(PEER_WINDOW_BYTES as u64);
+        self.get(peer)
+            .is_some_and(|p| p.quota().messages() < messages_max && p.quota().bytes() < bytes_max)
+    }
+}
+
+impl Shard {
     /// Chooses the node for a message of a group: one with room, if possible.
     pub(crate) fn choose(
         &self,
@@ -95,9 +119,14 @@ impl Shard {
     ) -> Option<Destination> {
         let mut found = self.destinations(shared, message.qos, true);
         found.retain(|destination| match *destination {
-            Destination::Here(group) => {
-                self.has_member(group, message.qos, must_be_connected, true)
-            }
+            Destination::Here(group) => self.router.has_member(
+                group,
+                message.qos,
+                must_be_connected,
+                true,
+                &self.access,
+                &self.sessions,
+            ),
             Destination::Peer(id) => self.peers.get(id).is_some_and(|peer| {
                 let is_live = peer.interest().share(&shared.name).is_some_and(|share| share.live);
                 peer.has_sent_interest() && (is_live || !must_be_connected)
@@ -119,18 +148,9 @@ impl Shard {
     pub(crate) fn is_passing_full(&self, shared: &ClusterGroup, message: &Message) -> bool {
         self.is_shared_full(shared)
             && match self.choose(shared, message.qos, message.id.seq) {
-                Some(Destination::Peer(peer)) => !self.has_passing_room(peer),
+                Some(Destination::Peer(peer)) => !self.peers.has_passing_room(peer, &self.config),
                 _ => true,
             }
-    }
-
-    /// Whether a peer's outbox has room for a message that another peer sent.
-    pub(crate) fn has_passing_room(&self, peer: NodeId) -> bool {
-        let messages_max = self.config.outbox_messages_max.saturating_add(PASSING_MAX);
-        let bytes_max = self.config.outbox_bytes_max.saturating_add(PEER_WINDOW_BYTES as u64);
-        self.peers
-            .get(peer)
-            .is_some_and(|p| p.quota().messages() < messages_max && p.quota().bytes() < bytes_max)
     }
 
     /// The best nodes for a message, in order of their ids.
@@ -147,7 +167,14 @@ impl Shard {
         };
         let here = |connected: bool| {
             let group = shared.here?;
-            let fits = self.has_member(group, qos, connected, room && keeps);
+            let fits = self.router.has_member(
+                group,
+                qos,
+                connected,
+                room && keeps,
+                &self.access,
+                &self.sessions,
+            );
             fits.then_some((self.config.node, Destination::Here(group)))
         };
         let mut found = peers(&|up, share| up && share.live);
@@ -194,9 +221,24 @@ impl Shard {
         let mut recipients = if target.hops == 0 { to.recipients.to_vec() } else { Vec::new() };
         let mut away = Vec::new();
         for name in &target.groups {
-            let shared = self.shared(name.as_str().into(), &message.topic);
-            let here =
-                shared.here.filter(|group| self.has_member(*group, message.qos, false, false));
+            let shared = self.router.shared(
+                name.as_str().into(),
+                &message.topic,
+                &self.peers,
+                &self.access,
+                &self.sessions,
+                &*self.gate,
+            );
+            let here = shared.here.filter(|group| {
+                self.router.has_member(
+                    *group,
+                    message.qos,
+                    false,
+                    false,
+                    &self.access,
+                    &self.sessions,
+                )
+            });
             match here {
                 Some(group) => recipients.push(Recipient::Group(group)),
                 None => away.push(shared),
@@ -214,7 +256,14 @@ impl Shard {
         numbered: bool,
     ) {
         if self.diagnostics.is_tracing() {
-            self.trace_accepted(None, message);
+            self.diagnostics.trace_accepted(
+                None,
+                message,
+                &self.sessions,
+                &self.clocks,
+                &mut self.events,
+                self.now,
+            );
         }
         let (here, away) = self.receivers_of_event(message, target);
         let has_receivers = !here.recipients.is_empty() || !away.is_empty();

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use outpost_flow::Pressure;
 use outpost_membership::interest::LocalInterest;
+use outpost_model::Now;
 use outpost_model::{QoS, TopicFilter};
 use outpost_mqtt::packet::{ReasonCode, RetainHandling, Subscribe, SubscribeOptions, Unsubscribe};
 use outpost_store::Space;
 
 use crate::cell::CellId;
 use crate::ports::Action;
+use crate::ports::Gate;
 use crate::record::{self, SubscriptionRecord};
 use crate::session::SessionMsg;
-use crate::shard::Shard;
 use crate::shard::access::Coverage;
 use crate::shard::access::service::WaitingPacket;
 use crate::shard::cluster::peers::interest::UNWIDENED_LIMIT;
@@ -22,11 +23,82 @@ use crate::shard::retained::replay::Replay;
 use crate::shard::routing::Route;
 use crate::shard::routing::local_groups::Member;
 use crate::shard::scheduler::Cell;
+use crate::shard::{Events, Peers, Retained, Scheduler, Sessions, Shard, ShardJournal};
 use crate::subscriber::{Change, Subscriber};
+
+impl Peers {
+    /// Sends peers an added (`more`) or removed filter of this node.
+    pub(crate) fn announce_interest(
+        &mut self,
+        filter: &str,
+        qos: QoS,
+        durable_session: bool,
+        more: bool,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let durable = durable_session && qos > QoS::AtMostOnce;
+        let count = if more { LocalInterest::add } else { LocalInterest::remove };
+        self.change_interest(|interest| count(interest, filter, durable), events, now);
+    }
+
+    pub(crate) fn announce_live_filter(
+        &mut self,
+        filter: &str,
+        more: bool,
+        events: &mut Events,
+        now: Now,
+    ) {
+        if filter.starts_with("$share/") {
+            self.change_interest(|interest| interest.set_live(filter, more), events, now);
+        }
+    }
+}
+
+impl Retained {
+    /// Whether a retained message may match a filter. Mostly none does, which saves the entry for its delivery.
+    fn may_be_retained(&self, filter: &TopicFilter) -> bool {
+        let is_found = || !filter.is_exact() || self.get(filter.pattern()).is_some();
+        is_sys(filter.pattern()) || (self.len() > 0 && is_found())
+    }
+}
+
+impl Sessions {
+    fn may_unsubscribe(&self, session: u32, filter: &str, gate: &dyn Gate) -> bool {
+        let (slot, pattern) = (self.get(session), TopicFilter::pattern_of(filter));
+        slot.is_none_or(|slot| {
+            let who = slot.identity();
+            gate.allows(&who, Action::Unsubscribe, pattern)
+                && gate.share_denial(&who, Action::Unsubscribe, filter).is_none()
+        })
+    }
+
+    pub(crate) fn write_subscription(
+        &self,
+        session: u32,
+        filter: &str,
+        options: SubscribeOptions,
+        id: Option<u32>,
+        journal: &mut ShardJournal,
+    ) {
+        let slot = &self[session];
+        if slot.durable {
+            let key = subscription_key(slot.number, filter);
+            let record = SubscriptionRecord { options: options_byte(options), id };
+            journal.put(Space::Subscriptions, key, record::encode(&record));
+        }
+    }
+}
+
+impl Scheduler {
+    pub(crate) fn subscription_of(&self, cell: CellId) -> Option<(SubscribeOptions, Option<u32>)> {
+        self.subscriber(cell).map(|it| (it.options(), it.id()))
+    }
+}
 
 impl Shard {
     pub(crate) fn subscribe(&mut self, session: u32, request: Subscribe) {
-        if self.is_asked(session) {
+        if self.access.is_asked(session, &self.sessions) {
             return self.judge_packet(session, WaitingPacket::Subscribe(request, Vec::new()));
         }
         self.subscribe_except(session, request, &[]);
@@ -43,11 +115,11 @@ impl Shard {
         let mut reasons = Vec::with_capacity(request.filters.len());
         let mut added = Vec::new();
         for (filter, options) in request.filters {
-            let filter = self.mounted_filter(session, filter);
-            let options = self.options_of_bridge(session, options);
+            let filter = self.sessions.mounted_filter(session, filter);
+            let options = self.sessions.options_of_bridge(session, options, &self.connections);
             let refusal = refusals.get(reasons.len());
             if let Some(why) = refusal {
-                self.set_service_refusal(session, why.as_ref());
+                self.access.set_service_refusal(session, why.as_ref());
             }
             let outcome = match refusal {
                 Some(Some(_)) => Err(ReasonCode::NotAuthorized),
@@ -65,9 +137,9 @@ impl Shard {
                         && wants_retained(options.retain_handling, is_new)
                     {
                         if is_new {
-                            self.note_subscribed(session, &filter);
+                            self.retained.note_subscribed(session, &filter, &self.sessions);
                         }
-                        if self.may_be_retained(&filter) {
+                        if self.retained.may_be_retained(&filter) {
                             retained.push((filter, options, is_new));
                         }
                     }
@@ -97,12 +169,6 @@ impl Shard {
         }
     }
 
-    /// Whether a retained message may match a filter. Mostly none does, which saves the entry for its delivery.
-    fn may_be_retained(&self, filter: &TopicFilter) -> bool {
-        let is_found = || !filter.is_exact() || self.retained.get(filter.pattern()).is_some();
-        is_sys(filter.pattern()) || (self.retained.len() > 0 && is_found())
-    }
-
     fn add_subscription(
         &mut self,
         session: u32,
@@ -120,27 +186,33 @@ impl Shard {
         // Other nodes choose among the nodes of a share group without the rights of its members.
         let needs_whole = filter.share_group().is_some() && !self.gate.grants_partial_shares();
         let needed = if needs_whole { Coverage::Whole } else { Coverage::Part };
-        if self.coverage(&slot.identity(), filter.as_str()) < needed {
+        if self.access.coverage(&slot.identity(), filter.as_str(), &*self.gate) < needed {
             return Err(ReasonCode::NotAuthorized);
         }
         let is_new = slot.subscriptions.get(filter.as_str()).is_none();
         let closed = self.budget.pressure() >= Pressure::Closed;
         if is_new && (closed || slot.subscriptions.len() >= self.config.subscriptions_max) {
             let key = if closed { "limits.memory_bytes_max" } else { "limits.subscriptions_max" };
-            self.log_limit(key, Some(session), "further subscriptions are refused");
+            self.events.log_limit(
+                key,
+                self.sessions.client_id(session),
+                "further subscriptions are refused",
+                self.now,
+            );
             return Err(ReasonCode::QuotaExceeded);
         }
         if is_new && !self.peers.can_announce(filter.as_str()) {
-            self.log_limit(
+            self.events.log_limit(
                 UNWIDENED_LIMIT,
-                Some(session),
+                self.sessions.client_id(session),
                 "further such subscriptions are refused",
+                self.now,
             );
             return Err(ReasonCode::QuotaExceeded);
         }
         if slot.durable && self.journal.stalled().is_some() {
             let cell = slot.subscriptions.get(filter.as_str());
-            let old = cell.and_then(|cell| self.subscription_of(cell));
+            let old = cell.and_then(|cell| self.scheduler.subscription_of(cell));
             // A subscription without a change needs no row, and its client may have come back to empty a queue.
             return if old == Some((options, id)) {
                 Ok((filter, false))
@@ -153,7 +225,7 @@ impl Shard {
         } else {
             self.change_subscription(session, &filter, options, id);
         }
-        self.write_subscription(session, filter.as_str(), options, id);
+        self.sessions.write_subscription(session, filter.as_str(), options, id, &mut self.journal);
         Ok((filter, is_new))
     }
 
@@ -165,12 +237,16 @@ impl Shard {
         options: SubscribeOptions,
         id: Option<u32>,
     ) {
-        self.send_subscription_change(session, filter.as_str(), true);
+        self.diagnostics.send_subscription_change(session, filter.as_str(), true, &self.sessions);
         let name: Arc<str> = filter.as_str().into();
         let subscriber = Subscriber::new(session, Arc::clone(&name), Change { options, id });
         let cell = self.scheduler.spawn(Cell::Subscriber(subscriber));
         if !self.access.is_open() && !self.feeds.contains(session) {
-            let coverage = self.coverage(&self.sessions[session].identity(), filter.as_str());
+            let coverage = self.access.coverage(
+                &self.sessions[session].identity(),
+                filter.as_str(),
+                &*self.gate,
+            );
             self.access.set_coverage(cell, coverage);
             if coverage == Coverage::Nothing {
                 self.report_narrowed(session, &name, coverage); // from the disk, or from another node
@@ -187,17 +263,24 @@ impl Shard {
         } else {
             self.router.table.insert(&name, Route::Subscriber(cell));
         }
-        self.count_sys_subscription(filter.pattern(), true);
-        self.watch_events(session, &name);
+        self.diagnostics.count_sys_subscription(filter.pattern(), true);
+        self.feeds.watch_events(session, &name);
         self.router.receivers_changed();
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
         } // a new member of a group may have room
         if !self.feeds.is_local(session) {
-            self.announce_interest(&name, options.qos, durable, true);
+            self.peers.announce_interest(
+                &name,
+                options.qos,
+                durable,
+                true,
+                &mut self.events,
+                self.now,
+            );
         }
         if self.sessions[session].conn.is_some() && !self.access.is_revoked(cell) {
-            self.announce_live_filter(&name, true);
+            self.peers.announce_live_filter(&name, true, &mut self.events, self.now);
         }
     }
 
@@ -220,16 +303,16 @@ impl Shard {
             self.router.groups.change(share, filter.pattern(), &member);
         }
         self.router.receivers_changed();
-        self.announce_interest(name, options.qos, durable, true);
-        self.announce_interest(name, old_qos, durable, false);
+        self.peers.announce_interest(name, options.qos, durable, true, &mut self.events, self.now);
+        self.peers.announce_interest(name, old_qos, durable, false, &mut self.events, self.now);
     }
 
     pub(crate) fn unsubscribe(&mut self, session: u32, request: Unsubscribe) {
         let mut reasons = Vec::with_capacity(request.filters.len());
         let mut removed = Vec::new();
         for filter in request.filters {
-            let filter = self.mounted_filter(session, filter);
-            if !self.may_unsubscribe(session, &filter) {
+            let filter = self.sessions.mounted_filter(session, filter);
+            if !self.sessions.may_unsubscribe(session, &filter, &*self.gate) {
                 reasons.push(ReasonCode::NotAuthorized);
                 continue;
             }
@@ -237,8 +320,8 @@ impl Shard {
                 self.send_unsubscribed(session, &filter);
             }
             let slot = self.sessions.get(session).filter(|_| self.feeds.has_any());
-            let found =
-                slot.and_then(|slot| self.subscription_of(slot.subscriptions.get(&filter)?));
+            let found = slot
+                .and_then(|slot| self.scheduler.subscription_of(slot.subscriptions.get(&filter)?));
             removed.extend(found.map(|(options, _)| (filter.clone(), options.qos)));
             reasons.push(if self.remove_subscription(session, &filter) {
                 ReasonCode::Success
@@ -251,24 +334,18 @@ impl Shard {
         self.answer_when_confirmed(session, unsuback, 0);
     }
 
-    fn may_unsubscribe(&self, session: u32, filter: &str) -> bool {
-        let (slot, pattern) = (self.sessions.get(session), TopicFilter::pattern_of(filter));
-        slot.is_none_or(|slot| {
-            let who = slot.identity();
-            self.gate.allows(&who, Action::Unsubscribe, pattern)
-                && self.gate.share_denial(&who, Action::Unsubscribe, filter).is_none()
-        })
-    }
-
     pub(crate) fn remove_subscription(&mut self, session: u32, filter: &str) -> bool {
         let Some(slot) = self.sessions.get_mut(session) else { return false };
         let Some((_, cell)) = slot.subscriptions.remove(filter) else { return false };
         let durable = slot.durable;
-        self.send_subscription_change(session, filter, false);
-        let qos = self.subscription_of(cell).map_or(QoS::AtMostOnce, |(options, _)| options.qos);
+        self.diagnostics.send_subscription_change(session, filter, false, &self.sessions);
+        let qos = self
+            .scheduler
+            .subscription_of(cell)
+            .map_or(QoS::AtMostOnce, |(options, _)| options.qos);
         self.retained.cancel_replay(session, filter);
         if let Ok(parsed) = TopicFilter::new(filter) {
-            self.count_sys_subscription(parsed.pattern(), false);
+            self.diagnostics.count_sys_subscription(parsed.pattern(), false);
             if let Some(group) = parsed.share_group() {
                 if let Some(group) = self.router.groups.leave(group, parsed.pattern(), session) {
                     self.router.table.remove(parsed.pattern(), &Route::Group(group));
@@ -283,49 +360,17 @@ impl Shard {
             self.connections.retry_held_publishes();
         } // publishers may have waited for this session's full queue
         if !self.feeds.is_local(session) {
-            self.announce_interest(filter, qos, durable, false);
+            self.peers.announce_interest(filter, qos, durable, false, &mut self.events, self.now);
         }
         let was_revoked = self.access.set_coverage(cell, Coverage::Whole) == Coverage::Nothing;
         if self.sessions[session].conn.is_some() && !was_revoked {
-            self.announce_live_filter(filter, false);
+            self.peers.announce_live_filter(filter, false, &mut self.events, self.now);
         }
         if durable {
             let key = subscription_key(self.sessions[session].number, filter);
             self.journal.delete(Space::Subscriptions, key);
         }
         true
-    }
-
-    pub(crate) fn subscription_of(&self, cell: CellId) -> Option<(SubscribeOptions, Option<u32>)> {
-        self.scheduler.subscriber(cell).map(|it| (it.options(), it.id()))
-    }
-
-    pub(crate) fn write_subscription(
-        &mut self,
-        session: u32,
-        filter: &str,
-        options: SubscribeOptions,
-        id: Option<u32>,
-    ) {
-        let slot = &self.sessions[session];
-        if slot.durable {
-            let key = subscription_key(slot.number, filter);
-            let record = SubscriptionRecord { options: options_byte(options), id };
-            self.journal.put(Space::Subscriptions, key, record::encode(&record));
-        }
-    }
-
-    /// Sends peers an added (`more`) or removed filter of this node.
-    pub(crate) fn announce_interest(
-        &mut self,
-        filter: &str,
-        qos: QoS,
-        durable_session: bool,
-        more: bool,
-    ) {
-        let durable = durable_session && qos > QoS::AtMostOnce;
-        let count = if more { LocalInterest::add } else { LocalInterest::remove };
-        self.change_interest(|interest| count(interest, filter, durable));
     }
 
     /// Sends peers that a member of the session's share groups connected (`more`) or disconnected.
@@ -338,13 +383,9 @@ impl Shard {
             .filter(|(f, cell)| f.starts_with("$share/") && !self.access.is_revoked(*cell))
             .map(|(f, _)| Arc::clone(f))
             .collect();
-        shared.iter().for_each(|filter| self.announce_live_filter(filter, more));
-    }
-
-    pub(crate) fn announce_live_filter(&mut self, filter: &str, more: bool) {
-        if filter.starts_with("$share/") {
-            self.change_interest(|interest| interest.set_live(filter, more));
-        }
+        shared.iter().for_each(|filter| {
+            self.peers.announce_live_filter(filter, more, &mut self.events, self.now)
+        });
     }
 
     /// A subscription of the node itself: matching messages come as [`crate::shard::Event::Local`] with this number.
@@ -352,7 +393,14 @@ impl Shard {
         let pattern: Arc<str> = filter.pattern().into();
         self.router.table.insert(&pattern, Route::Local(number));
         self.router.receivers_changed();
-        self.announce_interest(&pattern, QoS::AtMostOnce, false, true);
+        self.peers.announce_interest(
+            &pattern,
+            QoS::AtMostOnce,
+            false,
+            true,
+            &mut self.events,
+            self.now,
+        );
         self.router.node_filters.push(pattern);
     }
 
@@ -365,7 +413,14 @@ impl Shard {
         let pattern = filters.remove(index);
         self.router.table.remove(&pattern, &Route::Local(number));
         self.router.receivers_changed();
-        self.announce_interest(&pattern, QoS::AtMostOnce, false, false);
+        self.peers.announce_interest(
+            &pattern,
+            QoS::AtMostOnce,
+            false,
+            false,
+            &mut self.events,
+            self.now,
+        );
     }
 }
 

@@ -16,7 +16,14 @@ use outpost_mqtt::packet::ReasonCode;
 
 use crate::cell::{Panic, panic_text};
 use crate::shard::connection::Connection;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Scheduler, Shard};
+
+impl Scheduler {
+    fn abandon_turn(&mut self) {
+        self.in_turn = false;
+        self.effects.clear();
+    }
+}
 
 impl Shard {
     /// Runs a step for the packets of a connection. `None`: the step panicked, and the connection is closed.
@@ -64,7 +71,7 @@ impl Shard {
         });
         done.unwrap_or_else(|panic| {
             self.ledger.panics += 1;
-            self.abandon_turn();
+            self.scheduler.abandon_turn();
             self.peer_down(peer, now);
             Err(format!("a frame whose handling panicked: {}", panic_text(&*panic)))
         })
@@ -81,17 +88,12 @@ impl Shard {
 
     #[cold]
     fn sender_panicked(&mut self, conn: ConnId, panic: &Panic) {
-        self.abandon_turn();
-        if let Some(session) = self.connection(conn).and_then(Connection::session) {
+        self.scheduler.abandon_turn();
+        if let Some(session) = self.connections.get(conn).and_then(Connection::session) {
             self.fail_session(session, panic);
         }
         self.connections.cut_off(conn, ReasonCode::UnspecifiedError, "");
         self.settle();
-    }
-
-    fn abandon_turn(&mut self) {
-        self.scheduler.in_turn = false;
-        self.scheduler.effects.clear();
     }
 
     /// The session is restarted like after a panic in one of its handlers.
@@ -162,7 +164,10 @@ mod tests {
     fn a_panic_in_the_handler_of_a_channel_or_a_subscriber_closes_no_client() {
         for publish in PUBLISHES {
             let (mut shard, [sender, first, second]) = with_warm_channel(publish);
-            let (channel, _) = shard.fast_path_channel(b"t").expect("a current channel");
+            let (channel, _) = shard
+                .router
+                .fast_path_channel(b"t", &shard.scheduler, shard.now)
+                .expect("a current channel");
             let [(subscriber, _), _] = recipients(&mut shard);
             shard.scheduler.channel_mut(channel).expect("it runs").published = u64::MAX;
             shard.scheduler.subscriber_mut(subscriber).expect("it runs").forwarded = u64::MAX;
@@ -173,7 +178,10 @@ mod tests {
     }
 
     fn recipients(shard: &mut Shard) -> [(CellId, ConnId); 2] {
-        let (_, recipients) = shard.fast_path_channel(b"t").expect("a current channel");
+        let (_, recipients) = shard
+            .router
+            .fast_path_channel(b"t", &shard.scheduler, shard.now)
+            .expect("a current channel");
         [0, 1].map(|index| match &recipients[index] {
             Recipient::Session { subscribers, session, .. } => {
                 (subscribers.first, shard.sessions[*session].conn.expect("connected"))

@@ -15,14 +15,35 @@ use crate::ledger::DropReason;
 use crate::session::SessionMsg;
 use crate::shard::feed::Fate;
 use crate::shard::scheduler::Cell;
-use crate::shard::{Probe, Shard};
+use crate::shard::{Acks, Connections, Probe, Retained, Scheduler, Sessions, Shard};
 use crate::subscriber::{Grant, Offer};
+
+impl Scheduler {
+    pub(crate) fn is_settled(
+        &self,
+        retained: &Retained,
+        sessions: &Sessions,
+        connections: &Connections,
+        acks: &Acks,
+    ) -> bool {
+        let is_idle = self.cells.is_idle() && !connections.has_cut_off() && acks.is_empty();
+        is_idle && sessions.is_settled() && !retained.is_replay_ready()
+    }
+
+    /// The probe, with role and name of the cell it is shown.
+    #[inline]
+    fn probe_of(&self, id: CellId, sessions: &Sessions) -> Option<(Probe, (&'static str, String))> {
+        self.probe.as_ref().map(|probe| (Arc::clone(probe), self.name_of(id, sessions)))
+    }
+}
 
 impl Shard {
     /// Runs cells until all mailboxes are empty, every publish of the turn is settled or held, and retained messages
     /// are sent as far as there is room.
     pub(crate) fn settle(&mut self) {
-        if !self.is_settled() || self.feeds.has_noted() {
+        if !self.scheduler.is_settled(&self.retained, &self.sessions, &self.connections, &self.acks)
+            || self.feeds.has_noted()
+        {
             self.run_until_settled();
         }
         self.acks.end_turn();
@@ -48,13 +69,6 @@ impl Shard {
         }
     }
 
-    pub(crate) fn is_settled(&self) -> bool {
-        let is_idle = self.scheduler.cells.is_idle()
-            && !self.connections.has_cut_off()
-            && self.acks.is_empty();
-        is_idle && self.sessions.is_settled() && !self.retained.is_replay_ready()
-    }
-
     /// Runs cells until all mailboxes are empty. Publishes stay unanswered.
     pub(crate) fn run_cells(&mut self) {
         while let Some((to, message)) = self.scheduler.cells.next_message() {
@@ -65,7 +79,7 @@ impl Shard {
     pub(crate) fn send(&mut self, to: CellId, message: SessionMsg) {
         let is_from_client = message.is_from_client();
         if self.scheduler.cells.send(to, message).is_err() {
-            self.lost(to, is_from_client);
+            self.scheduler.lost(to, is_from_client, &self.sessions, &mut self.connections);
         }
     }
 
@@ -88,7 +102,7 @@ impl Shard {
         id: CellId,
         handle: impl FnOnce(&mut Channel, &Self) -> T,
     ) -> Result<T, DropReason> {
-        let probe = self.probe_of(id);
+        let probe = self.scheduler.probe_of(id, &self.sessions);
         let mut cell = self.scheduler.cells.lend(id).ok_or(DropReason::Quarantined)?;
         let answer = catch_unwind(AssertUnwindSafe(|| {
             if let Some((probe, (role, name))) = &probe {
@@ -141,7 +155,9 @@ impl Shard {
 
     #[cold]
     fn probe_subscriber(&mut self, id: CellId) {
-        let Some((probe, (role, name))) = self.probe_of(id) else { return };
+        let Some((probe, (role, name))) = self.scheduler.probe_of(id, &self.sessions) else {
+            return;
+        };
         let turn = self.scheduler.cells.turn(id, self.now.mono_ms, |_| probe(role, &name));
         if let Turn::Panicked(verdict) = turn {
             self.cell_failed(id, &verdict);
@@ -162,12 +178,6 @@ impl Shard {
         })
     }
 
-    /// The probe, with role and name of the cell it is shown.
-    #[inline]
-    fn probe_of(&self, id: CellId) -> Option<(Probe, (&'static str, String))> {
-        self.scheduler.probe.as_ref().map(|probe| (Arc::clone(probe), self.name_of(id)))
-    }
-
     fn run_turn(&mut self, id: CellId, message: SessionMsg) {
         self.scheduler.in_turn = true;
         if let SessionMsg::Loaded { from, .. } = message
@@ -177,7 +187,7 @@ impl Shard {
             self.sessions[session].set_loading(None);
         }
         let is_from_client = message.is_from_client();
-        let probe = self.probe_of(id);
+        let probe = self.scheduler.probe_of(id, &self.sessions);
         let (now, limits, fx) = (self.now, &self.config.session, &mut self.scheduler.effects);
         let mut message = Some(message);
         let turn = self.scheduler.cells.turn(id, now.mono_ms, |cell| {
@@ -201,17 +211,19 @@ impl Shard {
             }
             Turn::Panicked(verdict) => {
                 self.scheduler.effects.clear();
-                self.lost(id, is_from_client);
+                self.scheduler.lost(id, is_from_client, &self.sessions, &mut self.connections);
                 self.cell_failed(id, &verdict);
             }
-            Turn::Unavailable => self.lost(id, is_from_client),
+            Turn::Unavailable => {
+                self.scheduler.lost(id, is_from_client, &self.sessions, &mut self.connections)
+            }
             Turn::Gone => match message {
                 Some(SessionMsg::Deliver { delivery, durable: false, .. })
                     if delivery.share.is_some() =>
                 {
                     self.reroute(&delivery, true);
                 }
-                _ => self.lost(id, is_from_client),
+                _ => self.scheduler.lost(id, is_from_client, &self.sessions, &mut self.connections),
             },
         }
         self.scheduler.in_turn = false;
@@ -231,7 +243,7 @@ impl Shard {
     fn apply_session(&mut self, session: u32, effect: Effect) {
         match effect {
             Effect::Send(mut packet) => {
-                self.explain(session, &mut packet);
+                self.journal.explain(session, &mut packet, &self.sessions, &self.connections);
                 self.send_to_client(session, &packet);
             }
             Effect::SendDurable(packet) => self.send_when_durable(session, packet),
@@ -241,7 +253,9 @@ impl Shard {
             Effect::Unsubscribe(unsubscribe) => self.unsubscribe(session, unsubscribe),
             Effect::Released(delivery) => self.write_released(session, &delivery),
             Effect::Done { delivery, end } => self.delivery_done(session, &delivery, end),
-            Effect::Forgotten(id) => self.write_received(session, id, false),
+            Effect::Forgotten(id) => {
+                self.sessions.write_received(session, id, false, &self.scheduler, &mut self.journal)
+            }
             Effect::Load(from, count) => self.want_load(session, from, count),
             Effect::Disconnected { will, session_expiry_s } => {
                 self.handle_disconnect(session, will, session_expiry_s)
@@ -263,7 +277,14 @@ impl Shard {
                 self.ledger.delivered += 1;
                 self.delivery_latency.record_delivery(message, delivery.retain, self.now);
                 if delivery.qos > QoS::AtMostOnce {
-                    self.note_fate(Fate::Acked, session, message, delivery.qos);
+                    self.feeds.note_fate(
+                        Fate::Acked,
+                        session,
+                        message,
+                        delivery.qos,
+                        &self.sessions,
+                        &self.connections,
+                    );
                 }
             }
             End::Expired => self.drop_message(session, DropReason::Expired, message),

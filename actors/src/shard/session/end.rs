@@ -31,18 +31,24 @@ impl Shard {
         for (filter, _) in filters {
             self.remove_subscription(session, &filter);
         }
-        self.drop_parked(session);
+        self.takeover.drop_parked(session, &self.sessions, &mut self.journal, &mut self.ledger);
         self.sessions.wheel.cancel(session);
         self.retained.cancel_replays(session);
         let slot = self.sessions.slots.remove(session as usize);
         self.sessions.remove_from_index(&slot.client_id, session);
-        self.note_login_ended(&slot);
+        self.diagnostics.note_login_ended(&slot, &self.clocks, self.now);
         self.takeover.forget(session);
         self.access.set_device_roles(session, None);
         self.leave_directory(&slot.client_id);
         self.ledger.drop(DropReason::SessionEnded, u64::from(slot.queued));
         self.discharge_queue(&slot);
-        self.take_from_node_queue(slot.queued.into(), slot.queued_bytes);
+        self.sessions.take_from_node_queue(
+            slot.queued.into(),
+            slot.queued_bytes,
+            &mut self.connections,
+            &mut self.events,
+            &self.config,
+        );
         if slot.queued > 0 {
             self.note_session_ended(&slot);
         }
@@ -76,7 +82,14 @@ impl Shard {
     /// (MQTT-4.8.2-6). `counted`: the ledger has the delivery as dropped with its session.
     pub(crate) fn reroute(&mut self, delivery: &Delivery, counted: bool) {
         let Some(share) = delivery.share.clone() else { return };
-        let shared = self.shared(share, &delivery.message.topic);
+        let shared = self.router.shared(
+            share,
+            &delivery.message.topic,
+            &self.peers,
+            &self.access,
+            &self.sessions,
+            &*self.gate,
+        );
         let node = self.choose(&shared, delivery.message.qos, delivery.message.id.seq);
         let Some(node) = node.or(shared.here.map(Destination::Here)) else { return };
         if counted {
@@ -101,7 +114,9 @@ impl Shard {
             Ok(rows) if rows.is_empty() => return,
             Ok(rows) => rows,
             Err(error) => {
-                return self.log(LogLevel::Warn, format!("an ended session's rows stay: {error}"));
+                return self
+                    .events
+                    .log(LogLevel::Warn, format!("an ended session's rows stay: {error}"));
             }
         };
         for (key, value) in rows {
@@ -124,7 +139,7 @@ impl Shard {
         let sent = progress != SendProgress::Unsent || ended.sent.contains(&seq);
         let may_move = !(sent && record.qos == QoS::ExactlyOnce as u8);
         if record.share.is_some() && may_move {
-            match self.read_delivery(seq, row) {
+            match self.clocks.read_delivery(seq, row, &self.journal, &mut self.events) {
                 // Before the body is released: its count must not reach zero in between.
                 Ok((delivery, _)) => self.reroute(&delivery, ended.counted),
                 Err(ReadFailure::Later) => return false,

@@ -16,11 +16,13 @@ use outpost_telemetry::Subject;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::config::ShardConfig;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    Clocks, Connections, Events, LogLevel, Peers, Retained, Sessions, Shard, ShardConfig,
+    ShardJournal,
+};
 
 /// Rows of a full queue read from disk at once. Fewer: more reads for a queue that stays full; more: memory for each of them.
 const OLDEST_ROWS_MAX: usize = 32;
@@ -106,76 +108,80 @@ impl ShardConfig {
     }
 }
 
-impl Shard {
-    fn is_over_quota(&self, slot: &SessionSlot, more: u32) -> bool {
-        let limits = self.queue_limits();
-        let limits = larger(limits, self.sessions.full_queues.raised.sessions.get(&slot.number));
+impl Sessions {
+    fn is_over_quota(&self, slot: &SessionSlot, more: u32, config: &ShardConfig) -> bool {
+        let limits = config.queue_limits();
+        let limits = larger(limits, self.full_queues.raised.sessions.get(&slot.number));
         u64::from(slot.queued + more) > limits.messages
             || slot.queued_bytes + u64::from(more) > limits.bytes
     }
 
-    fn queue_limits(&self) -> QuotaLimits {
-        QuotaLimits {
-            messages: self.config.queue_messages_max.into(),
-            bytes: self.config.queue_bytes_max,
-        }
-    }
-
     /// Raises the limits of queues that are too long at a start or a reload; see [`RaisedLimits`].
-    pub(crate) fn raise_limits(&mut self) {
-        let limits = self.queue_limits();
-        let sessions = self.sessions.iter().map(|(_, slot)| {
+    pub(crate) fn raise_limits(&mut self, peers: &Peers, config: &ShardConfig) {
+        let limits = config.queue_limits();
+        let sessions = self.iter().map(|(_, slot)| {
             (slot.number, QuotaLimits { messages: slot.queued.into(), bytes: slot.queued_bytes })
         });
         let sessions = sessions.filter(|(_, is)| exceeds(*is, limits)).collect();
-        let limits = self.outbox_limits();
+        let limits = config.outbox_limits();
         let used = |quota: &Quota| QuotaLimits { messages: quota.messages(), bytes: quota.bytes() };
-        let outboxes = self.peers.every().map(|(id, peer)| (id, used(peer.quota())));
+        let outboxes = peers.every().map(|(id, peer)| (id, used(peer.quota())));
         let outboxes = outboxes.filter(|(_, is)| exceeds(*is, limits)).collect();
-        let all = Some(used(&self.sessions.watermarks.all))
-            .filter(|is| exceeds(*is, self.node_queue_limits()));
-        self.sessions.full_queues.raised = RaisedLimits { sessions, outboxes, all };
+        let all =
+            Some(used(&self.watermarks.all)).filter(|is| exceeds(*is, config.node_queue_limits()));
+        self.full_queues.raised = RaisedLimits { sessions, outboxes, all };
     }
 
     /// Compares the queues with changed limits.
-    pub(crate) fn review_queues(&mut self) {
-        let queues = self.sessions.iter().filter(|(_, slot)| slot.queued > 0);
+    pub(crate) fn review_queues(
+        &mut self,
+        retained: &mut Retained,
+        connections: &mut Connections,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
+        let queues = self.iter().filter(|(_, slot)| slot.queued > 0);
         for session in queues.map(|(session, _)| session).collect::<Vec<_>>() {
-            let slot = &self.sessions[session];
-            if slot.full && !self.is_over_quota(slot, 1) {
-                self.sessions[session].full = false;
-                self.sessions.full -= 1;
-                self.retained.wake_replays(session);
+            let slot = &self[session];
+            if slot.full && !self.is_over_quota(slot, 1, config) {
+                self[session].full = false;
+                self.full -= 1;
+                retained.wake_replays(session);
             }
-            self.mark_full(session);
-            self.mark_queue(session);
+            self.mark_full(session, events, config);
+            self.mark_queue(session, events, config);
         }
-        self.take_from_node_queue(0, 0);
+        self.take_from_node_queue(0, 0, connections, events, config);
     }
 
-    pub(crate) fn outbox_room(&mut self, id: NodeId) -> QuotaLimits {
-        let limits = self.outbox_limits();
-        let outboxes = &mut self.sessions.full_queues.raised.outboxes;
+    pub(crate) fn outbox_room(
+        &mut self,
+        id: NodeId,
+        peers: &Peers,
+        config: &ShardConfig,
+    ) -> QuotaLimits {
+        let limits = config.outbox_limits();
+        let outboxes = &mut self.full_queues.raised.outboxes;
         let is_short = |peer: &Peer| {
             peer.quota().messages() <= limits.messages && peer.quota().bytes() <= limits.bytes
         };
-        if outboxes.contains_key(&id) && self.peers.all.get(&id).is_none_or(is_short) {
+        if outboxes.contains_key(&id) && peers.all.get(&id).is_none_or(is_short) {
             outboxes.remove(&id);
         }
         larger(limits, outboxes.get(&id))
     }
 
-    fn node_queue_room(&mut self) -> QuotaLimits {
-        let (limits, all) = (self.node_queue_limits(), &self.sessions.watermarks.all);
+    fn node_queue_room(&mut self, config: &ShardConfig) -> QuotaLimits {
+        let (limits, all) = (config.node_queue_limits(), &self.watermarks.all);
         if all.messages() <= limits.messages && all.bytes() <= limits.bytes {
-            self.sessions.full_queues.raised.all = None;
+            self.full_queues.raised.all = None;
         }
-        larger(limits, self.sessions.full_queues.raised.all.as_ref())
+        larger(limits, self.full_queues.raised.all.as_ref())
     }
 
-    pub(crate) fn mark_full(&mut self, session: u32) {
-        let Some(slot) = self.sessions.get(session) else { return };
-        if slot.full || !self.is_over_quota(slot, 1) {
+    pub(crate) fn mark_full(&mut self, session: u32, events: &mut Events, config: &ShardConfig) {
+        let Some(slot) = self.get(session) else { return };
+        if slot.full || !self.is_over_quota(slot, 1, config) {
             return;
         }
         let text = format!(
@@ -184,26 +190,84 @@ impl Shard {
             slot.queued,
             slot.queued_bytes,
             slot.client_id,
-            self.config.queue_messages_max,
-            self.config.queue_bytes_max,
+            config.queue_messages_max,
+            config.queue_bytes_max,
         );
-        self.sessions[session].full = true;
-        self.sessions.full += 1;
-        self.log(LogLevel::Warn, text);
+        self[session].full = true;
+        self.full += 1;
+        events.log(LogLevel::Warn, text);
     }
 
+    fn oldest_row(
+        &mut self,
+        session: u32,
+        cold: std::ops::Range<u64>,
+        journal: &ShardJournal,
+        events: &mut Events,
+    ) -> Option<(u64, Bytes)> {
+        let slot = &mut self[session];
+        let number = slot.number;
+        let rows = slot.oldest_rows();
+        while rows.front().is_some_and(|(seq, _)| *seq < cold.start) {
+            rows.pop_front(); // loaded or deleted meanwhile
+        }
+        if let Some(row) = rows.pop_front() {
+            return Some(row);
+        }
+        if !journal.is_synced(self.queue_expiry.gone) {
+            return None; // the store may still return deleted rows
+        }
+        let mut rows =
+            journal.cold_rows(number, cold.start, cold.end, OLDEST_ROWS_MAX, events)?.into_iter();
+        let first = rows.next();
+        self[session].oldest_rows().extend(rows);
+        first
+    }
+}
+
+impl Clocks {
+    /// Topic, message id and bytes of a row's message. The topic stands in the message body, which is read only when a
+    /// policy needs it.
+    fn oldest_of(
+        &self,
+        seq: u64,
+        row: &[u8],
+        journal: &ShardJournal,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) -> Result<(String, MessageId, u64), ReadFailure> {
+        if config.refuses_any() {
+            let (delivery, _) = self.read_delivery(seq, row, journal, events)?;
+            let message = delivery.message;
+            return Ok((message.topic.to_string(), message.id, message.cost_bytes() as u64));
+        }
+        let nothing = ReadFailure::Damaged(MessageId { node: NodeId(0), seq: 0 }, 0);
+        let record: DeliveryRecord = record::decode("delivery", row).map_err(|_| nothing)?;
+        let message = MessageId { node: NodeId(record.node), seq: record.seq };
+        Ok((String::new(), message, record.bytes.unwrap_or(0).into()))
+    }
+}
+
+impl ShardConfig {
+    fn queue_limits(&self) -> QuotaLimits {
+        QuotaLimits { messages: self.queue_messages_max.into(), bytes: self.queue_bytes_max }
+    }
+}
+
+impl Shard {
     /// Makes room for one more message in the queue of a session. Returns `false` when the new message is to be dropped
     /// instead.
     pub(crate) fn make_room(&mut self, session: u32, topic: &str) -> bool {
         let slot = &self.sessions.slots[session as usize];
-        let (number, limits) = (slot.number, self.queue_limits());
+        let (number, limits) = (slot.number, self.config.queue_limits());
         if u64::from(slot.queued) <= limits.messages && slot.queued_bytes <= limits.bytes {
             self.sessions.full_queues.raised.sessions.remove(&number);
         }
-        let is_full = self.is_over_quota(slot, 1);
+        let is_full = self.sessions.is_over_quota(slot, 1, &self.config);
         // While memory is short, the queue of a client that is behind does not grow.
-        let is_short = self.budget.pressure() >= Pressure::Refuse && self.is_behind(session);
-        if !(is_full || is_short) || self.is_migrating(session) {
+        let is_short = self.budget.pressure() >= Pressure::Refuse
+            && self.sessions.is_behind(session, &self.budget);
+        if !(is_full || is_short) || self.takeover.is_migrating(session) {
             return true;
         }
         match self.config.when_full(topic) {
@@ -222,7 +286,11 @@ impl Shard {
 
     /// Drops the oldest messages of a session until there is room for `more`. Returns `false` when none can be dropped.
     fn shorten(&mut self, session: u32, more: u32) -> bool {
-        while self.sessions.get(session).is_some_and(|slot| self.is_over_quota(slot, more)) {
+        while self
+            .sessions
+            .get(session)
+            .is_some_and(|slot| self.sessions.is_over_quota(slot, more, &self.config))
+        {
             match self.evict_oldest(session) {
                 Eviction::One => {}
                 Eviction::Nothing => return false,
@@ -240,7 +308,7 @@ impl Shard {
 
     /// Shortens a queue whose rows can be read now.
     pub(crate) fn shorten_read(&mut self, session: u32, number: u64) {
-        if self.slot_of(session, number).is_some() && self.load_possibly_sent(session) {
+        if self.sessions.slot_of(session, number).is_some() && self.load_possibly_sent(session) {
             self.shorten(session, 0);
         }
         // The next message for this session retries rows that cannot be read now.
@@ -277,13 +345,20 @@ impl Shard {
         if body.outbound.cold().is_empty() {
             return Eviction::Nothing;
         }
-        let found = if is_loading { None } else { self.oldest_row(session, body.outbound.cold()) };
-        let Some((seq, row)) = found else { return Eviction::Later };
-        let (topic, message, cost_bytes) = match self.oldest_of(seq, &row) {
-            Ok(found) => found,
-            Err(ReadFailure::Later) => return Eviction::Later,
-            Err(ReadFailure::Damaged(message, cost_bytes)) => (String::new(), message, cost_bytes),
+        let found = if is_loading {
+            None
+        } else {
+            self.sessions.oldest_row(session, body.outbound.cold(), &self.journal, &mut self.events)
         };
+        let Some((seq, row)) = found else { return Eviction::Later };
+        let (topic, message, cost_bytes) =
+            match self.clocks.oldest_of(seq, &row, &self.journal, &mut self.events, &self.config) {
+                Ok(found) => found,
+                Err(ReadFailure::Later) => return Eviction::Later,
+                Err(ReadFailure::Damaged(message, cost_bytes)) => {
+                    (String::new(), message, cost_bytes)
+                }
+            };
         if self.config.refuses_any() && self.config.when_full(&topic) == QueueFull::Refuse {
             self.sessions[session].oldest_rows().push_front((seq, row));
             return Eviction::Nothing;
@@ -300,42 +375,9 @@ impl Shard {
         Eviction::One
     }
 
-    /// Topic, message id and bytes of a row's message. The topic stands in the message body, which is read only when a
-    /// policy needs it.
-    fn oldest_of(&mut self, seq: u64, row: &[u8]) -> Result<(String, MessageId, u64), ReadFailure> {
-        if self.config.refuses_any() {
-            let (delivery, _) = self.read_delivery(seq, row)?;
-            let message = delivery.message;
-            return Ok((message.topic.to_string(), message.id, message.cost_bytes() as u64));
-        }
-        let nothing = ReadFailure::Damaged(MessageId { node: NodeId(0), seq: 0 }, 0);
-        let record: DeliveryRecord = record::decode("delivery", row).map_err(|_| nothing)?;
-        let message = MessageId { node: NodeId(record.node), seq: record.seq };
-        Ok((String::new(), message, record.bytes.unwrap_or(0).into()))
-    }
-
-    fn oldest_row(&mut self, session: u32, cold: std::ops::Range<u64>) -> Option<(u64, Bytes)> {
-        let slot = &mut self.sessions[session];
-        let number = slot.number;
-        let rows = slot.oldest_rows();
-        while rows.front().is_some_and(|(seq, _)| *seq < cold.start) {
-            rows.pop_front(); // loaded or deleted meanwhile
-        }
-        if let Some(row) = rows.pop_front() {
-            return Some(row);
-        }
-        if !self.journal.is_synced(self.sessions.queue_expiry.gone) {
-            return None; // the store may still return deleted rows
-        }
-        let mut rows = self.cold_rows(number, cold.start, cold.end, OLDEST_ROWS_MAX)?.into_iter();
-        let first = rows.next();
-        self.sessions[session].oldest_rows().extend(rows);
-        first
-    }
-
     /// Shortens the longest queues while the node's queue is above its quota.
     pub(crate) fn shorten_longest(&mut self) {
-        let limits = self.node_queue_room();
+        let limits = self.sessions.node_queue_room(&self.config);
         let share = |slot: &SessionSlot| {
             let messages = u64::from(slot.queued).saturating_mul(1_000) / limits.messages.max(1);
             messages.max(slot.queued_bytes.saturating_mul(1_000) / limits.bytes.max(1))
@@ -365,7 +407,7 @@ impl Shard {
                 "queue.memory: queues in memory have half of limits.memory_bytes_max; connected clients that do not read lose \
                  their oldest messages, client {name:?} above all"
             );
-            self.log(LogLevel::Warn, text);
+            self.events.log(LogLevel::Warn, text);
         }
     }
 
@@ -376,7 +418,7 @@ impl Shard {
         }
         let all = self.sessions.iter().map(|(index, slot)| (measure(slot), index));
         let greatest =
-            all.max().filter(|(size, session)| *size > 0 && !self.is_migrating(*session));
+            all.max().filter(|(size, session)| *size > 0 && !self.takeover.is_migrating(*session));
         let given = greatest.map_or(0, |(_, session)| {
             let count = (self.sessions[session].queued / 8).clamp(1, SHORTENED_AT_ONCE_MAX);
             (0..count).take_while(|_| self.evict_oldest(session) == Eviction::One).count()
@@ -392,16 +434,16 @@ impl Shard {
         let Some((session, number)) = self.sessions.full_queues.ending.pop_first() else {
             return false;
         };
-        let Some(slot) = self.slot_of(session, number) else { return true };
+        let Some(slot) = self.sessions.slot_of(session, number) else { return true };
         let (client_id, conn) = (slot.client_id(), slot.conn);
         let text = format!(
             "queue.full: the session of client {client_id:?} ends with all that is queued for it, as limits.queue_full says"
         );
-        self.log(LogLevel::Warn, text);
+        self.events.log(LogLevel::Warn, text);
         if let Some(conn) = conn {
             self.close(conn, ReasonCode::QuotaExceeded, "its queue is full");
         }
-        if self.slot_of(session, number).is_some() {
+        if self.sessions.slot_of(session, number).is_some() {
             self.end_session(session);
         }
         true

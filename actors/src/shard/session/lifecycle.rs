@@ -11,23 +11,39 @@ use crate::session::{SessionActor, SessionMsg};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::scheduler::Cell;
 use crate::shard::session::slot::{Deadline, SessionSlot};
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Peers, Scheduler, Sessions, Shard};
 
-impl Shard {
-    pub(crate) fn new_session(&mut self, identity: &Identity) -> u32 {
-        self.sessions.last_number += 1;
-        let number = self.sessions.last_number;
-        let entry = self.sessions.slots.vacant_entry();
+impl Sessions {
+    pub(crate) fn new_session(
+        &mut self,
+        identity: &Identity,
+        peers: &Peers,
+        scheduler: &mut Scheduler,
+    ) -> u32 {
+        self.last_number += 1;
+        let number = self.last_number;
+        let entry = self.slots.vacant_entry();
         let session = entry.key() as u32;
-        let cell = self.scheduler.spawn(Cell::Session(SessionActor::new(session)));
+        let cell = scheduler.spawn(Cell::Session(SessionActor::new(session)));
         let mut slot = SessionSlot::new(identity, number, cell);
-        slot.renewals = self.peers.renewals();
+        slot.renewals = peers.renewals();
         slot.set_roles(&identity.roles);
         entry.insert(slot);
-        self.sessions.add_to_index(session);
+        self.add_to_index(session);
         session
     }
 
+    pub(crate) fn arm_session(&mut self, session: u32) {
+        let slot = &self[session];
+        if let Some(due_ms) =
+            slot.will_due_ms().get().into_iter().chain(slot.expires_ms.get()).min()
+        {
+            self.wheel.set(session, due_ms);
+        }
+    }
+}
+
+impl Shard {
     /// Sets how long the session outlives its connection. A session that was durable once stays on disk until its end.
     pub(crate) fn set_expiry(&mut self, session: u32, expiry_s: u32) {
         let slot = &mut self.sessions[session];
@@ -39,7 +55,7 @@ impl Shard {
     }
 
     pub(crate) fn write_session(&mut self, session: u32, left_wall_ms: Option<u64>) {
-        let unsure = self.sent_mark(session).unsure();
+        let unsure = self.sessions.sent_mark(session, &self.takeover, &self.scheduler).unsure();
         self.write_session_row(session, left_wall_ms, unsure);
     }
 
@@ -66,8 +82,8 @@ impl Shard {
         if !slot.durable {
             return;
         }
-        let (leaves_to, all_parts_sent) = self.leaving_record(session);
-        let sent = self.sent_mark(session);
+        let (leaves_to, all_parts_sent) = self.takeover.leaving_record(session);
+        let sent = self.sessions.sent_mark(session, &self.takeover, &self.scheduler);
         let record = SessionRecord {
             number: slot.number,
             expiry_s: slot.expiry_s,
@@ -90,10 +106,24 @@ impl Shard {
     fn rewrite_session(&mut self, session: u32) {
         let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
         for (filter, cell) in subscriptions {
-            let Some((options, id)) = self.subscription_of(cell) else { continue };
-            self.announce_interest(&filter, options.qos, false, false);
-            self.announce_interest(&filter, options.qos, true, true);
-            self.write_subscription(session, &filter, options, id);
+            let Some((options, id)) = self.scheduler.subscription_of(cell) else { continue };
+            self.peers.announce_interest(
+                &filter,
+                options.qos,
+                false,
+                false,
+                &mut self.events,
+                self.now,
+            );
+            self.peers.announce_interest(
+                &filter,
+                options.qos,
+                true,
+                true,
+                &mut self.events,
+                self.now,
+            );
+            self.sessions.write_subscription(session, &filter, options, id, &mut self.journal);
         }
     }
 
@@ -142,7 +172,7 @@ impl Shard {
             self.forget_will(session);
         }
         self.note_disconnected(session, "Success".into(), "the client said DISCONNECT");
-        self.count_success(conn);
+        self.connections.count_success(conn, &self.sessions);
         self.end(conn);
     }
 
@@ -157,7 +187,7 @@ impl Shard {
         self.forget_asked(session);
         self.announce_live(session, false);
         self.connections.count_disconnected();
-        self.send_connection_change(session, false);
+        self.diagnostics.send_connection_change(session, false, &self.sessions);
         self.sign_closed(session, conn);
         self.raise_disconnected(session, conn);
         self.bridge_left(session);
@@ -167,7 +197,7 @@ impl Shard {
         let delay_ms = slot.will.as_ref().map(|t| u64::from(t.will.delay_s.unwrap_or(0)) * 1000);
         slot.expires_ms = Deadline::at(now_ms + expiry_ms);
         if slot.queued > 0 {
-            let sent = self.sent_mark(session);
+            let sent = self.sessions.sent_mark(session, &self.takeover, &self.scheduler);
             self.sessions[session].set_sent(sent);
         }
         self.send(cell, SessionMsg::LinkLost);
@@ -178,20 +208,18 @@ impl Shard {
         }
         match delay_ms {
             Some(0) => self.publish_will(session),
-            Some(delay_ms) => self.start_will(session, delay_ms.min(expiry_ms)),
+            Some(delay_ms) => self.sessions.start_will(
+                session,
+                delay_ms.min(expiry_ms),
+                &self.presence,
+                &mut self.journal,
+                &self.config,
+                self.now,
+            ),
             None => self.settle_presence(session),
         }
         self.write_session(session, Some(wall_ms));
-        self.arm_session(session);
-    }
-
-    pub(crate) fn arm_session(&mut self, session: u32) {
-        let slot = &self.sessions[session];
-        if let Some(due_ms) =
-            slot.will_due_ms().get().into_iter().chain(slot.expires_ms.get()).min()
-        {
-            self.sessions.wheel.set(session, due_ms);
-        }
+        self.sessions.arm_session(session);
     }
 
     pub(crate) fn session_timeout(&mut self, session: u32) {
@@ -200,12 +228,17 @@ impl Shard {
         if slot.conn.is_some() {
             return self.transmit_again(session); // see `reread_later`
         }
-        if self.takeover.has_migrations() && self.is_leaving(session) {
-            return self.retry_leaving(session);
+        if self.takeover.has_migrations() && self.takeover.is_leaving(session) {
+            return self.takeover.retry_leaving(session, &mut self.journal);
         }
         if slot.expires_ms.get().is_some_and(|due_ms| due_ms <= now_ms) {
             if slot.expiry_s == self.config.session.session_expiry_s_max {
-                self.log_limit("limits.session_expiry_s_max", Some(session), "its session ends");
+                self.events.log_limit(
+                    "limits.session_expiry_s_max",
+                    self.sessions.client_id(session),
+                    "its session ends",
+                    self.now,
+                );
             }
             self.connections.count_session_expired();
             return self.end_session(session);
@@ -213,6 +246,6 @@ impl Shard {
         if slot.will_due_ms().get().is_some_and(|due_ms| due_ms <= now_ms) {
             self.publish_will(session);
         }
-        self.arm_session(session);
+        self.sessions.arm_session(session);
     }
 }

@@ -69,6 +69,10 @@ impl IndexMut<u32> for Sessions {
 }
 
 impl Sessions {
+    pub(crate) fn client_id(&self, session: u32) -> Option<&str> {
+        self.get(session).map(|slot| &*slot.client_id)
+    }
+
     pub(crate) fn get(&self, session: u32) -> Option<&SessionSlot> {
         self.slots.get(session as usize)
     }

@@ -6,7 +6,7 @@ use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::ports::Identity;
 use crate::shard::connection::reject::Cause;
-use crate::shard::{ConnId, LogLevel, Shard};
+use crate::shard::{ConnId, Events, LogLevel, Router, Sessions, Shard};
 
 /// Access of a client to the session of its client id, on this node or another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +17,46 @@ pub(crate) enum SessionAccess {
     Refuse,
 }
 
+impl Sessions {
+    pub(crate) fn log_replaced_user(
+        &self,
+        existing: Option<u32>,
+        identity: &Identity,
+        events: &mut Events,
+    ) {
+        let queued = existing.and_then(|session| self.get(session));
+        let text = format!(
+            "client {:?} is user {:?}'s (client_ids): the session of another user ends with {} queued messages",
+            identity.client_id,
+            identity.user.as_deref().unwrap_or_default(),
+            queued.map_or(0, |slot| slot.queued)
+        );
+        events.log(LogLevel::Warn, text);
+    }
+
+    /// Gives the session to this user, with the roles of its token.
+    pub(crate) fn assign_user(
+        &mut self,
+        session: u32,
+        identity: &Identity,
+        router: &mut Router,
+        events: &mut Events,
+    ) {
+        let slot = &mut self[session];
+        if slot.user == identity.user && slot.roles() == identity.roles {
+            return;
+        }
+        slot.set_roles(&identity.roles);
+        slot.expiry_kept = false; // the row on disk is out of date
+        if std::mem::replace(&mut slot.user, identity.user.clone()) != identity.user {
+            let text =
+                format!("client {:?} has a login now: its session goes on", identity.client_id);
+            events.log(LogLevel::Info, text);
+        }
+        router.rights_changed();
+    }
+}
+
 impl Shard {
     pub(crate) fn session_access(
         &self,
@@ -25,8 +65,16 @@ impl Shard {
     ) -> SessionAccess {
         let here = existing.and_then(|session| self.sessions.get(session));
         let here = here.map(|slot| slot.user.as_deref().map(ToOwned::to_owned));
-        let claim = self.session_claim(&identity.client_id);
-        let claim = claim.filter(|(owner, _)| !self.is_forgotten(*owner));
+        let claim = self.cluster_state.session_claim(&identity.client_id, &self.config);
+        let claim = claim.filter(|(owner, _)| {
+            !self.peers.is_forgotten(
+                *owner,
+                &self.cluster_state,
+                &self.clocks,
+                &self.config,
+                self.now,
+            )
+        });
         let elsewhere = claim.map(|(_, claim)| claim.user);
         let mut users = here.into_iter().chain(elsewhere);
         if users.all(|user| may_take_over(user.as_deref(), identity.user.as_deref())) {
@@ -52,32 +100,5 @@ impl Shard {
             &**id
         );
         self.reject(conn, connect, Cause::Other(ReasonCode::NotAuthorized, &text));
-    }
-
-    pub(crate) fn log_replaced_user(&mut self, existing: Option<u32>, identity: &Identity) {
-        let queued = existing.and_then(|session| self.sessions.get(session));
-        let text = format!(
-            "client {:?} is user {:?}'s (client_ids): the session of another user ends with {} queued messages",
-            identity.client_id,
-            identity.user.as_deref().unwrap_or_default(),
-            queued.map_or(0, |slot| slot.queued)
-        );
-        self.log(LogLevel::Warn, text);
-    }
-
-    /// Gives the session to this user, with the roles of its token.
-    pub(crate) fn assign_user(&mut self, session: u32, identity: &Identity) {
-        let slot = &mut self.sessions[session];
-        if slot.user == identity.user && slot.roles() == identity.roles {
-            return;
-        }
-        slot.set_roles(&identity.roles);
-        slot.expiry_kept = false; // the row on disk is out of date
-        if std::mem::replace(&mut slot.user, identity.user.clone()) != identity.user {
-            let text =
-                format!("client {:?} has a login now: its session goes on", identity.client_id);
-            self.log(LogLevel::Info, text);
-        }
-        self.router.rights_changed();
     }
 }

@@ -69,12 +69,14 @@ impl Shard {
         } else {
             self.drop_message(session, DropReason::SlowClient, outgoing.message);
         }
-        self.charge_buffers(conn);
+        self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
     }
 
     /// The client has read something: the messages in its buffer follow.
     pub(crate) fn drain_qos0_buffer(&mut self, conn: ConnId) {
-        let Some(session) = self.connection(conn).and_then(Connection::session) else { return };
+        let Some(session) = self.connections.get(conn).and_then(Connection::session) else {
+            return;
+        };
         while let (out, limit) = self.out_use(conn)
             && out <= limit / 2
             && let Some(slot) = self.sessions.get_mut(session)
@@ -85,7 +87,12 @@ impl Shard {
                 slot.qos0_buffer = None;
             }
             let Some(delivery) = delivery else { continue };
-            if self.may_receive(session, &delivery.message.topic) {
+            if self.access.may_receive(
+                session,
+                &delivery.message.topic,
+                &self.sessions,
+                &*self.gate,
+            ) {
                 self.write_qos0(session, conn, Outgoing::of(&delivery));
             } else {
                 self.drop_message(session, DropReason::Revoked, &delivery.message);
@@ -106,12 +113,15 @@ impl Shard {
     /// buffer. When all buffers together use up their share of the memory budget, each is small.
     fn out_use(&self, conn: ConnId) -> (usize, usize) {
         let most = self.config.out_bytes_max;
-        let lag_ms = self.connection(conn).map_or(0, |c| c.lag_ms(self.now.mono_ms));
+        let lag_ms = self.connections.get(conn).map_or(0, |c| c.lag_ms(self.now.mono_ms));
         let (all, budget) = (self.budget.used(Class::Buffers), self.budget.limit_bytes());
         if budget > 0 && all > budget / 1_000 * share_permille(lag_ms) {
-            return (self.out_len(conn), most / SHED_DIVISOR);
+            return (self.connections.out_len(conn), most / SHED_DIVISOR);
         }
         let spare = if self.budget.pressure() >= Pressure::Shed { 0 } else { most };
-        (self.connection(conn).map_or(0, |c| c.backlog_bytes(spare)), buffer_bytes(most, lag_ms))
+        (
+            self.connections.get(conn).map_or(0, |c| c.backlog_bytes(spare)),
+            buffer_bytes(most, lag_ms),
+        )
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use outpost_flow::Budget;
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::received::ReceivedId;
@@ -17,7 +18,9 @@ use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    Clocks, Events, LogLevel, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
+};
 
 pub(crate) enum ReadFailure {
     /// The disk did not answer. The row may be there.
@@ -48,25 +51,30 @@ fn received_key(number: u64, id: PacketId) -> Vec<u8> {
     [&number.to_be_bytes()[..], &[1], &id.get().to_be_bytes()].concat()
 }
 
-impl Shard {
+impl Sessions {
     /// The sequence number of the session's next delivery. Where sessions can migrate, the number leads to one of this
     /// node's packet ids.
-    pub(crate) fn next_seq(&mut self, session: u32) -> u64 {
-        let slot = &mut self.sessions[session];
-        if let Some(ids) = self.takeover.packet_ids().filter(|_| slot.durable) {
+    pub(crate) fn next_seq(&mut self, session: u32, takeover: &Takeover) -> u64 {
+        let slot = &mut self[session];
+        if let Some(ids) = takeover.packet_ids().filter(|_| slot.durable) {
             slot.next_seq = ids.next(slot.next_seq);
         }
         slot.next_seq
     }
 
     /// How far the deliveries of a session were sent, in memory and on disk.
-    pub(crate) fn sent_mark(&self, session: u32) -> SentMark {
-        let slot = &self.sessions[session];
+    pub(crate) fn sent_mark(
+        &self,
+        session: u32,
+        takeover: &Takeover,
+        scheduler: &Scheduler,
+    ) -> SentMark {
+        let slot = &self[session];
         let on_disk = slot.sent();
-        if self.is_migrating(session) {
+        if takeover.is_migrating(session) {
             return on_disk; // all its deliveries are on disk
         }
-        let Some(body) = self.scheduler.session(slot.cell) else {
+        let Some(body) = scheduler.session(slot.cell) else {
             return on_disk;
         };
         let below = body.outbound.first_unsent().unwrap_or(slot.next_seq).max(on_disk.below);
@@ -75,6 +83,100 @@ impl Shard {
         SentMark::new(below, unsure.min(HOT_MAX) as u8, upto)
     }
 
+    /// Counts one more delivery in the quotas.
+    pub(crate) fn count_queued(
+        &mut self,
+        session: u32,
+        bytes: u64,
+        events: &mut Events,
+        budget: &mut Budget,
+        config: &ShardConfig,
+    ) {
+        let slot = &mut self[session];
+        slot.queued += 1;
+        slot.queued_bytes += bytes;
+        self.mark_full(session, events, config);
+        self.add_to_node_queue(bytes, events, config);
+        self.charge_queue(session, budget);
+        self.mark_queue(session, events, config);
+    }
+
+    pub(crate) fn write_received(
+        &mut self,
+        session: u32,
+        id: PacketId,
+        taken: bool,
+        scheduler: &Scheduler,
+        journal: &mut ShardJournal,
+    ) {
+        let body = self.get(session).and_then(|slot| scheduler.session(slot.cell));
+        let received = body.map_or(ReceivedId { id, checksum: None }, |body| body.received_id(id));
+        self.write_received_row(session, received, taken, journal);
+    }
+
+    pub(crate) fn write_received_row(
+        &mut self,
+        session: u32,
+        received: ReceivedId,
+        taken: bool,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(slot) = self.get_mut(session) else { return };
+        if !slot.durable {
+            return;
+        }
+        slot.ids_mark = journal.mark();
+        let key = received_key(slot.number, received.id);
+        if taken {
+            let row = received.checksum.map(|it| Bytes::copy_from_slice(&it.to_be_bytes()));
+            journal.put(Space::Queues, key, row.unwrap_or_default());
+        } else {
+            journal.delete(Space::Queues, key);
+        }
+    }
+}
+
+impl Clocks {
+    /// Reads the message of a delivery's row. Returns the delivery and the progress that the row records.
+    pub(crate) fn read_delivery(
+        &self,
+        seq: u64,
+        row: &[u8],
+        journal: &ShardJournal,
+        events: &mut Events,
+    ) -> Result<(Delivery, SendProgress), ReadFailure> {
+        let record: DeliveryRecord = record::decode("delivery", row).map_err(|error| {
+            events.log(LogLevel::Warn, error.to_string());
+            ReadFailure::Damaged(MessageId { node: NodeId(0), seq: 0 }, 0)
+        })?;
+        let (id, progress) =
+            (MessageId { node: NodeId(record.node), seq: record.seq }, record.progress());
+        let body = match journal.store().get(Space::Messages, &id.to_bytes()) {
+            Ok(body) => body,
+            Err(error) => {
+                events.log(LogLevel::Warn, format!("deliveries stay on disk: {error}"));
+                return Err(ReadFailure::Later);
+            }
+        };
+        let Some(mut message) = body.and_then(|body| record::decode_message_row(&body).ok()) else {
+            let text = format!("the body of message {id:?} cannot be read; one delivery is lost");
+            events.log(LogLevel::Warn, text);
+            return Err(ReadFailure::Damaged(id, record.bytes.unwrap_or(0).into()));
+        };
+        message.accepted_wall_ms = self.correct_age(message.accepted_wall_ms);
+        let delivery = Delivery {
+            seq,
+            message: Arc::new(message),
+            qos: QoS::from_bits(record.qos).unwrap_or(QoS::AtLeastOnce),
+            retain: record.retain,
+            subscription_ids: record.subscription_ids,
+            share: record.share.map(Into::into),
+        };
+        Ok((delivery, progress))
+    }
+}
+
+impl Shard {
     /// Queues a message from one of the session's subscriptions. A migrating session may get the message at another
     /// node.
     pub(crate) fn enqueue(
@@ -83,7 +185,15 @@ impl Shard {
         outgoing: Outgoing<'_>,
         share: Option<Arc<str>>,
     ) {
-        if share.is_none() && self.withholds_notification(session, outgoing) {
+        if share.is_none()
+            && self.takeover.withholds_notification(
+                session,
+                outgoing,
+                &self.peers,
+                &self.sessions,
+                &self.config,
+            )
+        {
             return;
         }
         if self.takeover.has_migrations()
@@ -118,7 +228,7 @@ impl Shard {
         if !self.make_room(session, &outgoing.message.topic) {
             return self.drop_message(session, DropReason::QueueFull, outgoing.message);
         }
-        let seq = self.next_seq(session);
+        let seq = self.sessions.next_seq(session, &self.takeover);
         let slot = &mut self.sessions[session];
         let delivery = outgoing.to_delivery(seq, share);
         slot.next_seq += 1;
@@ -129,7 +239,13 @@ impl Shard {
         };
         self.sessions.behind.deliveries += u64::from(windows > 0);
         self.sessions.behind.windows += u64::from(windows);
-        self.count_queued(session, delivery.message.cost_bytes() as u64);
+        self.sessions.count_queued(
+            session,
+            delivery.message.cost_bytes() as u64,
+            &mut self.events,
+            &mut self.budget,
+            &self.config,
+        );
         let durable = self.sessions[session].durable;
         if durable {
             self.write_delivery(session, &delivery, SendProgress::Unsent);
@@ -142,17 +258,6 @@ impl Shard {
         }
         self.send(cell, SessionMsg::Deliver { delivery, durable, waits });
         self.shorten_longest();
-    }
-
-    /// Counts one more delivery in the quotas.
-    pub(crate) fn count_queued(&mut self, session: u32, bytes: u64) {
-        let slot = &mut self.sessions[session];
-        slot.queued += 1;
-        slot.queued_bytes += bytes;
-        self.mark_full(session);
-        self.add_to_node_queue(bytes);
-        self.charge_queue(session);
-        self.mark_queue(session);
     }
 
     pub(crate) fn write_delivery(
@@ -175,8 +280,11 @@ impl Shard {
             }),
             sent: None,
             entry: None,
-            is_original: self.is_original(delivery.message.id, progress).then_some(true),
-            is_will: self.will_flag(&delivery.message),
+            is_original: self
+                .takeover
+                .is_original(delivery.message.id, progress, &self.peers)
+                .then_some(true),
+            is_will: self.retained.will_flag(&delivery.message, &self.config),
             origin: self.takeover.origin_of(delivery.message.id),
         };
         let slot = &mut self.sessions[session];
@@ -189,27 +297,6 @@ impl Shard {
         if self.sessions.get(session).is_some_and(|s| s.durable) {
             self.sessions[session].ids_mark = self.journal.mark();
             self.write_delivery(session, delivery, SendProgress::Released);
-        }
-    }
-
-    pub(crate) fn write_received(&mut self, session: u32, id: PacketId, taken: bool) {
-        let body = self.sessions.get(session).and_then(|slot| self.scheduler.session(slot.cell));
-        let received = body.map_or(ReceivedId { id, checksum: None }, |body| body.received_id(id));
-        self.write_received_row(session, received, taken);
-    }
-
-    pub(crate) fn write_received_row(&mut self, session: u32, received: ReceivedId, taken: bool) {
-        let Some(slot) = self.sessions.get_mut(session) else { return };
-        if !slot.durable {
-            return;
-        }
-        slot.ids_mark = self.journal.mark();
-        let key = received_key(slot.number, received.id);
-        if taken {
-            let row = received.checksum.map(|it| Bytes::copy_from_slice(&it.to_be_bytes()));
-            self.journal.put(Space::Queues, key, row.unwrap_or_default());
-        } else {
-            self.journal.delete(Space::Queues, key);
         }
     }
 
@@ -247,9 +334,15 @@ impl Shard {
         if slot.queued == BEHIND_MESSAGES && self.connections.holds_publishes() {
             self.connections.retry_held_publishes();
         }
-        self.take_from_node_queue(1, cost_bytes);
-        self.charge_queue(session);
-        self.mark_queue(session);
+        self.sessions.take_from_node_queue(
+            1,
+            cost_bytes,
+            &mut self.connections,
+            &mut self.events,
+            &self.config,
+        );
+        self.sessions.charge_queue(session, &mut self.budget);
+        self.sessions.mark_queue(session, &mut self.events, &self.config);
         let slot = &mut self.sessions[session];
         if slot.durable {
             slot.rows_mark = self.journal.mark();
@@ -295,7 +388,9 @@ impl Shard {
         count: usize,
         upto: Option<u64>,
     ) -> bool {
-        let Some(slot) = self.slot_of(session, number).filter(|s| s.loading() == Some(from)) else {
+        let Some(slot) =
+            self.sessions.slot_of(session, number).filter(|s| s.loading() == Some(from))
+        else {
             return true; // the session has ended, or its cell has failed
         };
         slot.set_loading(None);
@@ -305,13 +400,13 @@ impl Shard {
         let rows = match self.journal.store().scan(Space::Queues, &prefix, &start, count) {
             Ok(rows) => rows,
             Err(error) => {
-                self.reread_later(session);
-                self.log(LogLevel::Warn, format!("deliveries stay on disk: {error}"));
+                self.sessions.reread_later(session, self.now);
+                self.events.log(LogLevel::Warn, format!("deliveries stay on disk: {error}"));
                 return true;
             }
         };
         if rows.is_empty() && upto.is_none() {
-            if let Some(slot) = self.slot_of(session, number) {
+            if let Some(slot) = self.sessions.slot_of(session, number) {
                 slot.set_loading(Some(from));
             }
             return false;
@@ -327,11 +422,13 @@ impl Shard {
                 (complete, is_cut) = (false, true);
                 break;
             }
-            match self.read_delivery(seq, &value) {
+            match self.clocks.read_delivery(seq, &value, &self.journal, &mut self.events) {
                 Ok((delivery, progress)) => {
                     bytes += delivery.message.payload.len();
                     let progress = sent.progress(&delivery, progress, self.now.wall_ms);
-                    open.extend(self.is_age_open(&delivery.message).then_some(seq));
+                    open.extend(
+                        self.clocks.is_age_open(&delivery.message, self.now).then_some(seq),
+                    );
                     loaded.push((delivery, progress));
                 }
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
@@ -339,7 +436,7 @@ impl Shard {
                     self.forget_delivery(session, seq, message, cost_bytes);
                 }
                 Err(ReadFailure::Later) => {
-                    self.reread_later(session);
+                    self.sessions.reread_later(session, self.now);
                     if next == from {
                         return true; // the cell would ask again at once, without end
                     }
@@ -350,7 +447,7 @@ impl Shard {
             next = seq + 1;
         }
         let next = if complete { end } else { next };
-        if let Some(slot) = self.slot_of(session, number) {
+        if let Some(slot) = self.sessions.slot_of(session, number) {
             // Deliveries that a crash left in doubt all stand in the first window, unless it was cut short.
             if next > from {
                 slot.set_sent(if is_cut { sent } else { sent.behind(next) });
@@ -362,41 +459,5 @@ impl Shard {
         }
         self.send(cell, SessionMsg::Loaded { from, rows: loaded, next, open });
         true
-    }
-
-    /// Reads the message of a delivery's row. Returns the delivery and the progress that the row records.
-    pub(crate) fn read_delivery(
-        &mut self,
-        seq: u64,
-        row: &[u8],
-    ) -> Result<(Delivery, SendProgress), ReadFailure> {
-        let record: DeliveryRecord = record::decode("delivery", row).map_err(|error| {
-            self.log(LogLevel::Warn, error.to_string());
-            ReadFailure::Damaged(MessageId { node: NodeId(0), seq: 0 }, 0)
-        })?;
-        let (id, progress) =
-            (MessageId { node: NodeId(record.node), seq: record.seq }, record.progress());
-        let body = match self.journal.store().get(Space::Messages, &id.to_bytes()) {
-            Ok(body) => body,
-            Err(error) => {
-                self.log(LogLevel::Warn, format!("deliveries stay on disk: {error}"));
-                return Err(ReadFailure::Later);
-            }
-        };
-        let Some(mut message) = body.and_then(|body| record::decode_message_row(&body).ok()) else {
-            let text = format!("the body of message {id:?} cannot be read; one delivery is lost");
-            self.log(LogLevel::Warn, text);
-            return Err(ReadFailure::Damaged(id, record.bytes.unwrap_or(0).into()));
-        };
-        message.accepted_wall_ms = self.clocks.correct_age(message.accepted_wall_ms);
-        let delivery = Delivery {
-            seq,
-            message: Arc::new(message),
-            qos: QoS::from_bits(record.qos).unwrap_or(QoS::AtLeastOnce),
-            retain: record.retain,
-            subscription_ids: record.subscription_ids,
-            share: record.share.map(Into::into),
-        };
-        Ok((delivery, progress))
     }
 }

@@ -1,5 +1,6 @@
 //! Removes expired messages from the full queues of clients that are away, so that the queues have room again.
 
+use outpost_model::Now;
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::window::SendProgress;
 use outpost_store::Space;
@@ -7,10 +8,10 @@ use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
-use crate::shard::Shard;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::queue::{queue_key, seq_of};
 use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Clocks, Events, Sessions, Shard, ShardJournal};
 
 /// Pause between two searches of all full queues. Shorter: more reads from disk; longer: expired messages hold
 /// publishers back for longer.
@@ -37,46 +38,66 @@ pub(crate) struct QueueExpiry {
     from: u64,
 }
 
-impl Shard {
+impl Sessions {
     /// Time of the next search, when any queue is full.
     pub(crate) fn expire_due_ms(&self) -> Option<u64> {
-        let full = self.sessions.full > 0 || self.sessions.watermarks.all.is_full();
-        (full && !self.sessions.queue_expiry.reading).then_some(self.sessions.queue_expiry.due_ms)
+        let full = self.full > 0 || self.watermarks.all.is_full();
+        (full && !self.queue_expiry.reading).then_some(self.queue_expiry.due_ms)
     }
 
     /// Searches the full queues of clients that are away, some rows at a time.
-    pub(crate) fn expire_full(&mut self) {
-        if self.expire_due_ms().is_none_or(|due_ms| self.now.mono_ms < due_ms) {
+    pub(crate) fn expire_full(&mut self, journal: &mut ShardJournal, now: Now) {
+        if self.expire_due_ms().is_none_or(|due_ms| now.mono_ms < due_ms) {
             return;
         }
         let Some((session, number)) = self.next_full() else {
-            let due_ms = self.now.mono_ms + EXPIRE_EVERY_MS;
-            self.sessions.queue_expiry = QueueExpiry {
-                due_ms,
-                gone: self.sessions.queue_expiry.gone,
-                ..QueueExpiry::default()
-            };
+            let due_ms = now.mono_ms + EXPIRE_EVERY_MS;
+            self.queue_expiry =
+                QueueExpiry { due_ms, gone: self.queue_expiry.gone, ..QueueExpiry::default() };
             return;
         };
-        self.sessions.queue_expiry.reading = true;
-        let from = self.sessions.queue_expiry.from;
-        self.journal.hold_for_reading(AfterSync::Expire { session, number, from });
+        self.queue_expiry.reading = true;
+        let from = self.queue_expiry.from;
+        journal.hold_for_reading(AfterSync::Expire { session, number, from });
     }
 
     fn next_full(&mut self) -> Option<(u32, u64)> {
-        while self.sessions.queue_expiry.session < self.sessions.slots.capacity() {
-            let slot = self.sessions.slots.get(self.sessions.queue_expiry.session);
-            let all = self.sessions.watermarks.all.is_full();
+        while self.queue_expiry.session < self.slots.capacity() {
+            let slot = self.slots.get(self.queue_expiry.session);
+            let all = self.watermarks.all.is_full();
             let is_full = |s: &&SessionSlot| s.full || (all && s.queued > 0);
             if let Some(slot) = slot.filter(|s| is_full(s) && s.conn.is_none() && s.durable) {
-                return Some((self.sessions.queue_expiry.session as u32, slot.number));
+                return Some((self.queue_expiry.session as u32, slot.number));
             }
-            (self.sessions.queue_expiry.session, self.sessions.queue_expiry.from) =
-                (self.sessions.queue_expiry.session + 1, 0);
+            (self.queue_expiry.session, self.queue_expiry.from) =
+                (self.queue_expiry.session + 1, 0);
         }
         None
     }
+}
 
+impl Clocks {
+    /// Whether the message of a row has expired. The row alone may be wrong, as the time the node was down is an
+    /// estimate at first.
+    fn has_expired(
+        &self,
+        seq: u64,
+        row: &[u8],
+        journal: &ShardJournal,
+        events: &mut Events,
+        now: Now,
+    ) -> bool {
+        if self.are_ages_exact() {
+            return true;
+        }
+        self.read_delivery(seq, row, journal, events).is_ok_and(|(delivery, _)| {
+            let left_s = delivery.message.expiry_left_s(now.wall_ms);
+            left_s == Some(0) && !self.is_age_open(&delivery.message, now)
+        })
+    }
+}
+
+impl Shard {
     /// Rows that were deleted by the previous step are gone from disk: reads the next ones.
     pub(crate) fn expire_rows(&mut self, session: u32, number: u64, from: u64) {
         self.sessions.queue_expiry.reading = false;
@@ -91,7 +112,7 @@ impl Shard {
     /// Deletes expired deliveries from disk. Returns the sequence number to go on from. Deliveries in memory expire
     /// when they are to be sent.
     fn expire_some(&mut self, session: u32, number: u64, from: u64) -> Option<u64> {
-        let slot = self.slot_of(session, number)?;
+        let slot = self.sessions.slot_of(session, number)?;
         if slot.conn.is_some() || slot.loading().is_some() {
             return None; // the client is back, and messages expire as they are sent
         }
@@ -116,7 +137,7 @@ impl Shard {
             let progress = sent.progress_at(seq, qos, record.progress());
             if record.expires_wall_ms.is_some_and(|due_ms| due_ms <= self.now.wall_ms)
                 && progress == SendProgress::Unsent
-                && self.has_expired(seq, &value)
+                && self.clocks.has_expired(seq, &value, &self.journal, &mut self.events, self.now)
             {
                 let id = MessageId { node: NodeId(record.node), seq: record.seq };
                 self.drop_for(session, DropReason::Expired, Subject::stored(id));
@@ -125,17 +146,5 @@ impl Shard {
             }
         }
         last.map(|last| last + 1)
-    }
-
-    /// Whether the message of a row has expired. The row alone may be wrong, as the time the node was down is an
-    /// estimate at first.
-    fn has_expired(&mut self, seq: u64, row: &[u8]) -> bool {
-        if self.clocks.are_ages_exact() {
-            return true;
-        }
-        self.read_delivery(seq, row).is_ok_and(|(delivery, _)| {
-            let left_s = delivery.message.expiry_left_s(self.now.wall_ms);
-            left_s == Some(0) && !self.is_age_open(&delivery.message)
-        })
     }
 }

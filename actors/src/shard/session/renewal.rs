@@ -5,7 +5,35 @@
 use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::session::Session;
 
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Peers, Scheduler, Sessions, Shard, ShardJournal};
+
+impl Sessions {
+    /// Whether CONNACK must report a new session to a client that comes back, because its packet ids are not known.
+    pub(crate) fn must_start_new(
+        &mut self,
+        session: u32,
+        peers: &Peers,
+        scheduler: &mut Scheduler,
+        journal: &mut ShardJournal,
+    ) -> bool {
+        let renewals = peers.renewals();
+        let slot = &mut self[session];
+        let before = std::mem::replace(&mut slot.renewals, renewals);
+        let cell = slot.cell;
+        if before == renewals || peers.was_only_renamed_since(before) {
+            return false;
+        }
+        let body = scheduler.session_mut(cell);
+        let ids = body.map_or_else(Vec::new, Session::forget_received);
+        ids.into_iter().for_each(|id| self.write_received(session, id, false, scheduler, journal));
+        true
+    }
+
+    /// Whether a session was copied with another node's disk, and no client has been here since.
+    pub(crate) fn is_copied(&self, session: u32, peers: &Peers) -> bool {
+        peers.was_copied_since(self[session].renewals)
+    }
+}
 
 impl Shard {
     /// Disconnects the clients of durable sessions when the store turns out to be an older copy. They connect again.
@@ -17,25 +45,5 @@ impl Shard {
             self.close(conn, ReasonCode::AdministrativeAction, why);
             self.run_cells();
         }
-    }
-
-    /// Whether CONNACK must report a new session to a client that comes back, because its packet ids are not known.
-    pub(crate) fn must_start_new(&mut self, session: u32) -> bool {
-        let renewals = self.peers.renewals();
-        let slot = &mut self.sessions[session];
-        let before = std::mem::replace(&mut slot.renewals, renewals);
-        let cell = slot.cell;
-        if before == renewals || self.peers.was_only_renamed_since(before) {
-            return false;
-        }
-        let body = self.scheduler.session_mut(cell);
-        let ids = body.map_or_else(Vec::new, Session::forget_received);
-        ids.into_iter().for_each(|id| self.write_received(session, id, false));
-        true
-    }
-
-    /// Whether a session was copied with another node's disk, and no client has been here since.
-    pub(crate) fn is_copied(&self, session: u32) -> bool {
-        self.peers.was_copied_since(self.sessions[session].renewals)
     }
 }

@@ -5,7 +5,7 @@ use outpost_flow::{Level, Quota, QuotaLimits};
 
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Connections, Events, LogLevel, Peers, Sessions, ShardConfig};
 
 /// Percent of a session's quota below which a reached mark is withdrawn.
 const LOW_MARK: u64 = 60;
@@ -25,77 +25,82 @@ pub(crate) struct Watermarks {
     pub(crate) outbox_marks: u64,
 }
 
-impl Shard {
-    pub(crate) fn add_to_node_queue(&mut self, bytes: u64) {
-        let changed = self.sessions.watermarks.all.add(&self.node_queue_limits(), bytes);
+impl Sessions {
+    pub(crate) fn add_to_node_queue(
+        &mut self,
+        bytes: u64,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
+        let changed = self.watermarks.all.add(&config.node_queue_limits(), bytes);
         if let Some(level) = changed {
-            self.log_node_queue(level);
+            self.log_node_queue(level, events);
         }
     }
 
     /// Takes deliveries out of the node's queue. Publishers that were waiting for room try again.
-    pub(crate) fn take_from_node_queue(&mut self, messages: u64, bytes: u64) {
-        let was_full = self.sessions.watermarks.all.is_full();
-        let changed = self.sessions.watermarks.all.take(&self.node_queue_limits(), messages, bytes);
-        if was_full && !self.sessions.watermarks.all.is_full() {
-            self.connections.retry_held_publishes();
+    pub(crate) fn take_from_node_queue(
+        &mut self,
+        messages: u64,
+        bytes: u64,
+        connections: &mut Connections,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
+        let was_full = self.watermarks.all.is_full();
+        let changed = self.watermarks.all.take(&config.node_queue_limits(), messages, bytes);
+        if was_full && !self.watermarks.all.is_full() {
+            connections.retry_held_publishes();
         }
         if let Some(level) = changed {
-            self.log_node_queue(level);
-        }
-    }
-
-    pub(crate) fn node_queue_limits(&self) -> QuotaLimits {
-        QuotaLimits {
-            messages: self.config.node_queue_messages_max,
-            bytes: self.config.node_queue_bytes_max,
+            self.log_node_queue(level, events);
         }
     }
 
     #[cold]
-    fn log_node_queue(&mut self, level: Level) {
-        let all = &self.sessions.watermarks.all;
+    fn log_node_queue(&mut self, level: Level, events: &mut Events) {
+        let all = &self.watermarks.all;
         let text = format!(
             "{} messages, {} bytes wait in the queues of this node (limits.node_queue_messages_max, node_queue_bytes_max)",
             all.messages(),
             all.bytes()
         );
-        self.sessions.watermarks.all_marks +=
-            log_level(level, "node_queue", &text, |level, text| self.log(level, text));
+        self.watermarks.all_marks +=
+            log_level(level, "node_queue", &text, |level, text| events.log(level, text));
     }
 
     /// Whether any queue or outbox may be full.
-    pub(crate) fn has_full_receiver(&self) -> bool {
-        self.sessions.full > 0
-            || self.peers.full_outboxes() > 0
-            || (self.peers.has_leaf_links() && self.are_leaf_outboxes_full())
-            || self.sessions.watermarks.all.is_full()
+    pub(crate) fn has_full_receiver(&self, peers: &Peers, config: &ShardConfig) -> bool {
+        self.full > 0
+            || peers.full_outboxes() > 0
+            || (peers.has_leaf_links() && peers.are_leaf_outboxes_full(config))
+            || self.watermarks.all.is_full()
     }
 
     /// Whether the session can take no QoS 1 and 2. Its queue is full, or the node's queue is full and the client is
     /// away or behind.
     pub(crate) fn lacks_room(&self, slot: &SessionSlot) -> bool {
         let waits = || slot.conn.is_none() || slot.queued > BEHIND_MESSAGES;
-        slot.full || (self.sessions.watermarks.all.is_full() && waits())
+        slot.full || (self.watermarks.all.is_full() && waits())
     }
 
     /// Logs when the queue of a session crosses a watermark.
     #[inline]
-    pub(crate) fn mark_queue(&mut self, session: u32) {
-        let Some(slot) = self.sessions.get(session) else { return };
-        let is_low = u64::from(slot.queued) * 2 < u64::from(self.config.queue_messages_max)
-            && slot.queued_bytes < self.config.queue_bytes_max / 2;
+    pub(crate) fn mark_queue(&mut self, session: u32, events: &mut Events, config: &ShardConfig) {
+        let Some(slot) = self.get(session) else { return };
+        let is_low = u64::from(slot.queued) * 2 < u64::from(config.queue_messages_max)
+            && slot.queued_bytes < config.queue_bytes_max / 2;
         if slot.mark > 0 || !is_low {
-            self.mark_long_queue(session);
+            self.mark_long_queue(session, events, config);
         }
     }
 
     /// The queue is above a mark, or at least half full. All marks are above the half.
     #[inline(never)]
-    fn mark_long_queue(&mut self, session: u32) {
+    fn mark_long_queue(&mut self, session: u32, events: &mut Events, config: &ShardConfig) {
         let (messages_max, bytes_max) =
-            (u64::from(self.config.queue_messages_max), self.config.queue_bytes_max);
-        let slot = &mut self.sessions[session];
+            (u64::from(config.queue_messages_max), config.queue_bytes_max);
+        let slot = &mut self[session];
         let percent = (u64::from(slot.queued) * 100 / messages_max.max(1))
             .max(slot.queued_bytes.saturating_mul(100) / bytes_max.max(1));
         let reached = MARKS.iter().filter(|mark| percent >= **mark).count() as u8;
@@ -109,13 +114,19 @@ impl Shard {
             slot.client_id, slot.queued, slot.queued_bytes
         );
         if level == 0 {
-            self.sessions.watermarks.high -= 1;
-            return self.log(LogLevel::Info, format!("queue.low: {text}"));
+            self.watermarks.high -= 1;
+            return events.log(LogLevel::Info, format!("queue.low: {text}"));
         }
-        self.sessions.watermarks.high += u32::from(before == 0);
-        self.sessions.watermarks.marks += 1;
+        self.watermarks.high += u32::from(before == 0);
+        self.watermarks.marks += 1;
         let mark = MARKS[usize::from(level) - 1];
-        self.log(LogLevel::Warn, format!("queue.high: {mark} % reached by {text}"));
+        events.log(LogLevel::Warn, format!("queue.high: {mark} % reached by {text}"));
+    }
+}
+
+impl ShardConfig {
+    pub(crate) fn node_queue_limits(&self) -> QuotaLimits {
+        QuotaLimits { messages: self.node_queue_messages_max, bytes: self.node_queue_bytes_max }
     }
 }
 

@@ -3,18 +3,22 @@
 
 use bytestring::ByteString;
 use minicbor::bytes::ByteVec;
+use outpost_model::Now;
 use outpost_model::{Hlc, MessageProperties, Role, topic};
 use outpost_mqtt::packet::{Publish, ReasonCode, Will};
 use outpost_store::{ReadError, Space};
 
 use crate::ledger::DropReason;
+use crate::ledger::Ledger;
 use crate::ports::{Credential, Identity, Proof};
 use crate::record;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::{Deadline, PendingWill};
 use crate::shard::session::will_record::WillRecord;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    Access, Connections, Events, LogLevel, Presences, Sessions, Shard, ShardConfig, ShardJournal,
+};
 
 /// Prefix of the client id in the key of a will in `Space::Meta`. Wills are not part of the session's row, as a client
 /// without a durable session can have one.
@@ -27,50 +31,29 @@ const PAGE: usize = 256;
 /// asked more often; longer: the will comes later.
 const RETRY_MS: u64 = 1_000;
 
-impl Shard {
-    /// Replaces the will of a client that connects. Returns whether a new one is written to disk.
-    pub(crate) fn set_will(&mut self, session: u32, will: Option<&Will>) -> bool {
-        let pending = |will| {
-            Box::new(PendingWill {
-                will,
-                due_ms: Deadline::NEVER,
-                credential: self.credential(session),
-            })
-        };
-        self.sessions[session].will = will.cloned().map(pending);
-        if will.is_some() {
-            self.write_will(session, None);
-        } else {
-            self.unwrite_will(session);
-        }
-        will.is_some()
-    }
-
-    /// A connected client has logged in again, with another token for example.
-    pub(crate) fn renew_will(&mut self, session: u32) {
-        let credential = self.credential(session);
-        if let Some(pending) =
-            self.sessions[session].will.as_mut().filter(|it| it.credential != credential)
-        {
-            pending.credential = credential;
-            self.rewrite_will(session);
-        }
-    }
-
-    fn credential(&self, session: u32) -> Credential {
-        let Some(conn) = self.sessions[session].conn else { return Credential::default() };
-        let certificate = self.origin(conn).and_then(|origin| origin.certificate);
-        Credential { proof: self.access.proof(conn), certificate: certificate.map(|it| it.id) }
+impl Sessions {
+    fn credential(&self, session: u32, access: &Access, connections: &Connections) -> Credential {
+        let Some(conn) = self[session].conn else { return Credential::default() };
+        let certificate = connections.origin(conn).and_then(|origin| origin.certificate);
+        Credential { proof: access.proof(conn), certificate: certificate.map(|it| it.id) }
     }
 
     /// Starts the will delay of a client that is gone, on disk too.
-    pub(crate) fn start_will(&mut self, session: u32, delay_ms: u64) {
-        let due_ms = self.now.mono_ms + delay_ms;
-        if let Some(will) = &mut self.sessions[session].will {
+    pub(crate) fn start_will(
+        &mut self,
+        session: u32,
+        delay_ms: u64,
+        presence: &Presences,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        let due_ms = now.mono_ms + delay_ms;
+        if let Some(will) = &mut self[session].will {
             will.due_ms = Deadline::at(due_ms);
         }
         if delay_ms > 0 {
-            self.write_will(session, Some(self.now.wall_ms + delay_ms));
+            self.write_will(session, Some(now.wall_ms + delay_ms), presence, journal, config, now);
         }
     }
 
@@ -79,24 +62,146 @@ impl Shard {
         &mut self,
         session: u32,
         moved: impl FnOnce(&str) -> Option<ByteString>,
+        presence: &Presences,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+        now: Now,
     ) {
-        let Some(pending) = &mut self.sessions[session].will else { return };
+        let Some(pending) = &mut self[session].will else { return };
         let Some(topic) = moved(&pending.will.topic) else { return };
         pending.will.topic = topic;
-        self.rewrite_will(session);
+        self.rewrite_will(session, presence, journal, config, now);
     }
 
     /// Writes the row of a session's will again, with the time that is left of its delay.
-    pub(crate) fn rewrite_will(&mut self, session: u32) {
-        let Some(pending) = &self.sessions[session].will else { return };
-        let left_ms = pending.due_ms.get().map(|due_ms| due_ms.saturating_sub(self.now.mono_ms));
-        self.write_will(session, left_ms.map(|left_ms| self.now.wall_ms + left_ms));
+    pub(crate) fn rewrite_will(
+        &mut self,
+        session: u32,
+        presence: &Presences,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        let Some(pending) = &self[session].will else { return };
+        let left_ms = pending.due_ms.get().map(|due_ms| due_ms.saturating_sub(now.mono_ms));
+        self.write_will(
+            session,
+            left_ms.map(|left_ms| now.wall_ms + left_ms),
+            presence,
+            journal,
+            config,
+            now,
+        );
+    }
+
+    /// The record of a session's will, if it has one.
+    pub(crate) fn will_record(
+        &self,
+        session: u32,
+        due_wall_ms: Option<u64>,
+        presence: &Presences,
+        config: &ShardConfig,
+        now: Now,
+    ) -> Option<WillRecord> {
+        let (slot, connected) = (&self[session], presence.since(session));
+        let mut record = WillRecord::of(slot, config.node, now.wall_ms, connected)?;
+        record.due_wall_ms = due_wall_ms;
+        Some(record)
+    }
+
+    fn write_will(
+        &mut self,
+        session: u32,
+        due_wall_ms: Option<u64>,
+        presence: &Presences,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        let Some(record) = self.will_record(session, due_wall_ms, presence, config, now) else {
+            return;
+        };
+        let slot = &mut self[session];
+        slot.will_kept = true;
+        journal.put(Space::Meta, key_of(&slot.client_id), record::encode(&record));
+    }
+
+    fn unwrite_will(&mut self, session: u32, journal: &mut ShardJournal) {
+        let slot = &mut self[session];
+        if std::mem::take(&mut slot.will_kept) {
+            let key = key_of(&slot.client_id);
+            journal.delete(Space::Meta, key);
+        }
+    }
+}
+
+impl ShardJournal {
+    pub(crate) fn write_will_row(&mut self, client_id: &str, record: &WillRecord) {
+        self.put(Space::Meta, key_of(client_id), record::encode(record));
+    }
+
+    pub(crate) fn delete_will_row(&mut self, client_id: &str) {
+        self.delete(Space::Meta, key_of(client_id));
+    }
+}
+
+impl Events {
+    fn count_refused_will(&mut self, client_id: &str, ledger: &mut Ledger) {
+        ledger.refused += 1;
+        ledger.drop_unqueued(DropReason::WillRefused, 1);
+        let text =
+            format!("the will of client {client_id:?} was not taken: a receiver's queue is full");
+        self.log(LogLevel::Warn, text);
+    }
+}
+
+impl Shard {
+    /// Replaces the will of a client that connects. Returns whether a new one is written to disk.
+    pub(crate) fn set_will(&mut self, session: u32, will: Option<&Will>) -> bool {
+        let pending = |will| {
+            Box::new(PendingWill {
+                will,
+                due_ms: Deadline::NEVER,
+                credential: self.sessions.credential(session, &self.access, &self.connections),
+            })
+        };
+        self.sessions[session].will = will.cloned().map(pending);
+        if will.is_some() {
+            self.sessions.write_will(
+                session,
+                None,
+                &self.presence,
+                &mut self.journal,
+                &self.config,
+                self.now,
+            );
+        } else {
+            self.sessions.unwrite_will(session, &mut self.journal);
+        }
+        will.is_some()
+    }
+
+    /// A connected client has logged in again, with another token for example.
+    pub(crate) fn renew_will(&mut self, session: u32) {
+        let credential = self.sessions.credential(session, &self.access, &self.connections);
+        if let Some(pending) =
+            self.sessions[session].will.as_mut().filter(|it| it.credential != credential)
+        {
+            pending.credential = credential;
+            self.sessions.rewrite_will(
+                session,
+                &self.presence,
+                &mut self.journal,
+                &self.config,
+                self.now,
+            );
+        }
     }
 
     pub(crate) fn forget_will(&mut self, session: u32) {
         if let Some(slot) = self.sessions.get_mut(session) {
             slot.will = None;
-            self.unwrite_will(session);
+            self.sessions.unwrite_will(session, &mut self.journal);
             self.settle_presence(session);
         }
     }
@@ -109,7 +214,8 @@ impl Shard {
             self.publish_will(session); // counts it as denied
             return None;
         }
-        let record = self.will_record(session, None)?;
+        let record =
+            self.sessions.will_record(session, None, &self.presence, &self.config, self.now)?;
         self.forget_will(session);
         Some((record::encode(&record).to_vec().into(), due_ms.saturating_sub(self.now.mono_ms)))
     }
@@ -117,29 +223,41 @@ impl Shard {
     /// Gives a session the will that has come with it, unless its client has connected meanwhile.
     pub(crate) fn receive_will(&mut self, session: u32, moved: Option<(ByteVec, u64)>) {
         let slot = &self.sessions[session];
-        let is_away = slot.conn.is_none() && self.is_handed_over(&slot.client_id);
+        let is_away = slot.conn.is_none() && self.cluster_state.is_handed_over(&slot.client_id);
         let Some((row, left_ms)) = moved.filter(|_| is_away) else { return };
         let record = record::decode::<WillRecord>("will", &row).ok();
         let will = record.as_ref().and_then(WillRecord::will);
         let Some(will) = will.filter(|will| topic::check_name(&will.topic).is_ok()) else {
             return self
+                .events
                 .log(LogLevel::Warn, "a will of a peer cannot be read; it is left out".to_owned());
         };
         // A user of the configuration may have another hash of the same password at this node.
         let credential = record.as_ref().map(WillRecord::credential);
         let credential = credential.filter(|it| !self.gate.has_withdrawn(&slot.identity(), *it));
         let credential = credential.unwrap_or_default();
-        self.resume_presence(session, record.and_then(|record| record.connected()));
+        self.presence.resume_presence(session, record.and_then(|record| record.connected()));
         let left_ms = left_ms.min(u64::from(will.delay_s.unwrap_or(0)) * 1000);
         let due_ms = Deadline::at(self.now.mono_ms + left_ms);
         self.sessions[session].will = Some(Box::new(PendingWill { will, due_ms, credential }));
-        self.rewrite_will(session);
-        self.arm_session(session);
+        self.sessions.rewrite_will(
+            session,
+            &self.presence,
+            &mut self.journal,
+            &self.config,
+            self.now,
+        );
+        self.sessions.arm_session(session);
     }
 
     /// Publishes the will, in the batch that deletes its row: exactly once, also over a crash.
     pub(crate) fn publish_will(&mut self, session: u32) {
-        if self.is_will_outdated(session) {
+        if self.presence.is_will_outdated(
+            session,
+            &self.cluster_state,
+            &self.sessions,
+            &self.config,
+        ) {
             return self.skip_will(session);
         }
         self.route_will(session);
@@ -151,16 +269,16 @@ impl Shard {
         let Some(pending) = slot.will.take() else { return };
         let will = &pending.will;
         let identity = slot.identity();
-        if !self.may_publish(&identity, &will.topic)
+        if !self.config.may_publish(&identity, &will.topic, &*self.gate)
             || self.gate.has_withdrawn(&identity, pending.credential)
         {
-            self.unwrite_will(session);
+            self.sessions.unwrite_will(session, &mut self.journal);
             self.note_publish_refused(session, &publish_of(will), ReasonCode::NotAuthorized);
             return self.ledger.drop_unqueued(DropReason::Denied, 1);
         }
         let to = audience_of(self.presence.since(session));
         if self.route_within(publish_of(will), Some(session), AckTo::None, to).is_ok() {
-            return self.unwrite_will(session);
+            return self.sessions.unwrite_will(session, &mut self.journal);
         }
         let slot = &mut self.sessions[session];
         let lasts = slot.expires_ms.get().is_some_and(|due_ms| due_ms > self.now.mono_ms);
@@ -169,9 +287,9 @@ impl Shard {
             slot.will = Some(Box::new(PendingWill { due_ms, ..*pending }));
             return;
         }
-        self.unwrite_will(session);
+        self.sessions.unwrite_will(session, &mut self.journal);
         self.span_refused(Some(session), &publish_of(will), ReasonCode::QuotaExceeded);
-        self.count_refused_will(&identity.client_id);
+        self.events.count_refused_will(&identity.client_id, &mut self.ledger);
     }
 
     /// Publishes the will of a client that was connected to another node. False when the will is refused.
@@ -186,7 +304,7 @@ impl Shard {
         // The hash of a password may differ between nodes.
         let credential = Credential { proof: Proof::None, ..record.credential() };
         if topic::check_name(&will.topic).is_err()
-            || !self.may_publish(&identity, &will.topic)
+            || !self.config.may_publish(&identity, &will.topic, &*self.gate)
             || self.gate.has_withdrawn(&identity, credential)
         {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
@@ -195,48 +313,9 @@ impl Shard {
         let to = audience_of(record.connected());
         let is_taken = self.route_within(publish_of(&will), None, AckTo::None, to).is_ok();
         if !is_taken {
-            self.count_refused_will(client_id);
+            self.events.count_refused_will(client_id, &mut self.ledger);
         }
         is_taken
-    }
-
-    fn count_refused_will(&mut self, client_id: &str) {
-        self.ledger.refused += 1;
-        self.ledger.drop_unqueued(DropReason::WillRefused, 1);
-        let text =
-            format!("the will of client {client_id:?} was not taken: a receiver's queue is full");
-        self.log(LogLevel::Warn, text);
-    }
-
-    /// The record of a session's will, if it has one.
-    pub(crate) fn will_record(&self, session: u32, due_wall_ms: Option<u64>) -> Option<WillRecord> {
-        let (slot, connected) = (&self.sessions[session], self.presence.since(session));
-        let mut record = WillRecord::of(slot, self.config.node, self.now.wall_ms, connected)?;
-        record.due_wall_ms = due_wall_ms;
-        Some(record)
-    }
-
-    fn write_will(&mut self, session: u32, due_wall_ms: Option<u64>) {
-        let Some(record) = self.will_record(session, due_wall_ms) else { return };
-        let slot = &mut self.sessions[session];
-        slot.will_kept = true;
-        self.journal.put(Space::Meta, key_of(&slot.client_id), record::encode(&record));
-    }
-
-    pub(crate) fn write_will_row(&mut self, client_id: &str, record: &WillRecord) {
-        self.journal.put(Space::Meta, key_of(client_id), record::encode(record));
-    }
-
-    pub(crate) fn delete_will_row(&mut self, client_id: &str) {
-        self.journal.delete(Space::Meta, key_of(client_id));
-    }
-
-    fn unwrite_will(&mut self, session: u32) {
-        let slot = &mut self.sessions[session];
-        if std::mem::take(&mut slot.will_kept) {
-            let key = key_of(&slot.client_id);
-            self.journal.delete(Space::Meta, key);
-        }
     }
 
     /// Restores wills at a start, after the sessions. Their clients were connected when the node died, or away for less
@@ -248,11 +327,12 @@ impl Shard {
             let Some((last, _)) = rows.last() else { break };
             from = [last, &[0][..]].concat();
             for (key, value) in rows {
-                if self.has_new_name() {
+                if self.peers.has_new_name(&self.config) {
                     // These clients were connected to the node that the store was copied from, and may be still.
                     self.journal.delete(Space::Meta, key);
                 } else if self.recover_will(&key, &value).is_none() {
-                    self.log(LogLevel::Warn, "a will cannot be read; it is left out".to_owned());
+                    self.events
+                        .log(LogLevel::Warn, "a will cannot be read; it is left out".to_owned());
                     self.journal.delete(Space::Meta, key);
                 }
                 self.run_cells();
@@ -266,10 +346,10 @@ impl Shard {
         let client_id = String::from_utf8(key.get(PREFIX.len()..)?.to_vec()).ok()?;
         let record: WillRecord = record::decode("will", value).ok()?;
         record.will()?;
-        if self.peers.is_empty() || self.is_local_client(&client_id) {
+        if self.peers.is_empty() || self.config.is_local_client(&client_id) {
             self.restore_will(&client_id, &record);
         } else {
-            self.hold_will(client_id, record);
+            self.presence.hold_will(client_id, record, &self.retained, self.now);
         }
         Some(())
     }
@@ -277,17 +357,21 @@ impl Shard {
     /// Gives a will back to its session, and publishes the will if it is due.
     pub(crate) fn restore_will(&mut self, client_id: &str, record: &WillRecord) {
         let Some(will) = record.will().filter(|will| topic::check_name(&will.topic).is_ok()) else {
-            return self.delete_will_row(client_id);
+            return self.journal.delete_will_row(client_id);
         };
         // A client without a durable session gets a new session for its will.
         let session = self.sessions.of_client(client_id).unwrap_or_else(|| {
             let user = record.user.as_deref().map(Into::into);
             let client_id = ByteString::from(client_id);
-            let session = self.new_session(&Identity { client_id, user, roles: Vec::new() });
+            let session = self.sessions.new_session(
+                &Identity { client_id, user, roles: Vec::new() },
+                &self.peers,
+                &mut self.scheduler,
+            );
             self.sessions[session].restore_rights(record.rights.clone());
             session
         });
-        self.resume_presence(session, record.connected());
+        self.presence.resume_presence(session, record.connected());
         let delay_ms = u64::from(record.delay_s.unwrap_or(0)) * 1000;
         let slot = &mut self.sessions[session];
         // A will is due at the end of its session at the latest. A session that is not on disk ended with its
@@ -307,7 +391,14 @@ impl Shard {
         }));
         slot.will_kept = true;
         if record.due_wall_ms.is_none() && due_ms > self.now.mono_ms {
-            self.write_will(session, Some(self.now.wall_ms + left_ms));
+            self.sessions.write_will(
+                session,
+                Some(self.now.wall_ms + left_ms),
+                &self.presence,
+                &mut self.journal,
+                &self.config,
+                self.now,
+            );
         }
         self.session_timeout(session);
     }

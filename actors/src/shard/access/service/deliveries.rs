@@ -12,8 +12,8 @@ use super::CLIENT_QUESTIONS_MAX;
 use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::questions::{Purpose, Question};
-use crate::shard::Shard;
 use crate::shard::routing::deliver::Outgoing;
+use crate::shard::{Access, Scheduler, Sessions, Shard};
 
 /// QoS 0 messages for one client that wait for a verdict. Further ones are dropped as `slow_client`. The client's window limits
 /// the other messages.
@@ -51,6 +51,21 @@ impl Held {
     }
 }
 
+impl Access {
+    /// Whether deliveries wait in order, so that no further retained messages should be sent now.
+    pub(crate) fn holds_deliveries(&self, session: u32) -> bool {
+        self.asked.all.get(&session).is_some_and(|asked| !asked.deliveries.all.is_empty())
+    }
+}
+
+impl Sessions {
+    /// A full queue or an early acknowledgement may have ended the delivery meanwhile.
+    fn is_in_window(&self, session: u32, delivery: &Delivery, scheduler: &Scheduler) -> bool {
+        let body = scheduler.session(self[session].cell);
+        body.is_some_and(|body| body.outbound.iter().any(|(sent, _)| sent.seq == delivery.seq))
+    }
+}
+
 impl Shard {
     /// Writes or drops a delivery to a connected client, now or when its verdict has come.
     pub(crate) fn judge_delivery(
@@ -61,25 +76,25 @@ impl Shard {
         dup: bool,
     ) {
         let verdict = self.service_lets_receive(session, &delivery.message.topic);
-        let (held, one) = (&mut self.asked(session).deliveries, Held { delivery, id, dup });
+        let (held, one) = (&mut self.access.asked(session).deliveries, Held { delivery, id, dup });
         if let Some(allows) = verdict.filter(|_| held.all.is_empty() || held.overtakes) {
             return self.finish_delivery(session, &one, allows);
         }
         let is_full = held.all.len() >= UNDECIDED_MESSAGES_MAX || held.bytes >= UNDECIDED_BYTES_MAX;
         if id.is_none() && is_full {
             let effect = "QoS 0 messages that wait for the login service are dropped";
-            self.log_limit("UNDECIDED_MESSAGES_MAX or UNDECIDED_BYTES_MAX", Some(session), effect);
+            self.events.log_limit(
+                "UNDECIDED_MESSAGES_MAX or UNDECIDED_BYTES_MAX",
+                self.sessions.client_id(session),
+                effect,
+                self.now,
+            );
             return self.drop_message(session, DropReason::SlowClient, &one.delivery.message);
         }
         held.bytes += one.bytes();
         held.all.push_back(one);
         // A QoS 0 message is in no queue that the ledger counts, so it is owed only from its release on.
         self.ledger.owed -= u64::from(id.is_none());
-    }
-
-    /// Whether deliveries wait in order, so that no further retained messages should be sent now.
-    pub(crate) fn holds_deliveries(&self, session: u32) -> bool {
-        self.access.asked.all.get(&session).is_some_and(|asked| !asked.deliveries.all.is_empty())
     }
 
     pub(super) fn release_deliveries(&mut self, session: u32) {
@@ -97,14 +112,16 @@ impl Shard {
                 index += 1;
                 continue;
             };
-            let held = &mut self.asked(session).deliveries;
+            let held = &mut self.access.asked(session).deliveries;
             let Some(one) = held.all.remove(index) else { break };
             held.bytes -= one.bytes();
             if held.all.is_empty() {
                 *held = HeldDeliveries::default();
             }
             self.ledger.owed += u64::from(one.id.is_none());
-            if one.id.is_none() || self.is_in_window(session, &one.delivery) {
+            if one.id.is_none()
+                || self.sessions.is_in_window(session, &one.delivery, &self.scheduler)
+            {
                 self.finish_delivery(session, &one, allows);
             }
         }
@@ -130,7 +147,7 @@ impl Shard {
         let mut questions: Vec<Question> = subscriptions
             .filter(|(filter, _)| pattern_matches(TopicFilter::pattern_of(filter), topic))
             .filter_map(|(filter, cell)| {
-                let qos = self.subscription_of(*cell)?.0.qos;
+                let qos = self.scheduler.subscription_of(*cell)?.0.qos;
                 Some(Question { qos, ..Question::new(Action::Subscribe, &**filter) })
             })
             .collect();
@@ -139,7 +156,7 @@ impl Shard {
         }
         let (version, mut verdict) = (self.access.version, Some(false));
         for question in &questions {
-            if self.asked(session).verdicts.has_allowed(question, version) {
+            if self.access.asked(session).verdicts.has_allowed(question, version) {
                 return Some(true);
             }
             match self.verdict(session, question, Purpose::Delivery) {
@@ -151,15 +168,18 @@ impl Shard {
         verdict
     }
 
-    /// A full queue or an early acknowledgement may have ended the delivery meanwhile.
-    fn is_in_window(&self, session: u32, delivery: &Delivery) -> bool {
-        let body = self.scheduler.session(self.sessions[session].cell);
-        body.is_some_and(|body| body.outbound.iter().any(|(sent, _)| sent.seq == delivery.seq))
-    }
-
     fn finish_delivery(&mut self, session: u32, Held { delivery, id, dup }: &Held, allows: bool) {
         let Some(conn) = self.sessions[session].conn else { return };
-        match (*id, allows && self.may_receive(session, &delivery.message.topic)) {
+        match (
+            *id,
+            allows
+                && self.access.may_receive(
+                    session,
+                    &delivery.message.topic,
+                    &self.sessions,
+                    &*self.gate,
+                ),
+        ) {
             (None, true) => self.enqueue_qos0(session, conn, Outgoing::of(delivery)),
             (None, false) => self.drop_message(session, DropReason::Revoked, &delivery.message),
             (Some(_), true) => self.write_delivery_to(session, conn, delivery, *id, *dup),

@@ -9,9 +9,9 @@ use crate::ledger::DropReason;
 use crate::ports::{Credentials, Origin};
 use crate::questions::{LoginAnswer, LoginQuestion};
 use crate::shard::connection::reject::Cause;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{ConnId, Event, Events, Shard};
 
-impl Shard {
+impl Events {
     pub(crate) fn ask_login(&mut self, conn: ConnId, origin: Origin, connect: &Connect) {
         // Copied, as they would keep their whole packet in memory.
         let credentials = Credentials {
@@ -21,13 +21,15 @@ impl Shard {
         let will = connect.will.as_deref().map(|will| detached(&packets::of_will(will)));
         let question =
             LoginQuestion { origin, client_id: connect.client_id.clone(), credentials, will };
-        self.events.push_back(Event::AskLogin(conn, Box::new(question)));
+        self.push_back(Event::AskLogin(conn, Box::new(question)));
     }
+}
 
+impl Shard {
     /// The answer to an [`Event::AskLogin`].
     pub fn login_answered(&mut self, conn: ConnId, answer: LoginAnswer, now: Now) {
         self.set_now(now);
-        let Some(mut connect) = self.take_checked_connect(conn) else { return };
+        let Some(mut connect) = self.connections.take_checked_connect(conn) else { return };
         match answer {
             LoginAnswer::Decided { forbidden_will: Some(why), .. }
                 if !self.gate.admits_forbidden_wills() =>
@@ -49,6 +51,6 @@ impl Shard {
             }
         }
         self.settle();
-        self.resume(conn);
+        self.connections.resume(conn, &mut self.events);
     }
 }

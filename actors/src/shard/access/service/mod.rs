@@ -23,7 +23,7 @@ use crate::ports::Action;
 use crate::questions::{AccessQuestion, Purpose, Question, Verdict};
 use crate::shard::connection::Connection;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{Access, ConnId, Connections, Event, Events, Sessions, Shard};
 use deliveries::HeldDeliveries;
 pub(crate) use packets::WaitingPacket;
 use verdicts::{Known, Verdicts};
@@ -55,12 +55,47 @@ struct Asked {
     refusal: Option<Arc<str>>,
 }
 
-impl Shard {
+impl Access {
     /// Whether a login service decides the rights of this session.
-    pub(crate) fn is_asked(&self, session: u32) -> bool {
-        !self.access.is_open && self.sessions.get(session).is_some_and(SessionSlot::is_asked)
+    pub(crate) fn is_asked(&self, session: u32, sessions: &Sessions) -> bool {
+        !self.is_open && sessions.get(session).is_some_and(SessionSlot::is_asked)
     }
 
+    /// The service's reason for the latest refusal of a session's packet.
+    pub(crate) fn service_refusal(&self, session: u32) -> Option<&str> {
+        self.asked.all.get(&session)?.refusal.as_deref()
+    }
+
+    fn asked(&mut self, session: u32) -> &mut Asked {
+        self.asked.all.entry(session).or_default()
+    }
+
+    fn ask(
+        &mut self,
+        session: u32,
+        question: &Question,
+        purpose: Purpose,
+        sessions: &Sessions,
+        connections: &Connections,
+        events: &mut Events,
+    ) {
+        let slot = &sessions[session];
+        let Some((conn, origin)) =
+            slot.conn.and_then(|conn| Some((conn, connections.origin(conn)?)))
+        else {
+            return;
+        };
+        if self.asked(session).open.contains(question) {
+            return;
+        }
+        let (identity, question) = (sessions[session].identity(), detached(question));
+        self.asked(session).open.push(question.clone());
+        let question = Box::new(AccessQuestion { origin, identity, question, purpose });
+        events.push_back(Event::AskAccess(conn, question));
+    }
+}
+
+impl Shard {
     /// The answer to an [`Event::AskAccess`]. `None`: the service has not decided.
     pub fn access_answered(
         &mut self,
@@ -70,9 +105,11 @@ impl Shard {
         now: Now,
     ) {
         self.set_now(now);
-        let Some(session) = self.connection(conn).and_then(Connection::session) else { return };
+        let Some(session) = self.connections.get(conn).and_then(Connection::session) else {
+            return;
+        };
         let (now_ms, version) = (self.now.mono_ms, self.access.version);
-        let asked = self.asked(session);
+        let asked = self.access.asked(session);
         asked.open.retain(|open| *open != question);
         match verdict {
             Some(verdict) => self.keep_verdict(session, &question, verdict),
@@ -98,8 +135,10 @@ impl Shard {
         now: Now,
     ) -> Option<bool> {
         self.set_now(now);
-        let session = self.connection(conn).and_then(Connection::session);
-        let Some(session) = session.filter(|session| self.is_asked(*session)) else {
+        let session = self.connections.get(conn).and_then(Connection::session);
+        let Some(session) =
+            session.filter(|session| self.access.is_asked(*session, &self.sessions))
+        else {
             return Some(true);
         };
         let mount = self.sessions[session].mount().unwrap_or_default();
@@ -111,18 +150,13 @@ impl Shard {
 
     /// Whether the client may read a topic without a subscription. `None`: the service is being asked.
     pub(crate) fn service_lets_read(&mut self, session: u32, topic: &ByteString) -> Option<bool> {
-        if !self.is_asked(session) {
+        if !self.access.is_asked(session, &self.sessions) {
             return Some(true);
         }
         let checks_deliveries = self.gate.asks_about_deliveries();
         let mut ask =
             |action| self.verdict(session, &Question::new(action, topic.clone()), Purpose::Packet);
         Some(ask(Action::Subscribe)? && (!checks_deliveries || ask(Action::Receive)?))
-    }
-
-    /// The service's reason for the latest refusal of a session's packet.
-    pub(crate) fn service_refusal(&self, session: u32) -> Option<&str> {
-        self.access.asked.all.get(&session)?.refusal.as_deref()
     }
 
     /// The connection of a session has ended. Nothing that has waited is accepted or delivered.
@@ -138,14 +172,10 @@ impl Shard {
         }
     }
 
-    fn asked(&mut self, session: u32) -> &mut Asked {
-        self.access.asked.all.entry(session).or_default()
-    }
-
     /// Whether the connected client of a session may do this. `None`: an answer will come.
     fn verdict(&mut self, session: u32, question: &Question, purpose: Purpose) -> Option<bool> {
         let (now_ms, version) = (self.now.mono_ms, self.access.version);
-        let known = self.asked(session).verdicts.get(question, now_ms, version);
+        let known = self.access.asked(session).verdicts.get(question, now_ms, version);
         if !matches!(known, Known::Fresh(_)) {
             let identity = self.sessions[session].identity();
             if let Some(verdict) = self.gate.verdict(&identity, question) {
@@ -159,31 +189,23 @@ impl Shard {
             Known::Expired => (None, Some(Purpose::Renewal)),
             Known::Nothing => (None, Some(purpose)),
         };
-        let asked = self.asked(session);
+        let asked = self.access.asked(session);
         if purpose == Purpose::Packet && allows.is_some() {
             asked.refusal = asked.verdicts.refusal(question);
         }
         // The question of a packet never waits for room. The answer to any other question makes the shard look again.
         let room = CLIENT_QUESTIONS_MAX * if purpose == Purpose::Packet { 2 } else { 1 };
         if let Some(purpose) = asks.filter(|_| asked.open.len() < room) {
-            self.ask(session, question, purpose);
+            self.access.ask(
+                session,
+                question,
+                purpose,
+                &self.sessions,
+                &self.connections,
+                &mut self.events,
+            );
         }
         allows
-    }
-
-    fn ask(&mut self, session: u32, question: &Question, purpose: Purpose) {
-        let slot = &self.sessions[session];
-        let Some((conn, origin)) = slot.conn.and_then(|conn| Some((conn, self.origin(conn)?)))
-        else {
-            return;
-        };
-        if self.asked(session).open.contains(question) {
-            return;
-        }
-        let (identity, question) = (self.sessions[session].identity(), detached(question));
-        self.asked(session).open.push(question.clone());
-        let question = Box::new(AccessQuestion { origin, identity, question, purpose });
-        self.events.push_back(Event::AskAccess(conn, question));
     }
 
     fn keep_verdict(&mut self, session: u32, question: &Question, verdict: Verdict) {
@@ -205,7 +227,12 @@ impl Shard {
         clients.verdict_bytes += verdicts.bytes();
         if is_full || is_node_full {
             let limit = if is_full { "CLIENT_VERDICT_BYTES_MAX" } else { "NODE_VERDICT_BYTES_MAX" };
-            self.log_limit(limit, Some(session), "its topics are checked again");
+            self.events.log_limit(
+                limit,
+                self.sessions.client_id(session),
+                "its topics are checked again",
+                self.now,
+            );
         }
         if forbids_will {
             self.ledger.drop_unqueued(DropReason::Denied, 1);

@@ -12,7 +12,7 @@ use crate::questions::{Purpose, Question};
 use crate::reserved::refusal;
 use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AckTo;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{Access, ConnId, Shard};
 
 #[derive(Debug)]
 pub(crate) enum WaitingPacket {
@@ -33,6 +33,17 @@ pub(super) fn of_will(will: &Will) -> Question {
     }
 }
 
+impl Access {
+    pub(crate) fn has_waiting_packet(&self, session: u32) -> bool {
+        self.asked.all.get(&session).is_some_and(|asked| asked.packet.is_some())
+    }
+
+    /// Makes this the reason that `Access::service_refusal` gives.
+    pub(crate) fn set_service_refusal(&mut self, session: u32, why: Option<&Arc<str>>) {
+        self.asked(session).refusal = why.cloned();
+    }
+}
+
 impl Shard {
     /// Carries out or refuses a packet when its verdicts are known. Until then the connection is not read.
     pub(crate) fn judge_packet(&mut self, session: u32, mut packet: WaitingPacket) {
@@ -43,7 +54,7 @@ impl Shard {
                 if publish.topic.is_empty()
                     || refusal(Action::Publish, &publish.topic).is_some() =>
             {
-                self.asked(session).refusal = None;
+                self.access.asked(session).refusal = None;
                 Some(true)
             }
             WaitingPacket::Publish(publish) => {
@@ -58,7 +69,7 @@ impl Shard {
         };
         self.connections.set_asking(conn, verdict.is_none());
         match (packet, verdict) {
-            (packet, None) => self.asked(session).packet = Some(packet),
+            (packet, None) => self.access.asked(session).packet = Some(packet),
             (WaitingPacket::Publish(publish), Some(true)) => {
                 self.route_from_client(session, *publish, false);
             }
@@ -75,23 +86,14 @@ impl Shard {
         }
     }
 
-    pub(crate) fn has_waiting_packet(&self, session: u32) -> bool {
-        self.access.asked.all.get(&session).is_some_and(|asked| asked.packet.is_some())
-    }
-
-    /// Makes this the reason that [`Shard::service_refusal`] gives.
-    pub(crate) fn set_service_refusal(&mut self, session: u32, why: Option<&Arc<str>>) {
-        self.asked(session).refusal = why.cloned();
-    }
-
     pub(super) fn release_packet(&mut self, session: u32) {
         let asked = self.access.asked.all.get_mut(&session);
         let Some(packet) = asked.and_then(|asked| asked.packet.take()) else { return };
         self.judge_packet(session, packet);
         let conn = self.sessions.get(session).and_then(|slot| slot.conn);
-        if let Some(conn) = conn.filter(|_| !self.has_waiting_packet(session)) {
-            self.touch(conn);
-            self.resume(conn);
+        if let Some(conn) = conn.filter(|_| !self.access.has_waiting_packet(session)) {
+            self.connections.touch(conn, self.now);
+            self.connections.resume(conn, &mut self.events);
         }
     }
 
@@ -116,7 +118,7 @@ impl Shard {
     ) -> Option<bool> {
         let mut ahead = 0;
         for (filter, options) in &request.filters[refusals.len()..] {
-            let filter = self.mounted_filter(session, filter.clone());
+            let filter = self.sessions.mounted_filter(session, filter.clone());
             let is_valid = TopicFilter::new(filter.clone()).is_ok();
             let question =
                 Question { qos: options.qos, ..Question::new(Action::Subscribe, filter) };
@@ -126,7 +128,7 @@ impl Shard {
                 Some(true)
             };
             match verdict.filter(|_| ahead == 0) {
-                Some(_) => refusals.push(self.asked(session).verdicts.refusal(&question)),
+                Some(_) => refusals.push(self.access.asked(session).verdicts.refusal(&question)),
                 None if ahead == CLIENT_QUESTIONS_MAX => break,
                 None => ahead += 1,
             }

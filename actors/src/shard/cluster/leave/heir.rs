@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use outpost_flow::Pressure;
 use outpost_model::NodeId;
 
-use crate::shard::Shard;
 use crate::shard::cluster::leave::offers::{Answer, Offer, digest_of};
 use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{Departures, Sessions, Shard, ShardConfig};
 
 /// Sessions of a leaving node that are on their way to its heir at once. Fewer: a leave takes more round trips; more:
 /// turns of both nodes take longer.
@@ -30,6 +30,15 @@ impl Inheritance {
     }
 }
 
+impl Departures {
+    /// A site is out of the reach of other nodes' clients. A handover must not make this node drop messages.
+    fn serves_for_others(&self, sessions: &Sessions, config: &ShardConfig) -> bool {
+        let (queued, limits) = (&sessions.watermarks().all, config.node_queue_limits());
+        let has_room = queued.messages() < limits.messages / 2 && queued.bytes() < limits.bytes / 2;
+        has_room && !config.is_site && self.redirecting.is_none()
+    }
+}
+
 impl Shard {
     /// Answers the offers of other nodes, and claims the next sessions where this node is the heir.
     pub(super) fn inherit(&mut self) {
@@ -43,7 +52,7 @@ impl Shard {
             }
             let answer = Answer {
                 has_room: self.room_to_inherit() > 0,
-                serves: Some(self.serves_for_others()),
+                serves: Some(self.departures.serves_for_others(&self.sessions, &self.config)),
             };
             if inheritance.answer != Some(answer) && self.write_answer(*node, answer) {
                 inheritance.answer = Some(answer);
@@ -59,9 +68,15 @@ impl Shard {
         let Inheritance { offer, unclaimed, claimed, .. } = inheritance;
         let is_offered =
             |id: &String| !offer.kept.iter().flatten().any(|kept| *kept == digest_of(id));
-        while claimed.pop_front_if(|client_id| !self.awaits_handover(client_id, node)).is_some() {}
-        let unclaimed =
-            unclaimed.get_or_insert_with(|| self.client_ids_of(node).filter(is_offered).collect());
+        while claimed
+            .pop_front_if(|client_id| {
+                !self.cluster_state.awaits_handover(client_id, node, &self.config)
+            })
+            .is_some()
+        {}
+        let unclaimed = unclaimed.get_or_insert_with(|| {
+            self.cluster_state.client_ids_of(node).filter(is_offered).collect()
+        });
         while claimed.len() < self.room_to_inherit().min(INHERITED_AT_ONCE_MAX)
             && let Some(client_id) = unclaimed.pop()
         {
@@ -71,19 +86,12 @@ impl Shard {
         }
     }
 
-    /// A site is out of the reach of other nodes' clients. A handover must not make this node drop messages.
-    fn serves_for_others(&self) -> bool {
-        let (queued, limits) = (&self.sessions.watermarks().all, self.node_queue_limits());
-        let has_room = queued.messages() < limits.messages / 2 && queued.bytes() < limits.bytes / 2;
-        has_room && !self.config.is_site && self.departures.redirecting.is_none()
-    }
-
     /// The number of sessions that this node would take. A tenth of `sessions_max` stays free for its own devices.
     pub(super) fn room_to_inherit(&self) -> usize {
         let is_full = self.budget.pressure() >= Pressure::Refuse
             || self.sessions.is_node_queue_full()
             || self.journal.stalled().is_some();
-        if is_full || self.leaves_cluster() || self.stopping.is_some() {
+        if is_full || self.departures.leaves_cluster() || self.stopping.is_some() {
             return 0;
         }
         let sessions_max = self.config.sessions_max;

@@ -30,7 +30,7 @@ pub use steps::{FORCED_PAUSE_MS_MAX, LEAVE_WILL_WAIT_MS_MAX};
 use crate::record;
 use crate::shard::cluster::peers::forgotten::ForgetOrders;
 use crate::shard::connection::redirect::{DRAIN_RATE_MAX, Redirect, Redirecting};
-use crate::shard::{Event, LogLevel, Shard};
+use crate::shard::{Event, Events, LogLevel, Shard, ShardConfig, ShardJournal};
 use heir::Inheritance;
 use steps::Leaving;
 
@@ -102,20 +102,101 @@ struct LeaveRecord {
     has_left: bool,
 }
 
+impl Departures {
+    pub(crate) fn drain_phase(&self) -> DrainPhase {
+        match (&self.leaving, &self.redirecting) {
+            (Some(leaving), _) => leaving.phase,
+            (None, Some(_)) => DrainPhase::Draining,
+            (None, None) => DrainPhase::Serving,
+        }
+    }
+
+    /// Whether this node leaves the cluster, or has left it.
+    pub(crate) fn leaves_cluster(&self) -> bool {
+        self.leaving.is_some()
+    }
+
+    /// The node that takes the sessions of this node. It should take the shadow homes too.
+    pub(crate) fn heir(&self) -> Option<NodeId> {
+        self.leaving.as_ref()?.heir
+    }
+
+    /// Whether numbered events of peers have to wait.
+    pub(crate) fn holds_events(&self) -> bool {
+        self.leaving.as_ref().is_some_and(|it| it.holds_events) || self.is_closed_to_peers()
+    }
+
+    /// Whether this node accepts no more numbered events. The peers keep them, and pass them on or count them when they
+    /// forget this node.
+    pub(crate) fn is_closed_to_peers(&self) -> bool {
+        self.drain_phase() >= DrainPhase::Closing
+    }
+
+    pub(crate) fn departure_due_ms(&self) -> Option<u64> {
+        let Departures { redirecting, orders, leaving, handover, .. } = self;
+        if redirecting.is_none() && handover.is_none() {
+            return orders.due_ms();
+        }
+        let step_ms = leaving.as_ref().and_then(Leaving::due_ms);
+        let handover_ms = handover.as_ref().map(|handover| handover.due_ms);
+        [self.redirect_due_ms(), step_ms, handover_ms, orders.due_ms()].into_iter().flatten().min()
+    }
+
+    fn begin_leave(&mut self, leave: Leave, phase: DrainPhase, events: &mut Events, now: Now) {
+        let text = match phase {
+            DrainPhase::Left => "this node has left the cluster; its disk may be deleted",
+            _ => "this node leaves the cluster; `outpost drain --stop` ends that",
+        };
+        events.log(LogLevel::Info, text.to_owned());
+        self.leaving = Some(Leaving::new(leave, phase, now.mono_ms));
+        events.push_back(Event::DrainChanged);
+    }
+
+    fn write_leave(&self, journal: &mut ShardJournal, config: &ShardConfig) {
+        let Some(leaving) = &self.leaving else { return };
+        let record = LeaveRecord {
+            node: config.node.0,
+            to: self.redirect_target().map(|to| (to.to.clone(), to.moved)),
+            heirs: leaving.leave.heirs.iter().map(|heir| heir.0).collect(),
+            has_left: leaving.phase == DrainPhase::Left,
+        };
+        journal.put(Space::Meta, LEAVE_KEY, record::encode(&record));
+    }
+}
+
 impl Shard {
+    /// The node that takes the sessions of this node. It should take the shadow homes too.
+    pub fn heir(&self) -> Option<NodeId> {
+        self.departures.heir()
+    }
+
+    /// Whether this node leaves the cluster, or has left it.
+    pub fn leaves_cluster(&self) -> bool {
+        self.departures.leaves_cluster()
+    }
+
+    pub fn drain_phase(&self) -> DrainPhase {
+        self.departures.drain_phase()
+    }
+
     /// Begins a drain, or changes the present one. Clients that are refused already get no new grace.
     pub fn drain(&mut self, drain: Drain, now: Now) {
         self.set_now(now);
         let Drain { to, grace_ms, rate, leave } = drain;
-        let to = to.or_else(|| self.redirect_target().cloned());
+        let to = to.or_else(|| self.departures.redirect_target().cloned());
         self.send_clients_away(to, grace_ms, rate);
         if let Some(leave) = leave {
             match &mut self.departures.leaving {
                 Some(leaving) => leaving.change(leave, self.now.mono_ms),
-                None => self.begin_leave(leave, DrainPhase::Draining),
+                None => self.departures.begin_leave(
+                    leave,
+                    DrainPhase::Draining,
+                    &mut self.events,
+                    self.now,
+                ),
             }
         }
-        self.write_leave();
+        self.departures.write_leave(&mut self.journal, &self.config);
         self.settle();
     }
 
@@ -130,24 +211,6 @@ impl Shard {
         self.redirect(None, now);
     }
 
-    pub fn drain_phase(&self) -> DrainPhase {
-        match (&self.departures.leaving, &self.departures.redirecting) {
-            (Some(leaving), _) => leaving.phase,
-            (None, Some(_)) => DrainPhase::Draining,
-            (None, None) => DrainPhase::Serving,
-        }
-    }
-
-    /// Whether this node leaves the cluster, or has left it.
-    pub fn leaves_cluster(&self) -> bool {
-        self.departures.leaving.is_some()
-    }
-
-    /// The node that takes the sessions of this node. It should take the shadow homes too.
-    pub fn heir(&self) -> Option<NodeId> {
-        self.departures.leaving.as_ref()?.heir
-    }
-
     /// Reports the data that parts outside the shard have not handed over yet. The driver calls this at intervals,
     /// and the last two phases of a leave each wait for an empty list.
     pub fn hold_leave(&mut self, waits: Vec<Wait>, now: Now) {
@@ -157,28 +220,18 @@ impl Shard {
         }
     }
 
-    /// Whether numbered events of peers have to wait.
-    pub(crate) fn holds_events(&self) -> bool {
-        self.departures.leaving.as_ref().is_some_and(|it| it.holds_events)
-            || self.is_closed_to_peers()
-    }
-
-    /// Whether this node accepts no more numbered events. The peers keep them, and pass them on or count them when they
-    /// forget this node.
-    pub(crate) fn is_closed_to_peers(&self) -> bool {
-        self.drain_phase() >= DrainPhase::Closing
-    }
-
     /// At start: continues a leave, and reads the departures of other nodes.
     pub(crate) fn recover_departures(&mut self) -> Result<(), ReadError> {
         let row = self.journal.store().get(Space::Meta, LEAVE_KEY)?;
         match row.map(|row| record::decode::<LeaveRecord>("leave", &row)) {
             Some(Ok(record)) if record.node == self.config.node.0 => self.resume_leave(record),
-            Some(Err(error)) => self.log(LogLevel::Warn, format!("{error}; this node stays")),
+            Some(Err(error)) => {
+                self.events.log(LogLevel::Warn, format!("{error}; this node stays"))
+            }
             Some(Ok(_)) | None => {}
         }
         self.recover_offers();
-        self.recover_handed_over();
+        self.departures.recover_handed_over(&self.cluster_state, &self.config);
         self.recover_forget_orders();
         Ok(())
     }
@@ -186,7 +239,7 @@ impl Shard {
     /// Handles a change of the cluster state by a peer, before the directory does.
     pub(crate) fn departure_changed(&mut self, key: &str) {
         self.offer_changed(key);
-        self.handed_over_changed(key);
+        self.departures.handed_over_changed(key, &self.cluster_state, &self.config);
         self.forget_order_changed(key);
     }
 
@@ -202,42 +255,11 @@ impl Shard {
         self.handover_timeout();
     }
 
-    pub(crate) fn departure_due_ms(&self) -> Option<u64> {
-        let Departures { redirecting, orders, leaving, handover, .. } = &self.departures;
-        if redirecting.is_none() && handover.is_none() {
-            return orders.due_ms();
-        }
-        let step_ms = leaving.as_ref().and_then(Leaving::due_ms);
-        let handover_ms = handover.as_ref().map(|handover| handover.due_ms);
-        [self.redirect_due_ms(), step_ms, handover_ms, orders.due_ms()].into_iter().flatten().min()
-    }
-
-    fn begin_leave(&mut self, leave: Leave, phase: DrainPhase) {
-        let text = match phase {
-            DrainPhase::Left => "this node has left the cluster; its disk may be deleted",
-            _ => "this node leaves the cluster; `outpost drain --stop` ends that",
-        };
-        self.log(LogLevel::Info, text.to_owned());
-        self.departures.leaving = Some(Leaving::new(leave, phase, self.now.mono_ms));
-        self.events.push_back(Event::DrainChanged);
-    }
-
     fn resume_leave(&mut self, record: LeaveRecord) {
         let to = record.to.map(|(to, moved)| Redirect { to, moved });
         self.send_clients_away(to, 0, DRAIN_RATE_MAX);
         let leave = Leave { heirs: record.heirs.into_iter().map(NodeId).collect(), force: false };
         let phase = if record.has_left { DrainPhase::Left } else { DrainPhase::Draining };
-        self.begin_leave(leave, phase);
-    }
-
-    fn write_leave(&mut self) {
-        let Some(leaving) = &self.departures.leaving else { return };
-        let record = LeaveRecord {
-            node: self.config.node.0,
-            to: self.redirect_target().map(|to| (to.to.clone(), to.moved)),
-            heirs: leaving.leave.heirs.iter().map(|heir| heir.0).collect(),
-            has_left: leaving.phase == DrainPhase::Left,
-        };
-        self.journal.put(Space::Meta, LEAVE_KEY, record::encode(&record));
+        self.departures.begin_leave(leave, phase, &mut self.events, self.now);
     }
 }

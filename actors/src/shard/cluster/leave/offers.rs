@@ -10,7 +10,7 @@ use outpost_membership::TopicId;
 use outpost_model::NodeId;
 
 use crate::record;
-use crate::shard::Shard;
+use crate::shard::{ClusterState, Shard, ShardConfig};
 
 /// Prefix of the key of an [`Offer`]; the id of the leaving node follows.
 const OFFER: &str = "leaving/";
@@ -57,28 +57,35 @@ fn answer_key(leaving: NodeId, answering: NodeId) -> String {
     format!("{ANSWER}{}/{}", leaving.0, answering.0)
 }
 
-impl Shard {
+impl ClusterState {
     /// Whether a node, this one or another, offers its sessions, because it leaves the cluster or stops.
-    pub fn is_leaving_cluster(&self, node: NodeId) -> bool {
+    pub(crate) fn is_leaving_cluster(&self, node: NodeId) -> bool {
         self.offer_of(node).is_some()
     }
 
     pub(super) fn offer_of(&self, node: NodeId) -> Option<Offer> {
-        record::decode("offer", self.cluster_state.get(&offer_key(node))?).ok()
+        record::decode("offer", self.get(&offer_key(node))?).ok()
     }
 
     /// A peer's answer to the offer of this node.
-    pub(super) fn answer_of(&self, peer: NodeId) -> Option<Answer> {
-        record::decode("answer", self.cluster_state.get(&answer_key(self.config.node, peer))?).ok()
+    pub(super) fn answer_of(&self, peer: NodeId, config: &ShardConfig) -> Option<Answer> {
+        record::decode("answer", self.get(&answer_key(config.node, peer))?).ok()
     }
 
     /// See [`Answer::serves`].
-    pub(crate) fn serves_clients(&self, peer: NodeId) -> Option<bool> {
-        self.answer_of(peer)?.serves
+    pub(crate) fn serves_clients(&self, peer: NodeId, config: &ShardConfig) -> Option<bool> {
+        self.answer_of(peer, config)?.serves
+    }
+}
+
+impl Shard {
+    /// Whether a node, this one or another, offers its sessions, because it leaves the cluster or stops.
+    pub fn is_leaving_cluster(&self, node: NodeId) -> bool {
+        self.cluster_state.is_leaving_cluster(node)
     }
 
     pub(super) fn write_offer(&mut self, offer: &Offer) {
-        if self.offer_of(self.config.node).as_ref() != Some(offer) {
+        if self.cluster_state.offer_of(self.config.node).as_ref() != Some(offer) {
             self.write_state(&offer_key(self.config.node), Some(record::encode(offer)));
         }
     }
@@ -117,10 +124,10 @@ impl Shard {
         let node = key.strip_prefix(OFFER).and_then(|id| id.parse().ok());
         let Some(node) = node.map(NodeId) else { return };
         if node == self.config.node {
-            if !self.leaves_cluster() && !self.hands_over() {
+            if !self.departures.leaves_cluster() && !self.departures.hands_over() {
                 self.remove_entry(key); // the offer stems from an earlier process
             }
-        } else if let Some(offer) = self.offer_of(node) {
+        } else if let Some(offer) = self.cluster_state.offer_of(node) {
             self.departures.inheritances.entry(node).or_default().follow(offer);
         } else {
             self.departures.inheritances.remove(&node);

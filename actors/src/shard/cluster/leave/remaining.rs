@@ -1,14 +1,17 @@
 //! The data that only a draining node has, and the reasons why its leave does not go on.
 
 use outpost_model::NodeId;
+use outpost_model::Now;
 
 use crate::ports::{BRIDGE_CLIENTS, FEED_CLIENTS, is_bound_to_node};
-use crate::shard::Shard;
 use crate::shard::cluster::leave::DrainPhase;
 use crate::shard::cluster::leave::steps::{LEAVE_WILL_WAIT_MS_MAX, Leaving};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::connection::redirect::RedirectInfo;
 use crate::shard::session::slot::SessionSlot;
+use crate::shard::{
+    ClusterState, Departures, Peers, Presences, Sessions, Shard, ShardConfig, Takeover,
+};
 
 /// Client ids in the text about sessions that cannot move. Fewer: an operator has to search; more: a long line.
 const NAMED_CLIENTS_MAX: usize = 10;
@@ -80,15 +83,102 @@ impl Tally {
     }
 }
 
+impl Departures {
+    fn client_waits(&self, sessions: &Sessions, now: Now) -> Vec<Wait> {
+        let mut waits = Vec::new();
+        if self.grace_left_ms(now) > 0 {
+            waits.push(Wait::reason("grace", "load balancers to notice the drain"));
+        }
+        let connected = sessions.iter().filter(|(_, slot)| slot.conn.is_some());
+        let clients = connected.filter(|(_, slot)| !is_bound_to_node(&slot.client_id)).count();
+        waits.extend(Wait::counted("clients", clients as u64, "client", "still connected"));
+        waits
+    }
+
+    fn will_wait(&self, presence: &Presences, sessions: &Sessions, now: Now) -> Option<Wait> {
+        let is_early = now.mono_ms < self.redirected_at_ms() + LEAVE_WILL_WAIT_MS_MAX;
+        let delayed = sessions.iter().filter(|(_, slot)| slot.will_due_ms().get().is_some());
+        let wills = presence.held_wills() + if is_early { delayed.count() } else { 0 };
+        Wait::counted("wills", wills as u64, "will", "with a delay")
+    }
+
+    fn is_forced(&self) -> bool {
+        self.leaving.as_ref().is_some_and(|leaving| leaving.leave.force)
+    }
+}
+
+impl Peers {
+    fn held_waits(&self) -> impl Iterator<Item = Wait> {
+        self.awaited_held().filter_map(|(name, count)| {
+            let text = format!("for clients of the lost store of {name}");
+            Wait::counted("held", count, "message", &text)
+        })
+    }
+
+    /// The outboxes for the selected peers, and the queues of sinks, rules and bridges.
+    fn queue_waits(&self, is_selected: impl Fn(NodeId) -> bool, sessions: &Sessions) -> Vec<Wait> {
+        let peers = self.ids().filter(|id| is_selected(*id));
+        let own = sessions.iter().filter_map(|(_, slot)| {
+            let id = &slot.client_id;
+            let (kind, receiver) = match id.strip_prefix(FEED_CLIENTS) {
+                Some(feed) => ("feed", feed.replacen('/', " ", 1)),
+                None => ("bridge", format!("bridge {}", id.strip_prefix(BRIDGE_CLIENTS)?)),
+            };
+            Wait::counted(kind, slot.queued.into(), "message", &format!("for {receiver}"))
+        });
+        let held = self.held_waits();
+        let leaves = self.leaf_count() as u64;
+        let leaves = Wait::counted("leaves", leaves, "site", "with this node as the hub");
+        let peers = peers.chain(self.hub());
+        peers.filter_map(|id| self.outbox_wait(id)).chain(leaves).chain(held).chain(own).collect()
+    }
+
+    fn outbox_wait(&self, id: NodeId) -> Option<Wait> {
+        let owed = self.all.get(&id)?.owed() as u64;
+        Wait::counted("outbox", owed, "message", &format!("for node {}", self.name(id)))
+    }
+
+    fn linked_peers(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+        self.iter().filter(|(_, peer)| peer.is_up())
+    }
+}
+
+impl Takeover {
+    fn has_arrived(
+        &self,
+        session: u32,
+        cluster_state: &ClusterState,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        self.is_known_at(session, std::iter::empty(), cluster_state, sessions, config)
+    }
+}
+
+impl Sessions {
+    /// The persistent sessions that no other node has completely.
+    fn sessions_to_move(
+        &self,
+        takeover: &Takeover,
+        cluster_state: &ClusterState,
+        config: &ShardConfig,
+    ) -> impl Iterator<Item = &SessionSlot> {
+        let of_clients = self.iter().filter(|(_, slot)| is_of_client(slot));
+        of_clients
+            .filter(|(session, _)| !takeover.has_arrived(*session, cluster_state, self, config))
+            .map(|(_, slot)| slot)
+    }
+}
+
 impl Shard {
     /// The progress of a drain. Looks at every session, unless the node serves.
     pub fn remaining(&self) -> Remaining {
-        let phase = self.drain_phase();
+        let phase = self.departures.drain_phase();
         let mut remaining = Remaining {
             clients: self.redirection(),
             phase,
-            leave: self.leaves_cluster(),
-            heir: self.heir().map(|heir| self.peers.name(heir)),
+            leave: self.departures.leaves_cluster(),
+            heir: self.departures.heir().map(|heir| self.peers.name(heir)),
             sessions: 0,
             messages: 0,
             holds: Vec::new(),
@@ -96,16 +186,23 @@ impl Shard {
             unanswered: Vec::new(),
         };
         if phase != DrainPhase::Serving {
-            let tally = Tally::of(self.sessions_to_move());
+            let tally = Tally::of(self.sessions.sessions_to_move(
+                &self.takeover,
+                &self.cluster_state,
+                &self.config,
+            ));
             (remaining.sessions, remaining.messages) = (tally.sessions, tally.messages);
             remaining.holds.extend(tally.wait("sessions", ""));
-            remaining.holds.extend(self.queue_waits(|_| true));
+            remaining.holds.extend(self.peers.queue_waits(|_| true, &self.sessions));
             let outside = self.departures.leaving.iter().flat_map(|it| &it.outside.waits);
             remaining.holds.extend(outside.cloned());
             remaining.waits = self.leave_waits();
         }
         if phase >= DrainPhase::Moving {
-            let silent = self.peers.ids().filter(|id| self.answer_of(*id).is_none());
+            let silent = self
+                .peers
+                .ids()
+                .filter(|id| self.cluster_state.answer_of(*id, &self.config).is_none());
             remaining.unanswered = silent.map(|id| self.peers.name(id)).collect();
         }
         remaining
@@ -113,11 +210,18 @@ impl Shard {
 
     /// The reasons why the present phase does not end.
     pub(super) fn leave_waits(&self) -> Vec<Wait> {
-        let Some(leaving) = &self.departures.leaving else { return self.client_waits() };
+        let Some(leaving) = &self.departures.leaving else {
+            return self.departures.client_waits(&self.sessions, self.now);
+        };
         let mut waits = match leaving.phase {
             DrainPhase::Serving | DrainPhase::Left => return Vec::new(),
             DrainPhase::Draining => {
-                return self.client_waits().into_iter().chain(self.will_wait()).collect();
+                return self
+                    .departures
+                    .client_waits(&self.sessions, self.now)
+                    .into_iter()
+                    .chain(self.departures.will_wait(&self.presence, &self.sessions, self.now))
+                    .collect();
             }
             DrainPhase::Moving => self.moving_waits(leaving),
             DrainPhase::Closing | DrainPhase::Parting => self.closing_waits(leaving),
@@ -136,9 +240,13 @@ impl Shard {
         let me = self.config.node;
         let (mut movable, mut fixed) = (Vec::new(), Vec::new());
         for (session, slot) in self.sessions.iter().filter(|(_, slot)| is_of_client(slot)) {
-            if self.is_leaving(session) {
+            if self.takeover.is_leaving(session) {
                 movable.extend((!self.may_abandon(session)).then_some(slot));
-            } else if self.session_claim(&slot.client_id).is_some_and(|(owner, _)| owner == me) {
+            } else if self
+                .cluster_state
+                .session_claim(&slot.client_id, &self.config)
+                .is_some_and(|(owner, _)| owner == me)
+            {
                 movable.push(slot);
             } else {
                 fixed.push(slot);
@@ -150,33 +258,17 @@ impl Shard {
         let fixed = Tally::of(fixed.into_iter()).wait("fixed_sessions", &why);
         let mut waits: Vec<Wait> = movable.into_iter().chain(fixed).collect();
         if waits.is_empty() {
-            let coming = self.client_ids_of(me).count() as u64;
+            let coming = self.cluster_state.client_ids_of(me).count() as u64;
             waits.extend(Wait::counted("sessions", coming, "session", "on the way to this node"));
         }
         waits
     }
 
-    fn client_waits(&self) -> Vec<Wait> {
-        let mut waits = Vec::new();
-        if self.grace_left_ms() > 0 {
-            waits.push(Wait::reason("grace", "load balancers to notice the drain"));
-        }
-        let connected = self.sessions.iter().filter(|(_, slot)| slot.conn.is_some());
-        let clients = connected.filter(|(_, slot)| !is_bound_to_node(&slot.client_id)).count();
-        waits.extend(Wait::counted("clients", clients as u64, "client", "still connected"));
-        waits
-    }
-
-    fn will_wait(&self) -> Option<Wait> {
-        let is_early = self.now.mono_ms < self.redirected_at_ms() + LEAVE_WILL_WAIT_MS_MAX;
-        let delayed = self.sessions.iter().filter(|(_, slot)| slot.will_due_ms().get().is_some());
-        let wills = self.held_wills() + if is_early { delayed.count() } else { 0 };
-        Wait::counted("wills", wills as u64, "will", "with a delay")
-    }
-
     fn moving_waits(&self, leaving: &Leaving) -> Vec<Wait> {
         let mut waits = self.session_waits();
-        let has_room = |heir| self.answer_of(heir).is_some_and(|answer| answer.has_room);
+        let has_room = |heir| {
+            self.cluster_state.answer_of(heir, &self.config).is_some_and(|answer| answer.has_room)
+        };
         if !leaving.heir.is_some_and(|heir| waits.is_empty() || has_room(heir)) {
             let text = "an heir: a linked node of this release that stays and has room \
                         (limits.sessions_max, limits.directory_max)";
@@ -186,24 +278,25 @@ impl Shard {
             let has_passed = |id: &NodeId, peer: &Peer| {
                 leaving.barriers.get(id).is_some_and(|number| peer.has_passed(*number))
             };
-            let late = self.linked_peers().filter(|(id, peer)| !has_passed(id, peer));
+            let late = self.peers.linked_peers().filter(|(id, peer)| !has_passed(id, peer));
             waits.extend(late.map(|(id, _)| {
                 Wait::reason("peer", format!("the last messages of node {}", self.peers.name(id)))
             }));
         } else {
             // Parts of sessions in the outbox show the progress of a long queue.
-            waits.extend(leaving.heir.and_then(|heir| self.outbox_wait(heir)));
+            waits.extend(leaving.heir.and_then(|heir| self.peers.outbox_wait(heir)));
         }
         // The requests of these clients are events, which the next phase does not accept.
-        waits.extend(self.held_waits());
+        waits.extend(self.peers.held_waits());
         waits
     }
 
     fn closing_waits(&self, leaving: &Leaving) -> Vec<Wait> {
         // Two nodes that leave at once would wait for each other.
-        let is_open = |id| !self.offer_of(id).is_some_and(|offer| offer.is_closed);
+        let is_open = |id| !self.cluster_state.offer_of(id).is_some_and(|offer| offer.is_closed);
         let is_awaited = |id| self.awaited_peers().any(|(other, _)| other == id);
-        let behind = self.linked_peers().filter(|(id, _)| !self.has_stored(*id, leaving.marks));
+        let behind =
+            self.peers.linked_peers().filter(|(id, _)| !self.has_stored(*id, leaving.marks));
         let named = behind.map(|(id, _)| {
             let name = self.peers.name(id);
             Wait::reason("peer", format!("node {name} to store retained messages and directory"))
@@ -212,7 +305,7 @@ impl Shard {
         if leaving.leave.force && leaving.phase == DrainPhase::Parting {
             return waits; // the other data was given up in the phase before
         }
-        waits.extend(self.queue_waits(|id| is_awaited(id) && is_open(id)));
+        waits.extend(self.peers.queue_waits(|id| is_awaited(id) && is_open(id), &self.sessions));
         waits.extend(leaving.outside.waits.iter().cloned());
         if !leaving.outside.is_done && leaving.outside.waits.is_empty() {
             waits.push(Wait::reason("shadows", "the last changes of shadows and registry"));
@@ -220,61 +313,20 @@ impl Shard {
         waits
     }
 
-    fn held_waits(&self) -> impl Iterator<Item = Wait> {
-        self.awaited_held().filter_map(|(name, count)| {
-            let text = format!("for clients of the lost store of {name}");
-            Wait::counted("held", count, "message", &text)
-        })
-    }
-
-    /// The outboxes for the selected peers, and the queues of sinks, rules and bridges.
-    fn queue_waits(&self, is_selected: impl Fn(NodeId) -> bool) -> Vec<Wait> {
-        let peers = self.peers.ids().filter(|id| is_selected(*id));
-        let own = self.sessions.iter().filter_map(|(_, slot)| {
-            let id = &slot.client_id;
-            let (kind, receiver) = match id.strip_prefix(FEED_CLIENTS) {
-                Some(feed) => ("feed", feed.replacen('/', " ", 1)),
-                None => ("bridge", format!("bridge {}", id.strip_prefix(BRIDGE_CLIENTS)?)),
-            };
-            Wait::counted(kind, slot.queued.into(), "message", &format!("for {receiver}"))
-        });
-        let held = self.held_waits();
-        let leaves = self.peers.leaf_count() as u64;
-        let leaves = Wait::counted("leaves", leaves, "site", "with this node as the hub");
-        let peers = peers.chain(self.peers.hub());
-        peers.filter_map(|id| self.outbox_wait(id)).chain(leaves).chain(held).chain(own).collect()
-    }
-
-    fn outbox_wait(&self, id: NodeId) -> Option<Wait> {
-        let owed = self.peers.all.get(&id)?.owed() as u64;
-        Wait::counted("outbox", owed, "message", &format!("for node {}", self.peers.name(id)))
-    }
-
-    /// The persistent sessions that no other node has completely.
-    fn sessions_to_move(&self) -> impl Iterator<Item = &SessionSlot> {
-        let of_clients = self.sessions.iter().filter(|(_, slot)| is_of_client(slot));
-        of_clients.filter(|(session, _)| !self.has_arrived(*session)).map(|(_, slot)| slot)
-    }
-
     /// Whether a forced leave need not wait for a session, which only forwards the messages of absent nodes.
     fn may_abandon(&self, session: u32) -> bool {
-        self.is_forced() && self.is_known_at(session, self.linked_peers().map(|(id, _)| id))
-    }
-
-    fn has_arrived(&self, session: u32) -> bool {
-        self.is_known_at(session, std::iter::empty())
-    }
-
-    fn is_forced(&self) -> bool {
-        self.departures.leaving.as_ref().is_some_and(|leaving| leaving.leave.force)
+        self.departures.is_forced()
+            && self.takeover.is_known_at(
+                session,
+                self.peers.linked_peers().map(|(id, _)| id),
+                &self.cluster_state,
+                &self.sessions,
+                &self.config,
+            )
     }
 
     fn awaited_peers(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
-        self.peers.iter().filter(|(_, peer)| peer.is_up() || !self.is_forced())
-    }
-
-    fn linked_peers(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
-        self.peers.iter().filter(|(_, peer)| peer.is_up())
+        self.peers.iter().filter(|(_, peer)| peer.is_up() || !self.departures.is_forced())
     }
 }
 

@@ -9,11 +9,14 @@
 use std::cmp::Reverse;
 
 use outpost_model::NodeId;
+use outpost_model::Now;
 
 use crate::shard::cluster::leave::offers::{Offer, digest_of};
 use crate::shard::cluster::leave::remaining::is_of_client;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    ClusterState, Departures, Events, LogLevel, Peers, Sessions, Shard, ShardConfig,
+};
 
 /// Time that a stopping node hands its sessions over. Shorter: the clients of a large node miss their sessions until it is
 /// back; longer: a service manager may kill the process first.
@@ -45,10 +48,61 @@ pub(super) struct Handover {
     pub(super) due_ms: u64,
 }
 
+impl Departures {
+    /// Whether a stopping node is still handing its sessions over.
+    pub(crate) fn hands_over(&self) -> bool {
+        self.handover.is_some()
+    }
+}
+
+impl Peers {
+    /// The peers that have a direct link, and have not declined.
+    fn possible_heirs(&self, cluster_state: &ClusterState, config: &ShardConfig) -> Vec<NodeId> {
+        let may_take = |node: &NodeId| {
+            self.has_direct_link(*node)
+                && self.state_confirmed_by(*node).is_some()
+                && cluster_state
+                    .answer_of(*node, config)
+                    .is_none_or(|it| it.has_room && it.serves == Some(true))
+        };
+        self.ids().filter(may_take).collect()
+    }
+}
+
+impl Sessions {
+    /// The sessions that stay, so that the others fit [`HANDOVER_BYTES_MAX`]. `None`: too many would have to stay.
+    fn longest_queues(
+        &self,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) -> Option<Vec<u64>> {
+        let mut slots: Vec<_> =
+            self.iter().map(|(_, slot)| slot).filter(|slot| is_of_client(slot)).collect();
+        slots.sort_by_key(|slot| Reverse(slot.queued_bytes));
+        let limit = HANDOVER_BYTES_MAX.min(config.node_queue_bytes_max / 2);
+        let (mut bytes, mut kept) =
+            (slots.iter().map(|slot| slot.queued_bytes).sum::<u64>(), Vec::new());
+        for slot in slots {
+            if bytes <= limit {
+                break;
+            }
+            bytes -= slot.queued_bytes;
+            kept.push(digest_of(&slot.client_id));
+        }
+        if (1..=KEPT_MAX).contains(&kept.len()) {
+            let effect =
+                format!("the {} longest queues stay at this node while it is down", kept.len());
+            events.log_limit("HANDOVER_BYTES_MAX", None, &effect, now);
+        }
+        (kept.len() <= KEPT_MAX).then_some(kept)
+    }
+}
+
 impl Shard {
     /// Whether a stopping node is still handing its sessions over.
     pub fn hands_over(&self) -> bool {
-        self.departures.handover.is_some()
+        self.departures.hands_over()
     }
 
     /// The clients of a stopping node are gone.
@@ -57,15 +111,16 @@ impl Shard {
         if self.config.is_site
             || !self.config.hands_sessions_over
             || self.peers.is_listed_as_leaf(self.config.node)
-            || self.leaves_cluster()
+            || self.departures.leaves_cluster()
             || !can_write
-            || self.possible_heirs().is_empty()
+            || self.peers.possible_heirs(&self.cluster_state, &self.config).is_empty()
         {
             return;
         }
-        let Some(kept) = self.longest_queues() else {
+        let Some(kept) = self.sessions.longest_queues(&mut self.events, &self.config, self.now)
+        else {
             let effect = "the sessions stay at this node while it is down";
-            return self.log_limit("HANDOVER_BYTES_MAX", None, effect);
+            return self.events.log_limit("HANDOVER_BYTES_MAX", None, effect, self.now);
         };
         let (offer, now_ms) = (Offer { kept: Some(kept), ..Offer::default() }, self.now.mono_ms);
         let least = (u64::MAX, now_ms);
@@ -83,14 +138,15 @@ impl Shard {
         if remaining < it.least.0 {
             it.least = (remaining, now_ms);
         }
-        let (paused_ms, mut candidates) = (now_ms - it.least.1, self.possible_heirs());
+        let (paused_ms, mut candidates) =
+            (now_ms - it.least.1, self.peers.possible_heirs(&self.cluster_state, &self.config));
         if remaining == 0 || paused_ms >= HANDOVER_PAUSE_MS_MAX || now_ms >= it.end_ms {
             return self.end_handover(sessions);
         }
         if candidates.is_empty() && it.offer.heir.is_none() {
             return self.end_handover(0);
         }
-        candidates.retain(|node| self.answer_of(*node).is_some());
+        candidates.retain(|node| self.cluster_state.answer_of(*node, &self.config).is_some());
         let present = it.offer.heir.map(NodeId).filter(|heir| candidates.contains(heir));
         // The next node in a circle, so that the sessions of several stopping nodes do not all go to one.
         let next = candidates.iter().find(|node| **node > self.config.node).or(candidates.first());
@@ -103,28 +159,21 @@ impl Shard {
         self.departures.handover = Some(it);
     }
 
-    /// The peers that have a direct link, and have not declined.
-    fn possible_heirs(&self) -> Vec<NodeId> {
-        let may_take = |node: &NodeId| {
-            self.has_direct_link(*node)
-                && self.state_confirmed_by(*node).is_some()
-                && self.answer_of(*node).is_none_or(|it| it.has_room && it.serves == Some(true))
-        };
-        self.peers.ids().filter(may_take).collect()
-    }
-
     /// The sessions that have not left yet, and a number that falls with each step of their moves.
     fn count_to_hand_over(&self, offer: &Offer) -> (u64, u64) {
         let is_linked = |node| self.peers.get(node).is_some_and(Peer::shares_state);
         let (mut sessions, mut remaining) = (0, 0);
         for (session, slot) in self.sessions.iter().filter(|(_, slot)| is_of_client(slot)) {
-            if self.is_leaving(session) {
-                remaining +=
-                    u64::from(self.forwards_for(session, is_linked)) * (1 + u64::from(slot.queued));
+            if self.takeover.is_leaving(session) {
+                remaining += u64::from(self.takeover.forwards_for(session, is_linked))
+                    * (1 + u64::from(slot.queued));
             } else if !offer.kept.iter().flatten().any(|kept| *kept == digest_of(&slot.client_id))
-                && self.session_claim(&slot.client_id).is_some_and(|(owner, _)| {
-                    owner == self.config.node || self.is_handed_over(&slot.client_id)
-                })
+                && self.cluster_state.session_claim(&slot.client_id, &self.config).is_some_and(
+                    |(owner, _)| {
+                        owner == self.config.node
+                            || self.cluster_state.is_handed_over(&slot.client_id)
+                    },
+                )
             {
                 sessions += 1;
                 remaining += 2 + u64::from(slot.queued);
@@ -133,37 +182,14 @@ impl Shard {
         (sessions, remaining)
     }
 
-    /// The sessions that stay, so that the others fit [`HANDOVER_BYTES_MAX`]. `None`: too many would have to stay.
-    fn longest_queues(&mut self) -> Option<Vec<u64>> {
-        let mut slots: Vec<_> =
-            self.sessions.iter().map(|(_, slot)| slot).filter(|slot| is_of_client(slot)).collect();
-        slots.sort_by_key(|slot| Reverse(slot.queued_bytes));
-        let limit = HANDOVER_BYTES_MAX.min(self.config.node_queue_bytes_max / 2);
-        let (mut bytes, mut kept) =
-            (slots.iter().map(|slot| slot.queued_bytes).sum::<u64>(), Vec::new());
-        for slot in slots {
-            if bytes <= limit {
-                break;
-            }
-            bytes -= slot.queued_bytes;
-            kept.push(digest_of(&slot.client_id));
-        }
-        if (1..=KEPT_MAX).contains(&kept.len()) {
-            let effect =
-                format!("the {} longest queues stay at this node while it is down", kept.len());
-            self.log_limit("HANDOVER_BYTES_MAX", None, &effect);
-        }
-        (kept.len() <= KEPT_MAX).then_some(kept)
-    }
-
     fn end_handover(&mut self, staying: u64) {
         self.withdraw_offer();
-        if staying > 0 && !self.possible_heirs().is_empty() {
+        if staying > 0 && !self.peers.possible_heirs(&self.cluster_state, &self.config).is_empty() {
             let text = format!(
                 "{staying} sessions were not handed over in time (HANDOVER_MS_MAX, HANDOVER_PAUSE_MS_MAX); their clients \
                  find them when this node is back"
             );
-            self.log(LogLevel::Warn, text);
+            self.events.log(LogLevel::Warn, text);
         }
     }
 }

@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 
 use outpost_model::NodeId;
+use outpost_model::Now;
 
 use crate::shard::cluster::leave::offers::Offer;
 use crate::shard::cluster::leave::{DrainPhase, Leave, Wait};
 use crate::shard::cluster::peers::backlog::ChangeMarks;
-use crate::shard::{Event, LogLevel, Shard};
+use crate::shard::{
+    ClusterState, Connections, Departures, Event, LogLevel, Peers, Sessions, Shard, ShardConfig,
+    Takeover,
+};
 
 /// Interval of the steps. A step looks at each session, so a large node adds a millisecond for each hundred of them.
 const STEP_MS: u64 = 50;
@@ -107,6 +111,56 @@ impl Leaving {
     }
 }
 
+impl Departures {
+    /// The best node that has a link to this one and room. The present heir keeps its place as long as it has both.
+    fn choose_heir(
+        &self,
+        peers: &Peers,
+        cluster_state: &ClusterState,
+        config: &ShardConfig,
+        now: Now,
+    ) -> Option<NodeId> {
+        let leaving = self.leaving.as_ref()?;
+        let mut candidates = leaving.leave.heirs.clone();
+        if candidates.is_empty() {
+            candidates.extend(peers.ids());
+        }
+        candidates.retain(|node| {
+            peers.has_direct_link(*node) && !cluster_state.is_leaving_cluster(*node)
+        });
+        let has_room = |node: &NodeId| {
+            cluster_state.answer_of(*node, config).is_some_and(|answer| answer.has_room)
+        };
+        let is_early =
+            leaving.phase == DrainPhase::Moving && now.mono_ms < leaving.since_ms + ANSWER_MS;
+        let may_have_room = |node: &NodeId| {
+            has_room(node) || (is_early && cluster_state.answer_of(*node, config).is_none())
+        };
+        let present = leaving.heir.filter(|heir| candidates.contains(heir));
+        let best = || candidates.iter().copied().find(may_have_room).filter(has_room);
+        // A full heir still takes the shadow homes.
+        present.filter(has_room).or_else(best).or(present)
+    }
+
+    fn hold_events_by_turns(
+        &mut self,
+        takeover: &Takeover,
+        sessions: &Sessions,
+        connections: &mut Connections,
+        now: Now,
+    ) {
+        let now_ms = now.mono_ms;
+        let is_unsent = |(session, _)| takeover.leaving_record(session).1 == Some(false);
+        let is_sending = sessions.iter().any(is_unsent);
+        let Some(leaving) = &mut self.leaving else { return };
+        if !is_sending || now_ms >= leaving.hold_changed_ms + HOLD_MS {
+            leaving.holds_events = is_sending && !leaving.holds_events;
+            leaving.hold_changed_ms = now_ms;
+            connections.retry_held_publishes(); // also the events that have waited
+        }
+    }
+}
+
 impl Shard {
     pub(super) fn leave_timeout(&mut self) {
         let (now_ms, pause_ms) = (self.now.mono_ms, STEP_MS + self.sessions.len() as u64 / 100);
@@ -125,7 +179,12 @@ impl Shard {
         if phase == DrainPhase::Parting && self.forgotten_by(self.config.node).is_none() {
             self.enter_phase(phase); // a peer has taken a new link for the return of this node
         }
-        self.hold_events_by_turns();
+        self.departures.hold_events_by_turns(
+            &self.takeover,
+            &self.sessions,
+            &mut self.connections,
+            self.now,
+        );
         self.ask_last_barriers();
         let waits = self.leave_waits();
         let Some(leaving) = &mut self.departures.leaving else { return };
@@ -150,7 +209,7 @@ impl Shard {
         if phase == DrainPhase::Parting {
             self.write_forget_order(self.config.node);
         }
-        let (now_ms, marks) = (self.now.mono_ms, self.change_marks());
+        let (now_ms, marks) = (self.now.mono_ms, self.cluster_state.change_marks(&self.retained));
         let Some(leaving) = &mut self.departures.leaving else { return };
         if std::mem::replace(&mut leaving.phase, phase) != phase {
             (leaving.since_ms, leaving.least) = (now_ms, (u64::MAX, now_ms));
@@ -161,17 +220,19 @@ impl Shard {
         }
         leaving.marks = marks;
         if phase == DrainPhase::Left {
-            self.write_leave();
-            self.log(LogLevel::Info, "this node has left the cluster".to_owned());
+            self.departures.write_leave(&mut self.journal, &self.config);
+            self.events.log(LogLevel::Info, "this node has left the cluster".to_owned());
             for lost in self.remaining().holds {
-                self.log(LogLevel::Warn, format!("lost with the disk of this node: {}", lost.text));
+                self.events
+                    .log(LogLevel::Warn, format!("lost with the disk of this node: {}", lost.text));
             }
         }
     }
 
     fn offer_sessions(&mut self) {
-        let heir = self.choose_heir();
-        let is_closed = self.is_closed_to_peers();
+        let heir =
+            self.departures.choose_heir(&self.peers, &self.cluster_state, &self.config, self.now);
+        let is_closed = self.departures.is_closed_to_peers();
         let Some(leaving) = &mut self.departures.leaving else { return };
         leaving.heir = heir;
         let offer =
@@ -179,40 +240,9 @@ impl Shard {
         self.write_offer(&offer);
     }
 
-    /// The best node that has a link to this one and room. The present heir keeps its place as long as it has both.
-    fn choose_heir(&self) -> Option<NodeId> {
-        let leaving = self.departures.leaving.as_ref()?;
-        let mut candidates = leaving.leave.heirs.clone();
-        if candidates.is_empty() {
-            candidates.extend(self.peers.ids());
-        }
-        candidates.retain(|node| self.has_direct_link(*node) && !self.is_leaving_cluster(*node));
-        let has_room = |node: &NodeId| self.answer_of(*node).is_some_and(|answer| answer.has_room);
-        let is_early =
-            leaving.phase == DrainPhase::Moving && self.now.mono_ms < leaving.since_ms + ANSWER_MS;
-        let may_have_room =
-            |node: &NodeId| has_room(node) || (is_early && self.answer_of(*node).is_none());
-        let present = leaving.heir.filter(|heir| candidates.contains(heir));
-        let best = || candidates.iter().copied().find(may_have_room).filter(has_room);
-        // A full heir still takes the shadow homes.
-        present.filter(has_room).or_else(best).or(present)
-    }
-
-    fn hold_events_by_turns(&mut self) {
-        let now_ms = self.now.mono_ms;
-        let is_unsent = |(session, _)| self.leaving_record(session).1 == Some(false);
-        let is_sending = self.sessions.iter().any(is_unsent);
-        let Some(leaving) = &mut self.departures.leaving else { return };
-        if !is_sending || now_ms >= leaving.hold_changed_ms + HOLD_MS {
-            leaving.holds_events = is_sending && !leaving.holds_events;
-            leaving.hold_changed_ms = now_ms;
-            self.connections.retry_held_publishes(); // also the events that have waited
-        }
-    }
-
     /// After the last session has gone: asks each peer for the events that it had for this node until then.
     fn ask_last_barriers(&mut self) {
-        if self.drain_phase() != DrainPhase::Moving {
+        if self.departures.drain_phase() != DrainPhase::Moving {
             return;
         }
         let has_sessions = !self.session_waits().is_empty();
@@ -222,7 +252,7 @@ impl Shard {
             return;
         }
         for peer in self.peers.ids().collect::<Vec<_>>() {
-            barriers.entry(peer).or_insert_with(|| self.send_barrier(peer));
+            barriers.entry(peer).or_insert_with(|| self.peers.send_barrier(peer, &mut self.events));
         }
         if let Some(leaving) = &mut self.departures.leaving {
             leaving.barriers = barriers;

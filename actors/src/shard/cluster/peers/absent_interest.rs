@@ -11,10 +11,11 @@ use outpost_membership::PeerFrame;
 use outpost_membership::frame::{InterestSync, NodeFilters};
 use outpost_membership::interest::{INTEREST_FRAME_BYTES, PEER_FILTERS_MAX, compare_versions};
 use outpost_membership::swim::MEMBERS_MAX;
+use outpost_model::Now;
 use outpost_model::{NodeId, TopicFilter};
 
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Events, LogLevel, Peers, Shard, ShardConfig, ShardJournal};
 
 /// Filters whose messages are kept for a node, whatever that node has announced.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,34 +41,39 @@ impl Peer {
     }
 }
 
-impl Shard {
+impl Peers {
     /// At start: makes the nodes of `cluster.interest` peers, unless they were forgotten.
-    pub(super) fn add_fixed_peers(&mut self) {
-        for FixedInterest { node, name, .. } in self.config.fixed_interest.clone() {
-            if node == self.config.node || self.peers.hub().is_some() || self.peers.is_leaf(node) {
+    pub(super) fn add_fixed_peers(
+        &mut self,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
+        for FixedInterest { node, name, .. } in config.fixed_interest.clone() {
+            if node == config.node || self.hub().is_some() || self.is_leaf(node) {
                 continue;
             }
-            if !self.peers.contains(node) && self.was_peer(node) {
+            if !self.contains(node) && self.was_peer(node) {
                 let text = format!(
                     "cluster.interest names node {name}, which was forgotten; nothing is kept for that node until it is linked again"
                 );
-                self.log(LogLevel::Warn, text);
+                events.log(LogLevel::Warn, text);
                 continue;
             }
-            if self.peers.all.entry(node).or_default().record.store_id == 0 {
+            if self.all.entry(node).or_default().record.store_id == 0 {
                 let text = format!(
                     "cluster.interest names node {name}, which has not been linked yet; its messages wait here"
                 );
-                self.log(LogLevel::Info, text);
+                events.log(LogLevel::Info, text);
             }
-            self.name_peer(node, &name);
-            self.apply_fixed_interest(node);
+            self.name_peer(node, &name, journal);
+            self.apply_fixed_interest(node, config);
         }
     }
 
-    pub(super) fn apply_fixed_interest(&mut self, id: NodeId) {
-        let fixed = self.config.fixed_interest.iter().find(|fixed| fixed.node == id);
-        if let Some((fixed, peer)) = fixed.zip(self.peers.all.get_mut(&id)) {
+    pub(super) fn apply_fixed_interest(&mut self, id: NodeId, config: &ShardConfig) {
+        let fixed = config.fixed_interest.iter().find(|fixed| fixed.node == id);
+        if let Some((fixed, peer)) = fixed.zip(self.all.get_mut(&id)) {
             peer.interest.set_fixed(&fixed.filters);
         }
     }
@@ -80,41 +86,18 @@ impl Shard {
     }
 
     /// Sends neighbours the version of an absent node's filters. A neighbour with another version answers.
-    pub(crate) fn report_version(&mut self, node: NodeId) {
-        let Some(peer) = self.peers.get(node) else { return };
+    pub(crate) fn report_version(&self, node: NodeId, events: &mut Events) {
+        let Some(peer) = self.get(node) else { return };
         let versions = vec![(node, peer.interest_version)];
         let frame = PeerFrame::InterestSync(InterestSync::Versions { is_all: false, versions });
-        for id in self.peers.ids().filter(|id| self.is_neighbour(*id)).collect::<Vec<_>>() {
-            self.send_to_peer(id, frame.clone());
+        for id in self.ids().filter(|id| self.is_neighbour(*id)).collect::<Vec<_>>() {
+            self.send_to_peer(id, frame.clone(), events);
         }
-    }
-
-    /// A peer reports its versions.
-    pub(super) fn peer_versions(&mut self, id: NodeId, is_all: bool, theirs: Vec<(NodeId, u64)>) {
-        let mut theirs: BTreeMap<NodeId, u64> = theirs.into_iter().collect();
-        if let Some(version) = theirs.remove(&self.config.node) {
-            self.peers.own.raise_version(version);
-        }
-        if !self.is_neighbour(id) {
-            return;
-        }
-        let mut ours = self.versions();
-        ours.remove(&id);
-        let mut comparison = compare_versions(&ours, &theirs, is_all);
-        comparison.to_request.retain(|(node, _)| self.takes_filters_of(*node));
-        if !comparison.to_request.is_empty() {
-            let request = InterestSync::Versions { is_all: false, versions: comparison.to_request };
-            self.send_to_peer(id, PeerFrame::InterestSync(request));
-        }
-        if let Some(peer) = self.peers.all.get_mut(&id).filter(|_| self.config.relays) {
-            peer.exchange.passing.queue(comparison.to_send);
-        }
-        self.pass_filters_on(id);
     }
 
     /// Sends a neighbour about one frame's worth of the filters that it lacks, and more once it has confirmed those.
-    pub(super) fn pass_filters_on(&mut self, id: NodeId) {
-        let is_ready = self.peers.get(id).is_some_and(|peer| {
+    pub(super) fn pass_filters_on(&mut self, id: NodeId, events: &mut Events, now: Now) {
+        let is_ready = self.get(id).is_some_and(|peer| {
             peer.phase.has_sent_hello()
                 && peer.exchange.confirmation.has_confirmed(peer.exchange.passed_number)
         });
@@ -124,15 +107,62 @@ impl Shard {
             && let Some(part) = self.next_filters_part(id)
         {
             bytes += size_of_val(&part) + part.filters.iter().map(String::len).sum::<usize>();
-            self.send_to_peer(id, PeerFrame::InterestSync(InterestSync::Filters(part)));
+            self.send_to_peer(id, PeerFrame::InterestSync(InterestSync::Filters(part)), events);
         }
         if bytes > 0
-            && let Some(interest) = &mut self.peers.interest
-            && let Some(peer) = self.peers.all.get_mut(&id)
+            && let Some(interest) = &mut self.interest
+            && let Some(peer) = self.all.get_mut(&id)
         {
             peer.exchange.passed_number = interest.next_number();
-            self.send_check(id);
+            self.send_check(id, events, now);
         }
+    }
+
+    /// Whether a peer has a link, not a circuit.
+    fn is_neighbour(&self, id: NodeId) -> bool {
+        self.get(id).is_some_and(|peer| peer.is_up() && !peer.exchange.is_relayed)
+    }
+
+    fn versions(&self) -> BTreeMap<NodeId, u64> {
+        let all = self.iter().map(|(id, peer)| (id, peer.interest_version));
+        all.filter(|(_, version)| *version > 0).collect()
+    }
+
+    fn next_filters_part(&mut self, id: NodeId) -> Option<NodeFilters> {
+        while let Some(node) = self.all.get_mut(&id)?.exchange.passing.poll_due() {
+            let Some(peer) = self.get(node) else { continue };
+            let (version, filters) = (peer.interest_version, peer.interest.durable_filters());
+            let name = self.names.get(&node).cloned();
+            let store_id = peer.record.store_id;
+            let list = NodeFilters { node, name, store_id, version, filters, is_last: true };
+            self.all.get_mut(&id)?.exchange.passing.begin(list);
+        }
+        self.all.get_mut(&id)?.exchange.passing.poll_part()
+    }
+}
+
+impl Shard {
+    /// A peer reports its versions.
+    pub(super) fn peer_versions(&mut self, id: NodeId, is_all: bool, theirs: Vec<(NodeId, u64)>) {
+        let mut theirs: BTreeMap<NodeId, u64> = theirs.into_iter().collect();
+        if let Some(version) = theirs.remove(&self.config.node) {
+            self.peers.own.raise_version(version);
+        }
+        if !self.peers.is_neighbour(id) {
+            return;
+        }
+        let mut ours = self.peers.versions();
+        ours.remove(&id);
+        let mut comparison = compare_versions(&ours, &theirs, is_all);
+        comparison.to_request.retain(|(node, _)| self.takes_filters_of(*node));
+        if !comparison.to_request.is_empty() {
+            let request = InterestSync::Versions { is_all: false, versions: comparison.to_request };
+            self.peers.send_to_peer(id, PeerFrame::InterestSync(request), &mut self.events);
+        }
+        if let Some(peer) = self.peers.all.get_mut(&id).filter(|_| self.config.relays) {
+            peer.exchange.passing.queue(comparison.to_send);
+        }
+        self.peers.pass_filters_on(id, &mut self.events, self.now);
     }
 
     /// A neighbour sends filters of a third node.
@@ -155,22 +185,18 @@ impl Shard {
         }
         let changes = self.peers.get(node).map(|peer| peer.changes_to(store_id, filters));
         for frame in changes.into_iter().flatten() {
-            self.apply_interest(node, &frame)?;
+            self.peers.apply_interest(
+                node,
+                &frame,
+                &mut self.router,
+                &mut self.connections,
+                &mut self.journal,
+            )?;
         }
-        self.store_version(node, version);
+        self.peers.store_version(node, version, &mut self.journal);
         self.peers.own.lists_learned += 1;
-        self.report_version(node);
+        self.peers.report_version(node, &mut self.events);
         Ok(())
-    }
-
-    /// Whether a peer has a link, not a circuit.
-    fn is_neighbour(&self, id: NodeId) -> bool {
-        self.peers.get(id).is_some_and(|peer| peer.is_up() && !peer.exchange.is_relayed)
-    }
-
-    fn versions(&self) -> BTreeMap<NodeId, u64> {
-        let all = self.peers.iter().map(|(id, peer)| (id, peer.interest_version));
-        all.filter(|(_, version)| *version > 0).collect()
     }
 
     /// A linked node sends its filters itself, and a forgotten node gets no messages. Neither does an earlier name of this node:
@@ -182,35 +208,28 @@ impl Shard {
         let is_earlier_name =
             |frame: &PeerFrame| matches!(frame, PeerFrame::PreviousStore(one) if one.node == node);
         node != self.config.node
-            && !self.was_peer(node)
+            && !self.peers.was_peer(node)
             && !self.peers.is_leaf(node)
             && self.forgotten_by(node).is_none()
-            && !self.earlier_frames(node).iter().any(is_earlier_name)
+            && !self.peers.earlier_frames(node).iter().any(is_earlier_name)
     }
 
     /// False when there is no room for another peer.
     fn add_absent_peer(&mut self, node: NodeId) -> bool {
         if self.peers.all.members.len() >= MEMBERS_MAX {
-            self.log_limit("MEMBERS_MAX", None, "nothing is kept for further absent nodes");
+            self.events.log_limit(
+                "MEMBERS_MAX",
+                None,
+                "nothing is kept for further absent nodes",
+                self.now,
+            );
             return false;
         }
         self.peers.all.entry(node).or_default();
-        self.write_peer(node);
-        self.assign_packet_ids();
-        self.wait_for_peer(node);
+        self.peers.write_peer(node, &mut self.journal);
+        self.peers.assign_packet_ids(&mut self.takeover, &self.config);
+        self.takeover.wait_for_peer(node);
         self.answer_owners(); // its claims may have come before its filters
         true
-    }
-
-    fn next_filters_part(&mut self, id: NodeId) -> Option<NodeFilters> {
-        while let Some(node) = self.peers.all.get_mut(&id)?.exchange.passing.poll_due() {
-            let Some(peer) = self.peers.get(node) else { continue };
-            let (version, filters) = (peer.interest_version, peer.interest.durable_filters());
-            let name = self.peers.names.get(&node).cloned();
-            let store_id = peer.record.store_id;
-            let list = NodeFilters { node, name, store_id, version, filters, is_last: true };
-            self.peers.all.get_mut(&id)?.exchange.passing.begin(list);
-        }
-        self.peers.all.get_mut(&id)?.exchange.passing.poll_part()
     }
 }

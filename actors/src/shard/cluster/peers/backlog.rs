@@ -4,9 +4,9 @@ use outpost_model::NodeId;
 use outpost_store::Space;
 
 use crate::record;
-use crate::shard::Shard;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{Clocks, ClusterState, Peers, Retained, Shard, ShardConfig, ShardJournal};
 
 /// The messages that a peer has not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,20 +25,69 @@ pub(crate) struct ChangeMarks {
     state: u64,
 }
 
-impl Shard {
+impl Peers {
     /// The outbox of each member, or of a leaf's hub, linked or not. Reads at most one row for each.
-    pub fn backlogs(&self) -> Vec<PeerBacklog> {
+    pub(crate) fn backlogs(
+        &self,
+        clocks: &Clocks,
+        journal: &ShardJournal,
+        config: &ShardConfig,
+    ) -> Vec<PeerBacklog> {
         let backlog = |(id, peer): (NodeId, &Peer)| PeerBacklog {
             peer: id,
             messages: peer.quota.messages(),
             bytes: peer.quota.bytes(),
-            oldest_wall_ms: peer.outbox.front().and_then(|owed| self.accepted_wall_ms(owed)),
+            oldest_wall_ms: peer
+                .outbox
+                .front()
+                .and_then(|owed| self.accepted_wall_ms(owed, clocks, journal, config)),
         };
-        self.peers.with_our_interest().map(backlog).collect()
+        self.with_our_interest().map(backlog).collect()
     }
 
-    pub(crate) fn change_marks(&self) -> ChangeMarks {
-        ChangeMarks { retained: self.retained.last_seq(), state: self.cluster_state.last_seq() }
+    /// Whether a peer has stored the cluster state up to this change, or gets none now.
+    pub(crate) fn has_stored_state(
+        &self,
+        id: NodeId,
+        mark: u64,
+        cluster_state: &ClusterState,
+    ) -> bool {
+        let lacking = self.state_confirmed_by(id).and_then(|seq| cluster_state.seq_after(seq));
+        lacking.is_none_or(|seq| seq > mark)
+    }
+
+    /// Whether a peer is reached without a relay.
+    pub(crate) fn has_direct_link(&self, id: NodeId) -> bool {
+        self.get(id).is_some_and(|peer| peer.is_up() && peer.relayed_until_ms == 0)
+    }
+
+    fn accepted_wall_ms(
+        &self,
+        owed: &Owed,
+        clocks: &Clocks,
+        journal: &ShardJournal,
+        config: &ShardConfig,
+    ) -> Option<u64> {
+        if let Some(message) = &owed.message {
+            return Some(clocks.to_wall(message.accepted_wall_ms));
+        }
+        let key = self.own_message(owed.seq, config).to_bytes();
+        let body = journal.store().get(Space::Messages, &key).ok()??;
+        let stamp_ms = record::decode_message(&body).ok()?.accepted_wall_ms;
+        Some(clocks.to_wall(clocks.correct_age(stamp_ms)))
+    }
+}
+
+impl ClusterState {
+    pub(crate) fn change_marks(&self, retained: &Retained) -> ChangeMarks {
+        ChangeMarks { retained: retained.last_seq(), state: self.last_seq() }
+    }
+}
+
+impl Shard {
+    /// The outbox of each member, or of a leaf's hub, linked or not. Reads at most one row for each.
+    pub fn backlogs(&self) -> Vec<PeerBacklog> {
+        self.peers.backlogs(&self.clocks, &self.journal, &self.config)
     }
 
     /// Whether a peer has stored the changes of this node up to the marks.
@@ -48,26 +97,5 @@ impl Shard {
         let retained = self.retained.seq_after(peer.retained.progress.confirmed());
         let state = self.cluster_state.seq_after(peer.state.progress.confirmed());
         retained.is_none_or(|seq| seq > marks.retained) && state.is_none_or(|seq| seq > marks.state)
-    }
-
-    /// Whether a peer has stored the cluster state up to this change, or gets none now.
-    pub(crate) fn has_stored_state(&self, id: NodeId, mark: u64) -> bool {
-        let lacking = self.state_confirmed_by(id).and_then(|seq| self.cluster_state.seq_after(seq));
-        lacking.is_none_or(|seq| seq > mark)
-    }
-
-    /// Whether a peer is reached without a relay.
-    pub(crate) fn has_direct_link(&self, id: NodeId) -> bool {
-        self.peers.get(id).is_some_and(|peer| peer.is_up() && peer.relayed_until_ms == 0)
-    }
-
-    fn accepted_wall_ms(&self, owed: &Owed) -> Option<u64> {
-        if let Some(message) = &owed.message {
-            return Some(self.clocks.to_wall(message.accepted_wall_ms));
-        }
-        let key = self.own_message(owed.seq).to_bytes();
-        let body = self.journal.store().get(Space::Messages, &key).ok()??;
-        let stamp_ms = record::decode_message(&body).ok()?.accepted_wall_ms;
-        Some(self.clocks.to_wall(self.clocks.correct_age(stamp_ms)))
     }
 }

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 
-use crate::shard::Shard;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::{Events, MessageIds, Peers, Shard, ShardJournal};
 
 /// Barriers of one peer that wait for the peer's outbox. Fewer: under load a barrier replaces the one before it, and both wait
 /// longer; more: a peer that keeps asking takes more memory.
@@ -47,41 +47,47 @@ impl Barriers {
     }
 }
 
-impl Shard {
+impl Peers {
     /// Sends a barrier to a peer, now or when the link is up. Returns its number.
-    pub(crate) fn send_barrier(&mut self, id: NodeId) -> u64 {
+    pub(crate) fn send_barrier(&mut self, id: NodeId, events: &mut Events) -> u64 {
         let number = self.next_barrier(id);
-        self.send_to_peer(id, PeerFrame::Barrier { number });
+        self.send_to_peer(id, PeerFrame::Barrier { number }, events);
         number
     }
 
     /// Returns the number of a barrier that the caller sends.
     pub(crate) fn next_barrier(&mut self, id: NodeId) -> u64 {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return 0 };
+        let Some(peer) = self.all.get_mut(&id) else { return 0 };
         peer.barriers.asked += 1;
         peer.barriers.asked
     }
 
     /// Repeats the last barrier if an earlier link ended before the answer. Called after all interest was sent.
-    pub(crate) fn repeat_barrier(&mut self, id: NodeId) {
-        let Some(peer) = self.peers.all.get(&id) else { return };
+    pub(crate) fn repeat_barrier(&self, id: NodeId, events: &mut Events) {
+        let Some(peer) = self.all.get(&id) else { return };
         let number = peer.barriers.asked;
         if !peer.barriers.has_passed(number) {
-            self.send_to_peer(id, PeerFrame::Barrier { number });
+            self.send_to_peer(id, PeerFrame::Barrier { number }, events);
         }
     }
 
-    pub(crate) fn peer_barrier(&mut self, id: NodeId, number: u64) {
-        let upto = self.message_ids.last();
-        if let Some(peer) = self.peers.all.get_mut(&id) {
+    pub(crate) fn peer_barrier(
+        &mut self,
+        id: NodeId,
+        number: u64,
+        message_ids: &MessageIds,
+        journal: &mut ShardJournal,
+    ) {
+        let upto = message_ids.last();
+        if let Some(peer) = self.all.get_mut(&id) {
             peer.barriers.push(number, upto);
         }
-        self.pass_barriers(id);
+        self.pass_barriers(id, journal);
     }
 
     /// Answers the barriers of a peer that has everything which waited for it then.
-    pub(crate) fn pass_barriers(&mut self, id: NodeId) {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+    pub(crate) fn pass_barriers(&mut self, id: NodeId, journal: &mut ShardJournal) {
+        let Some(peer) = self.all.get_mut(&id) else { return };
         let oldest = peer.outbox.front().map_or(u64::MAX, |owed| owed.seq);
         let mut passed = None;
         while let Some((number, _)) = peer.barriers.theirs.pop_front_if(|(_, upto)| *upto < oldest)
@@ -91,10 +97,12 @@ impl Shard {
         }
         if let Some(number) = passed {
             // Held, so that the peer's interest is on disk before the answer leaves.
-            self.journal.hold(AfterSync::Peer(id, PeerFrame::BarrierPassed { number }));
+            journal.hold(AfterSync::Peer(id, PeerFrame::BarrierPassed { number }));
         }
     }
+}
 
+impl Shard {
     /// A peer answers a barrier.
     pub(crate) fn barrier_passed(&mut self, id: NodeId, number: u64) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };

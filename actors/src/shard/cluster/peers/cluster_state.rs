@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_membership::{PeerFrame, StateEntry};
+use outpost_model::Now;
 use outpost_model::lww::was_removed;
 use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, NodeId};
 use outpost_store::{ReadError, Space};
@@ -16,7 +17,9 @@ use crate::shard::cluster::peers::peer_clocks::stamps_of;
 use crate::shard::cluster::presence::directory::CONNECTION;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::replication::COLLECTED_AT_ONCE;
-use crate::shard::{Event, LogLevel, Shard};
+use crate::shard::{
+    Clocks, Event, Events, LogLevel, Peers, Retained, Shard, ShardConfig, ShardJournal,
+};
 
 /// Longest key and longest value, bytes. Shorter: sessions with long client ids or user names do not follow their clients;
 /// longer: a peer can make every node keep this much for each entry.
@@ -135,10 +138,14 @@ fn row_key(key: &str) -> Vec<u8> {
     [PREFIX, key.as_bytes()].concat()
 }
 
-impl Shard {
+impl ClusterState {
     /// At start, before anything is written. Returns the newest stamp.
-    pub(crate) fn recover_state(&mut self) -> Result<Hlc, ReadError> {
-        let store = self.journal.shared_store();
+    pub(crate) fn recover_state(
+        &mut self,
+        journal: &ShardJournal,
+        events: &mut Events,
+    ) -> Result<Hlc, ReadError> {
+        let store = journal.shared_store();
         let mut newest = Hlc::default();
         store.visit(Space::Meta, PREFIX, &mut |key, row| {
             let key = key.strip_prefix(PREFIX).and_then(|key| std::str::from_utf8(key).ok());
@@ -146,27 +153,223 @@ impl Shard {
             let (Some(key), Ok(record)) = (key, record) else {
                 let text =
                     "a record of the cluster state cannot be read; it is left out".to_owned();
-                return self.log(LogLevel::Warn, text);
+                return events.log(LogLevel::Warn, text);
             };
             let stamp = LwwStamp { hlc: Hlc(record.stamp), node: NodeId(record.node) };
             let value = record.value.map(|value| Vec::from(value).into());
             newest = newest.max(stamp.hlc);
-            self.cluster_state.map.restore(key.into(), LwwEntry { stamp, value }, record.feed_seq);
+            self.map.restore(key.into(), LwwEntry { stamp, value }, record.feed_seq);
         })?;
-        let connections = self.cluster_state.entries(CONNECTION);
-        self.cluster_state.connections = connections.filter(|(_, it)| it.value.is_some()).count();
+        let connections = self.entries(CONNECTION);
+        self.connections = connections.filter(|(_, it)| it.value.is_some()).count();
         if let Some(row) = store.get(Space::Meta, FLOOR_KEY)? {
             match record::decode::<RetainedFloor>("state floor", &row) {
                 Ok(floor) => {
-                    self.cluster_state.map.raise_seq(floor.feed_seq);
+                    self.map.raise_seq(floor.feed_seq);
                     newest = newest.max(Hlc(floor.stamp));
                 }
-                Err(error) => self.log(LogLevel::Warn, error.to_string()),
+                Err(error) => events.log(LogLevel::Warn, error.to_string()),
             }
         }
         Ok(newest)
     }
 
+    fn has_state_room(&self, key: &str, value: Option<&Bytes>, config: &ShardConfig) -> bool {
+        let fits = key.len() <= STATE_BYTES_MAX && value.is_none_or(|v| v.len() <= STATE_BYTES_MAX);
+        let is_there = self.map.get(key).is_some();
+        let used = if key.starts_with(CONNECTION) { self.connections } else { self.len() };
+        fits && (is_there || used < config.directory_max)
+    }
+
+    /// Applies an entry if it is newer, writes it, and sends it to the peers once it is durable.
+    fn merge_state(
+        &mut self,
+        key: &Arc<str>,
+        entry: &LwwEntry<Bytes>,
+        peers: &Peers,
+        journal: &mut ShardJournal,
+    ) -> bool {
+        let Some(joined) = self.map.join(Arc::clone(key), entry.clone()) else {
+            return false;
+        };
+        if key.starts_with(CONNECTION) {
+            self.connections += usize::from(entry.value.is_some());
+            self.connections -= usize::from(joined.replaced.is_some());
+        }
+        peers.write_entry(key, entry, joined.seq, journal);
+        true
+    }
+
+    /// Gives an entry another stamp and sends it to the peers like a new one.
+    pub(crate) fn restamp_state(
+        &mut self,
+        key: &Arc<str>,
+        hlc: Hlc,
+        peers: &Peers,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(entry) = self.map.entry(&**key).cloned() else { return };
+        let entry = LwwEntry { stamp: LwwStamp { hlc, ..entry.stamp }, ..entry };
+        let seq = self.map.last_seq() + 1;
+        self.map.restore(Arc::clone(key), entry.clone(), seq);
+        peers.write_entry(key, &entry, seq, journal);
+    }
+
+    /// Sends a removal to the peers again. A peer that has dropped the removal may write the key with an older stamp, such
+    /// as [`OLDEST_STAMP`] or that of a CONNECT. Only the nodes without the removal would keep that entry.
+    fn repeat_removal(&mut self, key: &Arc<str>, peers: &Peers, journal: &mut ShardJournal) {
+        let removal = self.map.entry(&**key).filter(|entry| entry.value.is_none());
+        if let Some(hlc) = removal.map(|entry| entry.stamp.hlc) {
+            self.restamp_state(key, hlc, peers, journal);
+        }
+    }
+
+    fn collect_state(
+        &mut self,
+        peers: &mut Peers,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let confirmed = peers.all.values().map(|peer| peer.state.progress.confirmed());
+        let confirmed = confirmed.min().unwrap_or(u64::MAX);
+        let max = config.directory_max;
+        let gone = self.map.collect_some(confirmed, COLLECTED_AT_ONCE, max);
+        if gone.keys.is_empty() {
+            return;
+        }
+        if gone.too_early > 0 {
+            peers.note_forgotten(gone.last_seq, |peer| &mut peer.state, journal);
+        }
+        for key in gone.keys {
+            journal.delete(Space::Meta, row_key(&key));
+        }
+        self.write_state_floor(clocks, journal);
+    }
+
+    /// Sequence numbers and stamps of dropped entries are not used again.
+    fn write_state_floor(&self, clocks: &Clocks, journal: &mut ShardJournal) {
+        let (feed_seq, stamp) = (self.map.last_seq(), clocks.last_stamp().0);
+        let floor = record::encode(&RetainedFloor { feed_seq, stamp, own: None });
+        journal.put(Space::Meta, FLOOR_KEY.to_vec(), floor);
+    }
+
+    /// Drops the entries of other nodes without leaving removals. This node has become a leaf.
+    pub(super) fn drop_foreign_state(
+        &mut self,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        for (_, key) in self.stamps() {
+            if self.map.entry(&*key).is_some_and(|entry| entry.stamp.node != config.node) {
+                let had_value = self.map.discard(&key).is_some_and(|entry| entry.value.is_some());
+                self.connections -= usize::from(had_value && key.starts_with(CONNECTION));
+                journal.delete(Space::Meta, row_key(&key));
+            }
+        }
+        self.write_state_floor(clocks, journal);
+    }
+
+    pub(crate) fn state_durable(
+        &mut self,
+        id: NodeId,
+        feed_seq: u64,
+        peers: &mut Peers,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        if let Some(peer) = peers.all.get_mut(&id) {
+            peer.state.mark_durable(feed_seq);
+            self.pump_state(id, peers, events, config, now);
+        }
+    }
+
+    /// Sends changes that the peer lacks, as far as they are durable and the window has room.
+    pub(crate) fn pump_state(
+        &mut self,
+        id: NodeId,
+        peers: &mut Peers,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        let peer = peers.all.get_mut(&id);
+        let Some(peer) = peer.filter(|peer| peer.shares_state() && !peer.has_clock_skew) else {
+            return;
+        };
+        let ends = (config.node, id);
+        while let Some((feed_seq, key, entry)) = peer.state.next(ends, &self.map) {
+            let (stamp, node, value) = (entry.stamp.hlc, entry.stamp.node, entry.value.clone());
+            let entry = StateEntry { key: key.to_string(), stamp, node, value };
+            let frame = PeerFrame::State { feed_seq, entry };
+            peer.state.sent(feed_seq, frame.cost_bytes(), now.mono_ms);
+            events.push_back(Event::Peer(id, frame));
+        }
+        let backlog = self.backlogs.get(&id);
+        if backlog.is_some_and(|last_seq| peer.state.is_drained_upto(*last_seq)) {
+            self.backlogs.remove(&id);
+            events.push_back(Event::Peer(id, PeerFrame::StateComplete));
+        }
+        let due_ms = peer.state.due_ms();
+        peers.note_feed_due(due_ms);
+    }
+
+    /// Whether the linked peers have stored all messages and changes that this node has for them.
+    pub(crate) fn have_peers_all(&self, peers: &Peers, retained: &Retained) -> bool {
+        let hub = peers.hub().and_then(|id| peers.all.get(&id));
+        if hub.is_some_and(|hub| hub.is_up() && hub.owed() > 0) {
+            return false;
+        }
+        let mut linked = peers.iter().filter(|(_, peer)| peer.takes_retained());
+        linked.all(|(_, peer)| {
+            peer.owed() == 0
+                && peer.retained.is_confirmed(retained.last_seq())
+                && (!peer.supports_state || peer.state.is_confirmed(self.last_seq()))
+        })
+    }
+
+    /// Epochs of the access rules in use at each node, as far as known here. Nodes with equal epochs use the same rules.
+    pub(crate) fn rules_epochs(&self) -> Vec<(NodeId, u64)> {
+        self.entries(CONFIG)
+            .filter_map(|(key, entry)| {
+                let node = NodeId(key.strip_prefix(CONFIG)?.parse().ok()?);
+                let epoch = entry.value.as_ref()?.as_ref().try_into().ok()?;
+                Some((node, u64::from_be_bytes(epoch)))
+            })
+            .collect()
+    }
+}
+
+impl Peers {
+    fn write_entry(
+        &self,
+        key: &str,
+        entry: &LwwEntry<Bytes>,
+        feed_seq: u64,
+        journal: &mut ShardJournal,
+    ) {
+        let record = StateRecord {
+            stamp: entry.stamp.hlc.0,
+            node: entry.stamp.node.0,
+            feed_seq,
+            value: entry.value.as_ref().map(|value| value.to_vec().into()),
+        };
+        journal.put(Space::Meta, row_key(key), record::encode(&record));
+        for peer in self.all.keys() {
+            journal.hold(AfterSync::State { peer: *peer, feed_seq });
+        }
+    }
+
+    /// The last change of this node that a peer has stored. `None`: the peer takes no cluster state now.
+    pub(crate) fn state_confirmed_by(&self, id: NodeId) -> Option<u64> {
+        let peer = self.get(id).filter(|peer| peer.shares_state() && !peer.has_clock_skew)?;
+        Some(peer.state.progress.confirmed())
+    }
+}
+
+impl Shard {
     /// Writes an entry of this node. False when there is no room.
     pub(crate) fn write_state(&mut self, key: &str, value: Option<Bytes>) -> bool {
         let hlc = self.new_stamp();
@@ -175,7 +378,8 @@ impl Shard {
 
     /// Like [`Shard::write_state`], with a given stamp.
     pub(crate) fn write_state_at(&mut self, hlc: Hlc, key: &str, value: Option<Bytes>) -> bool {
-        if value.is_some() && !self.has_state_room(key, value.as_ref()) {
+        if value.is_some() && !self.cluster_state.has_state_room(key, value.as_ref(), &self.config)
+        {
             self.cluster_state.refused += 1;
             if self.config.directory_max > 0 {
                 let effect = if key.starts_with(CONNECTION) {
@@ -183,64 +387,17 @@ impl Shard {
                 } else {
                     "new sessions do not follow their clients"
                 };
-                self.log_limit("limits.directory_max", None, effect);
+                self.events.log_limit("limits.directory_max", None, effect, self.now);
             }
             return false;
         }
         let stamp = LwwStamp { hlc, node: self.config.node };
-        self.merge_state(&key.into(), &LwwEntry { stamp, value })
-    }
-
-    fn has_state_room(&self, key: &str, value: Option<&Bytes>) -> bool {
-        let fits = key.len() <= STATE_BYTES_MAX && value.is_none_or(|v| v.len() <= STATE_BYTES_MAX);
-        let is_there = self.cluster_state.map.get(key).is_some();
-        let state = &self.cluster_state;
-        let used = if key.starts_with(CONNECTION) { state.connections } else { state.len() };
-        fits && (is_there || used < self.config.directory_max)
-    }
-
-    /// Applies an entry if it is newer, writes it, and sends it to the peers once it is durable.
-    fn merge_state(&mut self, key: &Arc<str>, entry: &LwwEntry<Bytes>) -> bool {
-        let Some(joined) = self.cluster_state.map.join(Arc::clone(key), entry.clone()) else {
-            return false;
-        };
-        if key.starts_with(CONNECTION) {
-            self.cluster_state.connections += usize::from(entry.value.is_some());
-            self.cluster_state.connections -= usize::from(joined.replaced.is_some());
-        }
-        self.write_entry(key, entry, joined.seq);
-        true
-    }
-
-    /// Gives an entry another stamp and sends it to the peers like a new one.
-    pub(crate) fn restamp_state(&mut self, key: &Arc<str>, hlc: Hlc) {
-        let Some(entry) = self.cluster_state.map.entry(&**key).cloned() else { return };
-        let entry = LwwEntry { stamp: LwwStamp { hlc, ..entry.stamp }, ..entry };
-        let seq = self.cluster_state.map.last_seq() + 1;
-        self.cluster_state.map.restore(Arc::clone(key), entry.clone(), seq);
-        self.write_entry(key, &entry, seq);
-    }
-
-    /// Sends a removal to the peers again. A peer that has dropped the removal may write the key with an older stamp, such
-    /// as [`OLDEST_STAMP`] or that of a CONNECT. Only the nodes without the removal would keep that entry.
-    fn repeat_removal(&mut self, key: &Arc<str>) {
-        let removal = self.cluster_state.map.entry(&**key).filter(|entry| entry.value.is_none());
-        if let Some(hlc) = removal.map(|entry| entry.stamp.hlc) {
-            self.restamp_state(key, hlc);
-        }
-    }
-
-    fn write_entry(&mut self, key: &str, entry: &LwwEntry<Bytes>, feed_seq: u64) {
-        let record = StateRecord {
-            stamp: entry.stamp.hlc.0,
-            node: entry.stamp.node.0,
-            feed_seq,
-            value: entry.value.as_ref().map(|value| value.to_vec().into()),
-        };
-        self.journal.put(Space::Meta, row_key(key), record::encode(&record));
-        for peer in self.peers.all.keys() {
-            self.journal.hold(AfterSync::State { peer: *peer, feed_seq });
-        }
+        self.cluster_state.merge_state(
+            &key.into(),
+            &LwwEntry { stamp, value },
+            &self.peers,
+            &mut self.journal,
+        )
     }
 
     /// A peer sends a change.
@@ -250,7 +407,7 @@ impl Shard {
         feed_seq: u64,
         entry: StateEntry,
     ) -> Result<(), String> {
-        if self.has_clock_skew(id) {
+        if self.peers.has_clock_skew(id) {
             return Ok(());
         }
         let StateEntry { key, stamp, node, value } = entry;
@@ -262,9 +419,13 @@ impl Shard {
         self.observe_stamp(stamp)?;
         let entry = LwwEntry { stamp: LwwStamp { hlc: stamp, node }, value };
         let key: Arc<str> = key.into();
-        if self.was_removed_by_mistake(&entry, self.cluster_state.map.entry(&*key)) {
+        if self.peers.was_removed_by_mistake(
+            &entry,
+            self.cluster_state.map.entry(&*key),
+            &self.config,
+        ) {
             let hlc = self.new_stamp();
-            self.restamp_state(&key, hlc);
+            self.cluster_state.restamp_state(&key, hlc, &self.peers, &mut self.journal);
         }
         // The stamp of a handover is older than other writes of its node.
         let is_handover = self.defend_connection(&key, &entry);
@@ -274,11 +435,17 @@ impl Shard {
         });
         let before = self.cluster_state.map.entry(&*key).map(|entry| entry.stamp.node);
         let mut is_new = false;
-        let lacks_room = entry.value.is_some() && !self.has_state_room(&key, entry.value.as_ref());
+        let lacks_room = entry.value.is_some()
+            && !self.cluster_state.has_state_room(&key, entry.value.as_ref(), &self.config);
         if lacks_room && key.starts_with(CONNECTION) {
             // Not asked for again: the changes behind it would stay unconfirmed, and CONNACKs wait for that.
             self.cluster_state.refused += 1;
-            self.log_limit("limits.directory_max", None, "connections of other nodes are left out");
+            self.events.log_limit(
+                "limits.directory_max",
+                None,
+                "connections of other nodes are left out",
+                self.now,
+            );
         } else if !is_late {
             if lacks_room {
                 self.cluster_state.refused += 1;
@@ -287,19 +454,19 @@ impl Shard {
                         "no room for what peer {} tells of sessions; it is left out (limits.directory_max)",
                         self.peers.name(id)
                     );
-                    self.log(LogLevel::Warn, text);
+                    self.events.log(LogLevel::Warn, text);
                 }
                 return Ok(());
             }
-            is_new = self.merge_state(&key, &entry);
+            is_new = self.cluster_state.merge_state(&key, &entry, &self.peers, &mut self.journal);
             if !is_new && (stamp == OLDEST_STAMP || node == id) && entry.value.is_some() {
-                self.repeat_removal(&key);
+                self.cluster_state.repeat_removal(&key, &self.peers, &mut self.journal);
             }
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         if peer.state.record_seen(id, feed_seq, &entry) {
             self.cluster_state.unconfirmed.insert(id);
-            self.write_peer(id);
+            self.peers.write_peer(id, &mut self.journal);
         }
         if is_new {
             self.state_changed(&key, before);
@@ -310,15 +477,21 @@ impl Shard {
     /// A peer takes part in the cluster state, and has this node's changes up to `feed_seq`.
     pub(crate) fn peer_state_hello(&mut self, id: NodeId, feed_seq: u64) {
         if self.peers.all.get(&id).is_some_and(|peer| peer.has_our_store_id)
-            && !self.issued_state(feed_seq)
+            && !self.peers.issued_state(feed_seq, &self.cluster_state)
         {
             return self.renew_store(Some((id, 0)));
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.supports_state = true;
         peer.state.progress.handle_hello(peer.has_our_store_id.then_some(feed_seq));
-        self.pump_state(id);
-        self.review_all();
+        self.cluster_state.pump_state(
+            id,
+            &mut self.peers,
+            &mut self.events,
+            &self.config,
+            self.now,
+        );
+        self.takeover.review_all(&self.sessions);
         self.takeover.recheck();
     }
 
@@ -337,45 +510,13 @@ impl Shard {
             self.journal.hold(AfterSync::Peer(id, frame));
         }
         if self.cluster_state.map.tombstones() > 0 {
-            self.collect_state();
+            self.cluster_state.collect_state(
+                &mut self.peers,
+                &self.clocks,
+                &mut self.journal,
+                &self.config,
+            );
         }
-    }
-
-    fn collect_state(&mut self) {
-        let confirmed = self.peers.all.values().map(|peer| peer.state.progress.confirmed());
-        let confirmed = confirmed.min().unwrap_or(u64::MAX);
-        let max = self.config.directory_max;
-        let gone = self.cluster_state.map.collect_some(confirmed, COLLECTED_AT_ONCE, max);
-        if gone.keys.is_empty() {
-            return;
-        }
-        if gone.too_early > 0 {
-            self.note_forgotten(gone.last_seq, |peer| &mut peer.state);
-        }
-        for key in gone.keys {
-            self.journal.delete(Space::Meta, row_key(&key));
-        }
-        self.write_state_floor();
-    }
-
-    /// Sequence numbers and stamps of dropped entries are not used again.
-    fn write_state_floor(&mut self) {
-        let (feed_seq, stamp) = (self.cluster_state.map.last_seq(), self.clocks.last_stamp().0);
-        let floor = record::encode(&RetainedFloor { feed_seq, stamp, own: None });
-        self.journal.put(Space::Meta, FLOOR_KEY.to_vec(), floor);
-    }
-
-    /// Drops the entries of other nodes without leaving removals. This node has become a leaf.
-    pub(super) fn drop_foreign_state(&mut self) {
-        for (_, key) in self.cluster_state.stamps() {
-            let state = &mut self.cluster_state;
-            if state.map.entry(&*key).is_some_and(|entry| entry.stamp.node != self.config.node) {
-                let had_value = state.map.discard(&key).is_some_and(|entry| entry.value.is_some());
-                state.connections -= usize::from(had_value && key.starts_with(CONNECTION));
-                self.journal.delete(Space::Meta, row_key(&key));
-            }
-        }
-        self.write_state_floor();
     }
 
     /// A peer has stored this node's changes up to `feed_seq`.
@@ -383,58 +524,14 @@ impl Shard {
         if let Some(peer) = self.peers.all.get_mut(&id) {
             peer.state.confirm(feed_seq, self.now.mono_ms);
             self.takeover.handle_confirmed();
-            self.pump_state(id);
+            self.cluster_state.pump_state(
+                id,
+                &mut self.peers,
+                &mut self.events,
+                &self.config,
+                self.now,
+            );
         }
-    }
-
-    pub(crate) fn state_durable(&mut self, id: NodeId, feed_seq: u64) {
-        if let Some(peer) = self.peers.all.get_mut(&id) {
-            peer.state.mark_durable(feed_seq);
-            self.pump_state(id);
-        }
-    }
-
-    /// Sends changes that the peer lacks, as far as they are durable and the window has room.
-    pub(crate) fn pump_state(&mut self, id: NodeId) {
-        let peer = self.peers.all.get_mut(&id);
-        let Some(peer) = peer.filter(|peer| peer.shares_state() && !peer.has_clock_skew) else {
-            return;
-        };
-        let ends = (self.config.node, id);
-        while let Some((feed_seq, key, entry)) = peer.state.next(ends, &self.cluster_state.map) {
-            let (stamp, node, value) = (entry.stamp.hlc, entry.stamp.node, entry.value.clone());
-            let entry = StateEntry { key: key.to_string(), stamp, node, value };
-            let frame = PeerFrame::State { feed_seq, entry };
-            peer.state.sent(feed_seq, frame.cost_bytes(), self.now.mono_ms);
-            self.events.push_back(Event::Peer(id, frame));
-        }
-        let backlog = self.cluster_state.backlogs.get(&id);
-        if backlog.is_some_and(|last_seq| peer.state.is_drained_upto(*last_seq)) {
-            self.cluster_state.backlogs.remove(&id);
-            self.events.push_back(Event::Peer(id, PeerFrame::StateComplete));
-        }
-        let due_ms = peer.state.due_ms();
-        self.note_feed_due(due_ms);
-    }
-
-    /// The last change of this node that a peer has stored. `None`: the peer takes no cluster state now.
-    pub(crate) fn state_confirmed_by(&self, id: NodeId) -> Option<u64> {
-        let peer = self.peers.get(id).filter(|peer| peer.shares_state() && !peer.has_clock_skew)?;
-        Some(peer.state.progress.confirmed())
-    }
-
-    /// Whether the linked peers have stored all messages and changes that this node has for them.
-    pub(crate) fn have_peers_all(&self) -> bool {
-        let hub = self.peers.hub().and_then(|id| self.peers.all.get(&id));
-        if hub.is_some_and(|hub| hub.is_up() && hub.owed() > 0) {
-            return false;
-        }
-        let mut linked = self.peers.iter().filter(|(_, peer)| peer.takes_retained());
-        linked.all(|(_, peer)| {
-            peer.owed() == 0
-                && peer.retained.is_confirmed(self.retained.last_seq())
-                && (!peer.supports_state || peer.state.is_confirmed(self.cluster_state.last_seq()))
-        })
     }
 
     /// Writes the epoch of this node's access rules.
@@ -445,17 +542,5 @@ impl Shard {
         if self.cluster_state.map.get(&*key).is_none_or(|announced| announced[..] != value) {
             self.write_state(&key, Some(Bytes::copy_from_slice(&value)));
         }
-    }
-
-    /// Epochs of the access rules in use at each node, as far as known here. Nodes with equal epochs use the same rules.
-    pub(crate) fn rules_epochs(&self) -> Vec<(NodeId, u64)> {
-        self.cluster_state
-            .entries(CONFIG)
-            .filter_map(|(key, entry)| {
-                let node = NodeId(key.strip_prefix(CONFIG)?.parse().ok()?);
-                let epoch = entry.value.as_ref()?.as_ref().try_into().ok()?;
-                Some((node, u64::from_be_bytes(epoch)))
-            })
-            .collect()
     }
 }

@@ -8,10 +8,10 @@
 use outpost_membership::RetainedMark;
 use outpost_model::{Hlc, LwwEntry, LwwMap, LwwPeer, NodeId};
 
-use crate::shard::Shard;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::send_window::SendWindow;
 use crate::shard::retained::questions::Questions;
+use crate::shard::{Peers, Shard, ShardJournal};
 
 /// One feed of one peer. See the module.
 #[derive(Debug, Default)]
@@ -123,40 +123,47 @@ impl Peer {
     }
 }
 
-impl Shard {
+impl Peers {
     /// A peer names the first retained entry that its present store wrote. Its older entries may come later than that one, or
     /// only from other nodes, and must not be taken for removed then.
-    pub(crate) fn peer_first_write(&mut self, id: NodeId, first: Hlc) {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+    pub(crate) fn peer_first_write(&mut self, id: NodeId, first: Hlc, journal: &mut ShardJournal) {
+        let Some(peer) = self.all.get_mut(&id) else { return };
         let (seen, unknown) = (peer.retained.seen_own(), &mut peer.record.retained_unknown);
         if seen < first && unknown.is_none_or(|(_, before)| before != first.0) {
             *unknown = Some((seen.0, first.0));
-            self.write_peer(id);
+            self.write_peer(id, journal);
         }
     }
 
     /// Whether a retained entry that a node wrote before its present store may never have been here.
     pub(crate) fn is_write_unknown(&self, writer: NodeId, stamp: Hlc) -> bool {
-        let linked = self.peers.get(writer).map(|peer| &peer.record);
-        let unknown = linked.or(self.peers.gone.get(&writer)).and_then(|row| row.retained_unknown);
+        let linked = self.get(writer).map(|peer| &peer.record);
+        let unknown = linked.or(self.gone.get(&writer)).and_then(|row| row.retained_unknown);
         unknown.is_some_and(|(after, before)| after < stamp.0 && stamp.0 < before)
     }
 
     /// Removals up to this sequence number are forgotten. Peers that have not confirmed them are asked for everything on their
     /// next link, also when this node restarts before that.
-    pub(crate) fn note_forgotten(&mut self, seq: u64, feed: fn(&mut Peer) -> &mut Feed) {
+    pub(crate) fn note_forgotten(
+        &mut self,
+        seq: u64,
+        feed: fn(&mut Peer) -> &mut Feed,
+        journal: &mut ShardJournal,
+    ) {
         let is_new = |peer: &mut Peer| feed(peer).progress.forget(seq);
-        let peers = self.peers.all.iter_mut().filter_map(|(id, peer)| is_new(peer).then_some(*id));
+        let peers = self.all.iter_mut().filter_map(|(id, peer)| is_new(peer).then_some(*id));
         for id in peers.collect::<Vec<_>>() {
-            self.write_peer(id);
+            self.write_peer(id, journal);
         }
     }
 
     /// A window may be full: notes when to send again if nothing is confirmed.
     pub(crate) fn note_feed_due(&mut self, due_ms: Option<u64>) {
-        self.peers.feed_due_ms = self.peers.feed_due_ms.into_iter().chain(due_ms).min();
+        self.feed_due_ms = self.feed_due_ms.into_iter().chain(due_ms).min();
     }
+}
 
+impl Shard {
     /// Sends another window to peers that have confirmed nothing in time.
     pub(crate) fn feed_timeout(&mut self) {
         let now_ms = self.now.mono_ms;
@@ -173,7 +180,13 @@ impl Shard {
                 }
             }
             self.pump_retained(id);
-            self.pump_state(id);
+            self.cluster_state.pump_state(
+                id,
+                &mut self.peers,
+                &mut self.events,
+                &self.config,
+                self.now,
+            );
         }
     }
 }

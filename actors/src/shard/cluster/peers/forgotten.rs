@@ -14,7 +14,9 @@ use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
 use crate::shard::cluster::peers::links::{Forgotten, GONE_PEERS_MAX};
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{DrainPhase, Event, LogLevel, Shard};
+use crate::shard::{
+    ClusterState, Departures, DrainPhase, Event, LogLevel, Peers, Shard, ShardConfig,
+};
 
 /// Prefix of the key of an order; the node id follows. The value is empty.
 const ORDER: &str = "forgotten/";
@@ -56,7 +58,46 @@ fn order_key(node: NodeId) -> String {
     format!("{ORDER}{}", node.0)
 }
 
+impl Peers {
+    pub(crate) fn is_peer(&self, id: NodeId) -> bool {
+        self.contains(id)
+    }
+
+    /// Copies an order, or its removal, from the cluster state.
+    fn read_order(
+        &self,
+        id: NodeId,
+        cluster_state: &ClusterState,
+        departures: &mut Departures,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        let orders = &mut departures.orders;
+        let entry = cluster_state.entry(&order_key(id)).filter(|it| it.value.is_some());
+        let Some(entry) = entry else {
+            orders.all.remove(&id);
+            orders.open.remove(&id);
+            return;
+        };
+        let (links, latest_ms) = (self.links, now.mono_ms + 2 * SETTLE_MS);
+        orders.all.insert(id, Order { stamp: entry.stamp, links, latest_ms, barrier: None });
+        if id != config.node && self.contains(id) {
+            orders.open.insert(id);
+        }
+    }
+}
+
+impl Departures {
+    pub(crate) fn forgotten_at(&self, id: NodeId) -> Option<Hlc> {
+        self.orders.all.get(&id).map(|order| order.stamp.hlc)
+    }
+}
+
 impl Shard {
+    pub fn is_peer(&self, id: NodeId) -> bool {
+        self.peers.is_peer(id)
+    }
+
     /// Forgets a node here, and orders all other nodes to forget it. Nothing happens while it has a link here.
     /// [`Shard::forgotten_by`] shows whether the directory had room for the order.
     pub fn forget_everywhere(&mut self, id: NodeId, now: Now) -> Forgotten {
@@ -75,19 +116,11 @@ impl Shard {
         self.departures.orders.all.get(&id).map(|order| order.stamp.node)
     }
 
-    pub(crate) fn forgotten_at(&self, id: NodeId) -> Option<Hlc> {
-        self.departures.orders.all.get(&id).map(|order| order.stamp.hlc)
-    }
-
-    pub fn is_peer(&self, id: NodeId) -> bool {
-        self.peers.contains(id)
-    }
-
     /// The nodes that are forgotten here, also those that never were peers of this node.
     pub fn forgotten_nodes(&self) -> BTreeSet<NodeId> {
         let ordered = self.departures.orders.all.keys().copied();
         let ordered = ordered.filter(|id| *id != self.config.node && !self.peers.contains(*id));
-        ordered.chain(self.forgotten_peers()).collect()
+        ordered.chain(self.peers.forgotten_peers()).collect()
     }
 
     /// Writes an order. Above [`GONE_PEERS_MAX`] orders the oldest is removed.
@@ -98,13 +131,25 @@ impl Shard {
             self.withdraw_forget_order(oldest);
         }
         self.write_state(&order_key(id), Some(Bytes::new()));
-        self.read_order(id);
+        self.peers.read_order(
+            id,
+            &self.cluster_state,
+            &mut self.departures,
+            &self.config,
+            self.now,
+        );
     }
 
     pub(crate) fn withdraw_forget_order(&mut self, id: NodeId) {
         if self.departures.orders.all.contains_key(&id) {
             self.write_state(&order_key(id), None);
-            self.read_order(id);
+            self.peers.read_order(
+                id,
+                &self.cluster_state,
+                &mut self.departures,
+                &self.config,
+                self.now,
+            );
         }
     }
 
@@ -118,9 +163,15 @@ impl Shard {
     pub(crate) fn forget_order_changed(&mut self, key: &str) {
         let id = key.strip_prefix(ORDER).and_then(|id| id.parse().ok());
         let Some(id) = id.map(NodeId) else { return };
-        self.read_order(id);
+        self.peers.read_order(
+            id,
+            &self.cluster_state,
+            &mut self.departures,
+            &self.config,
+            self.now,
+        );
         if id == self.config.node {
-            if self.drain_phase() < DrainPhase::Parting {
+            if self.departures.drain_phase() < DrainPhase::Parting {
                 self.withdraw_forget_order(id);
             }
         } else if self.forgotten_by(id).is_some() && !self.peers.contains(id) {
@@ -131,10 +182,14 @@ impl Shard {
     /// Called when the directory has lost the owner of a session. If the session was moving to a node that is about to
     /// be forgotten, that node is forgotten now, and the session stays here instead of ending.
     pub(crate) fn forget_lost_owner(&mut self, client_id: &str) {
-        let to =
-            self.sessions.of_client(client_id).and_then(|session| self.leaving_record(session).0);
+        let to = self
+            .sessions
+            .of_client(client_id)
+            .and_then(|session| self.takeover.leaving_record(session).0);
         let to = to.map(NodeId).filter(|to| self.departures.orders.open.contains(to));
-        if let Some(to) = to.filter(|_| self.session_claim(client_id).is_none()) {
+        if let Some(to) =
+            to.filter(|_| self.cluster_state.session_claim(client_id, &self.config).is_none())
+        {
             self.obey(to);
         }
     }
@@ -170,11 +225,11 @@ impl Shard {
         let has_returned = peer.link > order.links && peer.phase.has_received_hello();
         if has_returned || has_answered || has_written_since {
             let text = format!("node {} is alive, and is not forgotten", self.peers.name(id));
-            self.log(LogLevel::Info, text);
+            self.events.log(LogLevel::Info, text);
             self.withdraw_forget_order(id);
         } else if peer.is_up() {
             if !leaves && order.barrier.is_none() {
-                let barrier = Some(self.send_barrier(id));
+                let barrier = Some(self.peers.send_barrier(id, &mut self.events));
                 self.departures.orders.all.insert(id, Order { barrier, ..order });
             }
         } else if peer.owed() > 0 && self.now.mono_ms < due_ms {
@@ -185,7 +240,7 @@ impl Shard {
     }
 
     fn obey(&mut self, id: NodeId) -> Forgotten {
-        let forgotten = self.forget_peer(id, self.wall_now());
+        let forgotten = self.forget_peer(id, self.clocks.wall_now(self.now));
         if forgotten != Forgotten::Linked {
             self.departures.orders.open.remove(&id);
             self.remove_offer_of(id);
@@ -195,21 +250,5 @@ impl Shard {
             }
         }
         forgotten
-    }
-
-    /// Copies an order, or its removal, from the cluster state.
-    fn read_order(&mut self, id: NodeId) {
-        let orders = &mut self.departures.orders;
-        let entry = self.cluster_state.entry(&order_key(id)).filter(|it| it.value.is_some());
-        let Some(entry) = entry else {
-            orders.all.remove(&id);
-            orders.open.remove(&id);
-            return;
-        };
-        let (links, latest_ms) = (self.peers.links, self.now.mono_ms + 2 * SETTLE_MS);
-        orders.all.insert(id, Order { stamp: entry.stamp, links, latest_ms, barrier: None });
-        if id != self.config.node && self.peers.contains(id) {
-            orders.open.insert(id);
-        }
     }
 }

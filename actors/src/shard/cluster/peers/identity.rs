@@ -10,14 +10,17 @@
 use std::collections::BTreeSet;
 
 use outpost_membership::{Hello, PeerFrame, PreviousStore};
+use outpost_model::Now;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwEntry, LwwPeer, MessageId, NodeId};
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, EarlierRecord, IdentityRecord, LifeRecord, PeerRecord};
-use crate::shard::cluster::peers::Peers;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Event, LogLevel, Shard};
+use crate::shard::{
+    Clocks, ClusterState, Event, LogLevel, MessageIds, Peers, Retained, Shard, ShardConfig,
+    ShardJournal,
+};
 
 /// Key of [`IdentityRecord`] in `Space::Meta`.
 const IDENTITY_KEY: &[u8] = b"identity";
@@ -119,20 +122,266 @@ impl Peers {
     fn has_first_node(&self) -> bool {
         self.identity.earlier.iter().any(|one| self.contains(NodeId(one.node)))
     }
+
+    /// The id by which peers know this node's store now.
+    pub(crate) fn store_id(&self) -> u64 {
+        self.identity.store_id
+    }
+
+    /// The id by which one peer knows this node's store.
+    pub(super) fn store_id_for(&self, id: NodeId) -> u64 {
+        match self.leaf_link(id).map_or(0, |link| link.restarts) {
+            0 => self.store_id(),
+            restarts => next_id(self.store_id(), restarts),
+        }
+    }
+
+    /// At start: whether the store had another node's name until now.
+    pub(crate) fn has_new_name(&self, config: &ShardConfig) -> bool {
+        let last = self.identity.earlier.last();
+        last.is_some_and(|one| one.upto == self.before_life() && one.node != config.node.0)
+    }
+
+    /// At start: resets the cursors if the store was another node's. Peers have sent their events to that node, not to this one.
+    pub(crate) fn reset_cursors_if_renamed(
+        &mut self,
+        retained: &mut Retained,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        if !self.has_new_name(config) {
+            return;
+        }
+        // What this node wrote under its name is at the peers, and must not count as removed here.
+        retained.set_own_span(None);
+        retained.write_retained_floor(clocks, journal);
+        for peer in self.all.values_mut() {
+            let PeerRecord { acked, contact, withdrawn, .. } = peer.record;
+            peer.record = PeerRecord { acked, contact, withdrawn, ..PeerRecord::default() };
+            peer.retained.progress = LwwPeer::default();
+            peer.state.progress = LwwPeer::default();
+        }
+        for id in self.all.keys().copied().collect::<Vec<_>>() {
+            self.write_peer(id, journal);
+        }
+    }
+
+    /// The last message of the life before this one.
+    fn before_life(&self) -> u64 {
+        let lives = &self.identity.lives;
+        lives.len().checked_sub(2).map_or(0, |before| lives[before].messages.1)
+    }
+
+    fn write_identity(&self, journal: &mut ShardJournal, config: &ShardConfig) {
+        let Identity { store_id, earlier, lives, renewals, named, .. } = &self.identity;
+        let store_id = Some(*store_id).filter(|id| *id != config.store_id);
+        let (earlier, lives, node) = (earlier.clone(), lives.clone(), config.node.0);
+        let (renewals, named) = (*renewals, *named);
+        let record = IdentityRecord { store_id, earlier, lives, node, renewals, named };
+        journal.put(Space::Meta, IDENTITY_KEY, record::encode(&record));
+    }
+
+    fn life(&self) -> u64 {
+        self.identity.lives.last().map_or(0, |life| life.messages.0)
+    }
+
+    /// Notes that a peer has exchanged messages with this store in this life.
+    pub(crate) fn note_contact(&mut self, id: NodeId, journal: &mut ShardJournal) {
+        let life = self.life();
+        if let Some(peer) = self.all.get_mut(&id)
+            && peer.record.contact != Some(life)
+        {
+            peer.record.contact = Some(life);
+            self.write_peer(id, journal);
+        }
+    }
+
+    /// Writes the peers' acknowledgements, in the batch that deletes the acknowledged rows.
+    pub(crate) fn end_acked_turn(&mut self, journal: &mut ShardJournal) {
+        while let Some(id) = self.identity.acked.pop_first() {
+            self.write_peer(id, journal);
+        }
+    }
+
+    /// Whether this store can have sent an event to a peer.
+    fn issued_event(&self, id: NodeId, seq: u64, message_ids: &MessageIds) -> bool {
+        let Some(peer) = self.all.get(&id) else { return seq == 0 };
+        let Identity { earlier, lives, .. } = &self.identity;
+        let first_life = lives.first().map_or(0, |life| life.messages.1);
+        seq <= peer.record.acked.unwrap_or(first_life)
+            || (peer.record.withdrawn >= Some(seq) && self.issued_message(seq, message_ids))
+            || peer.outbox.binary_search_by_key(&seq, |owed| owed.seq).is_ok()
+            // This node itself sends the last event of each earlier id.
+            || lives.iter().any(|life| life.messages.1 == seq)
+            || earlier.iter().any(|one| one.upto == seq)
+    }
+
+    /// Whether this store has issued a peer's topic cursors. A cursor of a lost life would hide new events.
+    fn issued_topic_cursors(&self, id: NodeId, message_ids: &MessageIds) -> bool {
+        let cursors = self.get(id).and_then(|peer| peer.reported_cursors.as_ref());
+        let mut cursors = cursors.into_iter().flatten();
+        cursors.all(|(_, seq)| self.issued_message(*seq, message_ids) || self.is_cut_off(*seq))
+    }
+
+    pub(super) fn issued_retained(&self, seq: u64, retained: &Retained) -> bool {
+        let last = retained.last_seq();
+        self.issued_seq(seq, last, |life| life.retained)
+    }
+
+    /// Whether this store has issued a sequence number of the cluster state.
+    pub(crate) fn issued_state(&self, seq: u64, cluster_state: &ClusterState) -> bool {
+        self.issued_seq(seq, cluster_state.last_seq(), |life| life.state)
+    }
+
+    fn issued_seq(&self, seq: u64, last: u64, of: fn(&LifeRecord) -> (u64, u64)) -> bool {
+        let Some((now, before)) = self.identity.lives.split_last() else { return false };
+        holds((of(now).0, last), seq) || before.iter().any(|life| holds(of(life), seq))
+    }
+
+    /// The last event and stamp that this store shares with the store that a peer knows by an earlier id.
+    fn in_common(&self, id: NodeId, earlier: &EarlierRecord) -> (u64, Hlc) {
+        let contact = self.all.get(&id).and_then(|peer| peer.record.contact).unwrap_or(0);
+        let all = (u64::MAX, u64::MAX); // also for the node whose copy this store is
+        let (upto, stamp) = self.end_of(contact).filter(|_| earlier.node != id.0).unwrap_or(all);
+        (upto.min(earlier.upto), Hlc(stamp.min(earlier.stamp)))
+    }
+
+    /// The last message and stamp of an earlier life. `None` for the present one.
+    fn end_of(&self, life: u64) -> Option<(u64, u64)> {
+        let (now, before) = self.identity.lives.split_last()?;
+        // By its beginning alone: a life without messages ends before its first number.
+        let found = before.iter().rfind(|one| (one.messages.0..now.messages.0).contains(&life));
+        found.map(|one| (one.messages.1, one.stamp))
+    }
+
+    /// Whether an event is older than the present id. A peer that knew an earlier id continues from that event, even if it was
+    /// sent in a life that is lost.
+    fn is_cut_off(&self, seq: u64) -> bool {
+        self.identity.earlier.last().is_some_and(|one| seq <= one.upto)
+    }
+
+    /// Whether a peer that was linked to this store names an id that the store never had. Then the store was restored again,
+    /// from a backup older than that id. True once in a life at most, as each peer may name another id.
+    fn was_renewed_since(&self, id: NodeId, your_store_id: u64, config: &ShardConfig) -> bool {
+        let Identity { earlier, is_renewed, .. } = &self.identity;
+        let contact = self.all.get(&id).and_then(|peer| peer.record.contact);
+        let renamed = earlier.iter().filter(|one| one.node != config.node.0);
+        let renamed = renamed.map(|one| one.upto).max().unwrap_or(0);
+        your_store_id != 0 && !is_renewed && contact.is_some_and(|contact| contact > renamed)
+    }
+
+    /// The last message up to `seen` that this store shares with the copy a peer has seen. `None` when the node has restarted
+    /// between the backup and that message.
+    fn diverged_at(&self, seen: u64) -> Option<u64> {
+        let (_, before) = self.identity.lives.split_last()?;
+        let lives = before.iter().rev().filter(|life| life.messages.0 <= seen);
+        let mut ends = lives.map(|life| seen.min(life.messages.1));
+        ends.find(|last| seen - last < 1 << UNUSED_BITS)
+    }
+
+    /// The last event that a peer can have seen, going by the last life in which both were linked.
+    fn seen_by_contact(&self, id: NodeId) -> Option<u64> {
+        let contact = self.all.get(&id)?.record.contact?;
+        self.end_of(contact).map(|(upto, _)| upto)
+    }
+
+    /// Asks all peers to send everything: only they have what this node wrote in the lost life.
+    fn request_everything(
+        &mut self,
+        retained: &mut Retained,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+    ) {
+        retained.set_own_span(None);
+        retained.write_retained_floor(clocks, journal);
+        for peer in self.all.values_mut() {
+            peer.retained.progress = LwwPeer::from_disk(0, peer.retained.seen_own());
+            peer.state.progress = LwwPeer::from_disk(0, peer.state.seen_own());
+        }
+        for id in self.all.keys().copied().collect::<Vec<_>>() {
+            self.write_peer(id, journal);
+        }
+    }
+
+    /// Earlier ids of this store, for the beginning of a link.
+    pub(crate) fn earlier_frames(&self, id: NodeId) -> Vec<PeerFrame> {
+        let frame = |one: &EarlierRecord| {
+            let (events, stamp) = self.in_common(id, one);
+            let (node, store_id) = (NodeId(one.node), one.store_id);
+            PeerFrame::PreviousStore(PreviousStore { node, store_id, events, stamp })
+        };
+        self.identity.earlier.iter().rev().take(EARLIER_IDS_MAX).map(frame).collect()
+    }
+
+    /// Whether this store has accepted the message of this number.
+    pub(crate) fn issued_message(&self, seq: u64, message_ids: &MessageIds) -> bool {
+        self.issued_seq(seq, message_ids.last(), |life| life.messages)
+    }
+
+    /// Whether a peer removed an entry by mistake: the peer does not know yet that this store was renewed, and the lost life
+    /// had later stamps. `stored`: the entry here.
+    pub(crate) fn was_removed_by_mistake<V>(
+        &self,
+        received: &LwwEntry<V>,
+        stored: Option<&LwwEntry<V>>,
+        config: &ShardConfig,
+    ) -> bool {
+        let Identity { earlier, lives, is_renewed, .. } = &self.identity;
+        let Some(renewal) = earlier.last().filter(|it| it.node == config.node.0) else {
+            return false;
+        };
+        // Only writes of the life of the renewal count, and that life may have ended before the peer's removal comes.
+        let has_begun = |pair: &&[LifeRecord]| pair[1].messages.0 <= renewal.upto.saturating_add(1);
+        let Some([before, life]) = lives.windows(2).rfind(has_begun) else { return false };
+        received.value.is_none()
+            && received.stamp.node == config.node
+            && received.stamp.hlc.0 > before.stamp
+            && (*is_renewed || received.stamp.hlc.0 <= life.stamp)
+            && stored.is_some_and(|stored| stored.value.is_some() && stored.stamp == received.stamp)
+    }
+
+    /// The id of a message that was accepted here, with the name that this node had then.
+    pub(crate) fn own_message(&self, seq: u64, config: &ShardConfig) -> MessageId {
+        let then = self.identity.earlier.iter().find(|one| seq <= one.upto);
+        MessageId { node: then.map_or(config.node, |one| NodeId(one.node)), seq }
+    }
+
+    /// The first record of a peer's new store. Cursors carry over from an earlier id of that store, if one is known.
+    pub(crate) fn record_of(
+        &self,
+        id: NodeId,
+        store_id: u64,
+        message_ids: &MessageIds,
+        clocks: &Clocks,
+        now: Now,
+    ) -> PeerRecord {
+        let Some(peer) = self.all.get(&id) else { return PeerRecord::default() };
+        let PeerRecord { acked, contact, withdrawn, .. } = peer.record;
+        let first = peer.outbox.iter().find(|owed| !owed.is_part);
+        let met_after = Some(first.map_or(message_ids.last(), |owed| owed.seq - 1));
+        let nothing =
+            PeerRecord { store_id, acked, contact, withdrawn, met_after, ..PeerRecord::default() };
+        let Some((known, earlier)) = self.predecessor(peer) else { return nothing };
+        // Stamps of a clock that was ahead are about to be corrected, perhaps to times before those that were seen here.
+        let is_right =
+            earlier.stamp.ms() <= clocks.wall_now(now).wall_ms.saturating_add(SKEW_LIMIT_MS);
+        let own =
+            |seen: Hlc| Some(seen.min(earlier.stamp).0).filter(|_| earlier.node == id && is_right);
+        PeerRecord {
+            events_seen: known.record.events_seen.min(earlier.events),
+            retained_own: own(known.retained.seen_own()),
+            state_own: own(known.state.seen_own()),
+            met_after: if earlier.node == id { known.record.met_after } else { met_after },
+            ..nothing
+        }
+    }
 }
 
 impl Shard {
     /// The id by which peers know this node's store now.
     pub fn store_id(&self) -> u64 {
-        self.peers.identity.store_id
-    }
-
-    /// The id by which one peer knows this node's store.
-    pub(super) fn store_id_for(&self, id: NodeId) -> u64 {
-        match self.peers.leaf_link(id).map_or(0, |link| link.restarts) {
-            0 => self.store_id(),
-            restarts => next_id(self.store_id(), restarts),
-        }
+        self.peers.store_id()
     }
 
     /// Begins a life, once the last numbers on disk are known.
@@ -140,7 +389,7 @@ impl Shard {
         let row = self.journal.store().get(Space::Meta, IDENTITY_KEY)?;
         let read = row.map(|row| record::decode::<IdentityRecord>("identity", &row)).transpose();
         let record = read.unwrap_or_else(|error| {
-            self.log(LogLevel::Warn, error.to_string());
+            self.events.log(LogLevel::Warn, error.to_string());
             None
         });
         let IdentityRecord { store_id, earlier, lives, node, renewals, named } =
@@ -169,7 +418,7 @@ impl Shard {
                 (first.messages.0, first.retained.0, first.state.0);
         }
         self.peers.identity = identity;
-        self.write_identity();
+        self.peers.write_identity(&mut self.journal, &self.config);
         Ok(())
     }
 
@@ -198,134 +447,22 @@ impl Shard {
         }
     }
 
-    /// At start: whether the store had another node's name until now.
-    pub(crate) fn has_new_name(&self) -> bool {
-        let last = self.peers.identity.earlier.last();
-        last.is_some_and(|one| one.upto == self.before_life() && one.node != self.config.node.0)
-    }
-
-    /// At start: resets the cursors if the store was another node's. Peers have sent their events to that node, not to this one.
-    pub(crate) fn reset_cursors_if_renamed(&mut self) {
-        if !self.has_new_name() {
-            return;
-        }
-        // What this node wrote under its name is at the peers, and must not count as removed here.
-        self.retained.set_own_span(None);
-        self.write_retained_floor();
-        for peer in self.peers.all.values_mut() {
-            let PeerRecord { acked, contact, withdrawn, .. } = peer.record;
-            peer.record = PeerRecord { acked, contact, withdrawn, ..PeerRecord::default() };
-            peer.retained.progress = LwwPeer::default();
-            peer.state.progress = LwwPeer::default();
-        }
-        for id in self.peers.all.keys().copied().collect::<Vec<_>>() {
-            self.write_peer(id);
-        }
-    }
-
-    /// The last message of the life before this one.
-    fn before_life(&self) -> u64 {
-        let lives = &self.peers.identity.lives;
-        lives.len().checked_sub(2).map_or(0, |before| lives[before].messages.1)
-    }
-
     /// At start, after everything else: detects a copy of another node's store, which has this node among its peers, and a store
     /// that is marked as restored.
     pub(crate) fn detect_copy(&mut self) -> Result<(), ReadError> {
         if self.peers.contains(self.config.node) {
-            self.forget_peer(self.config.node, self.wall_now());
+            self.forget_peer(self.config.node, self.clocks.wall_now(self.now));
         }
         if self.journal.store().get(Space::Meta, RESTORED_KEY)?.is_some() {
             self.journal.delete(Space::Meta, RESTORED_KEY);
             self.renew_store(None);
         }
-        let last = self.peers.identity.earlier.last().filter(|_| self.has_new_name());
+        let last =
+            self.peers.identity.earlier.last().filter(|_| self.peers.has_new_name(&self.config));
         if let Some(node) = last.map(|one| NodeId(one.node)) {
             self.expect_held_messages(node);
         }
         Ok(())
-    }
-
-    fn write_identity(&mut self) {
-        let Identity { store_id, earlier, lives, renewals, named, .. } = &self.peers.identity;
-        let store_id = Some(*store_id).filter(|id| *id != self.config.store_id);
-        let (earlier, lives, node) = (earlier.clone(), lives.clone(), self.config.node.0);
-        let (renewals, named) = (*renewals, *named);
-        let record = IdentityRecord { store_id, earlier, lives, node, renewals, named };
-        self.journal.put(Space::Meta, IDENTITY_KEY, record::encode(&record));
-    }
-
-    fn life(&self) -> u64 {
-        self.peers.identity.lives.last().map_or(0, |life| life.messages.0)
-    }
-
-    /// Notes that a peer has exchanged messages with this store in this life.
-    pub(crate) fn note_contact(&mut self, id: NodeId) {
-        let life = self.life();
-        if let Some(peer) = self.peers.all.get_mut(&id)
-            && peer.record.contact != Some(life)
-        {
-            peer.record.contact = Some(life);
-            self.write_peer(id);
-        }
-    }
-
-    /// Writes the peers' acknowledgements, in the batch that deletes the acknowledged rows.
-    pub(crate) fn end_acked_turn(&mut self) {
-        while let Some(id) = self.peers.identity.acked.pop_first() {
-            self.write_peer(id);
-        }
-    }
-
-    /// Whether this store can have sent an event to a peer.
-    fn issued_event(&self, id: NodeId, seq: u64) -> bool {
-        let Some(peer) = self.peers.all.get(&id) else { return seq == 0 };
-        let Identity { earlier, lives, .. } = &self.peers.identity;
-        let first_life = lives.first().map_or(0, |life| life.messages.1);
-        seq <= peer.record.acked.unwrap_or(first_life)
-            || (peer.record.withdrawn >= Some(seq) && self.issued_message(seq))
-            || peer.outbox.binary_search_by_key(&seq, |owed| owed.seq).is_ok()
-            // This node itself sends the last event of each earlier id.
-            || lives.iter().any(|life| life.messages.1 == seq)
-            || earlier.iter().any(|one| one.upto == seq)
-    }
-
-    /// Whether this store has issued a peer's topic cursors. A cursor of a lost life would hide new events.
-    fn issued_topic_cursors(&self, id: NodeId) -> bool {
-        let cursors = self.peers.get(id).and_then(|peer| peer.reported_cursors.as_ref());
-        let mut cursors = cursors.into_iter().flatten();
-        cursors.all(|(_, seq)| self.issued_message(*seq) || self.is_cut_off(*seq))
-    }
-
-    pub(super) fn issued_retained(&self, seq: u64) -> bool {
-        let last = self.retained.last_seq();
-        self.issued_seq(seq, last, |life| life.retained)
-    }
-
-    /// Whether this store has issued a sequence number of the cluster state.
-    pub(crate) fn issued_state(&self, seq: u64) -> bool {
-        self.issued_seq(seq, self.cluster_state.last_seq(), |life| life.state)
-    }
-
-    fn issued_seq(&self, seq: u64, last: u64, of: fn(&LifeRecord) -> (u64, u64)) -> bool {
-        let Some((now, before)) = self.peers.identity.lives.split_last() else { return false };
-        holds((of(now).0, last), seq) || before.iter().any(|life| holds(of(life), seq))
-    }
-
-    /// The last event and stamp that this store shares with the store that a peer knows by an earlier id.
-    fn in_common(&self, id: NodeId, earlier: &EarlierRecord) -> (u64, Hlc) {
-        let contact = self.peers.all.get(&id).and_then(|peer| peer.record.contact).unwrap_or(0);
-        let all = (u64::MAX, u64::MAX); // also for the node whose copy this store is
-        let (upto, stamp) = self.end_of(contact).filter(|_| earlier.node != id.0).unwrap_or(all);
-        (upto.min(earlier.upto), Hlc(stamp.min(earlier.stamp)))
-    }
-
-    /// The last message and stamp of an earlier life. `None` for the present one.
-    fn end_of(&self, life: u64) -> Option<(u64, u64)> {
-        let (now, before) = self.peers.identity.lives.split_last()?;
-        // By its beginning alone: a life without messages ends before its first number.
-        let found = before.iter().rfind(|one| (one.messages.0..now.messages.0).contains(&life));
-        found.map(|one| (one.messages.1, one.stamp))
     }
 
     /// A peer's hello as far as it concerns this store. After a start on another store, the peer names that one in its hello,
@@ -355,17 +492,19 @@ impl Shard {
     /// is renewed then, and the link starts again. The hello of a leaf renews the store for that leaf only.
     pub(crate) fn check_history(&mut self, id: NodeId, hello: &Hello) -> bool {
         let Hello { your_store_id, events_seen, retained_seen, .. } = *hello;
-        let is_event_issued = self.issued_event(id, events_seen);
+        let is_event_issued = self.peers.issued_event(id, events_seen, &self.message_ids);
         let is_that = |one: &&EarlierRecord| one.store_id == your_store_id;
         let earlier = self.peers.identity.earlier.iter().rfind(is_that).cloned();
         let (is_present, is_leaf) =
-            (your_store_id == self.store_id_for(id), self.peers.is_leaf(id));
+            (your_store_id == self.peers.store_id_for(id), self.peers.is_leaf(id));
         let is_known = if is_present {
-            (is_event_issued || self.is_cut_off(events_seen))
-                && (is_leaf || self.issued_retained(retained_seen))
-                && self.issued_topic_cursors(id)
+            (is_event_issued || self.peers.is_cut_off(events_seen))
+                && (is_leaf || self.peers.issued_retained(retained_seen, &self.retained))
+                && self.peers.issued_topic_cursors(id, &self.message_ids)
         } else {
-            is_leaf || earlier.is_some() || !self.was_renewed_since(id, your_store_id)
+            is_leaf
+                || earlier.is_some()
+                || !self.peers.was_renewed_since(id, your_store_id, &self.config)
         };
         if !is_known {
             if is_leaf {
@@ -379,20 +518,22 @@ impl Shard {
         if !is_leaf && acked.is_some_and(|acked| events_seen < acked) {
             // The peer's disk has lost events that the peer had acknowledged.
             self.restart_leaving(|to| to == id);
-            self.forget_open_requests(id);
+            self.takeover.forget_open_requests(id);
             self.answer_owners();
         }
         if is_present {
             self.event_acked(id, events_seen);
-            self.note_contact(id);
+            self.peers.note_contact(id, &mut self.journal);
         } else if let Some(earlier) = earlier {
-            let (common, _) = self.in_common(id, &earlier);
-            let common = self.diverged_at(events_seen).unwrap_or(common);
+            let (common, _) = self.peers.in_common(id, &earlier);
+            let common = self.peers.diverged_at(events_seen).unwrap_or(common);
             self.event_acked(
                 id,
                 if is_event_issued { events_seen } else { events_seen.min(common) },
             );
-        } else if let Some(common) = self.diverged_at(events_seen).or(self.seen_by_contact(id)) {
+        } else if let Some(common) =
+            self.peers.diverged_at(events_seen).or(self.peers.seen_by_contact(id))
+        {
             self.event_acked(id, events_seen.min(common));
         }
         true
@@ -405,41 +546,10 @@ impl Shard {
         if let Some(link) = self.peers.leaf_link_mut(id) {
             link.restarts = next_id(link.restarts, life);
         }
-        self.write_leaf_link(id);
-        if let Some(common) = self.diverged_at(seen) {
+        self.peers.write_leaf_link(id, &mut self.journal);
+        if let Some(common) = self.peers.diverged_at(seen) {
             self.event_acked(id, common.min(seen));
         }
-    }
-
-    /// Whether an event is older than the present id. A peer that knew an earlier id continues from that event, even if it was
-    /// sent in a life that is lost.
-    fn is_cut_off(&self, seq: u64) -> bool {
-        self.peers.identity.earlier.last().is_some_and(|one| seq <= one.upto)
-    }
-
-    /// Whether a peer that was linked to this store names an id that the store never had. Then the store was restored again,
-    /// from a backup older than that id. True once in a life at most, as each peer may name another id.
-    fn was_renewed_since(&self, id: NodeId, your_store_id: u64) -> bool {
-        let Identity { earlier, is_renewed, .. } = &self.peers.identity;
-        let contact = self.peers.all.get(&id).and_then(|peer| peer.record.contact);
-        let renamed = earlier.iter().filter(|one| one.node != self.config.node.0);
-        let renamed = renamed.map(|one| one.upto).max().unwrap_or(0);
-        your_store_id != 0 && !is_renewed && contact.is_some_and(|contact| contact > renamed)
-    }
-
-    /// The last message up to `seen` that this store shares with the copy a peer has seen. `None` when the node has restarted
-    /// between the backup and that message.
-    fn diverged_at(&self, seen: u64) -> Option<u64> {
-        let (_, before) = self.peers.identity.lives.split_last()?;
-        let lives = before.iter().rev().filter(|life| life.messages.0 <= seen);
-        let mut ends = lives.map(|life| seen.min(life.messages.1));
-        ends.find(|last| seen - last < 1 << UNUSED_BITS)
-    }
-
-    /// The last event that a peer can have seen, going by the last life in which both were linked.
-    fn seen_by_contact(&self, id: NodeId) -> Option<u64> {
-        let contact = self.peers.all.get(&id)?.record.contact?;
-        self.end_of(contact).map(|(upto, _)| upto)
     }
 
     /// Continues under a new id, because this store is an older copy. `by`: the peer that has seen more, with the last event it
@@ -447,7 +557,7 @@ impl Shard {
     pub(crate) fn renew_store(&mut self, by: Option<(NodeId, u64)>) {
         let linked: Vec<NodeId> =
             self.peers.every().filter(|(_, peer)| peer.is_up()).map(|(id, _)| id).collect();
-        linked.iter().for_each(|id| self.peer_down(*id, self.wall_now()));
+        linked.iter().for_each(|id| self.peer_down(*id, self.clocks.wall_now(self.now)));
         let store_id = next_id(self.peers.identity.store_id, self.config.life);
         self.events.push_back(Event::Renewed(store_id));
         let earlier = EarlierRecord {
@@ -457,11 +567,11 @@ impl Shard {
             stamp: self.clocks.last_stamp().0,
         };
         if let Some((id, seen)) = by {
-            let (common, _) = self.in_common(id, &earlier);
+            let (common, _) = self.peers.in_common(id, &earlier);
             let acked = self.peers.all.get(&id).and_then(|peer| peer.record.acked).unwrap_or(0);
             // A peer that was linked in this life and has seen a copy since: only its acknowledgements are certain.
             let common = if common == earlier.upto { acked } else { common };
-            let common = self.diverged_at(seen).unwrap_or(common);
+            let common = self.peers.diverged_at(seen).unwrap_or(common);
             self.event_acked(id, common.min(seen));
         }
         self.peers.identity.earlier.push(earlier);
@@ -469,96 +579,19 @@ impl Shard {
         self.peers.identity.earlier.drain(..too_many);
         self.peers.identity.renewals = self.peers.identity.renewals.wrapping_add(1);
         self.peers.identity.is_renewed = true;
-        self.write_identity();
-        self.request_everything();
+        self.peers.write_identity(&mut self.journal, &self.config);
+        self.peers.request_everything(&mut self.retained, &self.clocks, &mut self.journal);
         self.renew_sessions();
         self.restart_leaving(|_| true);
         let shown = by.map_or_else(
             || "it was put back from a backup".to_owned(),
             |(id, _)| format!("peer {} has seen more of it than it holds", self.peers.name(id)),
         );
-        self.log(
+        self.events.log(
             LogLevel::Warn,
             format!(
                 "this node's store is an older copy of itself ({shown}); it goes on as a new store"
             ),
         );
-    }
-
-    /// Asks all peers to send everything: only they have what this node wrote in the lost life.
-    fn request_everything(&mut self) {
-        self.retained.set_own_span(None);
-        self.write_retained_floor();
-        for peer in self.peers.all.values_mut() {
-            peer.retained.progress = LwwPeer::from_disk(0, peer.retained.seen_own());
-            peer.state.progress = LwwPeer::from_disk(0, peer.state.seen_own());
-        }
-        for id in self.peers.all.keys().copied().collect::<Vec<_>>() {
-            self.write_peer(id);
-        }
-    }
-
-    /// Earlier ids of this store, for the beginning of a link.
-    pub(crate) fn earlier_frames(&self, id: NodeId) -> Vec<PeerFrame> {
-        let frame = |one: &EarlierRecord| {
-            let (events, stamp) = self.in_common(id, one);
-            let (node, store_id) = (NodeId(one.node), one.store_id);
-            PeerFrame::PreviousStore(PreviousStore { node, store_id, events, stamp })
-        };
-        self.peers.identity.earlier.iter().rev().take(EARLIER_IDS_MAX).map(frame).collect()
-    }
-
-    /// Whether this store has accepted the message of this number.
-    pub(crate) fn issued_message(&self, seq: u64) -> bool {
-        self.issued_seq(seq, self.message_ids.last(), |life| life.messages)
-    }
-
-    /// Whether a peer removed an entry by mistake: the peer does not know yet that this store was renewed, and the lost life
-    /// had later stamps. `stored`: the entry here.
-    pub(crate) fn was_removed_by_mistake<V>(
-        &self,
-        received: &LwwEntry<V>,
-        stored: Option<&LwwEntry<V>>,
-    ) -> bool {
-        let Identity { earlier, lives, is_renewed, .. } = &self.peers.identity;
-        let Some(renewal) = earlier.last().filter(|it| it.node == self.config.node.0) else {
-            return false;
-        };
-        // Only writes of the life of the renewal count, and that life may have ended before the peer's removal comes.
-        let has_begun = |pair: &&[LifeRecord]| pair[1].messages.0 <= renewal.upto.saturating_add(1);
-        let Some([before, life]) = lives.windows(2).rfind(has_begun) else { return false };
-        received.value.is_none()
-            && received.stamp.node == self.config.node
-            && received.stamp.hlc.0 > before.stamp
-            && (*is_renewed || received.stamp.hlc.0 <= life.stamp)
-            && stored.is_some_and(|stored| stored.value.is_some() && stored.stamp == received.stamp)
-    }
-
-    /// The id of a message that was accepted here, with the name that this node had then.
-    pub(crate) fn own_message(&self, seq: u64) -> MessageId {
-        let then = self.peers.identity.earlier.iter().find(|one| seq <= one.upto);
-        MessageId { node: then.map_or(self.config.node, |one| NodeId(one.node)), seq }
-    }
-
-    /// The first record of a peer's new store. Cursors carry over from an earlier id of that store, if one is known.
-    pub(crate) fn record_of(&self, id: NodeId, store_id: u64) -> PeerRecord {
-        let Some(peer) = self.peers.all.get(&id) else { return PeerRecord::default() };
-        let PeerRecord { acked, contact, withdrawn, .. } = peer.record;
-        let first = peer.outbox.iter().find(|owed| !owed.is_part);
-        let met_after = Some(first.map_or(self.message_ids.last(), |owed| owed.seq - 1));
-        let nothing =
-            PeerRecord { store_id, acked, contact, withdrawn, met_after, ..PeerRecord::default() };
-        let Some((known, earlier)) = self.peers.predecessor(peer) else { return nothing };
-        // Stamps of a clock that was ahead are about to be corrected, perhaps to times before those that were seen here.
-        let is_right = earlier.stamp.ms() <= self.wall_now().wall_ms.saturating_add(SKEW_LIMIT_MS);
-        let own =
-            |seen: Hlc| Some(seen.min(earlier.stamp).0).filter(|_| earlier.node == id && is_right);
-        PeerRecord {
-            events_seen: known.record.events_seen.min(earlier.events),
-            retained_own: own(known.retained.seen_own()),
-            state_own: own(known.state.seen_own()),
-            met_after: if earlier.node == id { known.record.met_after } else { met_after },
-            ..nothing
-        }
     }
 }

@@ -10,7 +10,7 @@ use outpost_model::{Message, NodeId, QoS, TopicFilter, topic};
 use crate::channel::Source;
 use crate::shard::cluster::peers::links::{PEER_WINDOW, STALLED_BYTES_MAX};
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Event, Shard};
+use crate::shard::{Connections, Event, Peers, Shard, ShardJournal};
 
 /// An event that came from a peer.
 #[derive(Debug, Clone)]
@@ -78,6 +78,43 @@ impl Incoming {
     }
 }
 
+impl Peers {
+    /// Whether events of a peer or a leaf wait to be handled.
+    pub(crate) fn has_stalled_events(&self) -> bool {
+        !self.leaves.stalled.is_empty() || self.iter().any(|(_, peer)| peer.inbox.is_stalled())
+    }
+
+    /// Writes the peers' cursors and holds one acknowledgement for each lane. Must precede each commit, so that a crash cannot
+    /// separate a cursor from the rows of its messages.
+    pub(crate) fn acknowledge_events(
+        &mut self,
+        connections: &mut Connections,
+        journal: &mut ShardJournal,
+    ) {
+        while let Some(id) = self.acks_due.pop_first() {
+            let Some(peer) = self.all.get_mut(&id) else { continue };
+            let Inbox { in_order, ahead } = &mut peer.inbox;
+            if std::mem::take(&mut ahead.is_ack_due) {
+                let count = ahead.handled;
+                journal.hold(AfterSync::Peer(id, PeerFrame::AheadAck { count }));
+            }
+            if std::mem::take(&mut in_order.is_ack_due) {
+                let seq = peer.record.events_seen;
+                if !ahead.stalled.is_empty() {
+                    connections.retry_held_publishes(); // the backlog may have reached them
+                }
+                self.remove_topic_cursors(journal, id, seq);
+                self.write_peer(id, journal);
+                journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq }));
+            }
+        }
+    }
+
+    fn incoming(&mut self, id: NodeId, is_ahead: bool) -> Option<&mut Incoming> {
+        Some(self.all.get_mut(&id)?.inbox.lane(is_ahead))
+    }
+}
+
 impl Shard {
     pub(super) fn peer_event(&mut self, id: NodeId, mut event: Arrived) -> Result<(), String> {
         // A wrong event of a leaf is dropped in its turn, so that the cursor passes it.
@@ -89,7 +126,7 @@ impl Shard {
         let is_early = event.seq > 0
             && self.peers.all.get(&id).is_some_and(|it| !it.phase.has_received_hello());
         if !is_early {
-            self.take_age(id, &mut event.message);
+            self.clocks.take_age(id, &mut event.message, &self.peers);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         if event.seq == 0 {
@@ -108,16 +145,10 @@ impl Shard {
         if self.peers.has_leaf_link(id) {
             self.peers.leaves.stalled.insert(id);
         }
-        let Some(lane) = self.incoming(id, event.is_ahead) else { return Ok(()) };
+        let Some(lane) = self.peers.incoming(id, event.is_ahead) else { return Ok(()) };
         lane.stall(event, is_adaptive)?;
         lane.early += usize::from(is_early);
         Ok(())
-    }
-
-    /// Whether events of a peer or a leaf wait to be handled.
-    pub(crate) fn has_stalled_events(&self) -> bool {
-        !self.peers.leaves.stalled.is_empty()
-            || self.peers.iter().any(|(_, peer)| peer.inbox.is_stalled())
     }
 
     /// Local queues have room again: handles events that waited for it.
@@ -134,41 +165,15 @@ impl Shard {
                 self.peers.leaves.stalled.remove(&id);
             }
         }
-        self.acknowledge_events();
-    }
-
-    /// Writes the peers' cursors and holds one acknowledgement for each lane. Must precede each commit, so that a crash cannot
-    /// separate a cursor from the rows of its messages.
-    pub(crate) fn acknowledge_events(&mut self) {
-        while let Some(id) = self.peers.acks_due.pop_first() {
-            let Some(peer) = self.peers.all.get_mut(&id) else { continue };
-            let Inbox { in_order, ahead } = &mut peer.inbox;
-            if std::mem::take(&mut ahead.is_ack_due) {
-                let count = ahead.handled;
-                self.journal.hold(AfterSync::Peer(id, PeerFrame::AheadAck { count }));
-            }
-            if std::mem::take(&mut in_order.is_ack_due) {
-                let seq = peer.record.events_seen;
-                if !ahead.stalled.is_empty() {
-                    self.connections.retry_held_publishes(); // the backlog may have reached them
-                }
-                self.peers.remove_topic_cursors(&mut self.journal, id, seq);
-                self.write_peer(id);
-                self.journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq }));
-            }
-        }
-    }
-
-    fn incoming(&mut self, id: NodeId, is_ahead: bool) -> Option<&mut Incoming> {
-        Some(self.peers.all.get_mut(&id)?.inbox.lane(is_ahead))
+        self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
     }
 
     fn retry_guarded(&mut self, id: NodeId, is_ahead: bool) -> bool {
-        if self.incoming(id, is_ahead).is_none_or(|lane| lane.stalled.is_empty()) {
+        if self.peers.incoming(id, is_ahead).is_none_or(|lane| lane.stalled.is_empty()) {
             return false;
         }
         let retry = |shard: &mut Self| Ok(shard.retry_first(id, is_ahead).is_some());
-        self.guard_link((id, self.wall_now()), retry).unwrap_or_else(|why| {
+        self.guard_link((id, self.clocks.wall_now(self.now)), retry).unwrap_or_else(|why| {
             self.events.push_back(Event::PeerFailed(id, why));
             false
         })
@@ -176,13 +181,13 @@ impl Shard {
 
     /// Returns the first stalled event of a lane, if it could be handled now.
     fn retry_first(&mut self, id: NodeId, is_ahead: bool) -> Option<Arrived> {
-        let lane = self.incoming(id, is_ahead)?;
+        let lane = self.peers.incoming(id, is_ahead)?;
         let mut event = lane.stalled.front()?.clone();
         if lane.early > 0 {
-            self.take_age(id, &mut event.message);
+            self.clocks.take_age(id, &mut event.message, &self.peers);
         }
         self.try_event(id, &event).then_some(())?;
-        let lane = self.incoming(id, is_ahead)?;
+        let lane = self.peers.incoming(id, is_ahead)?;
         lane.early = lane.early.saturating_sub(1);
         lane.stalled_bytes -= event.message.cost_bytes();
         lane.stalled.pop_front()
@@ -200,7 +205,7 @@ impl Shard {
         if is_new {
             if (event.is_ahead && !peer.ahead.has_room_for(topic)) || !self.has_room_for(id, event)
             {
-                self.review_pace();
+                self.takeover.review_pace();
                 return false;
             }
             self.route_event(id, event);
@@ -220,7 +225,7 @@ impl Shard {
     fn route_event(&mut self, id: NodeId, event: &Arrived) {
         let is_leaf = self.peers.is_leaf(id);
         if !is_leaf && event.target.as_ref().is_some_and(|target| !target.groups.is_empty()) {
-            self.note_single(event.message.id);
+            self.takeover.note_single(event.message.id);
         }
         match event.target.as_deref().and_then(|target| target.session.as_deref()) {
             _ if is_leaf => self.route_from_leaf(id, &event.message, event.target.as_deref(), true),
@@ -235,19 +240,25 @@ impl Shard {
 
     fn has_room_for(&mut self, id: NodeId, event: &Arrived) -> bool {
         let message = &event.message;
-        if self.holds_events() {
+        if self.departures.holds_events() {
             return false;
         }
         if message.qos > QoS::AtMostOnce && self.journal.stalled().is_some() {
             return false; // not acknowledged, so the peer keeps the message
         }
         let is_part = event.target.as_ref().is_some_and(|target| target.session.is_some());
-        if !self.has_full_receiver() || message.qos == QoS::AtMostOnce || is_part {
+        if !self.sessions.has_full_receiver(&self.peers, &self.config)
+            || message.qos == QoS::AtMostOnce
+            || is_part
+        {
             return true; // a session that arrives may exceed the limit: two full queues become one
         }
         if self.peers.is_leaf(id) {
             return self.config.when_full(&message.topic) != QueueFull::Refuse
-                || self.outside_share(id, message, event.target.as_deref()).is_some()
+                || self
+                    .peers
+                    .outside_share(id, message, event.target.as_deref(), &self.config)
+                    .is_some()
                 || !self
                     .address_event(&message.topic, Source::Leaf(id))
                     .recipients
@@ -261,7 +272,10 @@ impl Shard {
             return true;
         }
         let (here, away) = self.receivers_of_event(message, event.target.as_deref());
-        !here.recipients.iter().any(|r| self.is_full(r) && !self.may_pass_on(r))
+        !here
+            .recipients
+            .iter()
+            .any(|r| self.is_full(r) && !self.takeover.may_pass_on(r, &self.peers, &self.config))
             && !away.iter().any(|share| self.is_passing_full(share, message))
     }
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use outpost_membership::PeerFrame;
 use outpost_membership::interest::LocalInterest;
+use outpost_model::Now;
 use outpost_model::{NodeId, QoS};
 use outpost_store::Space;
 
-use crate::shard::cluster::peers::Peers;
 use crate::shard::cluster::peers::links::interest_key;
 use crate::shard::diagnostics::interest::InterestStats;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Connections, Events, LogLevel, Peers, Router, Shard, ShardJournal};
 
 /// Name of the limit for filters that cannot be widened, for the log.
 pub(crate) const UNWIDENED_LIMIT: &str =
@@ -47,67 +47,35 @@ impl Peers {
             lists_learned: self.own.lists_learned,
         }
     }
-}
 
-impl Shard {
     /// Whether every peer is linked and has sent all its interest.
     pub(crate) fn has_all_interest(&self) -> bool {
-        self.peers
-            .all
-            .values()
-            .all(|peer| peer.phase.has_received_hello() && peer.interest_received)
+        self.all.values().all(|peer| peer.phase.has_received_hello() && peer.interest_received)
     }
 
     /// Changes the count of this node's subscribers, and sends peers the result.
     pub(crate) fn change_interest(
         &mut self,
         change: impl FnOnce(&mut LocalInterest) -> Vec<PeerFrame>,
+        events: &mut Events,
+        now: Now,
     ) {
-        let Some(interest) = &mut self.peers.interest else { return };
+        let Some(interest) = &mut self.interest else { return };
         let (wide, left_out) = (interest.wide(), interest.left_out());
         let frames = change(interest);
-        self.peers.own.is_version_due |= interest.take_durable_change();
-        self.log_filter_limit(wide, left_out);
+        self.own.is_version_due |= interest.take_durable_change();
+        self.log_filter_limit(wide, left_out, events, now);
         for frame in frames {
-            let Some(frame) = self.peers.announced_part(frame) else { continue };
-            for peer in self.peers.with_our_interest().map(|(id, _)| id).collect::<Vec<_>>() {
-                self.send_to_peer(peer, frame.clone());
+            let Some(frame) = self.announced_part(frame) else { continue };
+            for peer in self.with_our_interest().map(|(id, _)| id).collect::<Vec<_>>() {
+                self.send_to_peer(peer, frame.clone(), events);
             }
         }
-    }
-
-    /// Counts the subscriptions there are, with the first peer.
-    pub(super) fn begin_counting_interest(&mut self) {
-        if self.peers.interest.is_some() {
-            return;
-        }
-        let mut interest = LocalInterest::new(self.config.peer_filters_max);
-        for filter in self.router.node_filters() {
-            interest.add(filter, false);
-        }
-        for (_, slot) in self.sessions.iter().filter(|(session, _)| !self.feeds.is_local(*session))
-        {
-            for (filter, cell) in slot.subscriptions.iter() {
-                let Some((options, _)) = self.subscription_of(*cell) else { continue };
-                let durable = slot.durable && options.qos > QoS::AtMostOnce;
-                interest.add(filter, durable);
-                if slot.conn.is_some()
-                    && filter.starts_with("$share/")
-                    && !self.access.is_revoked(*cell)
-                {
-                    interest.set_live(filter, true);
-                }
-            }
-        }
-        self.peers.count_leaf_interest(&mut interest);
-        self.peers.interest = Some(interest);
-        self.peers.own.is_version_due = true;
-        self.log_filter_limit(0, 0);
     }
 
     /// Logs the effects of the limit of filters. `wide` and `left_out` are the figures before the last change.
-    fn log_filter_limit(&mut self, wide: usize, left_out: usize) {
-        let Some(interest) = &self.peers.interest else { return };
+    fn log_filter_limit(&self, wide: usize, left_out: usize, events: &mut Events, now: Now) {
+        let Some(interest) = &self.interest else { return };
         let (filters, wide_now, left_out_now) =
             (interest.len(), interest.wide(), interest.left_out());
         if wide_now > wide {
@@ -115,30 +83,44 @@ impl Shard {
                 "of {filters} topic filters some are announced as {wide_now} wider ones, so other nodes also send messages \
                  that no subscriber wants"
             );
-            self.log_limit("PEER_FILTERS_MAX", None, &effect);
+            events.log_limit("PEER_FILTERS_MAX", None, &effect, now);
         } else if wide > 0 && wide_now == 0 {
             let text =
                 format!("other nodes are sent the exact topic filters again, {filters} of them");
-            self.log(LogLevel::Info, text);
+            events.log(LogLevel::Info, text);
         }
         if left_out_now > left_out {
             let effect =
                 "some existing subscriptions get no messages from other nodes until others end";
-            self.log_limit(UNWIDENED_LIMIT, None, effect);
+            events.log_limit(UNWIDENED_LIMIT, None, effect, now);
         }
     }
 
     /// A peer sends its interest, or a change of it.
-    pub(super) fn peer_interest(&mut self, id: NodeId, frame: &PeerFrame) -> Result<(), String> {
-        if let (PeerFrame::InterestAll(_), Some(peer)) = (frame, self.peers.all.get_mut(&id)) {
+    pub(super) fn peer_interest(
+        &mut self,
+        id: NodeId,
+        frame: &PeerFrame,
+        router: &mut Router,
+        connections: &mut Connections,
+        journal: &mut ShardJournal,
+    ) -> Result<(), String> {
+        if let (PeerFrame::InterestAll(_), Some(peer)) = (frame, self.all.get_mut(&id)) {
             peer.exchange.confirmation.handle_list();
         }
-        self.apply_interest(id, frame)
+        self.apply_interest(id, frame, router, connections, journal)
     }
 
     /// Changes a peer's filters, and their rows.
-    pub(super) fn apply_interest(&mut self, id: NodeId, frame: &PeerFrame) -> Result<(), String> {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+    pub(super) fn apply_interest(
+        &mut self,
+        id: NodeId,
+        frame: &PeerFrame,
+        router: &mut Router,
+        connections: &mut Connections,
+        journal: &mut ShardJournal,
+    ) -> Result<(), String> {
+        let Some(peer) = self.all.get_mut(&id) else { return Ok(()) };
         let mut named: BTreeSet<String> = match frame {
             PeerFrame::InterestAll(all) | PeerFrame::InterestAdd(all) => {
                 all.iter().map(|i| i.pattern.clone()).collect()
@@ -157,21 +139,52 @@ impl Shard {
         let before: Vec<bool> = named.iter().map(|name| peer.interest.is_durable(name)).collect();
         peer.interest.apply(frame).map_err(|error| error.to_string())?;
         peer.interest_received = (peer.interest_received || is_end) && !is_begin;
-        self.router.receivers_changed();
-        if self.peers.full > 0 {
-            self.connections.retry_held_publishes();
+        router.receivers_changed();
+        if self.full > 0 {
+            connections.retry_held_publishes();
         }
         // Durable interest outlives a restart of this node while the peer is away.
         for (name, before) in named.iter().zip(before) {
             match (before, peer.interest.is_durable(name)) {
-                (true, false) => self.journal.delete(Space::Peers, interest_key(id, name)),
+                (true, false) => journal.delete(Space::Peers, interest_key(id, name)),
                 (false, true) => {
-                    self.journal.put(Space::Peers, interest_key(id, name), bytes::Bytes::new());
-                    peer.interest_mark = self.journal.mark();
+                    journal.put(Space::Peers, interest_key(id, name), bytes::Bytes::new());
+                    peer.interest_mark = journal.mark();
                 }
                 _ => {}
             }
         }
         Ok(())
+    }
+}
+
+impl Shard {
+    /// Counts the subscriptions there are, with the first peer.
+    pub(super) fn begin_counting_interest(&mut self) {
+        if self.peers.interest.is_some() {
+            return;
+        }
+        let mut interest = LocalInterest::new(self.config.peer_filters_max);
+        for filter in self.router.node_filters() {
+            interest.add(filter, false);
+        }
+        for (_, slot) in self.sessions.iter().filter(|(session, _)| !self.feeds.is_local(*session))
+        {
+            for (filter, cell) in slot.subscriptions.iter() {
+                let Some((options, _)) = self.scheduler.subscription_of(*cell) else { continue };
+                let durable = slot.durable && options.qos > QoS::AtMostOnce;
+                interest.add(filter, durable);
+                if slot.conn.is_some()
+                    && filter.starts_with("$share/")
+                    && !self.access.is_revoked(*cell)
+                {
+                    interest.set_live(filter, true);
+                }
+            }
+        }
+        self.peers.count_leaf_interest(&mut interest);
+        self.peers.interest = Some(interest);
+        self.peers.own.is_version_due = true;
+        self.peers.log_filter_limit(0, 0, &mut self.events, self.now);
     }
 }

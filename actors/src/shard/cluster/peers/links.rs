@@ -8,13 +8,14 @@ use outpost_mqtt::packet_id_range::PacketIdRange;
 use outpost_store::Space;
 
 use crate::ledger::DropReason;
+use crate::ledger::Ledger;
 use crate::record::{self, PeerRecord};
 use crate::shard::cluster::peers::custody::{FORMER_IDS_MAX, Loss};
 use crate::shard::cluster::peers::identity::EARLIER_IDS_MAX;
 use crate::shard::cluster::peers::inbox::{Arrived, Inbox};
 use crate::shard::cluster::peers::send_window::SEND_WINDOW_MAX;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Event, LogLevel, Shard};
+use crate::shard::{Event, Events, LogLevel, Peers, Shard, ShardConfig, ShardJournal, Takeover};
 
 /// Unacknowledged events between this node and a peer of an earlier release, which closes the link above this number.
 pub(crate) const PEER_WINDOW: usize = 1_024;
@@ -63,6 +64,56 @@ pub(super) fn interest_key(peer: NodeId, pattern: &str) -> Vec<u8> {
     [&peer.0.to_be_bytes()[..], &[1], pattern.as_bytes()].concat()
 }
 
+impl Peers {
+    /// Divides the packet ids among all nodes of the cluster.
+    pub(crate) fn assign_packet_ids(&self, takeover: &mut Takeover, config: &ShardConfig) {
+        let packet_ids = PacketIdRange::of(config.node, self.ids());
+        takeover.set_packet_ids(packet_ids);
+    }
+
+    /// Sends a frame to a peer. Before this link's hello nothing is sent, because the hello brings the peer up to date.
+    pub(crate) fn send_to_peer(&self, id: NodeId, frame: PeerFrame, events: &mut Events) {
+        if self.all.get(&id).is_some_and(|p| p.phase.has_sent_hello()) {
+            events.push_back(Event::Peer(id, frame));
+        }
+    }
+
+    fn remember_gone(&mut self, id: NodeId, record: PeerRecord, journal: &mut ShardJournal) {
+        let written = |record: &PeerRecord| record.retained_own;
+        if self.gone.len() >= GONE_PEERS_MAX
+            && let Some(oldest) =
+                self.gone.iter().min_by_key(|(_, r)| written(r)).map(|(id, _)| *id)
+        {
+            self.gone.remove(&oldest);
+            journal.delete(Space::Peers, gone_key(oldest));
+        }
+        journal.put(Space::Peers, gone_key(id), record::encode(&record));
+        self.gone.insert(id, record);
+    }
+
+    pub(crate) fn write_peer(&self, id: NodeId, journal: &mut ShardJournal) {
+        if let Some(peer) = self.all.get(&id) {
+            let row = record::encode(&peer.full_record());
+            journal.put(Space::Peers, record_key(id), row);
+        }
+    }
+}
+
+impl Events {
+    /// Removes frames for a link that is gone. On the next link they would come before the hello, and the peer would take the
+    /// events that were lost for seen.
+    pub(super) fn drop_unsent_frames(&mut self, id: NodeId, ledger: &mut Ledger) {
+        let mut transient = 0;
+        self.retain(|event| {
+            let Event::Peer(peer, frame) = event else { return true };
+            let is_unsent = *peer == id;
+            transient += u32::from(is_unsent && matches!(frame, PeerFrame::Event { seq: 0, .. }));
+            !is_unsent
+        });
+        (0..transient).for_each(|_| ledger.not_taken(DropReason::Offline));
+    }
+}
+
 impl Shard {
     pub fn peer_up(&mut self, id: NodeId, now: Now) {
         self.peer_reached(id, false, now);
@@ -77,8 +128,8 @@ impl Shard {
         if let Some(hub) = self.peers.hub() {
             self.remove_leaf_link(hub); // this node has joined as a member
         }
-        self.drop_unsent_frames(id);
-        self.acknowledge_events(); // before the hello, so that no acknowledgement leaves on the new link
+        self.events.drop_unsent_frames(id, &mut self.ledger);
+        self.peers.acknowledge_events(&mut self.connections, &mut self.journal); // before the hello, so that no acknowledgement leaves on the new link
         self.peers.links += 1;
         let link = self.peers.links;
         let is_new = !self.peers.contains(id);
@@ -107,19 +158,13 @@ impl Shard {
         // Held until the cursors in the hello are on disk: the peer deletes its events up to them.
         self.journal.hold(AfterSync::Hello { peer: id, link, hello, state_seen });
         self.begin_interest(id, relayed);
-        self.wait_for_peer(id);
-        self.end_stranded(id);
+        self.takeover.wait_for_peer(id);
+        self.peers.end_stranded(id);
         if is_new {
-            self.assign_packet_ids();
+            self.peers.assign_packet_ids(&mut self.takeover, &self.config);
             self.keep_receipts_if_alone();
             self.answer_owners(); // its claims may have come through another node
         }
-    }
-
-    /// Divides the packet ids among all nodes of the cluster.
-    pub(crate) fn assign_packet_ids(&mut self) {
-        let packet_ids = PacketIdRange::of(self.config.node, self.peers.ids());
-        self.takeover.set_packet_ids(packet_ids);
     }
 
     pub(crate) fn send_hello(&mut self, id: NodeId, link: u64, hello: Hello, state_seen: u64) {
@@ -128,25 +173,28 @@ impl Shard {
         };
         peer.phase.handle(LinkEvent::HelloSent);
         let cursors = peer.ahead.cursors().iter().collect();
-        self.send_to_peer(id, PeerFrame::TopicCursors(cursors));
-        self.send_to_peer(id, self.clock_frame());
+        self.peers.send_to_peer(id, PeerFrame::TopicCursors(cursors), &mut self.events);
+        self.peers.send_to_peer(id, self.clocks.clock_frame(self.now), &mut self.events);
         if self.peers.has_leaf_link(id) {
-            return self.send_leaf_hello(id, hello);
+            return self.peers.send_leaf_hello(id, hello, &mut self.events, &self.config, self.now);
         }
-        self.earlier_frames(id).into_iter().for_each(|frame| self.send_to_peer(id, frame));
-        self.former_frames(id).into_iter().for_each(|frame| self.send_to_peer(id, frame));
-        self.send_to_peer(id, PeerFrame::Hello(hello));
-        self.send_roles(id);
-        self.send_to_peer(id, PeerFrame::StateHello { feed_seq: state_seen });
-        self.send_interest(id);
-        self.repeat_barrier(id);
-    }
-
-    /// Sends a frame to a peer. Before this link's hello nothing is sent, because the hello brings the peer up to date.
-    pub(crate) fn send_to_peer(&mut self, id: NodeId, frame: PeerFrame) {
-        if self.peers.all.get(&id).is_some_and(|p| p.phase.has_sent_hello()) {
-            self.events.push_back(Event::Peer(id, frame));
-        }
+        self.peers
+            .earlier_frames(id)
+            .into_iter()
+            .for_each(|frame| self.peers.send_to_peer(id, frame, &mut self.events));
+        self.peers
+            .former_frames(id)
+            .into_iter()
+            .for_each(|frame| self.peers.send_to_peer(id, frame, &mut self.events));
+        self.peers.send_to_peer(id, PeerFrame::Hello(hello), &mut self.events);
+        self.peers.send_roles(id, &mut self.events, &self.config);
+        self.peers.send_to_peer(
+            id,
+            PeerFrame::StateHello { feed_seq: state_seen },
+            &mut self.events,
+        );
+        self.peers.send_interest(id, &mut self.events, self.now);
+        self.peers.repeat_barrier(id, &mut self.events);
     }
 
     /// While the link to a peer may move to another path, and for `REROUTE_MS_MAX` after that, QoS 1 and 2 are kept for all
@@ -163,35 +211,22 @@ impl Shard {
         if self.peers.has_leaf_link(id) {
             return self.leaf_link_down(id);
         }
-        self.drop_unsent_frames(id);
-        self.acknowledge_events();
+        self.events.drop_unsent_frames(id, &mut self.ledger);
+        self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         if let Some(peer) = self.peers.all.get_mut(&id) {
             peer.phase.handle(LinkEvent::Closed);
             peer.relayed_until_ms = peer.relayed_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
             peer.inbox = Inbox::default();
             self.router.receivers_changed();
             if !peer.outbox.is_empty() {
-                self.watch_stranded(id);
+                self.peers.watch_stranded(id, self.now);
             }
             self.takeover.recheck(); // sessions that expect parts need receipts now
         }
-        self.report_version(id);
-        self.node_lost(id);
+        self.peers.report_version(id, &mut self.events);
+        self.peers.node_lost(id, &self.feeds, &mut self.journal, &mut self.events, self.now);
         self.stop_waiting_for(id);
         self.settle();
-    }
-
-    /// Removes frames for a link that is gone. On the next link they would come before the hello, and the peer would take the
-    /// events that were lost for seen.
-    pub(super) fn drop_unsent_frames(&mut self, id: NodeId) {
-        let mut transient = 0;
-        self.events.retain(|event| {
-            let Event::Peer(peer, frame) = event else { return true };
-            let is_unsent = *peer == id;
-            transient += u32::from(is_unsent && matches!(frame, PeerFrame::Event { seq: 0, .. }));
-            !is_unsent
-        });
-        (0..transient).for_each(|_| self.ledger.not_taken(DropReason::Offline));
     }
 
     /// Forgets a node that is gone for good, and holds its outbox for the receivers. Should the node come back, both sides send
@@ -213,39 +248,26 @@ impl Shard {
         }
         let dropped = (self.ledger.dropped_all() - before) as usize;
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
-        self.forget_interest_version(id);
+        self.journal.forget_interest_version(id);
         for row in rows.into_iter().chain([record_key(id)]) {
             self.journal.delete(Space::Peers, row);
         }
         if let Some(peer) = self.peers.all.members.remove(&id) {
             self.peers.forgotten_barrier =
                 self.peers.forgotten_barrier.max(peer.barriers.last_asked());
-            self.remember_gone(id, peer.full_record());
-            self.assign_packet_ids();
+            self.peers.remember_gone(id, peer.full_record(), &mut self.journal);
+            self.peers.assign_packet_ids(&mut self.takeover, &self.config);
         }
         self.router.receivers_changed();
         self.forget_session_claims(id);
-        let (name, held) = (self.forget_name(id), self.held_for(id));
+        let (name, held) = (self.peers.forget_name(id, &mut self.journal), self.peers.held_for(id));
         let text = format!(
             "peer {name} is forgotten; of the messages that it was owed, {held} are held for their receivers and {dropped} are \
              dropped"
         );
-        self.log(LogLevel::Warn, text);
+        self.events.log(LogLevel::Warn, text);
         self.settle();
         Forgotten::Gone { dropped }
-    }
-
-    fn remember_gone(&mut self, id: NodeId, record: PeerRecord) {
-        let written = |record: &PeerRecord| record.retained_own;
-        if self.peers.gone.len() >= GONE_PEERS_MAX
-            && let Some(oldest) =
-                self.peers.gone.iter().min_by_key(|(_, r)| written(r)).map(|(id, _)| *id)
-        {
-            self.peers.gone.remove(&oldest);
-            self.journal.delete(Space::Peers, gone_key(oldest));
-        }
-        self.journal.put(Space::Peers, gone_key(id), record::encode(&record));
-        self.peers.gone.insert(id, record);
     }
 
     /// Handles a frame from a peer.
@@ -280,7 +302,7 @@ impl Shard {
             return Ok(());
         }
         if frame.confirms() {
-            self.note_contact(id);
+            self.peers.note_contact(id, &mut self.journal);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         if peer.leaf.is_some() {
@@ -288,7 +310,7 @@ impl Shard {
         }
         match frame {
             PeerFrame::Clock { ms, ages_ms } => {
-                self.note_ages(id, ages_ms);
+                self.peers.note_ages(id, ages_ms, self.now);
                 self.peer_clock(id, ms);
             }
             PeerFrame::PreviousStore(_) if peer.earlier.len() >= EARLIER_IDS_MAX => {
@@ -316,7 +338,13 @@ impl Shard {
             frame @ (PeerFrame::InterestAll(_)
             | PeerFrame::InterestAdd(_)
             | PeerFrame::InterestRemove(_)) => {
-                self.peer_interest(id, &frame)?;
+                self.peers.peer_interest(
+                    id,
+                    &frame,
+                    &mut self.router,
+                    &mut self.connections,
+                    &mut self.journal,
+                )?;
             }
             PeerFrame::InterestSync(sync) => self.peer_interest_sync(id, sync)?,
             PeerFrame::TopicCursors(_) if peer.phase.has_received_hello() => {
@@ -334,7 +362,9 @@ impl Shard {
                 self.pump(id);
             }
             PeerFrame::EventAck { seq } => self.event_acked(id, seq),
-            PeerFrame::RuleRoles(roles) => self.peer_roles(id, roles),
+            PeerFrame::RuleRoles(roles) => {
+                self.peers.peer_roles(id, roles, &self.feeds, &mut self.journal, &mut self.events)
+            }
             PeerFrame::Retained { feed_seq, entry } => self.peer_retained(id, feed_seq, entry)?,
             PeerFrame::RetainedNote(note) => self.peer_retained_note(id, note),
             PeerFrame::RetainedSeen { feed_seq } => self.retained_confirmed(id, feed_seq),
@@ -346,7 +376,9 @@ impl Shard {
                 self.departures.handed_over.try_again();
                 self.takeover.handle_confirmed();
             }
-            PeerFrame::Barrier { number } => self.peer_barrier(id, number),
+            PeerFrame::Barrier { number } => {
+                self.peers.peer_barrier(id, number, &self.message_ids, &mut self.journal)
+            }
             PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
             PeerFrame::Shadow(_)
             | PeerFrame::Registry(_)
@@ -373,14 +405,22 @@ impl Shard {
             let record = returned
                 .or(gone)
                 .filter(|gone| gone.store_id == hello.store_id)
-                .unwrap_or_else(|| self.record_of(id, hello.store_id));
+                .unwrap_or_else(|| {
+                    self.peers.record_of(
+                        id,
+                        hello.store_id,
+                        &self.message_ids,
+                        &self.clocks,
+                        self.now,
+                    )
+                });
             self.peers.inherit_topic_cursors(&mut self.journal, id, &record);
             let Some(peer) = self.peers.all.get_mut(&id) else { return };
             peer.record = record;
             peer.retained.progress =
                 LwwPeer::from_disk(0, Hlc(peer.record.retained_own.unwrap_or(0)));
             peer.state.progress = LwwPeer::from_disk(0, Hlc(peer.record.state_own.unwrap_or(0)));
-            self.write_peer(id);
+            self.peers.write_peer(id, &mut self.journal);
         }
         let has_our_store_id = hello.your_store_id == self.peers.identity.store_id();
         let hello = &self.hello_for_this_store(id, hello, is_first);
@@ -398,13 +438,6 @@ impl Shard {
         self.pump(id);
         self.pump_retained(id);
         self.connections.retry_held_publishes(); // events that came before the hello
-    }
-
-    pub(crate) fn write_peer(&mut self, id: NodeId) {
-        if let Some(peer) = self.peers.all.get(&id) {
-            let row = record::encode(&peer.full_record());
-            self.journal.put(Space::Peers, record_key(id), row);
-        }
     }
 
     /// At start: a row of `Space::Peers`.

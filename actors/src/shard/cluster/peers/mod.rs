@@ -21,6 +21,7 @@ mod owed_topics;
 pub(crate) mod peer;
 pub(crate) mod peer_clocks;
 mod peer_map;
+mod queries;
 pub(crate) mod send_window;
 pub(crate) mod subacks;
 pub(crate) mod topics_ahead;

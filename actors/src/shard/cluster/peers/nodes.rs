@@ -8,11 +8,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
+use outpost_model::Now;
 use outpost_store::{ReadError, Space};
 
 use crate::shard::cluster::peers::links::REROUTE_MS_MAX;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{DrainPhase, Event, RULE_FEEDS, Shard};
+use crate::shard::{
+    DrainPhase, Event, Events, Feeds, Peers, RULE_FEEDS, Shard, ShardConfig, ShardJournal,
+};
 
 /// Time without a link or circuit after which a node is reported as down. Shorter: a change of the path looks like an outage;
 /// longer: subscribers and rules learn of a lost node later.
@@ -71,6 +74,97 @@ impl Nodes {
     }
 }
 
+impl Peers {
+    pub(super) fn send_roles(&self, id: NodeId, events: &mut Events, config: &ShardConfig) {
+        if config.has_rules {
+            self.send_to_peer(id, PeerFrame::RuleRoles(self.nodes.roles.clone()), events);
+        }
+    }
+
+    pub(super) fn peer_roles(
+        &mut self,
+        id: NodeId,
+        roles: Bytes,
+        feeds: &Feeds,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+    ) {
+        let node = self.nodes.all.entry(id).or_default();
+        node.roles = Some(roles);
+        if !std::mem::replace(&mut node.has_roles, true) {
+            self.write_node(id, journal);
+        }
+        feeds.wake_rules(events);
+    }
+
+    /// The link or circuit to a peer has ended.
+    pub(super) fn node_lost(
+        &mut self,
+        id: NodeId,
+        feeds: &Feeds,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let Some(peer) = self.get(id) else { return };
+        let had_handshake = peer.supports_state;
+        let node = self.nodes.all.entry(id).or_default();
+        // A link that ended before its hello does not postpone the report.
+        let was_reached = node.down_at_ms.is_none() && node.is_up != Some(false);
+        if was_reached {
+            node.down_at_ms = Some(now.mono_ms + NODE_AWAY_MS_MAX);
+        }
+        let is_downgraded = node.roles.take().is_none() && was_reached && had_handshake;
+        if is_downgraded && std::mem::take(&mut node.has_roles) {
+            self.write_node(id, journal);
+        }
+        self.nodes.find_due();
+        feeds.wake_rules(events);
+    }
+
+    pub(crate) fn nodes_due_ms(&self) -> Option<u64> {
+        self.nodes.due_ms
+    }
+
+    /// The name and the reported state of each peer.
+    pub(crate) fn node_states(&self) -> impl Iterator<Item = (String, &'static str)> + '_ {
+        let all = self.nodes.all.iter();
+        all.filter_map(|(id, node)| Some((self.peer_name(*id), state(node.is_up?))))
+    }
+
+    /// At start, after the peers. Peers that must dial this node get more time than after a lost link.
+    pub(crate) fn recover_nodes(
+        &mut self,
+        journal: &ShardJournal,
+        now: Now,
+    ) -> Result<(), ReadError> {
+        let known = self.iter().filter(|(_, peer)| was_linked(peer)).map(|(id, _)| id);
+        for id in known.collect::<Vec<_>>() {
+            let row = journal.store().get(Space::Meta, &key(id))?.unwrap_or_default();
+            let flag = |index: usize| row.get(index).map(|byte| *byte != 0);
+            let (is_up, has_roles) = (flag(0), flag(1).unwrap_or(false));
+            let down_at_ms = (is_up != Some(false)).then_some(now.mono_ms + REROUTE_MS_MAX);
+            self.nodes.all.insert(id, Node { is_up, has_roles, down_at_ms, roles: None });
+        }
+        self.nodes.find_due();
+        Ok(())
+    }
+
+    fn write_node(&self, id: NodeId, journal: &mut ShardJournal) {
+        let Some(node) = self.nodes.all.get(&id) else { return };
+        let row = vec![u8::from(node.is_up == Some(true)), u8::from(node.has_roles)];
+        journal.put(Space::Meta, key(id), row.into());
+    }
+}
+
+impl Feeds {
+    fn wake_rules(&self, events: &mut Events) {
+        if self.names(RULE_FEEDS).next().is_some() {
+            events.push_back(Event::Feed(RULE_FEEDS.into()));
+        }
+    }
+}
+
 impl Shard {
     /// The reader of [`RULE_FEEDS`] gets an [`Event::Feed`] when the view of a peer changes.
     pub fn nodes(&self) -> NodesView {
@@ -88,7 +182,7 @@ impl Shard {
             (
                 id,
                 NodeView {
-                    name: self.peer_name(id),
+                    name: self.peers.peer_name(id),
                     is_down,
                     is_linked: peer.is_up(),
                     is_direct,
@@ -99,10 +193,10 @@ impl Shard {
         };
         NodesView {
             me: self.config.node,
-            phase: self.drain_phase(),
+            phase: self.departures.drain_phase(),
             roles: self.peers.nodes.roles.clone(),
             peers: self.peers.iter().map(view).collect(),
-            forgotten: self.forgotten_peers(),
+            forgotten: self.peers.forgotten_peers(),
         }
     }
 
@@ -110,23 +204,8 @@ impl Shard {
     pub fn announce_roles(&mut self, roles: Bytes) {
         self.peers.nodes.roles = roles;
         for id in self.peers.ids().collect::<Vec<_>>() {
-            self.send_roles(id);
+            self.peers.send_roles(id, &mut self.events, &self.config);
         }
-    }
-
-    pub(super) fn send_roles(&mut self, id: NodeId) {
-        if self.config.has_rules {
-            self.send_to_peer(id, PeerFrame::RuleRoles(self.peers.nodes.roles.clone()));
-        }
-    }
-
-    pub(super) fn peer_roles(&mut self, id: NodeId, roles: Bytes) {
-        let node = self.peers.nodes.all.entry(id).or_default();
-        node.roles = Some(roles);
-        if !std::mem::replace(&mut node.has_roles, true) {
-            self.write_node(id);
-        }
-        self.wake_rules();
     }
 
     /// The hello of a peer has come.
@@ -135,25 +214,7 @@ impl Shard {
         (node.down_at_ms, node.roles) = (None, None);
         self.peers.nodes.find_due();
         self.report_node(id, true);
-        self.wake_rules();
-    }
-
-    /// The link or circuit to a peer has ended.
-    pub(super) fn node_lost(&mut self, id: NodeId) {
-        let Some(peer) = self.peers.get(id) else { return };
-        let had_handshake = peer.supports_state;
-        let node = self.peers.nodes.all.entry(id).or_default();
-        // A link that ended before its hello does not postpone the report.
-        let was_reached = node.down_at_ms.is_none() && node.is_up != Some(false);
-        if was_reached {
-            node.down_at_ms = Some(self.now.mono_ms + NODE_AWAY_MS_MAX);
-        }
-        let is_downgraded = node.roles.take().is_none() && was_reached && had_handshake;
-        if is_downgraded && std::mem::take(&mut node.has_roles) {
-            self.write_node(id);
-        }
-        self.peers.nodes.find_due();
-        self.wake_rules();
+        self.feeds.wake_rules(&mut self.events);
     }
 
     /// A peer is about to be forgotten, and still has its name and its outbox.
@@ -162,21 +223,17 @@ impl Shard {
         // A renamed node may take the name of a former peer.
         if id != self.config.node {
             self.report_node(id, false);
-            self.raise_node(&self.peer_name(id), "forgotten");
+            self.raise_node(&self.peers.peer_name(id), "forgotten");
         }
         self.peers.nodes.all.remove(&id);
         self.peers.nodes.find_due();
         self.journal.delete(Space::Meta, key(id));
-        self.wake_rules();
-    }
-
-    pub(crate) fn nodes_due_ms(&self) -> Option<u64> {
-        self.peers.nodes.due_ms
+        self.feeds.wake_rules(&mut self.events);
     }
 
     pub(crate) fn nodes_timeout(&mut self) {
         let now_ms = self.now.mono_ms;
-        if self.nodes_due_ms().is_none_or(|due_ms| due_ms > now_ms) {
+        if self.peers.nodes_due_ms().is_none_or(|due_ms| due_ms > now_ms) {
             return;
         }
         let take_due = |(id, node): (&NodeId, &mut Node)| {
@@ -187,45 +244,13 @@ impl Shard {
         for id in lost {
             self.report_node(id, false);
         }
-        self.wake_rules();
-    }
-
-    /// The name and the reported state of each peer.
-    pub(crate) fn node_states(&self) -> impl Iterator<Item = (String, &'static str)> + '_ {
-        let all = self.peers.nodes.all.iter();
-        all.filter_map(|(id, node)| Some((self.peer_name(*id), state(node.is_up?))))
-    }
-
-    /// At start, after the peers. Peers that must dial this node get more time than after a lost link.
-    pub(crate) fn recover_nodes(&mut self) -> Result<(), ReadError> {
-        let known = self.peers.iter().filter(|(_, peer)| was_linked(peer)).map(|(id, _)| id);
-        for id in known.collect::<Vec<_>>() {
-            let row = self.journal.store().get(Space::Meta, &key(id))?.unwrap_or_default();
-            let flag = |index: usize| row.get(index).map(|byte| *byte != 0);
-            let (is_up, has_roles) = (flag(0), flag(1).unwrap_or(false));
-            let down_at_ms = (is_up != Some(false)).then_some(self.now.mono_ms + REROUTE_MS_MAX);
-            self.peers.nodes.all.insert(id, Node { is_up, has_roles, down_at_ms, roles: None });
-        }
-        self.peers.nodes.find_due();
-        Ok(())
+        self.feeds.wake_rules(&mut self.events);
     }
 
     fn report_node(&mut self, id: NodeId, is_up: bool) {
         if self.peers.nodes.all.entry(id).or_default().is_up.replace(is_up) != Some(is_up) {
-            self.write_node(id);
-            self.raise_node(&self.peer_name(id), state(is_up));
-        }
-    }
-
-    fn write_node(&mut self, id: NodeId) {
-        let Some(node) = self.peers.nodes.all.get(&id) else { return };
-        let row = vec![u8::from(node.is_up == Some(true)), u8::from(node.has_roles)];
-        self.journal.put(Space::Meta, key(id), row.into());
-    }
-
-    fn wake_rules(&mut self) {
-        if self.feeds.names(RULE_FEEDS).next().is_some() {
-            self.events.push_back(Event::Feed(RULE_FEEDS.into()));
+            self.peers.write_node(id, &mut self.journal);
+            self.raise_node(&self.peers.peer_name(id), state(is_up));
         }
     }
 }

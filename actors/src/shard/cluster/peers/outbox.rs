@@ -13,7 +13,9 @@ use crate::record::{self, OutboxRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::watermarks::log_level;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    Connections, Events, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal,
+};
 
 /// Messages of an outbox kept in memory. Later ones are read from disk when their turn comes.
 const OUTBOX_HOT_MAX: usize = 4_096;
@@ -97,6 +99,84 @@ impl Peer {
     }
 }
 
+impl Peers {
+    /// Counts the new length of an outbox, and logs a new level.
+    fn outbox_changed(
+        &mut self,
+        id: NodeId,
+        changed: Option<Level>,
+        sessions: &mut Sessions,
+        connections: &mut Connections,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
+        self.count_leaf_outbox(id, connections, config);
+        let (Some(level), Some(peer)) = (changed, self.all.get(&id)) else { return };
+        let text = format!(
+            "{} messages, {} bytes wait for peer {} (limits.outbox_messages_max, outbox_bytes_max)",
+            peer.quota.messages(),
+            peer.quota.bytes(),
+            self.peer_name(id)
+        );
+        let crossed = log_level(level, "outbox", &text, |level, text| events.log(level, text));
+        sessions.count_outbox_marks(crossed);
+    }
+
+    /// The oldest message that may be dropped, among the first [`OUTBOX_HOT_MAX`].
+    pub(super) fn oldest_droppable(&self, id: NodeId, config: &ShardConfig) -> Option<u64> {
+        let peer = self.all.get(&id)?;
+        let unsent = peer.outbox.iter().skip(peer.sent).take(OUTBOX_HOT_MAX);
+        let mut may_go = unsent.filter(|owed| !owed.is_part);
+        if !config.refuses_any() {
+            return may_go.next().map(|owed| owed.seq);
+        }
+        let refuses = |m: &Arc<Message>| config.when_full(&m.topic) == QueueFull::Refuse;
+        may_go.find(|owed| owed.message.as_ref().is_some_and(|m| !refuses(m))).map(|owed| owed.seq)
+    }
+
+    fn count_leaf_drop(&mut self, id: NodeId) {
+        if let Some(link) = self.leaf_link_mut(id) {
+            link.dropped += 1;
+        }
+    }
+
+    /// Changes the share groups of a message in an outbox.
+    pub(super) fn change_target(
+        &mut self,
+        id: NodeId,
+        seq: u64,
+        target: Option<Arc<EventTarget>>,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(peer) = self.all.get_mut(&id) else { return };
+        let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) else { return };
+        let owed = &mut peer.outbox[index];
+        journal.put(Space::Outbox, outbox_key(id, seq), owed.row(target.as_deref()));
+        (owed.has_target, owed.target) = (target.is_some(), target);
+    }
+
+    /// The share groups or the session that a message is for. `None` also when its row cannot be read.
+    pub(super) fn target_of_owed(
+        &self,
+        id: NodeId,
+        owed: &Owed,
+        journal: &ShardJournal,
+        config: &ShardConfig,
+    ) -> Option<Arc<EventTarget>> {
+        if !owed.has_target || owed.target.is_some() {
+            return owed.target.clone();
+        }
+        let row = journal.store().get(Space::Outbox, &outbox_key(id, owed.seq)).ok()??;
+        shares_of(&self.own_message(owed.seq, config).to_bytes(), &row)
+    }
+}
+
+impl ShardConfig {
+    pub(crate) fn outbox_limits(&self) -> QuotaLimits {
+        QuotaLimits { messages: self.outbox_messages_max, bytes: self.outbox_bytes_max }
+    }
+}
+
 impl Shard {
     /// Queues or sends a message for a peer. `waits` is as in [`crate::shard::routing::deliver::Outgoing`]: the peer could not
     /// tell a second copy from the first.
@@ -115,7 +195,7 @@ impl Shard {
         if !is_part {
             self.span_begin(Step::Forward(id), &message);
         }
-        let limits = self.outbox_limits();
+        let limits = self.config.outbox_limits();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         // A message that need not be kept may not overtake one that is.
         let behind_kept = peer.is_up() && !peer.outbox.is_empty();
@@ -140,7 +220,7 @@ impl Shard {
         if (!is_part && !self.make_outbox_room(id, &message.topic))
             || (is_leaf && !self.make_room_among_leaves(id, &message.topic))
         {
-            self.count_leaf_drop(id);
+            self.peers.count_leaf_drop(id);
             self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::OutboxFull);
             return self.ledger.drop(DropReason::OutboxFull, 1);
         }
@@ -171,11 +251,18 @@ impl Shard {
         peer.outbox.insert(index, owed);
         let changed = peer.quota.add(&limits, message.cost_bytes() as u64);
         self.peers.full += u32::from(changed == Some(Level::Full));
-        self.outbox_changed(id, changed);
+        self.peers.outbox_changed(
+            id,
+            changed,
+            &mut self.sessions,
+            &mut self.connections,
+            &mut self.events,
+            &self.config,
+        );
         self.journal.put(Space::Outbox, outbox_key(id, seq), row);
         self.journal.need_body(&message);
         if is_stranded {
-            self.watch_stranded(id);
+            self.peers.watch_stranded(id, self.now);
         }
         let send = AfterSync::Outbox { peer: id, seq };
         if hot { self.journal.hold(send) } else { self.journal.hold_for_reading(send) }
@@ -198,29 +285,13 @@ impl Shard {
         (self.ledger.owed, self.ledger.delivered) =
             (self.ledger.owed + 1, self.ledger.delivered + 1);
         self.span_end(Step::Forward(id), message.id);
-        let message = self.for_peer(id, message);
-        self.send_event(id, PeerFrame::Event { seq: 0, message, target });
-    }
-
-    pub(crate) fn outbox_limits(&self) -> QuotaLimits {
-        QuotaLimits {
-            messages: self.config.outbox_messages_max,
-            bytes: self.config.outbox_bytes_max,
-        }
-    }
-
-    /// Counts the new length of an outbox, and logs a new level.
-    fn outbox_changed(&mut self, id: NodeId, changed: Option<Level>) {
-        self.count_leaf_outbox(id);
-        let (Some(level), Some(peer)) = (changed, self.peers.all.get(&id)) else { return };
-        let text = format!(
-            "{} messages, {} bytes wait for peer {} (limits.outbox_messages_max, outbox_bytes_max)",
-            peer.quota.messages(),
-            peer.quota.bytes(),
-            self.peer_name(id)
+        let message = self.clocks.for_peer(id, message, &self.peers, self.now);
+        self.retained.send_event(
+            id,
+            PeerFrame::Event { seq: 0, message, target },
+            &self.peers,
+            &mut self.events,
         );
-        let crossed = log_level(level, "outbox", &text, |level, text| self.log(level, text));
-        self.sessions.count_outbox_marks(crossed);
     }
 
     /// Compares the outboxes with changed limits.
@@ -232,7 +303,7 @@ impl Shard {
 
     /// Gives quota back for messages that left the outbox.
     fn release_outbox_quota(&mut self, id: NodeId, messages: u64, bytes: u64) {
-        let limits = self.outbox_limits();
+        let limits = self.config.outbox_limits();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         let was_full = peer.quota.is_full();
         let changed = peer.quota.take(&limits, messages, bytes);
@@ -240,13 +311,20 @@ impl Shard {
             self.peers.full -= 1;
             self.connections.retry_held_publishes();
         }
-        self.outbox_changed(id, changed);
+        self.peers.outbox_changed(
+            id,
+            changed,
+            &mut self.sessions,
+            &mut self.connections,
+            &mut self.events,
+            &self.config,
+        );
     }
 
     /// Makes room for one more message in a peer's outbox by dropping the oldest messages not yet sent on this link, if the
     /// topic's policy allows. False when the new message is to be dropped.
     fn make_outbox_room(&mut self, id: NodeId, topic: &str) -> bool {
-        let limits = self.outbox_room(id);
+        let limits = self.sessions.outbox_room(id, &self.peers, &self.config);
         loop {
             let Some(peer) = self.peers.all.get(&id) else { return true };
             if peer.quota.messages() < limits.messages && peer.quota.bytes() < limits.bytes {
@@ -257,33 +335,15 @@ impl Shard {
                 QueueFull::Refuse => return true, // the publisher was refused before, or is at another node
                 QueueFull::DropNew | QueueFull::EndSession => return false,
             }
-            let Some(seq) = self.oldest_droppable(id) else { return false };
+            let Some(seq) = self.peers.oldest_droppable(id, &self.config) else { return false };
             self.drop_owed(id, seq, DropReason::OutboxFull);
         }
     }
 
-    /// The oldest message that may be dropped, among the first [`OUTBOX_HOT_MAX`].
-    pub(super) fn oldest_droppable(&self, id: NodeId) -> Option<u64> {
-        let peer = self.peers.all.get(&id)?;
-        let unsent = peer.outbox.iter().skip(peer.sent).take(OUTBOX_HOT_MAX);
-        let mut may_go = unsent.filter(|owed| !owed.is_part);
-        if !self.config.refuses_any() {
-            return may_go.next().map(|owed| owed.seq);
-        }
-        let refuses = |m: &Arc<Message>| self.config.when_full(&m.topic) == QueueFull::Refuse;
-        may_go.find(|owed| owed.message.as_ref().is_some_and(|m| !refuses(m))).map(|owed| owed.seq)
-    }
-
     /// Drops a message from an outbox: it cannot be read, or makes room for a newer one.
     pub(super) fn drop_owed(&mut self, id: NodeId, seq: u64, why: DropReason) {
-        self.count_leaf_drop(id);
+        self.peers.count_leaf_drop(id);
         self.remove_from_outbox(id, seq, Some(why));
-    }
-
-    fn count_leaf_drop(&mut self, id: NodeId) {
-        if let Some(link) = self.peers.leaf_link_mut(id) {
-            link.dropped += 1;
-        }
     }
 
     /// Without a reason, the message counts as delivered.
@@ -297,9 +357,9 @@ impl Shard {
         }
         if why.is_none() || peer.overtaking.is_stored(owed.topic, seq) {
             self.ledger.delivered += 1;
-            self.span_end(Step::Forward(id), self.own_message(seq));
+            self.span_end(Step::Forward(id), self.peers.own_message(seq, &self.config));
         } else if let Some(why) = why {
-            let stored = Subject::stored(self.own_message(seq));
+            let stored = Subject::stored(self.peers.own_message(seq, &self.config));
             self.span_dropped(
                 Step::Forward(id),
                 owed.message.as_deref().map_or(stored, Subject::of),
@@ -311,7 +371,7 @@ impl Shard {
         self.budget.recharge(Class::Peers, cost as u64, 0);
         self.release_outbox_quota(id, 1, owed.bytes.into());
         self.journal.delete(Space::Outbox, outbox_key(id, seq));
-        self.journal.release_body(self.own_message(seq));
+        self.journal.release_body(self.peers.own_message(seq, &self.config));
     }
 
     pub(super) fn read_owed(
@@ -322,7 +382,7 @@ impl Shard {
     ) -> Result<Option<OwedBody>, outpost_store::ReadError> {
         let store = self.journal.store();
         let row = if has_target { store.get(Space::Outbox, &outbox_key(id, seq))? } else { None };
-        let key = self.own_message(seq).to_bytes();
+        let key = self.peers.own_message(seq, &self.config).to_bytes();
         let body = store.get(Space::Messages, &key)?;
         let message = body.ok_or_else(|| "it is not there".to_owned());
         Ok(
@@ -334,11 +394,11 @@ impl Shard {
                     Some((Arc::new(message), row.and_then(|row| shares_of(&key, &row))))
                 }
                 Err(error) => {
-                    self.log(
+                    self.events.log(
                         LogLevel::Warn,
                         format!(
                             "message {seq} for peer {} cannot be read: {error}",
-                            self.peer_name(id)
+                            self.peers.peer_name(id)
                         ),
                     );
                     None
@@ -366,14 +426,14 @@ impl Shard {
         }
         self.release_outbox_quota(id, done.len() as u64, bytes);
         for seq in done {
-            self.span_end(Step::Forward(id), self.own_message(seq));
+            self.span_end(Step::Forward(id), self.peers.own_message(seq, &self.config));
             self.ledger.delivered += 1;
             self.journal.delete(Space::Outbox, outbox_key(id, seq));
-            self.journal.release_body(self.own_message(seq));
+            self.journal.release_body(self.peers.own_message(seq, &self.config));
         }
         self.pump(id);
         if !self.peers.has_leaf_link(id) {
-            self.pass_barriers(id);
+            self.peers.pass_barriers(id, &mut self.journal);
             self.takeover.recheck();
         }
     }
@@ -395,19 +455,19 @@ impl Shard {
         }
         self.budget.recharge(Class::Peers, cost, 0);
         self.release_outbox_quota(id, taken.len() as u64, bytes);
-        self.write_peer(id);
+        self.peers.write_peer(id, &mut self.journal);
         taken
     }
 
     /// Adds messages that are owed, and whose bodies are counted, to an outbox of which nothing was sent on this link.
     pub(super) fn put_back_owed(&mut self, id: NodeId, mut all: Vec<Owed>) {
-        let limits = self.outbox_limits();
+        let limits = self.config.outbox_limits();
         let Some(peer) = self.peers.all.get(&id) else { return };
         let is_there =
             |owed: &mut Owed| peer.outbox.binary_search_by_key(&owed.seq, |it| it.seq).is_ok();
         for copy in all.extract_if(.., is_there).collect::<Vec<Owed>>() {
             self.ledger.delivered += 1;
-            self.journal.release_body(self.own_message(copy.seq));
+            self.journal.release_body(self.peers.own_message(copy.seq, &self.config));
         }
         for owed in all {
             let Some(peer) = self.peers.all.get_mut(&id) else { return };
@@ -417,7 +477,14 @@ impl Shard {
             peer.sent_upto = peer.sent_upto.max(seq);
             peer.outbox.push_back(owed);
             self.peers.full += u32::from(changed == Some(Level::Full));
-            self.outbox_changed(id, changed);
+            self.peers.outbox_changed(
+                id,
+                changed,
+                &mut self.sessions,
+                &mut self.connections,
+                &mut self.events,
+                &self.config,
+            );
             self.journal.put(Space::Outbox, outbox_key(id, seq), row);
             self.journal.hold_for_reading(AfterSync::Outbox { peer: id, seq });
         }
@@ -426,29 +493,11 @@ impl Shard {
         }
     }
 
-    /// Changes the share groups of a message in an outbox.
-    pub(super) fn change_target(&mut self, id: NodeId, seq: u64, target: Option<Arc<EventTarget>>) {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) else { return };
-        let owed = &mut peer.outbox[index];
-        self.journal.put(Space::Outbox, outbox_key(id, seq), owed.row(target.as_deref()));
-        (owed.has_target, owed.target) = (target.is_some(), target);
-    }
-
-    /// The share groups or the session that a message is for. `None` also when its row cannot be read.
-    pub(super) fn target_of_owed(&self, id: NodeId, owed: &Owed) -> Option<Arc<EventTarget>> {
-        if !owed.has_target || owed.target.is_some() {
-            return owed.target.clone();
-        }
-        let row = self.journal.store().get(Space::Outbox, &outbox_key(id, owed.seq)).ok()??;
-        shares_of(&self.own_message(owed.seq).to_bytes(), &row)
-    }
-
     /// Drops the whole outbox of a peer. Returns how many messages were in it.
     pub(crate) fn drop_outbox(&mut self, id: NodeId) -> usize {
         let owed = self.take_owed(id, |_| true);
         for owed in &owed {
-            self.journal.release_body(self.own_message(owed.seq));
+            self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
         }
         self.ledger.drop(DropReason::Drained, owed.len() as u64);
         self.span_queue_ended(Step::Forward(id), owed.len(), DropReason::Drained);
@@ -467,7 +516,7 @@ impl Shard {
         let topic = record.as_ref().and_then(|row| row.topic).map_or(TopicId::UNKNOWN, TopicId);
         let has_groups = record.as_ref().is_some_and(|record| !record.groups.is_empty());
         let is_part = record.is_some_and(|record| record.session.is_some());
-        let limits = self.outbox_limits();
+        let limits = self.config.outbox_limits();
         let peer = self.peers.all.entry(id).or_default();
         peer.overtaking.insert(topic, seq);
         peer.sent_upto = seq;
@@ -479,11 +528,18 @@ impl Shard {
         });
         let changed = peer.quota.add(&limits, bytes.into());
         self.peers.full += u32::from(changed == Some(Level::Full));
-        self.outbox_changed(id, changed);
+        self.peers.outbox_changed(
+            id,
+            changed,
+            &mut self.sessions,
+            &mut self.connections,
+            &mut self.events,
+            &self.config,
+        );
         self.ledger.owed += 1;
-        self.journal.count_body(self.own_message(seq));
+        self.journal.count_body(self.peers.own_message(seq, &self.config));
         if has_groups {
-            self.watch_stranded(id);
+            self.peers.watch_stranded(id, self.now);
         }
         Some(())
     }

@@ -11,9 +11,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use outpost_model::NodeId;
+use outpost_model::Now;
 
 use crate::session::SessionMsg;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{ConnId, Events, Peers, Shard};
 
 /// SUBACKs and UNSUBACKs of one connection that wait for other nodes. Further ones are sent at once. Fewer: the end of a long
 /// burst is acknowledged before other nodes have its filters; more: a client takes more memory. Metric:
@@ -61,6 +62,37 @@ impl Subacks {
     }
 }
 
+impl Peers {
+    fn is_delayed(&self, number: u64) -> bool {
+        self.with_our_interest()
+            .any(|(_, peer)| peer.is_up() && peer.exchange.confirmation.delays(number))
+    }
+
+    fn count_unconfirmed(&mut self, number: u64) {
+        let is_unconfirmed = self
+            .with_our_interest()
+            .any(|(_, peer)| peer.is_up() && !peer.exchange.confirmation.has_confirmed(number));
+        self.subacks.unconfirmed += u64::from(is_unconfirmed);
+    }
+
+    fn give_up_waiting(&mut self, number: u64, events: &mut Events, now: Now) {
+        let mut late: Vec<NodeId> = self.with_our_interest().map(|(id, _)| id).collect();
+        late.retain(|id| {
+            let linked = self.all.get_mut(id).filter(|peer| peer.is_up());
+            linked.is_some_and(|peer| peer.exchange.confirmation.handle_timeout(number))
+        });
+        if late.is_empty() {
+            return;
+        }
+        let names: Vec<String> = late.into_iter().map(|id| self.name(id)).collect();
+        let effect = format!(
+            "a new filter is not confirmed by {}; SUBACKs do not wait for such a peer until it answers in time",
+            names.join(", ")
+        );
+        events.log_limit("cluster.subscribe_wait_ms", None, &effect, now);
+    }
+}
+
 impl Shard {
     /// Lets a session send a SUBACK once peers have confirmed the announcement `number`. An UNSUBACK has the number 0, and only
     /// keeps its place behind the SUBACKs of its connection.
@@ -74,14 +106,19 @@ impl Shard {
         let ahead = self.peers.subacks.of_connection.get(&conn).copied().unwrap_or(0);
         if ahead >= SUBACKS_WAITING_MAX {
             let effect = "further SUBACKs do not wait for other nodes";
-            self.log_limit("SUBACKS_WAITING_MAX", Some(session), effect);
-        } else if ahead > 0 || self.is_delayed(number) {
+            self.events.log_limit(
+                "SUBACKS_WAITING_MAX",
+                self.sessions.client_id(session),
+                effect,
+                self.now,
+            );
+        } else if ahead > 0 || self.peers.is_delayed(number) {
             let due_ms = self.now.mono_ms + wait_ms;
             let subacks = &mut self.peers.subacks;
             subacks.of_connection.insert(conn, ahead + 1);
             return subacks.waiting.push_back(Waiting { session, conn, answer, number, due_ms });
         }
-        self.count_unconfirmed(number);
+        self.peers.count_unconfirmed(number);
         self.send(cell, answer);
     }
 
@@ -89,8 +126,8 @@ impl Shard {
     pub(super) fn release_subacks(&mut self) {
         while let Some(&Waiting { number, due_ms, .. }) = self.peers.subacks.waiting.front() {
             if due_ms <= self.now.mono_ms {
-                self.give_up_waiting(number);
-            } else if self.is_delayed(number) {
+                self.peers.give_up_waiting(number, &mut self.events, self.now);
+            } else if self.peers.is_delayed(number) {
                 break;
             }
             let Some(Waiting { session, conn, answer, .. }) = self.peers.subacks.pop() else {
@@ -98,41 +135,10 @@ impl Shard {
             };
             if let Some(slot) = self.sessions.get(session).filter(|slot| slot.conn == Some(conn)) {
                 let cell = slot.cell;
-                self.count_unconfirmed(number);
+                self.peers.count_unconfirmed(number);
                 self.send(cell, answer);
                 self.settle();
             }
         }
-    }
-
-    fn is_delayed(&self, number: u64) -> bool {
-        self.peers
-            .with_our_interest()
-            .any(|(_, peer)| peer.is_up() && peer.exchange.confirmation.delays(number))
-    }
-
-    fn count_unconfirmed(&mut self, number: u64) {
-        let is_unconfirmed = self
-            .peers
-            .with_our_interest()
-            .any(|(_, peer)| peer.is_up() && !peer.exchange.confirmation.has_confirmed(number));
-        self.peers.subacks.unconfirmed += u64::from(is_unconfirmed);
-    }
-
-    fn give_up_waiting(&mut self, number: u64) {
-        let mut late: Vec<NodeId> = self.peers.with_our_interest().map(|(id, _)| id).collect();
-        late.retain(|id| {
-            let linked = self.peers.all.get_mut(id).filter(|peer| peer.is_up());
-            linked.is_some_and(|peer| peer.exchange.confirmation.handle_timeout(number))
-        });
-        if late.is_empty() {
-            return;
-        }
-        let names: Vec<String> = late.into_iter().map(|id| self.peers.name(id)).collect();
-        let effect = format!(
-            "a new filter is not confirmed by {}; SUBACKs do not wait for such a peer until it answers in time",
-            names.join(", ")
-        );
-        self.log_limit("cluster.subscribe_wait_ms", None, &effect);
     }
 }

@@ -105,7 +105,12 @@ impl Shard {
         (peer.sent, peer.sent_upto) = (index + 1, peer.sent_upto.max(owed.seq));
         peer.traffic.events_out += 1;
         let seq = owed.seq;
-        self.send_event(id, PeerFrame::Event { seq, message, target });
+        self.retained.send_event(
+            id,
+            PeerFrame::Event { seq, message, target },
+            &self.peers,
+            &mut self.events,
+        );
         Some(())
     }
 
@@ -124,11 +129,16 @@ impl Shard {
             peer.cursors_full_link = peer.link;
             let text = format!(
                 "further topics wait behind the backlog for peer {} (TOPIC_CURSORS_MAX)",
-                self.peer_name(id)
+                self.peers.peer_name(id)
             );
-            self.log(LogLevel::Warn, text);
+            self.events.log(LogLevel::Warn, text);
         }
-        self.send_event(id, PeerFrame::EventAhead { seq, message, target });
+        self.retained.send_event(
+            id,
+            PeerFrame::EventAhead { seq, message, target },
+            &self.peers,
+            &mut self.events,
+        );
         Some(())
     }
 
@@ -154,21 +164,29 @@ impl Shard {
             };
             match body {
                 Ok(Some((message, target))) => {
-                    if let Some(why) = self.is_void_for_leaf(id, &message) {
+                    if let Some(why) =
+                        self.peers.is_void_for_leaf(id, &message, &self.clocks, self.now)
+                    {
                         self.drop_owed(id, seq, why);
                         continue;
                     }
                     if !is_part {
                         self.span_resume(Step::Forward(id), &message);
                     }
-                    return Some((index, (self.for_peer(id, message), target)));
+                    return Some((
+                        index,
+                        (self.clocks.for_peer(id, message, &self.peers, self.now), target),
+                    ));
                 }
                 Ok(None) => self.drop_owed(id, seq, DropReason::Damaged),
                 // The message stays in the outbox and is read again with the next event or link.
                 Err(error) => {
-                    self.log(
+                    self.events.log(
                         LogLevel::Warn,
-                        format!("events for peer {} stay on disk: {error}", self.peer_name(id)),
+                        format!(
+                            "events for peer {} stay on disk: {error}",
+                            self.peers.peer_name(id)
+                        ),
                     );
                     return None;
                 }

@@ -6,6 +6,7 @@
 
 use minicbor::{Decode, Encode};
 use outpost_membership::presence::{Meeting, Presence, meet};
+use outpost_model::Now;
 use outpost_model::{LwwStamp, NodeId};
 
 use super::Local;
@@ -13,7 +14,10 @@ use crate::ports::is_bound_to_node;
 use crate::record;
 use crate::shard::diagnostics::incident::digest;
 use crate::shard::session::will_record::WillRecord;
-use crate::shard::{ConnId, LogLevel, STATE_BYTES_MAX, Shard};
+use crate::shard::{
+    ClusterState, ConnId, Connections, Events, LogLevel, Peers, Presences, STATE_BYTES_MAX,
+    Sessions, Shard, ShardConfig,
+};
 
 /// Prefix of the key for a connection; the client id follows.
 pub(crate) const CONNECTION: &str = "connection/";
@@ -55,19 +59,65 @@ pub(super) fn key_of(client_id: &str) -> String {
     format!("{CONNECTION}{client_id}")
 }
 
-impl Shard {
-    /// Whether a client id means nothing to other nodes: a bridge, a feed, or an id of `cluster.local_clients`.
-    pub(crate) fn is_local_client(&self, client_id: &str) -> bool {
-        let matches = |pattern: &String| match pattern.strip_suffix('*') {
-            Some(prefix) => client_id.starts_with(prefix),
-            None => pattern == client_id,
-        };
-        is_bound_to_node(client_id) || self.config.local_clients.iter().any(matches)
+impl Presences {
+    fn look_for_rival(
+        &mut self,
+        session: u32,
+        at: NodeId,
+        peers: &Peers,
+        sessions: &Sessions,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let client_id = sessions[session].client_id();
+        if self.rivals.handle_return(digest(&*client_id), at, now.mono_ms) {
+            let text = format!(
+                "two clients use the id {client_id:?}, here and at node {}: both stay connected from now on. Give each client \
+                 its own id, or add the id to cluster.local_clients",
+                peers.name(at)
+            );
+            events.log(LogLevel::Warn, text);
+        }
     }
 
+    pub(super) fn connection_record(
+        &self,
+        session: u32,
+        peers: &Peers,
+        sessions: &Sessions,
+        config: &ShardConfig,
+        now: Now,
+    ) -> ConnectionRecord {
+        let slot = &sessions[session];
+        ConnectionRecord {
+            user: slot.user.as_deref().map(ToOwned::to_owned),
+            is_clean: !slot.durable,
+            is_at_site: config.is_site,
+            has_rival: self.rivals.has_rival(digest(&*slot.client_id)),
+            store_id: peers.store_id(),
+            will: sessions.will_record(session, None, self, config, now),
+            is_before_connack: false,
+        }
+    }
+
+    /// A connection is about to end. Its will counts if the client has sent a packet since the doubt arose.
+    pub(crate) fn note_last_packet(
+        &mut self,
+        session: u32,
+        conn: ConnId,
+        connections: &Connections,
+    ) {
+        let received = connections.bytes_received(conn);
+        if let Some(local) = self.local.get_mut(&session) {
+            local.doubt.take_if(|before| received > *before);
+        }
+    }
+}
+
+impl ClusterState {
     /// The latest connection of a client id, as far as known here.
     pub(super) fn connection_entry(&self, client_id: &str) -> Option<(LwwStamp, ConnectionRecord)> {
-        let entry = self.cluster_state.entry(&key_of(client_id))?;
+        let entry = self.entry(&key_of(client_id))?;
         let mut record: ConnectionRecord =
             record::decode("connection", entry.value.as_ref()?).ok()?;
         // A clock that is set back changes the stamp of the entry, and not its value.
@@ -76,17 +126,36 @@ impl Shard {
         }
         Some((entry.stamp, record))
     }
+}
 
+impl Connections {
+    fn bytes_received(&self, conn: ConnId) -> u64 {
+        self.get(conn).map_or(0, |connection| connection.traffic().bytes_received)
+    }
+}
+
+impl ShardConfig {
+    /// Whether a client id means nothing to other nodes: a bridge, a feed, or an id of `cluster.local_clients`.
+    pub(crate) fn is_local_client(&self, client_id: &str) -> bool {
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => client_id.starts_with(prefix),
+            None => pattern == client_id,
+        };
+        is_bound_to_node(client_id) || self.local_clients.iter().any(matches)
+    }
+}
+
+impl Shard {
     /// The node with the connection of a client id, or else with its persistent session, as far as known here.
     pub fn node_of(&self, client_id: &str) -> Option<NodeId> {
-        let connected = self.connection_entry(client_id).map(|(stamp, _)| stamp.node);
-        connected.or_else(|| Some(self.session_claim(client_id)?.0))
+        let connected = self.cluster_state.connection_entry(client_id).map(|(stamp, _)| stamp.node);
+        connected.or_else(|| Some(self.cluster_state.session_claim(client_id, &self.config)?.0))
     }
 
     /// Stamps the connection that a session has got. [`Shard::announce_connection`] follows.
     pub(crate) fn begin_presence(&mut self, session: u32) {
         let client_id = &self.sessions[session].client_id;
-        if self.peers.is_empty() || self.is_local_client(client_id) {
+        if self.peers.is_empty() || self.config.is_local_client(client_id) {
             return;
         }
         let earlier = self.cluster_state.entry(&key_of(client_id)).map(|entry| entry.stamp.hlc);
@@ -101,7 +170,7 @@ impl Shard {
     pub(crate) fn announce_connection(&mut self, session: u32) -> Option<NodeId> {
         let since = self.presence.since(session)?;
         let slot = &self.sessions[session];
-        let earlier = self.connection_entry(&slot.client_id);
+        let earlier = self.cluster_state.connection_entry(&slot.client_id);
         if earlier.is_none() && slot.will.is_none() {
             let due_ms = self.now.mono_ms + ANNOUNCE_AFTER_MS;
             self.presence.unannounced.push_back((due_ms, session, since));
@@ -109,24 +178,25 @@ impl Shard {
         }
         let elsewhere = earlier.filter(|(stamp, _)| stamp.node != self.config.node);
         if let Some((stamp, _)) = &elsewhere {
-            self.look_for_rival(session, stamp.node);
+            self.presence.look_for_rival(
+                session,
+                stamp.node,
+                &self.peers,
+                &self.sessions,
+                &mut self.events,
+                self.now,
+            );
         }
         let is_written = self.write_connection_entry(session, true);
         let (stamp, earlier) = elsewhere.filter(|_| is_written)?;
-        let meeting = meet(&earlier.presence(), &self.connection_record(session).presence());
+        let meeting = meet(
+            &earlier.presence(),
+            &self
+                .presence
+                .connection_record(session, &self.peers, &self.sessions, &self.config, self.now)
+                .presence(),
+        );
         matches!(meeting, Meeting::TakenOver | Meeting::BySession).then_some(stamp.node)
-    }
-
-    fn look_for_rival(&mut self, session: u32, at: NodeId) {
-        let client_id = self.sessions[session].client_id();
-        if self.presence.rivals.handle_return(digest(&*client_id), at, self.now.mono_ms) {
-            let text = format!(
-                "two clients use the id {client_id:?}, here and at node {}: both stay connected from now on. Give each client \
-                 its own id, or add the id to cluster.local_clients",
-                self.peers.name(at)
-            );
-            self.log(LogLevel::Warn, text);
-        }
     }
 
     pub(super) fn announce_due(&mut self) {
@@ -156,19 +226,6 @@ impl Shard {
         }
     }
 
-    pub(super) fn connection_record(&self, session: u32) -> ConnectionRecord {
-        let slot = &self.sessions[session];
-        ConnectionRecord {
-            user: slot.user.as_deref().map(ToOwned::to_owned),
-            is_clean: !slot.durable,
-            is_at_site: self.config.is_site,
-            has_rival: self.presence.rivals.has_rival(digest(&*slot.client_id)),
-            store_id: self.store_id(),
-            will: self.will_record(session, None),
-            is_before_connack: false,
-        }
-    }
-
     /// Writes the entry of a connection that has its CONNACK.
     fn write_connection(&mut self, session: u32) {
         self.write_connection_entry(session, false);
@@ -182,11 +239,25 @@ impl Shard {
         };
         local.is_announced = true;
         let since = local.since;
-        let record = ConnectionRecord { is_before_connack, ..self.connection_record(session) };
+        let record = ConnectionRecord {
+            is_before_connack,
+            ..self.presence.connection_record(
+                session,
+                &self.peers,
+                &self.sessions,
+                &self.config,
+                self.now,
+            )
+        };
         let mut value = record::encode(&record);
         if value.len() > STATE_BYTES_MAX {
             let effect = "its will is published by this node only, and is lost with this node";
-            self.log_limit("STATE_BYTES_MAX", Some(session), effect);
+            self.events.log_limit(
+                "STATE_BYTES_MAX",
+                self.sessions.client_id(session),
+                effect,
+                self.now,
+            );
             self.cluster_state.count_refused();
             value = record::encode(&ConnectionRecord { will: None, ..record });
         }
@@ -222,7 +293,7 @@ impl Shard {
         let me = self.config.node;
         let entry = self.cluster_state.entry(&key_of(client_id));
         let Some(stamp) = entry.map(|entry| entry.stamp) else { return };
-        let later = self.connection_entry(client_id).map(|(_, record)| record);
+        let later = self.cluster_state.connection_entry(client_id).map(|(_, record)| record);
         let session = self.sessions.of_client(client_id);
         let local =
             session.and_then(|session| Some((session, *self.presence.local.get(&session)?)));
@@ -232,7 +303,10 @@ impl Shard {
             }
             return self.connection_changed_without_client(client_id, stamp, later);
         };
-        if stamp.node != me && stamp.hlc == local.since && self.is_handed_over(client_id) {
+        if stamp.node != me
+            && stamp.hlc == local.since
+            && self.cluster_state.is_handed_over(client_id)
+        {
             return; // the entry of the connection whose will has moved here
         }
         let has_replaced = local.is_announced && before == Some(me);
@@ -255,13 +329,16 @@ impl Shard {
         stamp: LwwStamp,
         later: Option<&ConnectionRecord>,
     ) {
-        let here = self.connection_record(session).presence();
+        let here = self
+            .presence
+            .connection_record(session, &self.peers, &self.sessions, &self.config, self.now)
+            .presence();
         match later.map_or(Meeting::Unclear, |later| meet(&here, &later.presence())) {
             Meeting::TakenOver => {
                 let id = digest(&*self.sessions[session].client_id);
                 self.presence.rivals.handle_taken_over(id, stamp.node, self.now.mono_ms);
                 if !(later.is_some_and(|later| later.is_before_connack)
-                    && self.is_connect_waiting(stamp))
+                    && self.presence.is_connect_waiting(stamp, &self.peers, &self.clocks, self.now))
                 {
                     self.skip_will(session);
                 }
@@ -269,7 +346,7 @@ impl Shard {
             }
             Meeting::BySession | Meeting::Unclear => {
                 let conn = self.sessions[session].conn;
-                let received = conn.map_or(0, |conn| self.bytes_received(conn));
+                let received = conn.map_or(0, |conn| self.connections.bytes_received(conn));
                 let local = self.presence.local.get_mut(&session);
                 // The end of a connection that was judged before is no new reason for doubt.
                 if let Some(local) = local.filter(|local| later.is_some() || !local.has_met) {
@@ -282,17 +359,5 @@ impl Shard {
             // A late entry would be accepted only by the nodes that have dropped the later removal.
             (local.has_met, local.is_announced) = (true, true);
         }
-    }
-
-    /// A connection is about to end. Its will counts if the client has sent a packet since the doubt arose.
-    pub(crate) fn note_last_packet(&mut self, session: u32, conn: ConnId) {
-        let received = self.bytes_received(conn);
-        if let Some(local) = self.presence.local.get_mut(&session) {
-            local.doubt.take_if(|before| received > *before);
-        }
-    }
-
-    fn bytes_received(&self, conn: ConnId) -> u64 {
-        self.connection(conn).map_or(0, |connection| connection.traffic().bytes_received)
     }
 }

@@ -8,7 +8,9 @@ use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
 use super::directory::{CONNECTION, ConnectionRecord, key_of};
 use crate::shard::session::will_record::WillRecord;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    ClusterState, LogLevel, Presences, Retained, Sessions, Shard, ShardConfig, ShardJournal,
+};
 
 /// Time after a start in which wills wait for the state of absent peers, milliseconds. Shorter: a client that has moved to
 /// a peer may be shown offline until the link is up; longer: clients that are gone are shown online for as long.
@@ -42,38 +44,91 @@ impl HeldWills {
     }
 }
 
-impl Shard {
+impl Presences {
     /// At start: holds a will from the disk until the peers have reported where its client is.
-    pub(crate) fn hold_will(&mut self, client_id: String, record: WillRecord) {
-        let stamp = record.will().and_then(|will| self.retained_stamp(&will.topic));
+    pub(crate) fn hold_will(
+        &mut self,
+        client_id: String,
+        record: WillRecord,
+        retained: &Retained,
+        now: Now,
+    ) {
+        let stamp = record.will().and_then(|will| retained.retained_stamp(&will.topic));
         let retained_upto = Some(stamp.map(|stamp| stamp.hlc).unwrap_or_default());
-        self.presence.held.due_ms = self.now.mono_ms + WILL_HOLD_MS_MAX;
-        self.presence.held.all.insert(client_id, HeldWill { record, retained_upto });
+        self.held.due_ms = now.mono_ms + WILL_HOLD_MS_MAX;
+        self.held.all.insert(client_id, HeldWill { record, retained_upto });
     }
 
     pub(crate) fn held_wills(&self) -> usize {
-        self.presence.held.all.len()
+        self.held.all.len()
     }
 
-    /// At start: removes the entries of the earlier process, except those whose wills are held.
-    pub(crate) fn remove_earlier_connections(&mut self) {
-        for client_id in self.connections_at(self.config.node) {
-            if !self.presence.held.all.contains_key(&client_id) {
-                self.remove_own_connection(&client_id);
-            }
-        }
-    }
-
-    pub(super) fn correct_held_wills(&mut self, right: impl Fn(Hlc) -> Hlc) {
-        let mut all = std::mem::take(&mut self.presence.held.all);
+    pub(super) fn correct_held_wills(
+        &mut self,
+        right: impl Fn(Hlc) -> Hlc,
+        journal: &mut ShardJournal,
+    ) {
+        let mut all = std::mem::take(&mut self.held.all);
         for (client_id, will) in &mut all {
             will.retained_upto = will.retained_upto.map(&right);
             if let Some(wrong) = will.record.connected().filter(|hlc| right(*hlc) != *hlc) {
                 will.record.set_connected(right(wrong));
-                self.write_will_row(client_id, &will.record);
+                journal.write_will_row(client_id, &will.record);
             }
         }
-        self.presence.held.all = all;
+        self.held.all = all;
+    }
+
+    /// Tracks the restored will of a session like the will of a connection that has just ended.
+    pub(crate) fn resume_presence(&mut self, session: u32, since: Option<Hlc>) {
+        if let Some(since) = since {
+            let local = super::Local { since, is_announced: true, doubt: None, has_met: false };
+            self.local.insert(session, local);
+        }
+    }
+
+    /// Whether a will that is due would follow a later connection that has left this one open.
+    pub(crate) fn is_will_outdated(
+        &self,
+        session: u32,
+        cluster_state: &ClusterState,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        let Some(local) = self.local.get(&session).filter(|local| local.has_met) else {
+            return false;
+        };
+        let slot = &sessions[session];
+        let Some(will) = slot.will.as_ref().map(|pending| &pending.will) else { return false };
+        // Two clients with one retained status: the status belongs to the client that is still connected.
+        let shares_status =
+            cluster_state.connection_entry(&slot.client_id).is_some_and(|(stamp, later)| {
+                let later = later.presence();
+                stamp.node != config.node
+                    && later.user.as_deref() == slot.user.as_deref()
+                    && later.will_topic.as_deref() == Some(&*will.topic)
+            });
+        local.doubt.is_some() || (will.retain && shares_status)
+    }
+}
+
+impl ClusterState {
+    /// Client ids whose latest connection is at this node.
+    fn connections_at(&self, node: NodeId) -> Vec<String> {
+        let all = self.entries(CONNECTION);
+        let there = all.filter(|(_, entry)| entry.stamp.node == node && entry.value.is_some());
+        there.filter_map(|(key, _)| Some(key.strip_prefix(CONNECTION)?.to_owned())).collect()
+    }
+}
+
+impl Shard {
+    /// At start: removes the entries of the earlier process, except those whose wills are held.
+    pub(crate) fn remove_earlier_connections(&mut self) {
+        for client_id in self.cluster_state.connections_at(self.config.node) {
+            if !self.presence.held.all.contains_key(&client_id) {
+                self.remove_own_connection(&client_id);
+            }
+        }
     }
 
     pub(super) fn release_wills(&mut self) {
@@ -97,14 +152,16 @@ impl Shard {
 
     fn release_will(&mut self, client_id: &str, held: &HeldWill) {
         let retained = held.record.will().filter(|will| will.retain);
-        let stamp = retained.and_then(|will| self.retained_stamp(&will.topic));
-        let is_leaving =
-            self.sessions.of_client(client_id).is_some_and(|session| self.is_leaving(session));
+        let stamp = retained.and_then(|will| self.retained.retained_stamp(&will.topic));
+        let is_leaving = self
+            .sessions
+            .of_client(client_id)
+            .is_some_and(|session| self.takeover.is_leaving(session));
         let is_outdated = stamp.zip(held.retained_upto).is_some_and(|(it, upto)| it.hlc > upto);
-        if is_leaving && !is_outdated && self.is_handed_over(client_id) {
+        if is_leaving && !is_outdated && self.cluster_state.is_handed_over(client_id) {
             // The process has ended before the will could move, and no client has connected since.
             self.publish_foreign_will(client_id, &held.record);
-            self.delete_will_row(client_id);
+            self.journal.delete_will_row(client_id);
             return self.remove_own_connection(client_id);
         }
         if is_leaving || is_outdated {
@@ -118,18 +175,10 @@ impl Shard {
         }
     }
 
-    /// Tracks the restored will of a session like the will of a connection that has just ended.
-    pub(crate) fn resume_presence(&mut self, session: u32, since: Option<Hlc>) {
-        if let Some(since) = since {
-            let local = super::Local { since, is_announced: true, doubt: None, has_met: false };
-            self.presence.local.insert(session, local);
-        }
-    }
-
     fn discard_held_will(&mut self, client_id: &str) {
         self.presence.held.all.remove(client_id);
         self.presence.wills_skipped += 1;
-        self.delete_will_row(client_id);
+        self.journal.delete_will_row(client_id);
         self.remove_own_connection(client_id);
     }
 
@@ -162,7 +211,7 @@ impl Shard {
         let session = self.sessions.of_client(client_id);
         let is_connected = session.is_some_and(|it| self.presence.local.contains_key(&it));
         let Some(entry) = entry.filter(|_| !is_connected) else { return };
-        let is_lost = entry.store_id != self.store_id();
+        let is_lost = entry.store_id != self.peers.store_id();
         let held = &mut self.presence.held;
         match entry.will.filter(|_| is_lost) {
             Some(record) => {
@@ -178,15 +227,17 @@ impl Shard {
     /// one.
     pub(crate) fn skip_will_before_claim(&mut self, session: u32, claim: LwwStamp) {
         let client_id = self.sessions[session].client_id();
-        if self.is_handed_over(&client_id) {
+        if self.cluster_state.is_handed_over(&client_id) {
             return; // no client has connected
         }
         // A node that meets its first peer also claims sessions, whose clients have been connected for a while. Such a claim
         // names no other node, and its session has sequence numbers already.
-        let is_of_connect = self.session_claim(&client_id).is_some_and(|(_, claim)| {
-            claim.discards || claim.seq_below == 0 || claim.from.contains(&self.config.node)
-        });
-        let is_awaited = is_of_connect && self.is_connect_waiting(claim);
+        let is_of_connect =
+            self.cluster_state.session_claim(&client_id, &self.config).is_some_and(|(_, claim)| {
+                claim.discards || claim.seq_below == 0 || claim.from.contains(&self.config.node)
+            });
+        let is_awaited = is_of_connect
+            && self.presence.is_connect_waiting(claim, &self.peers, &self.clocks, self.now);
         if let Some(held) = self.presence.held.all.get(&*client_id) {
             if Some(claim.hlc) > held.record.connected() {
                 self.discard_held_will(&client_id);
@@ -203,30 +254,15 @@ impl Shard {
         }
     }
 
-    /// Whether a will that is due would follow a later connection that has left this one open.
-    pub(crate) fn is_will_outdated(&self, session: u32) -> bool {
-        let Some(local) = self.presence.local.get(&session).filter(|local| local.has_met) else {
-            return false;
-        };
-        let slot = &self.sessions[session];
-        let Some(will) = slot.will.as_ref().map(|pending| &pending.will) else { return false };
-        // Two clients with one retained status: the status belongs to the client that is still connected.
-        let shares_status = self.connection_entry(&slot.client_id).is_some_and(|(stamp, later)| {
-            let later = later.presence();
-            stamp.node != self.config.node
-                && later.user.as_deref() == slot.user.as_deref()
-                && later.will_topic.as_deref() == Some(&*will.topic)
-        });
-        local.doubt.is_some() || (will.retain && shares_status)
-    }
-
     /// Publishes the wills of the connections at a node that is lost, and removes their entries. One node does this, or
     /// the wills would come several times. Returns the number of wills.
     pub fn publish_wills_of(&mut self, node: NodeId, now: Now) -> usize {
         self.set_now(now);
         let mut wills = 0;
-        for client_id in self.connections_at(node) {
-            let Some((_, entry)) = self.connection_entry(&client_id) else { continue };
+        for client_id in self.cluster_state.connections_at(node) {
+            let Some((_, entry)) = self.cluster_state.connection_entry(&client_id) else {
+                continue;
+            };
             self.remove_in_place(&key_of(&client_id));
             let session = self.sessions.of_client(&client_id);
             let is_here = session.is_some_and(|session| self.sessions[session].conn.is_some());
@@ -237,18 +273,11 @@ impl Shard {
         }
         if wills > 0 {
             let name = self.peers.name(node);
-            self.log(
+            self.events.log(
                 LogLevel::Info,
                 format!("published {wills} wills of the clients of node {name}"),
             );
         }
         wills
-    }
-
-    /// Client ids whose latest connection is at this node.
-    fn connections_at(&self, node: NodeId) -> Vec<String> {
-        let all = self.cluster_state.entries(CONNECTION);
-        let there = all.filter(|(_, entry)| entry.stamp.node == node && entry.value.is_some());
-        there.filter_map(|(key, _)| Some(key.strip_prefix(CONNECTION)?.to_owned())).collect()
     }
 }

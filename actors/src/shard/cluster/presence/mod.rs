@@ -14,11 +14,12 @@ pub(crate) mod predecessor;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use outpost_membership::presence::Rivals;
+use outpost_model::Now;
 use outpost_model::{Hlc, NodeId};
 
-use crate::shard::Shard;
 use crate::shard::cluster::presence::late_wills::HeldWills;
 use crate::shard::cluster::presence::predecessor::WaitingConnack;
+use crate::shard::{Sessions, Shard, ShardConfig, ShardJournal};
 
 #[derive(Debug, Default)]
 pub(crate) struct Presences {
@@ -84,32 +85,44 @@ impl Presences {
         let connacks = self.waiting.values().filter_map(|all| Some(all.front()?.due_ms));
         connacks.chain(announcement).chain(self.held.due_ms()).min()
     }
-}
 
-impl Shard {
     /// Corrects [`Presences::stamps`] after a clock that was ahead, also in the rows of wills.
-    pub(crate) fn correct_presence(&mut self, right: impl Fn(Hlc) -> Hlc) {
-        for (_, _, since) in &mut self.presence.unannounced {
+    pub(crate) fn correct_presence(
+        &mut self,
+        right: impl Fn(Hlc) -> Hlc,
+        sessions: &mut Sessions,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        for (_, _, since) in &mut self.unannounced {
             *since = right(*since);
         }
         let mut corrected = BTreeSet::new();
-        for (session, local) in &mut self.presence.local {
+        for (session, local) in &mut self.local {
             if right(local.since) != local.since {
                 local.since = right(local.since);
                 corrected.insert(*session);
             }
         }
         for session in corrected {
-            self.rewrite_will(session);
+            sessions.rewrite_will(session, self, journal, config, now);
         }
-        self.correct_held_wills(right);
+        self.correct_held_wills(right, journal);
     }
+}
 
+impl Shard {
     /// Continues whatever waits for a time or for a peer.
     pub(crate) fn continue_presence(&mut self) {
         if self.presence.due_ms().is_some() {
             self.announce_due();
-            self.release_connacks();
+            self.presence.release_connacks(
+                &self.peers,
+                &mut self.sessions,
+                &mut self.journal,
+                self.now,
+            );
             self.release_wills();
             self.settle();
         }

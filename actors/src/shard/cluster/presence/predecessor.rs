@@ -1,11 +1,12 @@
 //! CONNACKs that wait until another node has closed the client's earlier connection. The will of that connection then
 //! comes before the first message of the new one, as with one broker.
 
+use outpost_model::Now;
 use outpost_model::{LwwStamp, NodeId};
 use outpost_mqtt::packet::{Connack, Connect};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{ConnId, Shard};
+use crate::shard::{Clocks, ConnId, Peers, Presences, Sessions, Shard, ShardJournal};
 
 /// Time that a CONNACK waits for the node of the client's earlier connection, milliseconds. Shorter: more wills are
 /// skipped on slow links; longer: the clients of a node that has just died wait as long.
@@ -26,6 +27,48 @@ pub(crate) struct WaitingConnack {
     connack: Box<Connack>,
 }
 
+impl Presences {
+    pub(super) fn release_connacks(
+        &mut self,
+        peers: &Peers,
+        sessions: &mut Sessions,
+        journal: &mut ShardJournal,
+        now: Now,
+    ) {
+        let now_ms = now.mono_ms;
+        for (node, mut all) in std::mem::take(&mut self.waiting) {
+            let confirmed = peers.state_confirmed_by(node).unwrap_or(u64::MAX);
+            while let Some(waiting) =
+                all.pop_front_if(|one| one.feed_seq <= confirmed || one.due_ms <= now_ms)
+            {
+                let WaitingConnack { session, number, conn, connect, connack, .. } = waiting;
+                if let Some(slot) = sessions.slot_of(session, number) {
+                    slot.held += 1;
+                    let welcome = AfterSync::Welcome { session, number, conn, connect, connack };
+                    journal.hold(welcome);
+                }
+            }
+            if !all.is_empty() {
+                self.waiting.insert(node, all);
+            }
+        }
+    }
+
+    /// Whether the CONNECT behind a peer's entry still waits for this node: the entry is recent, and did not come with the
+    /// backlog of a new link.
+    pub(crate) fn is_connect_waiting(
+        &self,
+        stamp: LwwStamp,
+        peers: &Peers,
+        clocks: &Clocks,
+        now: Now,
+    ) -> bool {
+        self.complete.contains(&stamp.node)
+            && peers.state_confirmed_by(stamp.node).is_some()
+            && clocks.wall_now(now).wall_ms.saturating_sub(stamp.hlc.ms()) <= AWAITED_MS
+    }
+}
+
 impl Shard {
     /// Holds a CONNACK until `node` has confirmed the entry that was just written.
     pub(crate) fn wait_for_predecessor(
@@ -40,33 +83,5 @@ impl Shard {
         let number = self.sessions[session].number;
         let waiting = WaitingConnack { due_ms, feed_seq, session, number, conn, connect, connack };
         self.presence.waiting.entry(node).or_default().push_back(waiting);
-    }
-
-    pub(super) fn release_connacks(&mut self) {
-        let now_ms = self.now.mono_ms;
-        for (node, mut all) in std::mem::take(&mut self.presence.waiting) {
-            let confirmed = self.state_confirmed_by(node).unwrap_or(u64::MAX);
-            while let Some(waiting) =
-                all.pop_front_if(|one| one.feed_seq <= confirmed || one.due_ms <= now_ms)
-            {
-                let WaitingConnack { session, number, conn, connect, connack, .. } = waiting;
-                if let Some(slot) = self.slot_of(session, number) {
-                    slot.held += 1;
-                    let welcome = AfterSync::Welcome { session, number, conn, connect, connack };
-                    self.journal.hold(welcome);
-                }
-            }
-            if !all.is_empty() {
-                self.presence.waiting.insert(node, all);
-            }
-        }
-    }
-
-    /// Whether the CONNECT behind a peer's entry still waits for this node: the entry is recent, and did not come with the
-    /// backlog of a new link.
-    pub(crate) fn is_connect_waiting(&self, stamp: LwwStamp) -> bool {
-        self.presence.complete.contains(&stamp.node)
-            && self.state_confirmed_by(stamp.node).is_some()
-            && self.wall_now().wall_ms.saturating_sub(stamp.hlc.ms()) <= AWAITED_MS
     }
 }

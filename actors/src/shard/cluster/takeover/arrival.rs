@@ -9,12 +9,12 @@ use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState
 impl Shard {
     /// A client has connected whose session was at another node, which may still send parts.
     pub(crate) fn expect_after_connect(&mut self, session: u32) {
-        if self.is_alone() {
+        if self.peers.is_alone() {
             return;
         }
         self.keep_receipts_if_lost(session);
         self.keep_receipts_if_cut(session);
-        if self.expects_more(&self.sessions[session].client_id) {
+        if self.cluster_state.expects_more(&self.sessions[session].client_id, &self.config) {
             self.expect_more(session);
         }
     }
@@ -32,11 +32,11 @@ impl Shard {
     pub(crate) fn announce_arrival(&mut self, session: u32, barriers: &mut Asked) {
         let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id();
-        if !self.expects_more(&client_id) {
+        if !self.cluster_state.expects_more(&client_id, &self.config) {
             return self.end_arrival(session, barriers);
         }
         self.keep_receipts_if_delayed(session);
-        let migration = self.migration(self.config.node, &client_id);
+        let migration = self.cluster_state.migration(self.config.node, &client_id);
         let Some(mut migration) = migration.filter(|migration| !migration.received_from.is_empty())
         else {
             return;
@@ -46,8 +46,9 @@ impl Shard {
         let nodes = self.peers.ids().filter(|node| !migration.known_by.contains(node));
         let mut changed = false;
         for node in nodes.collect::<Vec<NodeId>>() {
-            let number =
-                *asked.entry(node).or_insert_with(|| self.send_barrier_once(node, barriers));
+            let number = *asked
+                .entry(node)
+                .or_insert_with(|| self.peers.send_barrier_once(node, barriers, &mut self.events));
             if self.peers.get(node).is_some_and(|peer| peer.has_passed(number)) {
                 migration.known_by.insert(node);
                 changed = true;
@@ -71,8 +72,9 @@ impl Shard {
         let mut asked = std::mem::take(&mut arrived.asked);
         let mut is_over = true;
         for node in self.peers.ids().collect::<Vec<NodeId>>() {
-            let number =
-                *asked.entry(node).or_insert_with(|| self.send_barrier_once(node, barriers));
+            let number = *asked
+                .entry(node)
+                .or_insert_with(|| self.peers.send_barrier_once(node, barriers, &mut self.events));
             is_over &= self.peers.get(node).is_none_or(|peer| peer.has_passed(number));
         }
         if is_over {
@@ -88,11 +90,13 @@ impl Shard {
         if let Some(session) = self.sessions.of_client(client_id) {
             self.takeover.parkings.handle_gone(session, node);
         }
-        let Some((owner, claim)) = self.session_claim(client_id) else { return };
+        let Some((owner, claim)) = self.cluster_state.session_claim(client_id, &self.config) else {
+            return;
+        };
         if owner != self.config.node {
             return; // the new owner asks that node itself
         }
-        let mut migration = self.migration(owner, client_id).unwrap_or_default();
+        let mut migration = self.cluster_state.migration(owner, client_id).unwrap_or_default();
         let had_some = migration.received_from.remove(&node);
         if (migration.gone.insert(node) && claim.from.contains(&node)) || had_some {
             if migration.received_from.is_empty() {
@@ -100,7 +104,7 @@ impl Shard {
             }
             self.write_migration(client_id, &migration);
         }
-        if !self.expects_more(client_id) {
+        if !self.cluster_state.expects_more(client_id, &self.config) {
             match self.sessions.of_client(client_id) {
                 Some(session) => {
                     if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
@@ -108,18 +112,24 @@ impl Shard {
                         self.takeover.recheck();
                     }
                 }
-                None if !self.is_waiting(client_id) => return self.leave_directory(client_id),
+                None if !self.takeover.is_waiting(client_id) => {
+                    return self.leave_directory(client_id);
+                }
                 None => {}
             }
         }
-        self.stop_waiting_for_nodes(client_id, [node; 2]);
+        self.takeover.stop_waiting_for_nodes(client_id, [node; 2]);
         self.admit_waiting(client_id);
     }
 
     /// A node is gone for good, with its parts of sessions.
     pub(crate) fn expect_nothing_of(&mut self, node: NodeId) {
-        let arriving =
-            self.takeover.migrations.all.keys().filter(|session| !self.is_leaving(**session));
+        let arriving = self
+            .takeover
+            .migrations
+            .all
+            .keys()
+            .filter(|session| !self.takeover.is_leaving(**session));
         let sessions = arriving.filter_map(|session| self.sessions.get(*session));
         let client_ids: Vec<_> =
             sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
@@ -133,13 +143,13 @@ impl Shard {
 
     /// Sends an unsubscription to nodes that still forward messages to an arrived session.
     pub(crate) fn send_unsubscribed(&mut self, session: u32, filter: &str) {
-        self.close_receipts(session);
+        self.takeover.close_receipts(session);
         if self.takeover.migrations.arrived_mut(session).is_none() {
             return;
         }
         let slot = &self.sessions[session];
         let (client_id, user) = (slot.client_id(), slot.user.clone());
-        let migration = self.migration(self.config.node, &client_id);
+        let migration = self.cluster_state.migration(self.config.node, &client_id);
         for node in migration.into_iter().flat_map(|migration| migration.received_from) {
             let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
             self.send_part(node, &client_id, user.as_deref(), kind, None);

@@ -8,9 +8,63 @@ use outpost_model::{Message, NodeId};
 
 use crate::ledger::DropReason;
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
-use crate::shard::Shard;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::MigrationState;
+use crate::shard::{MessageIds, Peers, Sessions, Shard, ShardConfig};
+
+impl Peers {
+    /// Whether a part comes from a disk that had this node's name before this node got another store.
+    pub(super) fn is_of_lost_store(&self, part: &SessionPart, config: &ShardConfig) -> bool {
+        part.copied == Some(true)
+            && !self.is_original_of(NodeId(part.node), config)
+            && !config.is_local_client(&part.client_id)
+    }
+
+    /// Whether a peer's store was copied from this one. If this store is a backup or a new one, the peer's store is the
+    /// original, and has acknowledged messages under this node's name that never came here.
+    fn is_original_of(&self, id: NodeId, config: &ShardConfig) -> bool {
+        let mut earlier = self.get(id).into_iter().flat_map(Peer::previous_stores);
+        earlier.any(|one| one.node == config.node && one.store_id == self.store_id())
+    }
+
+    /// Whether a message that came to the copy came to this node as well.
+    fn has_own(
+        &self,
+        from: NodeId,
+        record: &DeliveryRecord,
+        message_ids: &MessageIds,
+        config: &ShardConfig,
+    ) -> bool {
+        let is_own = record.node == config.node.0;
+        if record.share.is_some() {
+            // After the disk was copied, the share group may have chosen the copy only.
+            return is_own
+                && record.seq <= self.copied_upto(from, config)
+                && self.issued_message(record.seq, message_ids);
+        }
+        // The copy may have accepted messages under this node's name. Other nodes send their messages to both.
+        if is_own { self.issued_message(record.seq, message_ids) } else { record.node != from.0 }
+    }
+
+    /// The last message that may have been accepted here before the disk was copied. The copy names the end of the numbers
+    /// that were reserved then, and this node has gone on to use those numbers.
+    fn copied_upto(&self, id: NodeId, config: &ShardConfig) -> u64 {
+        let Some(peer) = self.get(id) else { return 0 };
+        let earlier = peer.previous_stores().iter().find(|one| one.node == config.node);
+        earlier.map_or(0, |one| one.events.min(peer.met_after()))
+    }
+}
+
+impl Sessions {
+    /// Whether the session here still has a subscription for a message that the copy queued.
+    fn wants(&self, session: u32, record: &DeliveryRecord, topic: &str) -> bool {
+        let subscriptions = &self[session].subscriptions;
+        match &record.share {
+            Some(share) => subscriptions.get(share).is_some(),
+            None => subscriptions.iter().any(|(filter, _)| pattern_matches(filter, topic)),
+        }
+    }
+}
 
 impl Shard {
     /// Removes from a part of a copied session everything that the session here has as well. `None` when nothing is left.
@@ -23,13 +77,13 @@ impl Shard {
         if matches!(self.takeover.migrations.all.get(&session), Some(MigrationState::Arriving(_))) {
             return Some(kind); // the disk was not copied, only its node name changed
         }
-        if !self.is_original_of(from) {
+        if !self.peers.is_original_of(from, &self.config) {
             return Some(kind); // the other store may have the only copy of a message
         }
         match kind {
             PartKind::Delivery { ref record, .. } => {
-                let is_new = !self.has_own(from, record);
-                if is_new && self.wants(session, record, &message.topic) {
+                let is_new = !self.peers.has_own(from, record, &self.message_ids, &self.config);
+                if is_new && self.sessions.wants(session, record, &message.topic) {
                     return Some(kind);
                 }
                 if is_new && record.share.is_some() {
@@ -49,50 +103,6 @@ impl Shard {
                 reports,
             }),
             kind => Some(kind),
-        }
-    }
-
-    /// Whether a part comes from a disk that had this node's name before this node got another store.
-    pub(super) fn is_of_lost_store(&self, part: &SessionPart) -> bool {
-        part.copied == Some(true)
-            && !self.is_original_of(NodeId(part.node))
-            && !self.is_local_client(&part.client_id)
-    }
-
-    /// Whether a peer's store was copied from this one. If this store is a backup or a new one, the peer's store is the
-    /// original, and has acknowledged messages under this node's name that never came here.
-    fn is_original_of(&self, id: NodeId) -> bool {
-        let mut earlier = self.peers.get(id).into_iter().flat_map(Peer::previous_stores);
-        earlier.any(|one| one.node == self.config.node && one.store_id == self.store_id())
-    }
-
-    /// Whether a message that came to the copy came to this node as well.
-    fn has_own(&self, from: NodeId, record: &DeliveryRecord) -> bool {
-        let is_own = record.node == self.config.node.0;
-        if record.share.is_some() {
-            // After the disk was copied, the share group may have chosen the copy only.
-            return is_own
-                && record.seq <= self.copied_upto(from)
-                && self.issued_message(record.seq);
-        }
-        // The copy may have accepted messages under this node's name. Other nodes send their messages to both.
-        if is_own { self.issued_message(record.seq) } else { record.node != from.0 }
-    }
-
-    /// The last message that may have been accepted here before the disk was copied. The copy names the end of the numbers
-    /// that were reserved then, and this node has gone on to use those numbers.
-    fn copied_upto(&self, id: NodeId) -> u64 {
-        let Some(peer) = self.peers.get(id) else { return 0 };
-        let earlier = peer.previous_stores().iter().find(|one| one.node == self.config.node);
-        earlier.map_or(0, |one| one.events.min(peer.met_after()))
-    }
-
-    /// Whether the session here still has a subscription for a message that the copy queued.
-    fn wants(&self, session: u32, record: &DeliveryRecord, topic: &str) -> bool {
-        let subscriptions = &self.sessions[session].subscriptions;
-        match &record.share {
-            Some(share) => subscriptions.get(share).is_some(),
-            None => subscriptions.iter().any(|(filter, _)| pattern_matches(filter, topic)),
         }
     }
 }

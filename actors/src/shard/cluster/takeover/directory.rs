@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_membership::{Migration, SessionClaim, TakeoverAction, takeover};
+use outpost_model::Now;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwStamp, NodeId};
 use outpost_mqtt::packet::ReasonCode;
@@ -17,7 +18,7 @@ use crate::shard::cluster::peers::custody::LOST;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::presence::directory::CONNECTION;
 use crate::shard::feed::shadow_readers::SHADOW_READER;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Clocks, ClusterState, LogLevel, Sessions, Shard, ShardConfig, Takeover};
 
 /// Sessions compared with the directory in one turn. More: a turn takes longer; fewer: the comparison takes longer after a
 /// first link.
@@ -62,18 +63,35 @@ fn nodes(numbers: Vec<u64>) -> BTreeSet<NodeId> {
     numbers.into_iter().map(NodeId).collect()
 }
 
-impl Shard {
+impl Takeover {
+    /// Begins to compare all sessions with the directory, some at a time.
+    pub(crate) fn review_all(&mut self, sessions: &Sessions) {
+        self.pending.review_from = (!sessions.is_empty()).then_some(0);
+    }
+
+    pub(crate) fn review_due_ms(&self, now: Now) -> Option<u64> {
+        let is_due =
+            self.pending.review_from.is_some() || self.migrations.is_due() || self.pending.is_due;
+        is_due.then_some(now.mono_ms).or(self.parkings.due_ms(now.mono_ms))
+    }
+}
+
+impl ClusterState {
     /// The owner of a client id's session, as far as known here.
-    pub(crate) fn session_claim(&self, client_id: &str) -> Option<(NodeId, SessionClaim)> {
-        self.stored_claim(client_id).filter(|_| !self.is_local_client(client_id))
+    pub(crate) fn session_claim(
+        &self,
+        client_id: &str,
+        config: &ShardConfig,
+    ) -> Option<(NodeId, SessionClaim)> {
+        self.stored_claim(client_id).filter(|_| !config.is_local_client(client_id))
     }
 
     /// The claim in the directory, even if it does not apply here because the client id is local.
     fn stored_claim(&self, client_id: &str) -> Option<(NodeId, SessionClaim)> {
-        if self.cluster_state.is_empty() {
+        if self.is_empty() {
             return None;
         }
-        let entry = self.cluster_state.entry(&session_key(client_id))?;
+        let entry = self.entry(&session_key(client_id))?;
         let record: SessionClaimRecord =
             record::decode("session claim", entry.value.as_ref()?).ok()?;
         let SessionClaimRecord { user, discards, from, replaces, seq_below, connected_ms, .. } =
@@ -86,6 +104,72 @@ impl Shard {
         ))
     }
 
+    /// The client ids whose sessions a node owns, and with `or_had` those that came from there.
+    pub(crate) fn clients_with_sessions_at(
+        &self,
+        node: NodeId,
+        or_had: bool,
+        config: &ShardConfig,
+    ) -> Vec<String> {
+        let all = self.entries(SESSION).filter_map(|(key, _)| key.strip_prefix(SESSION));
+        let is_theirs = |client_id: &&str| {
+            let claim = self.session_claim(client_id, config);
+            claim.is_some_and(|(owner, claim)| {
+                owner == node || (or_had && claim.from.contains(&node))
+            })
+        };
+        all.filter(is_theirs).map(ToOwned::to_owned).collect()
+    }
+
+    /// Stamp of the owner's claim.
+    pub(crate) fn claimed_at(&self, client_id: &str) -> Option<Hlc> {
+        self.entry(&session_key(client_id)).map(|entry| entry.stamp.hlc)
+    }
+
+    /// Progress of a migration, as the session's new owner has written it.
+    pub(crate) fn migration(&self, owner: NodeId, client_id: &str) -> Option<Migration> {
+        let row = self.get(&migration_key(owner, client_id))?;
+        let record: MigrationRecord = record::decode("migration", row).ok()?;
+        let MigrationRecord { received_from, known_by, gone, seq_below } = record;
+        let (gone, seq_below) = (nodes(gone.unwrap_or_default()), seq_below.unwrap_or(0));
+        Some(Migration {
+            received_from: nodes(received_from),
+            known_by: nodes(known_by),
+            gone,
+            seq_below,
+        })
+    }
+
+    /// Whether this node owns a session and another node may still send parts of it.
+    pub(crate) fn expects_more(&self, client_id: &str, config: &ShardConfig) -> bool {
+        let me = config.node;
+        self.session_claim(client_id, config).is_some_and(|(owner, claim)| {
+            let migration = self.migration(me, client_id);
+            owner == me && !takeover::expected_from(&claim, migration.as_ref()).is_empty()
+        })
+    }
+}
+
+impl Sessions {
+    /// Whether the client of a waiting session may have been here after the claim in the directory.
+    fn may_be_newer(
+        &self,
+        session: u32,
+        cluster_state: &ClusterState,
+        clocks: &Clocks,
+        now: Now,
+    ) -> bool {
+        let slot = &self[session];
+        let Some(expires_ms) = slot.expires_ms.get() else { return false };
+        let away_ms = (now.mono_ms + u64::from(slot.expiry_s) * 1_000).saturating_sub(expires_ms);
+        let left_ms = clocks.wall_now(now).wall_ms.saturating_sub(away_ms);
+        cluster_state
+            .claimed_at(&slot.client_id)
+            .is_some_and(|stamp| stamp.ms() < left_ms + SKEW_LIMIT_MS)
+    }
+}
+
+impl Shard {
     /// The first kept sessions of another node whose client ids begin with `prefix`, with their users.
     pub fn sessions_at(
         &self,
@@ -97,40 +181,10 @@ impl Shard {
         let theirs =
             self.cluster_state.entries(&prefix).filter(|(_, entry)| entry.stamp.node == node);
         let client_ids = theirs.filter_map(|(key, _)| key.strip_prefix(SESSION));
-        let with_user = |id: &str| Some((id.to_owned(), self.session_claim(id)?.1.user));
-        client_ids.filter_map(with_user).take(limit).collect()
-    }
-
-    /// The client ids whose sessions a node owns, and with `or_had` those that came from there.
-    pub(crate) fn clients_with_sessions_at(&self, node: NodeId, or_had: bool) -> Vec<String> {
-        let all =
-            self.cluster_state.entries(SESSION).filter_map(|(key, _)| key.strip_prefix(SESSION));
-        let is_theirs = |client_id: &&str| {
-            let claim = self.session_claim(client_id);
-            claim.is_some_and(|(owner, claim)| {
-                owner == node || (or_had && claim.from.contains(&node))
-            })
+        let with_user = |id: &str| {
+            Some((id.to_owned(), self.cluster_state.session_claim(id, &self.config)?.1.user))
         };
-        all.filter(is_theirs).map(ToOwned::to_owned).collect()
-    }
-
-    /// Stamp of the owner's claim.
-    pub(crate) fn claimed_at(&self, client_id: &str) -> Option<Hlc> {
-        self.cluster_state.entry(&session_key(client_id)).map(|entry| entry.stamp.hlc)
-    }
-
-    /// Progress of a migration, as the session's new owner has written it.
-    pub(crate) fn migration(&self, owner: NodeId, client_id: &str) -> Option<Migration> {
-        let row = self.cluster_state.get(&migration_key(owner, client_id))?;
-        let record: MigrationRecord = record::decode("migration", row).ok()?;
-        let MigrationRecord { received_from, known_by, gone, seq_below } = record;
-        let (gone, seq_below) = (nodes(gone.unwrap_or_default()), seq_below.unwrap_or(0));
-        Some(Migration {
-            received_from: nodes(received_from),
-            known_by: nodes(known_by),
-            gone,
-            seq_below,
-        })
+        client_ids.filter_map(with_user).take(limit).collect()
     }
 
     pub(crate) fn write_migration(&mut self, client_id: &str, migration: &Migration) {
@@ -150,15 +204,6 @@ impl Shard {
         }
     }
 
-    /// Whether this node owns a session and another node may still send parts of it.
-    pub(crate) fn expects_more(&self, client_id: &str) -> bool {
-        let me = self.config.node;
-        self.session_claim(client_id).is_some_and(|(owner, claim)| {
-            let migration = self.migration(me, client_id);
-            owner == me && !takeover::expected_from(&claim, migration.as_ref()).is_empty()
-        })
-    }
-
     /// Claims a client id for this node. False when the directory is full.
     pub(crate) fn write_session_claim(&mut self, client_id: &str, claim: &SessionClaim) -> bool {
         self.write_state(&session_key(client_id), Some(encode(claim)))
@@ -174,10 +219,10 @@ impl Shard {
     ) -> BTreeSet<NodeId> {
         let (me, client_id) = (self.config.node, &identity.client_id);
         let no_nodes = BTreeSet::new();
-        if self.is_alone() || self.is_local_client(client_id) {
+        if self.peers.is_alone() || self.config.is_local_client(client_id) {
             return no_nodes;
         }
-        let before = self.session_claim(client_id);
+        let before = self.cluster_state.session_claim(client_id, &self.config);
         if clean && !self.cancel_connect(client_id).is_empty() && !stays {
             self.leave_directory(client_id);
             return no_nodes;
@@ -187,15 +232,15 @@ impl Shard {
                 if *owner == me
                     && !clean
                     && claim.user.as_deref() == identity.user.as_deref()
-                    && !self.is_handed_over(client_id)
+                    && !self.cluster_state.is_handed_over(client_id)
                     // The session of that clean start was lost with the disk.
                     && (!claim.discards || self.sessions.of_client(client_id).is_some()) =>
             {
-                return self.nodes_waited_for(client_id);
+                return self.takeover.nodes_waited_for(client_id);
             }
             None if !stays => return no_nodes,
             Some((owner, claim)) if !clean => {
-                let migration = self.migration(*owner, client_id);
+                let migration = self.cluster_state.migration(*owner, client_id);
                 takeover::sources(me, (*owner, claim), migration.as_ref())
             }
             _ => BTreeSet::new(),
@@ -203,7 +248,7 @@ impl Shard {
         let user = identity.user.as_deref().map(ToOwned::to_owned);
         let replaces = clean && self.gate.owns_client_id(identity);
         let seq_below = before.map_or(0, |(owner, claim)| {
-            let migration = self.migration(owner, client_id);
+            let migration = self.cluster_state.migration(owner, client_id);
             migration.map_or(0, |migration| migration.seq_below).max(claim.seq_below)
         });
         let connected_ms = Some(self.now.wall_ms);
@@ -223,7 +268,11 @@ impl Shard {
         if self.cluster_state.is_empty() {
             return; // a node without peers has no directory
         }
-        if self.stored_claim(client_id).is_some_and(|(owner, _)| owner == self.config.node) {
+        if self
+            .cluster_state
+            .stored_claim(client_id)
+            .is_some_and(|(owner, _)| owner == self.config.node)
+        {
             self.write_state(&session_key(client_id), None);
         }
         self.remove_arrival(client_id);
@@ -241,9 +290,9 @@ impl Shard {
         }
         if key.starts_with(LOST) {
             if self.cluster_state.get(key).is_some() {
-                self.repeat_requests();
+                self.takeover.repeat_requests();
             }
-            return self.review_all(); // the claims of that node may have come first
+            return self.takeover.review_all(&self.sessions); // the claims of that node may have come first
         }
         self.repeat_entry(key);
         if let Some(key) = key.strip_prefix(MIGRATION) {
@@ -253,9 +302,10 @@ impl Shard {
         let Some(client_id) = key.strip_prefix(SESSION) else { return };
         self.forget_lost_owner(client_id);
         let me = self.config.node;
-        let elsewhere = self.stored_claim(client_id).filter(|(owner, _)| *owner != me);
+        let elsewhere =
+            self.cluster_state.stored_claim(client_id).filter(|(owner, _)| *owner != me);
         let Some((owner, claim)) = elsewhere else { return self.review(client_id) };
-        if self.is_local_client(client_id) {
+        if self.config.is_local_client(client_id) {
             if claim.from.contains(&me) {
                 self.answer_absent(client_id, owner, BTreeSet::new());
             }
@@ -282,11 +332,13 @@ impl Shard {
         if entry.is_none_or(|entry| entry.stamp.node != me || entry.value.is_none()) {
             return;
         }
-        let claim = key.strip_prefix(SESSION).and_then(|client_id| self.session_claim(client_id));
+        let claim = key
+            .strip_prefix(SESSION)
+            .and_then(|client_id| self.cluster_state.session_claim(client_id, &self.config));
         let expects = claim.is_some_and(|(_, claim)| !claim.from.is_empty());
         if expects || key.starts_with(&*migration_key(me, "")) {
             let hlc = self.new_stamp();
-            self.restamp_state(&key.into(), hlc);
+            self.cluster_state.restamp_state(&key.into(), hlc, &self.peers, &mut self.journal);
         }
     }
 
@@ -295,7 +347,7 @@ impl Shard {
     fn check_arrival(&mut self, key: &str) {
         let Some((owner, client_id)) = key.split_once('/') else { return };
         let Ok(owner) = owner.parse().map(NodeId) else { return };
-        let migration = self.migration(owner, client_id).unwrap_or_default();
+        let migration = self.cluster_state.migration(owner, client_id).unwrap_or_default();
         if owner == self.config.node || !migration.received_from.contains(&self.config.node) {
             return;
         }
@@ -312,8 +364,8 @@ impl Shard {
         let me = self.config.node;
         let all = self.cluster_state.entries(SESSION);
         let waits = |client_id: &str| {
-            let (owner, claim) = self.session_claim(client_id)?;
-            let migration = self.migration(owner, client_id);
+            let (owner, claim) = self.cluster_state.session_claim(client_id, &self.config)?;
+            let migration = self.cluster_state.migration(owner, client_id);
             let is_expected = takeover::expected_from(&claim, migration.as_ref()).contains(&me);
             let is_here = claim.discards || self.sessions.of_client(client_id).is_some();
             (is_expected && !is_here).then(|| (owner, client_id.to_owned()))
@@ -330,13 +382,13 @@ impl Shard {
         if self.peers.is_empty() {
             return;
         }
-        if self.is_local_client(client_id) {
+        if self.config.is_local_client(client_id) {
             return self.leave_directory(client_id); // claimed before the id became local
         }
         self.review_presence(session);
         let slot = &self.sessions[session];
         let (user, is_durable, is_here) = (slot.user.clone(), slot.durable, slot.conn.is_some());
-        let entry = self.session_claim(client_id);
+        let entry = self.cluster_state.session_claim(client_id, &self.config);
         let entry = entry.as_ref().map(|(owner, claim)| (*owner, claim));
         let action = match takeover::action_for(self.config.node, user.as_deref(), entry) {
             // A new node finds the clean start of a lost node, which is older than the connection here.
@@ -344,19 +396,29 @@ impl Shard {
                 TakeoverAction::Claim
             }
             // The same after the client has left. The session waits until that node is linked or forgotten.
-            TakeoverAction::End(owner) if !self.was_peer(owner) && self.may_be_newer(session) => {
+            TakeoverAction::End(owner)
+                if !self.peers.was_peer(owner)
+                    && self.sessions.may_be_newer(
+                        session,
+                        &self.cluster_state,
+                        &self.clocks,
+                        self.now,
+                    ) =>
+            {
                 TakeoverAction::MoveTo(owner)
             }
             action => action,
         };
         if let TakeoverAction::MoveTo(node) | TakeoverAction::End(node) = action {
-            let hlc = self.claimed_at(client_id).unwrap_or_default();
+            let hlc = self.cluster_state.claimed_at(client_id).unwrap_or_default();
             self.skip_will_before_claim(session, LwwStamp { hlc, node });
         }
         match action {
-            TakeoverAction::Keep if self.expects_more(client_id) => self.expect_more(session),
+            TakeoverAction::Keep if self.cluster_state.expects_more(client_id, &self.config) => {
+                self.expect_more(session)
+            }
             TakeoverAction::Keep => {}
-            TakeoverAction::Claim if self.is_leaving(session) => self.end_session(session),
+            TakeoverAction::Claim if self.takeover.is_leaving(session) => self.end_session(session),
             TakeoverAction::Claim if is_durable => {
                 // When two nodes meet for the first time, the session belongs to the node that the client is connected to.
                 let hlc = if is_here { self.new_stamp() } else { OLDEST_STAMP };
@@ -367,16 +429,32 @@ impl Shard {
             }
             // A new node has served the client before it had the directory.
             TakeoverAction::MoveTo(lost)
-                if is_durable && self.is_forgotten(lost) && !self.is_leaving(session) =>
+                if is_durable
+                    && self.peers.is_forgotten(
+                        lost,
+                        &self.cluster_state,
+                        &self.clocks,
+                        &self.config,
+                        self.now,
+                    )
+                    && !self.takeover.is_leaving(session) =>
             {
                 self.keep_receipts(session, [lost], [lost]);
                 self.adopt(session, lost);
             }
-            TakeoverAction::MoveTo(to) if self.awaits_other_claims(client_id, to) => {}
+            TakeoverAction::MoveTo(to)
+                if self.takeover.awaits_other_claims(
+                    client_id,
+                    to,
+                    &self.peers,
+                    &self.cluster_state,
+                    &self.sessions,
+                    &self.config,
+                ) => {}
             TakeoverAction::MoveTo(to) => self.migrate_out(session, to),
             TakeoverAction::End(owner) => {
                 let text = "the client has begun anew at another node";
-                self.log(
+                self.events.log(
                     LogLevel::Info,
                     format!("client {client_id:?} ends here: {text} ({owner})"),
                 );
@@ -389,16 +467,6 @@ impl Shard {
         }
     }
 
-    /// Whether the client of a waiting session may have been here after the claim in the directory.
-    fn may_be_newer(&self, session: u32) -> bool {
-        let slot = &self.sessions[session];
-        let Some(expires_ms) = slot.expires_ms.get() else { return false };
-        let away_ms =
-            (self.now.mono_ms + u64::from(slot.expiry_s) * 1_000).saturating_sub(expires_ms);
-        let left_ms = self.wall_now().wall_ms.saturating_sub(away_ms);
-        self.claimed_at(&slot.client_id).is_some_and(|stamp| stamp.ms() < left_ms + SKEW_LIMIT_MS)
-    }
-
     /// Closes the connection of a session that another node has taken over.
     pub(crate) fn close_session(&mut self, session: u32, why: &'static str) {
         if let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) {
@@ -406,18 +474,6 @@ impl Shard {
             self.close(conn, ReasonCode::SessionTakenOver, why);
             self.run_cells();
         }
-    }
-
-    /// Begins to compare all sessions with the directory, some at a time.
-    pub(crate) fn review_all(&mut self) {
-        self.takeover.pending.review_from = (!self.sessions.is_empty()).then_some(0);
-    }
-
-    pub(crate) fn review_due_ms(&self) -> Option<u64> {
-        let is_due = self.takeover.pending.review_from.is_some()
-            || self.takeover.migrations.is_due()
-            || self.takeover.pending.is_due;
-        is_due.then_some(self.now.mono_ms).or(self.takeover.parkings.due_ms(self.now.mono_ms))
     }
 
     pub(crate) fn review_timeout(&mut self) {
@@ -435,7 +491,7 @@ impl Shard {
 
     /// Removes the directory entries of a node that is gone for good.
     pub(crate) fn forget_session_claims(&mut self, node: NodeId) {
-        let keeps_sessions = self.holds_for(node); // their clients still get the held messages
+        let keeps_sessions = self.peers.holds_for(node); // their clients still get the held messages
         let of_node = format!("{MIGRATION}{}/", node.0);
         let is_theirs = |key: &str, writer| {
             let is_session =
@@ -452,6 +508,6 @@ impl Shard {
         self.keep_sessions_of(node);
         self.expect_nothing_of(node);
         self.takeover.recheck();
-        self.review_all();
+        self.takeover.review_all(&self.sessions);
     }
 }

@@ -21,7 +21,8 @@ impl Shard {
         part: SessionPart,
         message: &Arc<Message>,
     ) {
-        let owner = self.session_claim(&part.client_id).map(|(owner, _)| owner);
+        let owner =
+            self.cluster_state.session_claim(&part.client_id, &self.config).map(|(owner, _)| owner);
         match (owner, &part.kind) {
             (_, PartKind::Unsubscribed { .. }) => {}
             (Some(owner), kind) if owner != self.config.node => {
@@ -30,12 +31,12 @@ impl Shard {
             }
             (Some(_), PartKind::Begin { .. }) => self.begin_arrival(part),
             // The claim was lost with this node's earlier store, and the peer's copy of the claim may come after the parts.
-            (None, PartKind::Begin { .. }) if self.is_of_lost_store(&part) => {
+            (None, PartKind::Begin { .. }) if self.peers.is_of_lost_store(&part, &self.config) => {
                 self.begin_arrival(part)
             }
             (_, PartKind::Delivery { .. }) => self.reject_part(&part.kind, message),
             (_, PartKind::End { .. }) => {
-                self.stop_waiting_for_nodes(&part.client_id, [via, NodeId(part.node)]);
+                self.takeover.stop_waiting_for_nodes(&part.client_id, [via, NodeId(part.node)]);
                 self.admit_waiting(&part.client_id);
             }
             _ => {}
@@ -49,19 +50,21 @@ impl Shard {
         if self.sessions.of_client(client_id).is_some() {
             return;
         }
-        let Some((owner, claim)) = self.session_claim(client_id) else { return };
+        let Some((owner, claim)) = self.cluster_state.session_claim(client_id, &self.config) else {
+            return;
+        };
         if owner != self.config.node
             || claim.discards
             || !may_take_over(user, claim.user.as_deref())
         {
             return;
         }
-        let roles = self.roles_of_waiting(client_id);
-        let session = self.new_session(&Identity {
-            client_id: client_id.into(),
-            user: user.map(Into::into),
-            roles,
-        });
+        let roles = self.takeover.roles_of_waiting(client_id);
+        let session = self.sessions.new_session(
+            &Identity { client_id: client_id.into(), user: user.map(Into::into), roles },
+            &self.peers,
+            &mut self.scheduler,
+        );
         self.set_expiry(session, self.config.session.session_expiry_s_max.max(1));
         self.sessions[session].next_seq = claim.seq_below.clamp(1, SEQ_MAX);
         // The subscriptions that follow lie below the mount point already.
@@ -78,7 +81,11 @@ impl Shard {
             return;
         };
         let (client_id, user) = (client_id.into(), user.map(Into::into));
-        let session = self.new_session(&Identity { client_id, user, roles: Vec::new() });
+        let session = self.sessions.new_session(
+            &Identity { client_id, user, roles: Vec::new() },
+            &self.peers,
+            &mut self.scheduler,
+        );
         self.sessions[session].restore_rights(rights);
         let stay = self.takeover.migrations.next_step();
         let arriving = Arriving { from: NodeId(node), taken: BTreeSet::new(), stay };
@@ -89,11 +96,21 @@ impl Shard {
         slot.next_seq = next_seq.clamp(1, SEQ_MAX);
         slot.expires_ms = Deadline::at(expires_ms);
         self.write_session(session, Some(self.now.wall_ms));
-        self.arm_session(session);
-        self.write_all_received(session, &received_of(&received, checksums));
+        self.sessions.arm_session(session);
+        self.sessions.write_all_received(
+            session,
+            &received_of(&received, checksums),
+            &mut self.journal,
+        );
         self.receive_absence(session, absence);
         self.keep_receipts_if_delayed(session);
-        self.begin_parking(session);
+        self.takeover.begin_parking(
+            session,
+            &self.peers,
+            &self.cluster_state,
+            &self.sessions,
+            &self.config,
+        );
         self.receive_will(session, will);
     }
 }

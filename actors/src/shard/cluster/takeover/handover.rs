@@ -10,10 +10,10 @@ use outpost_membership::takeover;
 use outpost_model::{Hlc, LwwEntry, NodeId};
 
 use crate::record::{self, SessionClaimRecord};
-use crate::shard::Shard;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::{SESSION, session_key};
 use crate::shard::cluster::takeover::migrations::MigrationState;
+use crate::shard::{ClusterState, Peers, Sessions, Shard, ShardConfig, Takeover};
 
 fn decode(entry: &LwwEntry<Bytes>) -> Option<SessionClaimRecord> {
     record::decode("session claim", entry.value.as_ref()?).ok()
@@ -23,32 +23,151 @@ fn is_handover(entry: &LwwEntry<Bytes>) -> bool {
     decode(entry).is_some_and(|claim| claim.handed_over == Some(true))
 }
 
-impl Shard {
+impl Takeover {
+    /// Whether a leaving session still forwards the messages of one of these nodes, or has parts to send.
+    pub(crate) fn forwards_for(&self, session: u32, is_awaited: impl Fn(NodeId) -> bool) -> bool {
+        match self.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(it)) => {
+                is_awaited(it.to) && it.senders.keys().any(|node| is_awaited(*node))
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a session that an heir has claimed still stays here, until the other nodes that serve clients know the claim. One
+    /// of them may have claimed the session for its client at the same moment, and the queue would take two ways.
+    pub(super) fn awaits_other_claims(
+        &mut self,
+        client_id: &str,
+        heir: NodeId,
+        peers: &Peers,
+        cluster_state: &ClusterState,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        let is_new = sessions.of_client(client_id).is_some_and(|session| !self.is_leaving(session));
+        if !is_new || !cluster_state.is_handed_over(client_id) {
+            self.pending.handovers.remove(client_id);
+            return false;
+        }
+        let all = &mut self.pending.handovers;
+        let mark = *all.entry(client_id.to_owned()).or_insert(cluster_state.last_seq());
+        // No node has said whether it serves clients, unless this node has made an offer.
+        let awaits_all = cluster_state.is_taken_back(client_id)
+            && !cluster_state.is_leaving_cluster(config.node);
+        let lacks_claim = |node| {
+            node != heir
+                && (awaits_all || cluster_state.serves_clients(node, config) == Some(true))
+                && !peers.has_stored_state(node, mark, cluster_state)
+        };
+        let waits = peers.ids().any(lacks_claim);
+        if !waits {
+            self.pending.handovers.remove(client_id);
+        }
+        waits
+    }
+
+    /// Whether the new owner of a leaving session has all of it, and these nodes send its messages there.
+    pub(crate) fn is_known_at(
+        &self,
+        session: u32,
+        mut nodes: impl Iterator<Item = NodeId>,
+        cluster_state: &ClusterState,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        let (Some(to), Some(true)) = self.leaving_record(session) else { return false };
+        cluster_state.migration(NodeId(to), &sessions[session].client_id).is_some_and(|migration| {
+            migration.received_from.contains(&config.node)
+                && nodes.all(|node| migration.known_by.contains(&node))
+        })
+    }
+}
+
+impl Peers {
+    /// Whether the heir of a session is still getting it from a linked node.
+    pub(super) fn is_being_handed_over(
+        &self,
+        client_id: &str,
+        cluster_state: &ClusterState,
+        config: &ShardConfig,
+    ) -> bool {
+        let claim = cluster_state
+            .session_claim(client_id, config)
+            .filter(|_| cluster_state.is_handed_over(client_id));
+        let Some((heir, claim)) = claim else { return false };
+        let is_linked = |node: &NodeId| self.get(*node).is_some_and(Peer::shares_state);
+        let is_reached = |node: &NodeId| *node == config.node || is_linked(node);
+        let migration = cluster_state.migration(heir, client_id);
+        // The earlier node keeps forwarding for as long as a member is away.
+        let awaits_only_absent = |node: &NodeId| {
+            migration.as_ref().is_some_and(|it| {
+                it.received_from.contains(node)
+                    && self.ids().any(|peer| !is_linked(&peer))
+                    && self.ids().filter(is_linked).all(|peer| it.known_by.contains(&peer))
+            })
+        };
+        let mut expected = takeover::expected_from(&claim, migration.as_ref()).into_iter();
+        is_reached(&heir)
+            && expected.any(|node| {
+                is_linked(&node)
+                    && (cluster_state.is_leaving_cluster(node)
+                        || cluster_state.is_taken_back(client_id))
+                    && !awaits_only_absent(&node)
+            })
+    }
+}
+
+impl ClusterState {
     /// The client ids whose sessions a node owns. Walks through the whole directory.
     pub(crate) fn client_ids_of(&self, node: NodeId) -> impl Iterator<Item = String> {
-        let all = self.cluster_state.entries(SESSION);
+        let all = self.entries(SESSION);
         let theirs = all.filter(move |(_, it)| it.stamp.node == node && it.value.is_some());
         theirs.filter_map(|(key, _)| Some(key.strip_prefix(SESSION)?.to_owned()))
     }
 
     /// The node that has handed a session over at a stop, while the client has not connected since.
     fn home_of(&self, client_id: &str) -> Option<NodeId> {
-        decode(self.cluster_state.entry(&session_key(client_id))?)?.home.map(NodeId)
+        decode(self.entry(&session_key(client_id))?)?.home.map(NodeId)
     }
 
     /// Whether the owner of a session has taken the session back from its heir.
     fn is_taken_back(&self, client_id: &str) -> bool {
-        let owner = self.cluster_state.entry(&session_key(client_id)).map(|it| it.stamp.node);
+        let owner = self.entry(&session_key(client_id)).map(|it| it.stamp.node);
         self.home_of(client_id).is_some_and(|home| owner == Some(home))
     }
 
     /// The other node that has a session which this node has handed over at a stop.
-    pub(crate) fn heir_of(&self, client_id: &str) -> Option<NodeId> {
-        let me = self.config.node;
+    pub(crate) fn heir_of(&self, client_id: &str, config: &ShardConfig) -> Option<NodeId> {
+        let me = config.node;
         self.home_of(client_id).filter(|home| *home == me)?;
-        self.session_claim(client_id).map(|(owner, _)| owner).filter(|owner| *owner != me)
+        self.session_claim(client_id, config).map(|(owner, _)| owner).filter(|owner| *owner != me)
     }
 
+    /// Whether this node has claimed a session that the leaving node has not sent completely.
+    pub(crate) fn awaits_handover(
+        &self,
+        client_id: &str,
+        leaving: NodeId,
+        config: &ShardConfig,
+    ) -> bool {
+        let me = config.node;
+        let has_answered = self
+            .migration(me, client_id)
+            .is_some_and(|it| it.received_from.contains(&leaving) || it.gone.contains(&leaving));
+        !has_answered
+            && self
+                .session_claim(client_id, config)
+                .is_some_and(|(owner, claim)| owner == me && claim.from.contains(&leaving))
+    }
+
+    /// Whether the owner of a session has claimed it without a CONNECT.
+    pub(crate) fn is_handed_over(&self, client_id: &str) -> bool {
+        self.entry(&session_key(client_id)).is_some_and(is_handover)
+    }
+}
+
+impl Shard {
     /// Claims a session of a node that leaves, or that stops and `will_return`. False when that node is not the owner any more,
     /// or when another user has the client id here.
     pub(crate) fn claim_for_handover(
@@ -57,18 +176,22 @@ impl Shard {
         leaving: NodeId,
         will_return: bool,
     ) -> bool {
-        let before = self.session_claim(client_id).filter(|(owner, _)| *owner == leaving);
-        let (Some((_, before)), Some(stamp)) = (before, self.claimed_at(client_id)) else {
+        let before = self
+            .cluster_state
+            .session_claim(client_id, &self.config)
+            .filter(|(owner, _)| *owner == leaving);
+        let (Some((_, before)), Some(stamp)) = (before, self.cluster_state.claimed_at(client_id))
+        else {
             return false;
         };
         let session = self.sessions.of_client(client_id);
-        if session.is_some_and(|session| !self.is_leaving(session)) {
+        if session.is_some_and(|session| !self.takeover.is_leaving(session)) {
             return false;
         }
-        let migration = self.migration(leaving, client_id);
+        let migration = self.cluster_state.migration(leaving, client_id);
         let from = takeover::sources(self.config.node, (leaving, &before), migration.as_ref());
         let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below);
-        let home = self.home_of(client_id).filter(|home| *home != leaving);
+        let home = self.cluster_state.home_of(client_id).filter(|home| *home != leaving);
         let claim = SessionClaimRecord {
             home: home.or(will_return.then_some(leaving)).map(|node| node.0),
             user: before.user,
@@ -87,113 +210,23 @@ impl Shard {
         is_claimed
     }
 
-    /// Whether this node has claimed a session that the leaving node has not sent completely.
-    pub(crate) fn awaits_handover(&self, client_id: &str, leaving: NodeId) -> bool {
-        let me = self.config.node;
-        let has_answered = self
-            .migration(me, client_id)
-            .is_some_and(|it| it.received_from.contains(&leaving) || it.gone.contains(&leaving));
-        !has_answered
-            && self
-                .session_claim(client_id)
-                .is_some_and(|(owner, claim)| owner == me && claim.from.contains(&leaving))
-    }
-
-    /// Whether a leaving session still forwards the messages of one of these nodes, or has parts to send.
-    pub(crate) fn forwards_for(&self, session: u32, is_awaited: impl Fn(NodeId) -> bool) -> bool {
-        match self.takeover.migrations.all.get(&session) {
-            Some(MigrationState::Leaving(it)) => {
-                is_awaited(it.to) && it.senders.keys().any(|node| is_awaited(*node))
-            }
-            _ => false,
-        }
-    }
-
-    /// Whether the owner of a session has claimed it without a CONNECT.
-    pub(crate) fn is_handed_over(&self, client_id: &str) -> bool {
-        self.cluster_state.entry(&session_key(client_id)).is_some_and(is_handover)
-    }
-
     /// Prepares a session that is about to migrate. After a handover the client is still away, so the session keeps
     /// the rest of its expiry interval, and its delayed will is not canceled. Returns whether the will moves along.
     pub(crate) fn prepare_handover(&mut self, session: u32, heir: NodeId) -> bool {
         let slot = &self.sessions[session];
-        if !self.is_handed_over(&slot.client_id) {
+        if !self.cluster_state.is_handed_over(&slot.client_id) {
             return false;
         }
         if let Some(expires_ms) = slot.expires_ms.get() {
             let left_s = expires_ms.saturating_sub(self.now.mono_ms).div_ceil(1_000);
             self.set_expiry(session, u32::try_from(left_s).unwrap_or(u32::MAX).max(1));
         }
-        let takes_wills = self.serves_clients(heir).is_some()
-            || self.is_taken_back(&self.sessions[session].client_id);
+        let takes_wills = self.cluster_state.serves_clients(heir, &self.config).is_some()
+            || self.cluster_state.is_taken_back(&self.sessions[session].client_id);
         if !takes_wills {
             self.publish_will(session);
         }
         takes_wills
-    }
-
-    /// Whether a session that an heir has claimed still stays here, until the other nodes that serve clients know the claim. One
-    /// of them may have claimed the session for its client at the same moment, and the queue would take two ways.
-    pub(super) fn awaits_other_claims(&mut self, client_id: &str, heir: NodeId) -> bool {
-        let is_new =
-            self.sessions.of_client(client_id).is_some_and(|session| !self.is_leaving(session));
-        if !is_new || !self.is_handed_over(client_id) {
-            self.takeover.pending.handovers.remove(client_id);
-            return false;
-        }
-        let all = &mut self.takeover.pending.handovers;
-        let mark = *all.entry(client_id.to_owned()).or_insert(self.cluster_state.last_seq());
-        // No node has said whether it serves clients, unless this node has made an offer.
-        let awaits_all =
-            self.is_taken_back(client_id) && !self.is_leaving_cluster(self.config.node);
-        let lacks_claim = |node| {
-            node != heir
-                && (awaits_all || self.serves_clients(node) == Some(true))
-                && !self.has_stored_state(node, mark)
-        };
-        let waits = self.peers.ids().any(lacks_claim);
-        if !waits {
-            self.takeover.pending.handovers.remove(client_id);
-        }
-        waits
-    }
-
-    /// Whether the heir of a session is still getting it from a linked node.
-    pub(super) fn is_being_handed_over(&self, client_id: &str) -> bool {
-        let claim = self.session_claim(client_id).filter(|_| self.is_handed_over(client_id));
-        let Some((heir, claim)) = claim else { return false };
-        let is_linked = |node: &NodeId| self.peers.get(*node).is_some_and(Peer::shares_state);
-        let is_reached = |node: &NodeId| *node == self.config.node || is_linked(node);
-        let migration = self.migration(heir, client_id);
-        // The earlier node keeps forwarding for as long as a member is away.
-        let awaits_only_absent = |node: &NodeId| {
-            migration.as_ref().is_some_and(|it| {
-                it.received_from.contains(node)
-                    && self.peers.ids().any(|peer| !is_linked(&peer))
-                    && self.peers.ids().filter(is_linked).all(|peer| it.known_by.contains(&peer))
-            })
-        };
-        let mut expected = takeover::expected_from(&claim, migration.as_ref()).into_iter();
-        is_reached(&heir)
-            && expected.any(|node| {
-                is_linked(&node)
-                    && (self.is_leaving_cluster(node) || self.is_taken_back(client_id))
-                    && !awaits_only_absent(&node)
-            })
-    }
-
-    /// Whether the new owner of a leaving session has all of it, and these nodes send its messages there.
-    pub(crate) fn is_known_at(
-        &self,
-        session: u32,
-        mut nodes: impl Iterator<Item = NodeId>,
-    ) -> bool {
-        let (Some(to), Some(true)) = self.leaving_record(session) else { return false };
-        self.migration(NodeId(to), &self.sessions[session].client_id).is_some_and(|migration| {
-            migration.received_from.contains(&self.config.node)
-                && nodes.all(|node| migration.known_by.contains(&node))
-        })
     }
 
     /// Looks at an entry of a peer before it is merged. If it is a handover for a client that is connected here, the
@@ -202,7 +235,7 @@ impl Shard {
         let Some(client_id) = key.strip_prefix(SESSION).filter(|_| is_handover(entry)) else {
             return false;
         };
-        let is_connected = self.is_waiting(client_id)
+        let is_connected = self.takeover.is_waiting(client_id)
             || self.sessions.of_client(client_id).is_some_and(|s| self.sessions[s].conn.is_some());
         let ours = self.cluster_state.entry(key).filter(|it| it.stamp.node == self.config.node);
         let would_lose = ours.is_some_and(|ours| {
@@ -212,7 +245,7 @@ impl Shard {
         });
         if is_connected && would_lose {
             let hlc = self.new_stamp();
-            self.restamp_state(key, hlc);
+            self.cluster_state.restamp_state(key, hlc, &self.peers, &mut self.journal);
         }
         true
     }

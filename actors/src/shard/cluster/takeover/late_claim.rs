@@ -25,7 +25,7 @@ impl Shard {
         let slot = &self.sessions[session];
         let is_same_session =
             slot.durable && !claim.discards && claim.user.as_deref() == slot.user.as_deref();
-        let Some(connection) = slot.conn.and_then(|conn| self.connection(conn)) else {
+        let Some(connection) = slot.conn.and_then(|conn| self.connections.get(conn)) else {
             return false;
         };
         let open_ms = self.now.mono_ms.saturating_sub(connection.traffic().moments_ms().0);
@@ -35,10 +35,12 @@ impl Shard {
             return false;
         }
         let me = self.config.node;
-        let migration = self.migration(owner, client_id);
+        let migration = self.cluster_state.migration(owner, client_id);
         let mut from = takeover::sources(me, (owner, claim), migration.as_ref());
         // These nodes still forward messages for an earlier move.
-        from.extend(self.migration(me, client_id).into_iter().flat_map(|it| it.received_from));
+        from.extend(
+            self.cluster_state.migration(me, client_id).into_iter().flat_map(|it| it.received_from),
+        );
         let seq_below = migration.map_or(0, |it| it.seq_below).max(claim.seq_below);
         let again = SessionClaim {
             from,

@@ -21,11 +21,110 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::queue::queue_key;
-use crate::shard::{LogLevel, NAME_BYTES_MAX, Shard};
+use crate::shard::{
+    ClusterState, LogLevel, NAME_BYTES_MAX, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
+    Takeover,
+};
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
 /// above.
 pub(super) const SEQ_MAX: u64 = 1 << 62;
+
+impl Takeover {
+    /// Stores the unfinished QoS 2 packet ids of a session that comes back, before its client may connect.
+    fn take_back_received(
+        &mut self,
+        session: u32,
+        received: &[ReceivedId],
+        sessions: &mut Sessions,
+        journal: &mut ShardJournal,
+    ) {
+        let is_here = sessions[session].conn.is_some();
+        let step = self.migrations.next_step();
+        let Some(arrived) = self.migrations.arrived_mut(session) else { return };
+        if is_here || arrived.back.is_none() {
+            return; // the client has begun a new session since
+        }
+        arrived.step = Some(step);
+        sessions.write_all_received(session, received, journal);
+        journal.hold_for_reading(AfterSync::Arrive { session, step });
+    }
+
+    /// Whether a delivery can keep its sequence number: the number is free here, and the session has not been read past it.
+    fn keeps_seq(
+        &mut self,
+        session: u32,
+        seq: u64,
+        sessions: &Sessions,
+        scheduler: &Scheduler,
+    ) -> bool {
+        let slot = &sessions[session];
+        if seq == 0 || seq > SEQ_MAX || slot.conn.is_some() {
+            return false;
+        }
+        match self.migrations.all.get_mut(&session) {
+            Some(MigrationState::Arriving(arriving)) => arriving.taken.insert(seq),
+            Some(MigrationState::Arrived(Arrived { step, back: Some((below, taken)), .. })) => {
+                let body = scheduler.session(slot.cell);
+                let is_cold = body.is_some_and(|body| body.outbound.cold().start <= seq);
+                seq < *below && (step.is_some() || is_cold) && taken.insert(seq)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a sequence number of a session is free, and its packet id not in use.
+    fn is_free(
+        &self,
+        session: u32,
+        seq: u64,
+        sessions: &Sessions,
+        scheduler: &Scheduler,
+        journal: &ShardJournal,
+    ) -> bool {
+        if matches!(self.migrations.all.get(&session), Some(MigrationState::Arriving(_))) {
+            return false; // `Shard::keeps_seq` has decided
+        }
+        let slot = &sessions[session];
+        let key = queue_key(slot.number, seq);
+        let id = packet_id_of(seq);
+        let has_id = |body: &Session| body.outbound.iter().any(|(d, _)| packet_id_of(d.seq) == id);
+        let is_hot = scheduler.session(slot.cell).is_some_and(has_id);
+        !is_hot && journal.store().get(Space::Queues, &key).is_ok_and(|row| row.is_none())
+    }
+
+    /// Whether all of a session was sent to another node.
+    fn has_left(&self, session: u32) -> bool {
+        matches!(
+            self.migrations.all.get(&session),
+            Some(MigrationState::Leaving(Leaving { phase, .. })) if phase.has_sent_all()
+        )
+    }
+}
+
+impl Sessions {
+    /// Whether a session began with a clean start, so that parts from other nodes are dropped.
+    fn is_discarded(
+        &self,
+        session: u32,
+        cluster_state: &ClusterState,
+        config: &ShardConfig,
+    ) -> bool {
+        match cluster_state.session_claim(&self[session].client_id, config) {
+            Some((owner, claim)) => owner == config.node && claim.discards,
+            None => !self[session].durable,
+        }
+    }
+
+    pub(super) fn write_all_received(
+        &mut self,
+        session: u32,
+        received: &[ReceivedId],
+        journal: &mut ShardJournal,
+    ) {
+        received.iter().for_each(|one| self.write_received_row(session, *one, true, journal));
+    }
+}
 
 impl Shard {
     /// Handles a part of a session from another node.
@@ -34,6 +133,7 @@ impl Shard {
             Ok(part) => part,
             Err(error) => {
                 return self
+                    .events
                     .log(LogLevel::Warn, format!("from peer {}: {error}", self.peers.name(from)));
             }
         };
@@ -43,7 +143,7 @@ impl Shard {
             self.takeover.absences.last_part = Some((message.id, None));
         }
         // The claim of a clean start may be that of the lost session, whose messages were requested.
-        let is_requested = self.is_of_request(&part);
+        let is_requested = self.takeover.is_of_request(&part, &self.sessions);
         let is_bound = is_bound_to_node(&part.client_id) && !is_requested;
         if part.client_id.len() > NAME_BYTES_MAX || is_bound {
             if is_delivery {
@@ -53,7 +153,7 @@ impl Shard {
                 "peer {} passes on a session no client can have; it is left out",
                 self.peers.name(from)
             );
-            return self.log(LogLevel::Warn, text);
+            return self.events.log(LogLevel::Warn, text);
         }
         if is_delivery {
             self.open_without_begin(&part);
@@ -64,12 +164,17 @@ impl Shard {
                 self.handle_wanted(from, SessionPart { kind, ..part });
             }
             (_, PartKind::Served { lost, number }) => {
-                self.handle_served(&part.client_id, (from, NodeId(lost)), number);
+                self.takeover.handle_served(
+                    &part.client_id,
+                    (from, NodeId(lost)),
+                    number,
+                    &self.sessions,
+                );
             }
             (_, PartKind::Gone) if from != NodeId(part.node) => {} // the owner asks that node itself
             (_, PartKind::Gone) => self.handle_absent(&part.client_id, from),
             (None, PartKind::Parked | PartKind::Senders { .. }) => {}
-            (Some(session), PartKind::Parked) => self.handle_parked(session, from),
+            (Some(session), PartKind::Parked) => self.takeover.handle_parked(session, from),
             (Some(session), PartKind::Senders { nodes }) => {
                 self.takeover.parkings.handle_report(session, from, &nodes);
             }
@@ -81,9 +186,11 @@ impl Shard {
                 let user = self.sessions[session].user.as_deref();
                 if !may_take_over(part.user.as_deref(), user) {
                     self.reject_part(&kind, message);
-                    return self.log(LogLevel::Warn, format!("peer {} passes on a session of client {client_id:?}, which is another user's here; it is left out", self.peers.name(from)));
+                    return self.events.log(LogLevel::Warn, format!("peer {} passes on a session of client {client_id:?}, which is another user's here; it is left out", self.peers.name(from)));
                 }
-                if self.is_discarded(session) && !is_requested {
+                if self.sessions.is_discarded(session, &self.cluster_state, &self.config)
+                    && !is_requested
+                {
                     return self.reject_part(&kind, message);
                 }
                 let node = NodeId(part.node);
@@ -94,14 +201,6 @@ impl Shard {
                 let Some(kind) = kind else { return };
                 self.receive_for(session, (from, node), kind, message);
             }
-        }
-    }
-
-    /// Whether a session began with a clean start, so that parts from other nodes are dropped.
-    fn is_discarded(&self, session: u32) -> bool {
-        match self.session_claim(&self.sessions[session].client_id) {
-            Some((owner, claim)) => owner == self.config.node && claim.discards,
-            None => !self.sessions[session].durable,
         }
     }
 
@@ -132,7 +231,12 @@ impl Shard {
                 // If the session goes back there, no packet id may be used that its client still holds.
                 let slot = &mut self.sessions[session];
                 slot.next_seq = slot.next_seq.max(next_seq.min(SEQ_MAX));
-                self.take_back_received(session, &received_of(&received, checksums));
+                self.takeover.take_back_received(
+                    session,
+                    &received_of(&received, checksums),
+                    &mut self.sessions,
+                    &mut self.journal,
+                );
             }
             PartKind::Absent
             | PartKind::Gone
@@ -145,19 +249,19 @@ impl Shard {
                 if seq == 0 && self.park_forwarded((session, from), &record, message) {
                     return;
                 }
-                if self.slot_of(session, number).is_none() {
+                if self.sessions.slot_of(session, number).is_none() {
                     return self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
                 }
                 self.receive_delivery(session, seq, record, message);
             }
             PartKind::End { subscriptions, given, ahead, notified, runs, reports } => {
                 self.takeover.parkings.handle_end(session, from, reports == Some(true));
-                self.add_notified(session, &notified.unwrap_or_default());
-                self.receive_receipts(session, runs);
+                self.takeover.add_notified(session, &notified.unwrap_or_default(), &self.sessions);
+                self.takeover.receive_receipts(session, runs, &self.sessions, &mut self.journal);
                 self.arrive(session, (via, from), subscriptions, given_of(given, ahead));
             }
             PartKind::Unsubscribed { filter } => {
-                if self.is_leaving(session) {
+                if self.takeover.is_leaving(session) {
                     self.remove_subscription(session, &filter);
                 }
             }
@@ -187,13 +291,28 @@ impl Shard {
         self.note_moved_delivery(session);
         if self.feeds.contains(session) {
             self.enqueue_feed(session, message, None);
-        } else if self.has_left(session) {
+        } else if self.takeover.has_left(session) {
             self.forward_delivery(session, if holds_id { seq } else { 0 }, record, message);
         } else if record.share.is_none()
-            && self.is_second_copy(session, NodeId(record.node), message)
+            && self.takeover.is_second_copy(
+                session,
+                NodeId(record.node),
+                message,
+                &self.peers,
+                &self.sessions,
+            )
         {
             self.ledger.drop_unqueued(DropReason::Looped, 1);
-        } else if self.keeps_seq(session, seq) || (holds_id && self.is_free(session, seq)) {
+        } else if self.takeover.keeps_seq(session, seq, &self.sessions, &self.scheduler)
+            || (holds_id
+                && self.takeover.is_free(
+                    session,
+                    seq,
+                    &self.sessions,
+                    &self.scheduler,
+                    &self.journal,
+                ))
+        {
             if is_repeat {
                 // The message may still be queued here. Under its id, this row would make it a repeat in the next move.
                 self.takeover.absences.last_part = Some((message.id, None));
@@ -204,40 +323,6 @@ impl Shard {
             self.ledger.drop_unqueued(DropReason::Looped, 1);
         } else {
             self.append_delivery(session, (&record, seq != 0), message);
-        }
-    }
-
-    /// Stores the unfinished QoS 2 packet ids of a session that comes back, before its client may connect.
-    fn take_back_received(&mut self, session: u32, received: &[ReceivedId]) {
-        let is_here = self.sessions[session].conn.is_some();
-        let step = self.takeover.migrations.next_step();
-        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
-        if is_here || arrived.back.is_none() {
-            return; // the client has begun a new session since
-        }
-        arrived.step = Some(step);
-        self.write_all_received(session, received);
-        self.journal.hold_for_reading(AfterSync::Arrive { session, step });
-    }
-
-    pub(super) fn write_all_received(&mut self, session: u32, received: &[ReceivedId]) {
-        received.iter().for_each(|one| self.write_received_row(session, *one, true));
-    }
-
-    /// Whether a delivery can keep its sequence number: the number is free here, and the session has not been read past it.
-    fn keeps_seq(&mut self, session: u32, seq: u64) -> bool {
-        let slot = &self.sessions[session];
-        if seq == 0 || seq > SEQ_MAX || slot.conn.is_some() {
-            return false;
-        }
-        match self.takeover.migrations.all.get_mut(&session) {
-            Some(MigrationState::Arriving(arriving)) => arriving.taken.insert(seq),
-            Some(MigrationState::Arrived(Arrived { step, back: Some((below, taken)), .. })) => {
-                let body = self.scheduler.session(slot.cell);
-                let is_cold = body.is_some_and(|body| body.outbound.cold().start <= seq);
-                seq < *below && (step.is_some() || is_cold) && taken.insert(seq)
-            }
-            _ => false,
         }
     }
 
@@ -261,9 +346,9 @@ impl Shard {
         slot.note_qos(delivery.qos);
         slot.queued_bytes += cost_bytes;
         let (cell, is_here) = (slot.cell, slot.conn.is_some());
-        self.add_to_node_queue(cost_bytes);
-        self.charge_queue(session);
-        self.mark_queue(session);
+        self.sessions.add_to_node_queue(cost_bytes, &mut self.events, &self.config);
+        self.sessions.charge_queue(session, &mut self.budget);
+        self.sessions.mark_queue(session, &mut self.events, &self.config);
         self.write_delivery(session, &delivery, progress);
         self.journal.need_body(message);
         // Later rows may be on disk earlier, so the client waits until all can be read.
@@ -271,31 +356,10 @@ impl Shard {
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session).filter(|_| !is_here) {
             arrived.step = Some(step);
             self.journal.hold_for_reading(AfterSync::Arrive { session, step });
-        } else if !self.is_migrating(session) {
+        } else if !self.takeover.is_migrating(session) {
             self.send(cell, SessionMsg::Restored(delivery, progress));
             self.run_cells();
         }
-    }
-
-    /// Whether a sequence number of a session is free, and its packet id not in use.
-    fn is_free(&self, session: u32, seq: u64) -> bool {
-        if matches!(self.takeover.migrations.all.get(&session), Some(MigrationState::Arriving(_))) {
-            return false; // `Shard::keeps_seq` has decided
-        }
-        let slot = &self.sessions[session];
-        let key = queue_key(slot.number, seq);
-        let id = packet_id_of(seq);
-        let has_id = |body: &Session| body.outbound.iter().any(|(d, _)| packet_id_of(d.seq) == id);
-        let is_hot = self.scheduler.session(slot.cell).is_some_and(has_id);
-        !is_hot && self.journal.store().get(Space::Queues, &key).is_ok_and(|row| row.is_none())
-    }
-
-    /// Whether all of a session was sent to another node.
-    fn has_left(&self, session: u32) -> bool {
-        matches!(
-            self.takeover.migrations.all.get(&session),
-            Some(MigrationState::Leaving(Leaving { phase, .. })) if phase.has_sent_all()
-        )
     }
 
     /// Forwards a delivery to the new node of a session that has left.
@@ -330,14 +394,14 @@ impl Shard {
             self.ledger.delivered += 1;
             return;
         };
-        if !self.may_receive(session, &message.topic) {
+        if !self.access.may_receive(session, &message.topic, &self.sessions, &*self.gate) {
             self.ledger.owed += 1; // this node has other access rules
             return self.drop_message(session, DropReason::Revoked, message);
         }
         if !self.admit_late_retained(session, part, message) {
             return self.ledger.drop_unqueued(DropReason::Looped, 1);
         }
-        self.reserve_next_seq(session);
+        self.takeover.reserve_next_seq(session, &mut self.sessions);
         let outgoing = Outgoing { waits: true, ..Outgoing::of(&delivery) };
         self.enqueue_here(session, outgoing, delivery.share.clone());
         self.run_cells();
@@ -365,7 +429,7 @@ impl Shard {
         };
         let client_id = self.sessions[session].client_id();
         let me = self.config.node;
-        let mut migration = self.migration(me, &client_id).unwrap_or_default();
+        let mut migration = self.cluster_state.migration(me, &client_id).unwrap_or_default();
         let step = was_arriving.filter(|_| is_last).map(|_| self.takeover.migrations.next_step());
         if is_last {
             let stay = was_arriving.unwrap_or_else(|| self.takeover.migrations.next_step());
@@ -387,13 +451,13 @@ impl Shard {
         }
         migration.known_by.insert(me);
         self.write_migration(&client_id, &migration);
-        self.write_absence(session);
+        self.takeover.write_absence(session, &self.sessions, &mut self.journal);
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session).filter(|_| is_more) {
             arrived.asked.clear();
         }
         self.takeover.recheck();
-        self.mark_full(session);
-        self.stop_waiting_for_nodes(&client_id, [via, from]);
+        self.sessions.mark_full(session, &mut self.events, &self.config);
+        self.takeover.stop_waiting_for_nodes(&client_id, [via, from]);
         if let Some(step) = step {
             self.journal.hold_for_reading(AfterSync::Arrive { session, step });
         }
@@ -411,11 +475,19 @@ impl Shard {
         let options = options_of(record.options);
         if let Some(cell) = slot.subscriptions.get(filter) {
             // It is unknown which subscription is newer. With the higher QoS no message is lost.
-            let is_higher =
-                self.subscription_of(cell).is_some_and(|(here, _)| here.qos < options.qos);
+            let is_higher = self
+                .scheduler
+                .subscription_of(cell)
+                .is_some_and(|(here, _)| here.qos < options.qos);
             if is_higher {
                 self.change_subscription(session, &parsed, options, record.id);
-                self.write_subscription(session, filter, options, record.id);
+                self.sessions.write_subscription(
+                    session,
+                    filter,
+                    options,
+                    record.id,
+                    &mut self.journal,
+                );
             }
             return is_higher;
         }
@@ -428,7 +500,7 @@ impl Shard {
             return false;
         }
         self.insert_subscription(session, &parsed, options, record.id);
-        self.write_subscription(session, filter, options, record.id);
+        self.sessions.write_subscription(session, filter, options, record.id, &mut self.journal);
         true
     }
 
@@ -445,7 +517,7 @@ impl Shard {
         let slot = &self.sessions[session];
         let (client_id, cell, number, upto) =
             (slot.client_id(), slot.cell, slot.number, slot.next_seq);
-        match self.read_received(number) {
+        match self.journal.read_received(number) {
             Ok(received) => {
                 let outbound = Outbound::from_disk(1..upto);
                 let body = Session::from_disk(received, outbound);
@@ -460,7 +532,7 @@ impl Shard {
             Err(error) => {
                 // The CONNECT runs into its timeout, and the client tries again.
                 let text = format!("client {client_id:?} has to wait: {error}");
-                return self.log(LogLevel::Warn, text);
+                return self.events.log(LogLevel::Warn, text);
             }
         }
         self.admit_waiting(&client_id);

@@ -7,6 +7,7 @@ use outpost_membership::Migration;
 use outpost_membership::move_phase::{MoveEvent, MovePhase};
 use outpost_membership::repeats::Given;
 use outpost_model::NodeId;
+use outpost_model::Now;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::HOT_BYTES_MAX;
 use outpost_store::Space;
@@ -21,22 +22,24 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::session::queue::{ReadFailure, seq_of};
 use crate::shard::session::slot::Deadline;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    LogLevel, Peers, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
+};
 
 /// Sequence numbers left free for deliveries that a returning session got at other nodes. Each node uses a few of every 65,535
 /// numbers, so this is enough for about a million deliveries.
 const SEQS_RESERVED: u64 = 1_000 * 65_535;
 
-impl Shard {
+impl Takeover {
     pub(crate) fn is_leaving(&self, session: u32) -> bool {
-        matches!(self.takeover.migrations.all.get(&session), Some(MigrationState::Leaving(_)))
+        matches!(self.migrations.all.get(&session), Some(MigrationState::Leaving(_)))
     }
 
     /// Whether a session has left and the outbox to its new node is full.
-    pub(crate) fn is_forwarding_full(&self, session: u32) -> bool {
-        match self.takeover.migrations.all.get(&session) {
+    pub(crate) fn is_forwarding_full(&self, session: u32, peers: &Peers) -> bool {
+        match self.migrations.all.get(&session) {
             Some(MigrationState::Leaving(Leaving { to, phase, .. })) if phase.has_sent_all() => {
-                self.is_peer_full(*to, true)
+                peers.is_peer_full(*to, true)
             }
             _ => false,
         }
@@ -44,28 +47,83 @@ impl Shard {
 
     /// Whether an event of a peer may be forwarded to a session that has left. Forwarded events have some extra room, see
     /// [`Shard::is_passing_full`].
-    pub(crate) fn may_pass_on(&self, recipient: &Recipient) -> bool {
+    pub(crate) fn may_pass_on(
+        &self,
+        recipient: &Recipient,
+        peers: &Peers,
+        config: &ShardConfig,
+    ) -> bool {
         let Recipient::Session { session, .. } = recipient else { return false };
-        match self.takeover.migrations.all.get(session) {
+        match self.migrations.all.get(session) {
             Some(MigrationState::Leaving(Leaving { to, phase, .. })) if phase.has_sent_all() => {
-                self.has_passing_room(*to)
+                peers.has_passing_room(*to, config)
             }
             _ => false,
         }
     }
 
+    /// The fields of a session's row about its migration.
+    pub(crate) fn leaving_record(&self, session: u32) -> (Option<u64>, Option<bool>) {
+        match self.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(leaving)) => {
+                (Some(leaving.to.0), Some(leaving.phase.has_sent_all()))
+            }
+            _ => (None, None),
+        }
+    }
+
+    /// Tries again to read the deliveries of a leaving session.
+    pub(crate) fn retry_leaving(&mut self, session: u32, journal: &mut ShardJournal) {
+        if let Some(leaving) = self.migrations.leaving_mut(session) {
+            leaving.phase.handle(MoveEvent::Retry);
+            let step = leaving.step;
+            journal.hold_for_reading(AfterSync::Leave { session, step });
+        }
+    }
+
+    /// A new peer may send messages for leaving sessions to this node.
+    pub(crate) fn wait_for_peer(&mut self, id: NodeId) {
+        for moving in self.migrations.all.values_mut() {
+            if let MigrationState::Leaving(leaving) = moving {
+                leaving.senders.entry(id).or_insert(None);
+            }
+        }
+    }
+}
+
+impl Sessions {
+    fn retry_leaving_later(&mut self, session: u32, now: Now) {
+        self.wake_at(session, now.mono_ms + REREAD_MS);
+    }
+
+    pub(super) fn subscriptions_to_send(
+        &self,
+        session: u32,
+        scheduler: &Scheduler,
+    ) -> Vec<(String, SubscriptionRecord)> {
+        let all = self[session].subscriptions.iter();
+        let one = |(filter, cell): &(Arc<str>, crate::cell::CellId)| {
+            let (options, id) = scheduler.subscription_of(*cell)?;
+            let options = crate::shard::routing::subscribe::options_byte(options);
+            Some((filter.to_string(), SubscriptionRecord { options, id }))
+        };
+        all.filter_map(one).collect()
+    }
+}
+
+impl Shard {
     /// Begins to send a session to the node that its client has connected to.
     pub(crate) fn migrate_out(&mut self, session: u32, to: NodeId) {
         if !self.peers.contains(to) {
             return; // not a peer yet: its first link starts a comparison of all sessions
         }
         let client_id = self.sessions[session].client_id();
-        let claimed_at = self.claimed_at(&client_id);
+        let claimed_at = self.cluster_state.claimed_at(&client_id);
         let leaving = self.takeover.migrations.leaving_mut(session);
         if leaving.is_some_and(|leaving| (leaving.to, leaving.claimed_at) == (to, claimed_at)) {
             return self.takeover.recheck();
         }
-        self.log(
+        self.events.log(
             LogLevel::Info,
             format!(
                 "client {client_id:?} is at node {} now: its session follows",
@@ -92,12 +150,12 @@ impl Shard {
 
     fn begin_leaving(&mut self, session: u32, to: NodeId, all_sent: bool) {
         let senders = self.peers.ids().map(|node| (node, None)).collect();
-        let claimed_at = self.claimed_at(&self.sessions[session].client_id);
+        let claimed_at = self.cluster_state.claimed_at(&self.sessions[session].client_id);
         let (step, given) =
             (self.takeover.migrations.next_step(), self.takeover.migrations.given(session));
-        let sent = self.sent_mark(session);
+        let sent = self.sessions.sent_mark(session, &self.takeover, &self.scheduler);
         self.sessions[session].set_sent(sent);
-        let catch_up = self.begin_catch_up(session);
+        let catch_up = self.takeover.begin_catch_up(session, &self.sessions);
         let leaving = Leaving {
             to,
             claimed_at,
@@ -112,8 +170,8 @@ impl Shard {
             reported: None,
         };
         self.takeover.migrations.all.insert(session, MigrationState::Leaving(leaving));
-        self.close_receipts(session);
-        self.forget_requests(session);
+        self.takeover.close_receipts(session);
+        self.takeover.forget_requests(session);
         self.write_session(session, None);
         self.journal.hold_for_reading(AfterSync::Leave { session, step });
     }
@@ -123,7 +181,7 @@ impl Shard {
         self.sessions[session].expires_ms = Deadline::NEVER;
         self.sessions.cancel_wake(session);
         // The owner does not have this node's new name.
-        self.begin_leaving(session, to, all_sent && !self.has_new_name());
+        self.begin_leaving(session, to, all_sent && !self.peers.has_new_name(&self.config));
     }
 
     /// Restarts migrations whose new owners may have lost parts, because a store was restored here or there.
@@ -134,16 +192,6 @@ impl Shard {
         });
         for (session, to) in leaving.filter(|(_, to)| is_affected(*to)).collect::<Vec<_>>() {
             self.begin_leaving(session, to, false);
-        }
-    }
-
-    /// The fields of a session's row about its migration.
-    pub(crate) fn leaving_record(&self, session: u32) -> (Option<u64>, Option<bool>) {
-        match self.takeover.migrations.all.get(&session) {
-            Some(MigrationState::Leaving(leaving)) => {
-                (Some(leaving.to.0), Some(leaving.phase.has_sent_all()))
-            }
-            _ => (None, None),
         }
     }
 
@@ -158,24 +206,40 @@ impl Shard {
             return self.takeover.recheck();
         }
         let (to, has_begun) = (leaving.to, leaving.phase != MovePhase::Claimed);
-        if has_begun && self.sessions[session].queued > 0 && !self.has_room_to_move(session, to) {
+        if has_begun
+            && self.sessions[session].queued > 0
+            && !self.takeover.has_room_to_move(
+                session,
+                to,
+                &self.peers,
+                &self.sessions,
+                &self.config,
+            )
+        {
             return self.takeover.migrations.advance(session, MoveEvent::NoRoom);
         }
-        if !has_begun && self.sort_rows(session) {
+        if !has_begun
+            && self.takeover.sort_rows(
+                session,
+                &mut self.sessions,
+                &self.scheduler,
+                &mut self.journal,
+            )
+        {
             return self.journal.hold_for_reading(AfterSync::Leave { session, step });
         }
         let slot = &self.sessions[session];
         let (client_id, user, number) = (slot.client_id(), slot.user.clone(), slot.number);
         let prefix = number.to_be_bytes();
-        let rows = self.read_received(number).and_then(|received| {
+        let rows = self.journal.read_received(number).and_then(|received| {
             let rows = self.journal.store().scan(Space::Queues, &prefix, &[], MIGRATED_AT_ONCE)?;
             Ok((received, rows))
         });
         let (received, rows) = match rows {
             Ok(found) => found,
             Err(error) => {
-                self.retry_leaving_later(session);
-                return self.log(
+                self.sessions.retry_leaving_later(session, self.now);
+                return self.events.log(
                     LogLevel::Warn,
                     format!(
                         "the session of client {client_id:?} stays until the disk answers: {error}"
@@ -193,7 +257,7 @@ impl Shard {
                 received: received.iter().map(|it| it.id.get()).collect(),
                 checksums: Some(received.iter().map(|it| it.checksum).collect()),
                 rights: slot.rights_record(),
-                absence: self.absence_to_send(session),
+                absence: self.takeover.absence_to_send(session),
             };
             self.send_part(to, &client_id, user.as_deref(), begin, None);
             self.takeover.migrations.advance(session, MoveEvent::FirstPartSent);
@@ -213,11 +277,17 @@ impl Shard {
             }
             if key.get(8) != Some(&0) {
                 self.journal.delete(Space::Queues, key); // a received packet id, which the first part contains
-            } else if !self.has_room_to_move(session, to) {
+            } else if !self.takeover.has_room_to_move(
+                session,
+                to,
+                &self.peers,
+                &self.sessions,
+                &self.config,
+            ) {
                 is_lap = false;
                 break;
             } else if !self.send_delivery(session, to, &key, &row) {
-                return self.retry_leaving_later(session); // the disk does not answer
+                return self.sessions.retry_leaving_later(session, self.now); // the disk does not answer
             }
         }
         if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
@@ -226,34 +296,22 @@ impl Shard {
         self.journal.hold_for_reading(AfterSync::Leave { session, step });
     }
 
-    fn retry_leaving_later(&mut self, session: u32) {
-        self.sessions.wake_at(session, self.now.mono_ms + REREAD_MS);
-    }
-
-    /// Tries again to read the deliveries of a leaving session.
-    pub(crate) fn retry_leaving(&mut self, session: u32) {
-        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
-            leaving.phase.handle(MoveEvent::Retry);
-            let step = leaving.step;
-            self.journal.hold_for_reading(AfterSync::Leave { session, step });
-        }
-    }
-
     /// Sends one delivery to the new owner. False when the message cannot be read now.
     fn send_delivery(&mut self, session: u32, to: NodeId, key: &[u8], row: &[u8]) -> bool {
         let Some(seq) = seq_of(key) else {
             self.journal.delete(Space::Queues, key.to_vec()); // no delivery has such a key
             return true;
         };
-        let (delivery, progress) = match self.read_delivery(seq, row) {
-            Ok(found) => found,
-            Err(ReadFailure::Later) => return false,
-            Err(ReadFailure::Damaged(message, cost_bytes)) => {
-                self.ledger.drop(DropReason::Damaged, 1);
-                self.forget_delivery(session, seq, message, cost_bytes);
-                return true;
-            }
-        };
+        let (delivery, progress) =
+            match self.clocks.read_delivery(seq, row, &self.journal, &mut self.events) {
+                Ok(found) => found,
+                Err(ReadFailure::Later) => return false,
+                Err(ReadFailure::Damaged(message, cost_bytes)) => {
+                    self.ledger.drop(DropReason::Damaged, 1);
+                    self.forget_delivery(session, seq, message, cost_bytes);
+                    return true;
+                }
+            };
         let slot = &mut self.sessions[session];
         let mut sent = slot.sent();
         let progress = sent.progress(&delivery, progress, self.now.wall_ms);
@@ -265,11 +323,11 @@ impl Shard {
         }
         let (client_id, user) = (slot.client_id(), slot.user.clone());
         let message = &delivery.message;
-        self.take_receipt_back(session, &record, &message.topic);
+        self.takeover.take_receipt_back(session, &record, &message.topic, &mut self.journal);
         let kind = PartKind::Delivery { seq, record };
         self.ledger.owed -= 1; // counted for the peer from now on
         self.send_part(to, &client_id, user.as_deref(), kind, Some(message));
-        self.count_moved(to, message.cost_bytes() as u64);
+        self.takeover.count_moved(to, message.cost_bytes() as u64, &self.message_ids);
         self.forget_delivery(session, seq, message.id, message.cost_bytes() as u64);
         true
     }
@@ -280,21 +338,21 @@ impl Shard {
         let (client_id, user, cell) = (slot.client_id(), slot.user.clone(), slot.cell);
         let before = self.takeover.migrations.given(session);
         let (given, ahead) = given_to_send(before, &self.sessions[session], &self.peers);
-        let mut subscriptions = self.subscriptions_to_send(session);
+        let mut subscriptions = self.sessions.subscriptions_to_send(session, &self.scheduler);
         let lost = fit_into_frame(&mut subscriptions);
         if lost > 0 {
             self.ledger.refused_subscriptions += lost as u64;
             let text = format!(
                 "client {client_id:?} moves without {lost} subscriptions (MOVED_FILTER_BYTES_MAX)"
             );
-            self.log(LogLevel::Warn, text);
+            self.events.log(LogLevel::Warn, text);
         }
         let end = PartKind::End {
             subscriptions,
             given,
             ahead,
-            notified: self.take_notified(session),
-            runs: self.receipts_to_send(session),
+            notified: self.takeover.take_notified(session, &self.sessions),
+            runs: self.takeover.receipts_to_send(session),
             reports: Some(true),
         };
         self.send_part(to, &client_id, user.as_deref(), end, None);
@@ -306,18 +364,14 @@ impl Shard {
         self.write_session(session, None);
     }
 
-    pub(super) fn subscriptions_to_send(&self, session: u32) -> Vec<(String, SubscriptionRecord)> {
-        let all = self.sessions[session].subscriptions.iter();
-        let one = |(filter, cell): &(Arc<str>, crate::cell::CellId)| {
-            let (options, id) = self.subscription_of(*cell)?;
-            let options = crate::shard::routing::subscribe::options_byte(options);
-            Some((filter.to_string(), SubscriptionRecord { options, id }))
-        };
-        all.filter_map(one).collect()
-    }
-
     pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {
-        self.resume_if_room(session);
+        self.takeover.resume_if_room(
+            session,
+            &self.peers,
+            &self.sessions,
+            &mut self.journal,
+            &self.config,
+        );
         let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id();
         let Some(leaving) = self
@@ -331,7 +385,7 @@ impl Shard {
         let (to, has_arrived) = (leaving.to, leaving.phase == MovePhase::Confirmed);
         let me = self.config.node;
         let has_all = |migration: &Migration| migration.received_from.contains(&me);
-        let migration = self.migration(to, &client_id);
+        let migration = self.cluster_state.migration(to, &client_id);
         if has_arrived && migration.as_ref().is_some_and(|migration| !has_all(migration)) {
             // The owner was restored, and a peer has given it an entry of its lost life back.
             return self.begin_leaving(session, to, false);
@@ -342,10 +396,17 @@ impl Shard {
         let mut senders = std::mem::take(&mut leaving.senders);
         for (node, asked) in &mut senders {
             if asked.is_none() && migration.known_by.contains(node) {
-                *asked = Some(self.send_barrier_once(*node, barriers));
+                *asked = Some(self.peers.send_barrier_once(*node, barriers, &mut self.events));
             }
         }
-        let awaits_shadows = self.awaits_shadows(session, senders.get(&to).copied().flatten());
+        let awaits_shadows = self.takeover.awaits_shadows(
+            session,
+            senders.get(&to).copied().flatten(),
+            &self.peers,
+            &mut self.sessions,
+            &mut self.events,
+            self.now,
+        );
         senders.retain(|node, asked| match (self.peers.get(*node), asked) {
             (None, _) => false,
             (Some(peer), Some(number)) => {
@@ -367,15 +428,6 @@ impl Shard {
         }
     }
 
-    /// A new peer may send messages for leaving sessions to this node.
-    pub(crate) fn wait_for_peer(&mut self, id: NodeId) {
-        for moving in self.takeover.migrations.all.values_mut() {
-            if let MigrationState::Leaving(leaving) = moving {
-                leaving.senders.entry(id).or_insert(None);
-            }
-        }
-    }
-
     /// Keeps the sessions that were migrating to a node which is gone for good.
     pub(crate) fn keep_sessions_of(&mut self, node: NodeId) {
         let all = self.takeover.migrations.all.iter();
@@ -384,7 +436,7 @@ impl Shard {
         let theirs: Vec<u32> = theirs.map(|(session, _)| *session).collect();
         for session in theirs {
             self.keep_session(session, false);
-            if self.holds_for(node) {
+            if self.peers.holds_for(node) {
                 self.keep_receipts(session, [node], [node]);
                 self.adopt(session, node);
                 self.review(&self.sessions[session].client_id());
@@ -395,7 +447,7 @@ impl Shard {
     /// Ends the migration of a session, which stays here. Its deliveries are read from disk. `is_returning`: its deliveries at
     /// other nodes come back as well.
     pub(crate) fn keep_session(&mut self, session: u32, is_returning: bool) {
-        self.forget_notified(session);
+        self.takeover.forget_notified(session, &self.sessions);
         let has_gone = self
             .takeover
             .migrations
@@ -412,10 +464,16 @@ impl Shard {
         let given = if has_gone { Given::new() } else { self.takeover.migrations.given(session) };
         let arrived = Arrived { stay: step, step: Some(step), back, asked: Asked::new(), given };
         self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
-        self.begin_parking(session);
-        self.write_absence(session);
+        self.takeover.begin_parking(
+            session,
+            &self.peers,
+            &self.cluster_state,
+            &self.sessions,
+            &self.config,
+        );
+        self.takeover.write_absence(session, &self.sessions, &mut self.journal);
         self.write_session(session, Some(self.now.wall_ms));
-        self.arm_session(session);
+        self.sessions.arm_session(session);
         self.journal.hold_for_reading(AfterSync::Arrive { session, step });
     }
 }

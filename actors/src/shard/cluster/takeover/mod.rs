@@ -26,17 +26,21 @@ use std::sync::Arc;
 
 use outpost_flow::QueueFull;
 use outpost_membership::EventTarget;
+use outpost_model::Now;
 use outpost_model::{Message, MessageId, NodeId, QoS};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart};
 use crate::reserved::is_job_notification;
-use crate::shard::Shard;
 use crate::shard::cluster::takeover::migrations::{Asked, MigrationState, Migrations};
 use crate::shard::cluster::takeover::pending_connects::PendingConnects;
 use crate::shard::cluster::takeover::receipts::Absences;
 use crate::shard::routing::deliver::Outgoing;
+use crate::shard::{
+    Connections, Events, MessageIds, Peers, Retained, Scheduler, Sessions, Shard, ShardConfig,
+    ShardJournal,
+};
 
 /// Deliveries sent, or sessions looked at, in one turn. Lower: more batches until a session has migrated; higher: a turn takes
 /// longer.
@@ -136,22 +140,26 @@ impl Takeover {
     pub(crate) fn set_packet_ids(&mut self, packet_ids: Option<PacketIdRange>) {
         self.migrations.packet_ids = packet_ids;
     }
-}
 
-impl Shard {
     /// Panics when migrating sessions contradict the sessions and peers there are. Looks at a few of them.
     #[cfg(debug_assertions)]
-    pub(crate) fn check_takeover(&self) {
-        let Migrations { all, forwarded, .. } = &self.takeover.migrations;
+    pub(crate) fn check_takeover(
+        &self,
+        peers: &Peers,
+        sessions: &Sessions,
+        connections: &Connections,
+        config: &ShardConfig,
+    ) {
+        let Migrations { all, forwarded, .. } = &self.migrations;
         assert!(forwarded.is_empty(), "publishers wait for a turn that is over");
         for (session, migration) in all.iter().take(16) {
-            let slot = self.sessions.get(*session).expect("a session that migrates is there");
+            let slot = sessions.get(*session).expect("a session that migrates is there");
             let client_id = &slot.client_id;
             match migration {
                 MigrationState::Leaving(leaving) => {
                     assert!(slot.conn.is_none(), "{client_id:?} is connected here and leaves");
-                    assert!(leaving.to != self.config.node, "{client_id:?} leaves to this node");
-                    assert!(self.peers.contains(leaving.to), "{client_id:?} leaves to nowhere");
+                    assert!(leaving.to != config.node, "{client_id:?} leaves to this node");
+                    assert!(peers.contains(leaving.to), "{client_id:?} leaves to nowhere");
                 }
                 MigrationState::Arriving(_) => {
                     assert!(slot.conn.is_none(), "{client_id:?} is connected before it is here");
@@ -159,20 +167,99 @@ impl Shard {
                 MigrationState::Arrived(_) => {}
             }
         }
-        self.check_pending_connects();
+        self.check_pending_connects(connections);
     }
-}
 
-impl Shard {
     /// Whether a session's deliveries are still in transit or on disk, so that its client cannot have them yet.
     pub(crate) fn is_migrating(&self, session: u32) -> bool {
-        match self.takeover.migrations.all.get(&session) {
+        match self.migrations.all.get(&session) {
             Some(MigrationState::Leaving(_) | MigrationState::Arriving(_)) => true,
             Some(MigrationState::Arrived(arrived)) => arrived.step.is_some(),
             None => false,
         }
     }
 
+    /// Sorts a queue that has got moved deliveries. Returns whether rows have changed, which can be read after their sync.
+    fn sort_rows(
+        &mut self,
+        session: u32,
+        sessions: &mut Sessions,
+        scheduler: &Scheduler,
+        journal: &mut ShardJournal,
+    ) -> bool {
+        let sent = sessions.sent_mark(session, self, scheduler);
+        self.migrations.unsorted.remove(&session)
+            && journal.is_synced(sessions.last_deletion())
+            && sorting::sort(journal, &mut sessions[session], sent)
+    }
+
+    /// Reserves the next sequence number of a session whose earlier deliveries are still coming in.
+    pub(crate) fn reserve_next_seq(&mut self, session: u32, sessions: &mut Sessions) {
+        let next_seq = sessions.next_seq(session, self);
+        if let Some(MigrationState::Arriving(arriving)) = self.migrations.all.get_mut(&session) {
+            arriving.taken.insert(next_seq);
+        }
+    }
+}
+
+impl Peers {
+    pub(crate) fn send_barrier_once(
+        &mut self,
+        node: NodeId,
+        asked: &mut Asked,
+        events: &mut Events,
+    ) -> u64 {
+        *asked.entry(node).or_insert_with(|| self.send_barrier(node, events))
+    }
+}
+
+impl Retained {
+    fn record_to_forward(
+        &self,
+        outgoing: &Outgoing<'_>,
+        share: Option<&Arc<str>>,
+        config: &ShardConfig,
+    ) -> DeliveryRecord {
+        DeliveryRecord {
+            node: outgoing.message.id.node.0,
+            seq: outgoing.message.id.seq,
+            qos: outgoing.qos as u8,
+            retain: outgoing.retain,
+            subscription_ids: outgoing.ids.to_vec(),
+            share: share.map(ToString::to_string),
+            is_original: Some(true),
+            is_will: self.will_flag(outgoing.message, config),
+            ..DeliveryRecord::default()
+        }
+    }
+}
+
+impl MessageIds {
+    /// The event that carries a part, with a new id of this node.
+    fn message_of_part(
+        &mut self,
+        message: Option<&Message>,
+        journal: &mut ShardJournal,
+        now: Now,
+    ) -> Arc<Message> {
+        let id = self.next(journal);
+        Arc::new(match message {
+            Some(message) => Message { id, ..message.clone() },
+            None => Message {
+                id,
+                topic: TOPIC.into(),
+                payload: bytes::Bytes::new(),
+                qos: QoS::AtLeastOnce,
+                retain: false,
+                properties: None,
+                accepted_wall_ms: now.wall_ms,
+                expiry_s: None,
+            },
+        })
+    }
+}
+
+impl Shard {
     /// Handles a message for a migrating session. False when the message is to be queued here like any other.
     pub(crate) fn handle_migrating(
         &mut self,
@@ -189,7 +276,7 @@ impl Shard {
             let is_taken = (may_wait && self.park_direct(session, outgoing))
                 || (once && !self.is_new_directly(session, outgoing.message));
             if !is_taken {
-                self.reserve_next_seq(session);
+                self.takeover.reserve_next_seq(session, &mut self.sessions);
             }
             return is_taken;
         };
@@ -213,13 +300,13 @@ impl Shard {
             return true;
         }
         let refuses = self.config.when_full(&outgoing.message.topic) == QueueFull::Refuse;
-        if forwards && !refuses && self.is_peer_full(to, true) {
+        if forwards && !refuses && self.peers.is_peer_full(to, true) {
             self.ledger.owed += 1; // parts already in the outbox are never dropped
             self.drop_message(session, DropReason::QueueFull, outgoing.message);
         } else if forwards {
             let slot = &self.sessions[session];
             let (client_id, user) = (slot.client_id(), slot.user.clone());
-            let record = self.record_to_forward(outgoing, share);
+            let record = self.retained.record_to_forward(outgoing, share, &self.config);
             let kind = PartKind::Delivery { seq: 0, record };
             self.send_part(to, &client_id, user.as_deref(), kind, Some(outgoing.message));
             if source.node == self.config.node {
@@ -234,45 +321,9 @@ impl Shard {
         // After a crash the row still says that the client is connected, so a second crash would leave this delivery in doubt.
         if self.takeover.note_unsorted(session)
             && self.sessions[session].conn.is_none()
-            && !self.is_migrating(session)
+            && !self.takeover.is_migrating(session)
         {
             self.rewrite_session_row(session);
-        }
-    }
-
-    /// Sorts a queue that has got moved deliveries. Returns whether rows have changed, which can be read after their sync.
-    fn sort_rows(&mut self, session: u32) -> bool {
-        let sent = self.sent_mark(session);
-        self.takeover.migrations.unsorted.remove(&session)
-            && self.journal.is_synced(self.sessions.last_deletion())
-            && sorting::sort(&mut self.journal, &mut self.sessions[session], sent)
-    }
-
-    fn record_to_forward(
-        &self,
-        outgoing: &Outgoing<'_>,
-        share: Option<&Arc<str>>,
-    ) -> DeliveryRecord {
-        DeliveryRecord {
-            node: outgoing.message.id.node.0,
-            seq: outgoing.message.id.seq,
-            qos: outgoing.qos as u8,
-            retain: outgoing.retain,
-            subscription_ids: outgoing.ids.to_vec(),
-            share: share.map(ToString::to_string),
-            is_original: Some(true),
-            is_will: self.will_flag(outgoing.message),
-            ..DeliveryRecord::default()
-        }
-    }
-
-    /// Reserves the next sequence number of a session whose earlier deliveries are still coming in.
-    pub(crate) fn reserve_next_seq(&mut self, session: u32) {
-        let next_seq = self.next_seq(session);
-        if let Some(MigrationState::Arriving(arriving)) =
-            self.takeover.migrations.all.get_mut(&session)
-        {
-            arriving.taken.insert(next_seq);
         }
     }
 
@@ -298,10 +349,6 @@ impl Shard {
         }
     }
 
-    pub(crate) fn send_barrier_once(&mut self, node: NodeId, asked: &mut Asked) -> u64 {
-        *asked.entry(node).or_insert_with(|| self.send_barrier(node))
-    }
-
     pub(crate) fn send_part(
         &mut self,
         to: NodeId,
@@ -311,7 +358,8 @@ impl Shard {
         message: Option<&Message>,
     ) {
         let session = self.sessions.of_client(client_id);
-        let copied = session.map(|session| self.is_copied(session)).filter(|is| *is);
+        let copied =
+            session.map(|session| self.sessions.is_copied(session, &self.peers)).filter(|is| *is);
         let (client_id, user) = (client_id.to_owned(), user.map(Into::into));
         let node = self.config.node.0;
         let part = SessionPart { client_id, user, node, kind, copied };
@@ -324,35 +372,17 @@ impl Shard {
         part: &SessionPart,
         message: Option<&Message>,
     ) {
-        let message = self.message_of_part(message);
+        let message = self.message_ids.message_of_part(message, &mut self.journal, self.now);
         let target = EventTarget { session: Some(record::encode(part)), ..EventTarget::default() };
         let target = Some(Arc::new(target));
         if self.peers.contains(to) {
             self.enqueue_peer(to, true, target, false, message);
         } else if matches!(part.kind, PartKind::Delivery { .. }) {
-            if self.holds_for(to) {
+            if self.peers.holds_for(to) {
                 self.hold_new(to, target, &message);
             } else {
                 self.reject_part(&part.kind, &message);
             }
         }
-    }
-
-    /// The event that carries a part, with a new id of this node.
-    fn message_of_part(&mut self, message: Option<&Message>) -> Arc<Message> {
-        let id = self.message_ids.next(&mut self.journal);
-        Arc::new(match message {
-            Some(message) => Message { id, ..message.clone() },
-            None => Message {
-                id,
-                topic: TOPIC.into(),
-                payload: bytes::Bytes::new(),
-                qos: QoS::AtLeastOnce,
-                retain: false,
-                properties: None,
-                accepted_wall_ms: self.now.wall_ms,
-                expiry_s: None,
-            },
-        })
     }
 }

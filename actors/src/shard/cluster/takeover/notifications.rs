@@ -21,7 +21,7 @@ use crate::shadow_driver::CATCH_UP_TOPIC;
 use crate::shard::cluster::takeover::migrations::{Leaving, MigrationState};
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::service::Service;
-use crate::shard::{Event, LogLevel, Shard};
+use crate::shard::{Event, Events, LogLevel, Peers, Sessions, Shard, ShardConfig, Takeover};
 
 /// Shadow notifications that are remembered, of all persistent sessions together. Lower: a session that moves to a node with a
 /// backlog of shadows gets notifications twice; higher: some 100 bytes each.
@@ -121,6 +121,174 @@ impl Notifications {
     }
 }
 
+impl Takeover {
+    /// Whether a message is a notification that a session must not get now: it is a second copy, or was held back.
+    pub(crate) fn withholds_notification(
+        &mut self,
+        session: u32,
+        outgoing: Outgoing<'_>,
+        peers: &Peers,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        let Outgoing { message, qos, retain, ids, .. } = outgoing;
+        if !is_notification(&message.topic) || qos == QoS::AtMostOnce || retain {
+            return false;
+        }
+        let Some(slot) = sessions.get(session).filter(|slot| slot.durable) else {
+            return false;
+        };
+        let (key, all) = ((session, slot.number), &self.notifications);
+        let is_held = message.id.node == config.node
+            && all.held_count < NOTIFICATIONS_HELD_MAX
+            && (self.awaits_notified(session, sessions) || all.held.contains_key(&key));
+        if is_held {
+            let all = &mut self.notifications;
+            let held = Held { message: Arc::clone(message), qos, ids: ids.to_vec() };
+            all.held.entry(key).or_default().push(held);
+            all.held_count += 1;
+            return true;
+        }
+        let is_forwarded =
+            self.migrations.leaving_mut(session).is_some_and(|it| it.phase.has_sent_all());
+        !is_forwarded && self.is_second_copy(session, message.id.node, message, peers, sessions)
+    }
+
+    /// Whether a session has had another node's copy of a notification. Otherwise this copy is remembered.
+    pub(super) fn is_second_copy(
+        &mut self,
+        session: u32,
+        publisher: NodeId,
+        message: &Message,
+        peers: &Peers,
+        sessions: &Sessions,
+    ) -> bool {
+        if peers.is_empty() || !is_notification(&message.topic) {
+            return false;
+        }
+        let (number, all) = (sessions[session].number, &mut self.notifications);
+        all.id_of(message).is_some_and(|id| all.remember((number, id), publisher) != publisher)
+    }
+
+    /// A session begins to leave, perhaps not for the first time.
+    pub(super) fn begin_catch_up(&mut self, session: u32, sessions: &Sessions) -> CatchUp {
+        let before = self.migrations.leaving_mut(session);
+        let before =
+            before.map(|leaving| leaving.phase.has_sent_all() || leaving.catch_up.has_moved_on);
+        if before.is_some() {
+            self.forget_notified(session, sessions);
+        }
+        CatchUp { stage: Stage::NotAsked, has_moved_on: before == Some(true) }
+    }
+
+    /// Removes the remembered notifications of a session. Returns the ids and publishers of the newest ones, oldest first.
+    pub(super) fn take_notified(
+        &mut self,
+        session: u32,
+        sessions: &Sessions,
+    ) -> Option<Vec<(u64, u64)>> {
+        let number = sessions[session].number;
+        let of_session = (number, 0)..=(number, u64::MAX);
+        let queued = &mut self.notifications.queued;
+        let mut all: Vec<_> = queued.extract_if(of_session, |_, _| true).collect();
+        all.sort_unstable_by_key(|(_, copy)| copy.age);
+        let newest = all.iter().skip(all.len().saturating_sub(NOTIFIED_MOVED_MAX));
+        (!all.is_empty()).then(|| newest.map(|((_, id), copy)| (*id, copy.publisher.0)).collect())
+    }
+
+    /// Forgets the notifications of a session whose move has changed its course. Their copies may have gone another way, where
+    /// they count as second copies.
+    pub(super) fn forget_notified(&mut self, session: u32, sessions: &Sessions) {
+        self.take_notified(session, sessions);
+    }
+
+    /// Remembers the notifications that a session has had at its former node.
+    pub(super) fn add_notified(
+        &mut self,
+        session: u32,
+        notified: &[(u64, u64)],
+        sessions: &Sessions,
+    ) {
+        let number = sessions[session].number;
+        for (id, publisher) in notified.iter().take(NOTIFIED_MOVED_MAX) {
+            self.notifications.remember((number, *id), NodeId(*publisher));
+        }
+    }
+
+    /// Whether a session that has left may still need notifications of this node. `barrier` was asked of its new node. Once that
+    /// is passed, the new node publishes to the session itself, and only its earlier changes are missing.
+    pub(super) fn awaits_shadows(
+        &mut self,
+        session: u32,
+        barrier: Option<u64>,
+        peers: &Peers,
+        sessions: &mut Sessions,
+        events: &mut Events,
+        now: Now,
+    ) -> bool {
+        let now_ms = now.mono_ms;
+        let Some(leaving) = self.migrations.leaving_mut(session) else { return false };
+        let (to, peer) = (leaving.to, peers.get(leaving.to));
+        let mut filters = sessions[session].subscriptions.iter();
+        if !barrier.zip(peer).is_some_and(|(barrier, peer)| peer.has_passed(barrier))
+            || !filters.any(|(filter, _)| may_match_notifications(filter))
+        {
+            return false;
+        }
+        let round = self.notifications.rounds.entry(to).or_default();
+        let (after, until_ms) = match leaving.catch_up.stage {
+            Stage::NotAsked => (round.asked, now_ms + CATCH_UP_MS_MAX),
+            Stage::Waiting { after, until_ms } => (after, until_ms),
+            Stage::Done => return false,
+        };
+        if round.answered > after || now_ms >= until_ms {
+            leaving.catch_up.stage = Stage::Done;
+            if round.answered <= after {
+                peers.log_late_shadows(session, to, sessions, events);
+            }
+            // One more turn, in which the held notifications are forwarded.
+            self.recheck();
+            return true;
+        }
+        leaving.catch_up.stage = Stage::Waiting { after, until_ms };
+        if round.answered == round.asked || now_ms >= round.asked_ms + ASK_AGAIN_MS {
+            (round.asked, round.asked_ms) = (round.asked + 1, now_ms);
+            events.push_back(Event::Request {
+                service: Service::Shadows,
+                topic: ByteString::from_static(CATCH_UP_TOPIC),
+                payload: Bytes::from([to.0.to_be_bytes(), round.asked.to_be_bytes()].concat()),
+                client: ByteString::new(),
+                request_id: 0,
+            });
+        }
+        sessions.wake_at(session, now_ms + ASK_AGAIN_MS);
+        true
+    }
+
+    /// Whether the ids of a session's notifications may still be on their way to the session's new node.
+    fn awaits_notified(&self, session: u32, sessions: &Sessions) -> bool {
+        match self.migrations.all.get(&session) {
+            Some(MigrationState::Leaving(Leaving { catch_up, .. })) => {
+                catch_up.has_moved_on && catch_up.stage != Stage::Done
+            }
+            Some(_) => self.is_waiting(&sessions[session].client_id),
+            None => false,
+        }
+    }
+}
+
+impl Peers {
+    fn log_late_shadows(&self, session: u32, to: NodeId, sessions: &Sessions, events: &mut Events) {
+        let text = format!(
+            "the shadows of node {} have not arrived within {} s (CATCH_UP_MS_MAX); client {:?}, which moved there, may have missed a change",
+            self.name(to),
+            CATCH_UP_MS_MAX / 1_000,
+            sessions[session].client_id,
+        );
+        events.log(LogLevel::Warn, text);
+    }
+}
+
 impl Shard {
     /// The shadow hub has published all changes that `peer` had at the request with this number.
     pub fn shadows_caught_up(&mut self, peer: NodeId, number: u64, now: Now) {
@@ -131,45 +299,6 @@ impl Shard {
         }
     }
 
-    /// Whether a message is a notification that a session must not get now: it is a second copy, or was held back.
-    pub(crate) fn withholds_notification(&mut self, session: u32, outgoing: Outgoing<'_>) -> bool {
-        let Outgoing { message, qos, retain, ids, .. } = outgoing;
-        if !is_notification(&message.topic) || qos == QoS::AtMostOnce || retain {
-            return false;
-        }
-        let Some(slot) = self.sessions.get(session).filter(|slot| slot.durable) else {
-            return false;
-        };
-        let (key, all) = ((session, slot.number), &self.takeover.notifications);
-        let is_held = message.id.node == self.config.node
-            && all.held_count < NOTIFICATIONS_HELD_MAX
-            && (self.awaits_notified(session) || all.held.contains_key(&key));
-        if is_held {
-            let all = &mut self.takeover.notifications;
-            let held = Held { message: Arc::clone(message), qos, ids: ids.to_vec() };
-            all.held.entry(key).or_default().push(held);
-            all.held_count += 1;
-            return true;
-        }
-        let is_forwarded =
-            self.takeover.migrations.leaving_mut(session).is_some_and(|it| it.phase.has_sent_all());
-        !is_forwarded && self.is_second_copy(session, message.id.node, message)
-    }
-
-    /// Whether a session has had another node's copy of a notification. Otherwise this copy is remembered.
-    pub(super) fn is_second_copy(
-        &mut self,
-        session: u32,
-        publisher: NodeId,
-        message: &Message,
-    ) -> bool {
-        if self.peers.is_empty() || !is_notification(&message.topic) {
-            return false;
-        }
-        let (number, all) = (self.sessions[session].number, &mut self.takeover.notifications);
-        all.id_of(message).is_some_and(|id| all.remember((number, id), publisher) != publisher)
-    }
-
     /// Queues the held notifications that need not wait any longer.
     pub(super) fn release_notifications(&mut self) {
         if self.takeover.notifications.held.is_empty() {
@@ -177,7 +306,7 @@ impl Shard {
         }
         let is_due = |(session, number): &(u32, u64)| {
             self.sessions.get(*session).is_none_or(|slot| slot.number != *number)
-                || !self.awaits_notified(*session)
+                || !self.takeover.awaits_notified(*session, &self.sessions)
         };
         let due: Vec<_> = self.takeover.notifications.held.keys().copied().filter(is_due).collect();
         for (session, number) in due {
@@ -185,7 +314,7 @@ impl Shard {
             let held = all.held.remove(&(session, number)).unwrap_or_default();
             all.held_count -= held.len();
             for Held { message, qos, ids } in &held {
-                if self.slot_of(session, number).is_some() {
+                if self.sessions.slot_of(session, number).is_some() {
                     let outgoing =
                         Outgoing { message, qos: *qos, retain: false, ids, waits: false };
                     self.enqueue(session, outgoing, None);
@@ -195,104 +324,5 @@ impl Shard {
                 }
             }
         }
-    }
-
-    /// A session begins to leave, perhaps not for the first time.
-    pub(super) fn begin_catch_up(&mut self, session: u32) -> CatchUp {
-        let before = self.takeover.migrations.leaving_mut(session);
-        let before =
-            before.map(|leaving| leaving.phase.has_sent_all() || leaving.catch_up.has_moved_on);
-        if before.is_some() {
-            self.forget_notified(session);
-        }
-        CatchUp { stage: Stage::NotAsked, has_moved_on: before == Some(true) }
-    }
-
-    /// Removes the remembered notifications of a session. Returns the ids and publishers of the newest ones, oldest first.
-    pub(super) fn take_notified(&mut self, session: u32) -> Option<Vec<(u64, u64)>> {
-        let number = self.sessions[session].number;
-        let of_session = (number, 0)..=(number, u64::MAX);
-        let queued = &mut self.takeover.notifications.queued;
-        let mut all: Vec<_> = queued.extract_if(of_session, |_, _| true).collect();
-        all.sort_unstable_by_key(|(_, copy)| copy.age);
-        let newest = all.iter().skip(all.len().saturating_sub(NOTIFIED_MOVED_MAX));
-        (!all.is_empty()).then(|| newest.map(|((_, id), copy)| (*id, copy.publisher.0)).collect())
-    }
-
-    /// Forgets the notifications of a session whose move has changed its course. Their copies may have gone another way, where
-    /// they count as second copies.
-    pub(super) fn forget_notified(&mut self, session: u32) {
-        self.take_notified(session);
-    }
-
-    /// Remembers the notifications that a session has had at its former node.
-    pub(super) fn add_notified(&mut self, session: u32, notified: &[(u64, u64)]) {
-        let number = self.sessions[session].number;
-        for (id, publisher) in notified.iter().take(NOTIFIED_MOVED_MAX) {
-            self.takeover.notifications.remember((number, *id), NodeId(*publisher));
-        }
-    }
-
-    /// Whether a session that has left may still need notifications of this node. `barrier` was asked of its new node. Once that
-    /// is passed, the new node publishes to the session itself, and only its earlier changes are missing.
-    pub(super) fn awaits_shadows(&mut self, session: u32, barrier: Option<u64>) -> bool {
-        let now_ms = self.now.mono_ms;
-        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return false };
-        let (to, peer) = (leaving.to, self.peers.get(leaving.to));
-        let mut filters = self.sessions[session].subscriptions.iter();
-        if !barrier.zip(peer).is_some_and(|(barrier, peer)| peer.has_passed(barrier))
-            || !filters.any(|(filter, _)| may_match_notifications(filter))
-        {
-            return false;
-        }
-        let round = self.takeover.notifications.rounds.entry(to).or_default();
-        let (after, until_ms) = match leaving.catch_up.stage {
-            Stage::NotAsked => (round.asked, now_ms + CATCH_UP_MS_MAX),
-            Stage::Waiting { after, until_ms } => (after, until_ms),
-            Stage::Done => return false,
-        };
-        if round.answered > after || now_ms >= until_ms {
-            leaving.catch_up.stage = Stage::Done;
-            if round.answered <= after {
-                self.log_late_shadows(session, to);
-            }
-            // One more turn, in which the held notifications are forwarded.
-            self.takeover.recheck();
-            return true;
-        }
-        leaving.catch_up.stage = Stage::Waiting { after, until_ms };
-        if round.answered == round.asked || now_ms >= round.asked_ms + ASK_AGAIN_MS {
-            (round.asked, round.asked_ms) = (round.asked + 1, now_ms);
-            self.events.push_back(Event::Request {
-                service: Service::Shadows,
-                topic: ByteString::from_static(CATCH_UP_TOPIC),
-                payload: Bytes::from([to.0.to_be_bytes(), round.asked.to_be_bytes()].concat()),
-                client: ByteString::new(),
-                request_id: 0,
-            });
-        }
-        self.sessions.wake_at(session, now_ms + ASK_AGAIN_MS);
-        true
-    }
-
-    /// Whether the ids of a session's notifications may still be on their way to the session's new node.
-    fn awaits_notified(&self, session: u32) -> bool {
-        match self.takeover.migrations.all.get(&session) {
-            Some(MigrationState::Leaving(Leaving { catch_up, .. })) => {
-                catch_up.has_moved_on && catch_up.stage != Stage::Done
-            }
-            Some(_) => self.is_waiting(&self.sessions[session].client_id),
-            None => false,
-        }
-    }
-
-    fn log_late_shadows(&mut self, session: u32, to: NodeId) {
-        let text = format!(
-            "the shadows of node {} have not arrived within {} s (CATCH_UP_MS_MAX); client {:?}, which moved there, may have missed a change",
-            self.peers.name(to),
-            CATCH_UP_MS_MAX / 1_000,
-            self.sessions[session].client_id,
-        );
-        self.log(LogLevel::Warn, text);
     }
 }

@@ -9,7 +9,7 @@
 use outpost_membership::move_phase::MovePhase;
 use outpost_model::NodeId;
 
-use crate::shard::Shard;
+use crate::shard::{MessageIds, Peers, Sessions, ShardConfig, ShardJournal, Takeover};
 
 /// The deliveries that have entered one outbox since it last held none.
 #[derive(Debug, Default)]
@@ -20,55 +20,68 @@ pub(super) struct Batch {
     last_seq: u64,
 }
 
-impl Shard {
+impl Takeover {
     /// Whether one more delivery of a leaving session may enter the outbox of a peer.
-    pub(super) fn has_room_to_move(&mut self, session: u32, to: NodeId) -> bool {
-        if self.has_room_in_batch(to) {
+    pub(super) fn has_room_to_move(
+        &mut self,
+        session: u32,
+        to: NodeId,
+        peers: &Peers,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        if self.has_room_in_batch(to, peers, config) {
             return true;
         }
-        let may_hold_up_events = self.config.refuses_any()
-            && self.lacks_room(&self.sessions[session])
-            && self.has_stalled_events();
-        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return true };
+        let may_hold_up_events = config.refuses_any()
+            && sessions.lacks_room(&sessions[session])
+            && peers.has_stalled_events();
+        let Some(leaving) = self.migrations.leaving_mut(session) else { return true };
         leaving.is_urgent |= may_hold_up_events;
         leaving.is_urgent
     }
 
     /// A batch takes half of the outbox at most, and the next batch begins when the peer has stored this one.
-    fn has_room_in_batch(&mut self, to: NodeId) -> bool {
-        let batches = &mut self.takeover.migrations.batches;
+    fn has_room_in_batch(&mut self, to: NodeId, peers: &Peers, config: &ShardConfig) -> bool {
+        let batches = &mut self.migrations.batches;
         let Some(batch) = batches.get(&to) else { return true };
-        if !self.peers.get(to).is_some_and(|peer| peer.owes_upto(batch.last_seq)) {
+        if !peers.get(to).is_some_and(|peer| peer.owes_upto(batch.last_seq)) {
             batches.remove(&to);
             return true;
         }
-        batch.messages < self.config.outbox_messages_max / 2
-            && batch.bytes < self.config.outbox_bytes_max / 2
+        batch.messages < config.outbox_messages_max / 2 && batch.bytes < config.outbox_bytes_max / 2
     }
 
     /// Counts the delivery that has just entered the outbox of a peer.
-    pub(super) fn count_moved(&mut self, to: NodeId, bytes: u64) {
-        let batch = self.takeover.migrations.batches.entry(to).or_default();
+    pub(super) fn count_moved(&mut self, to: NodeId, bytes: u64, message_ids: &MessageIds) {
+        let batch = self.migrations.batches.entry(to).or_default();
         batch.messages += 1;
         batch.bytes += bytes;
-        batch.last_seq = self.message_ids.last();
+        batch.last_seq = message_ids.last();
     }
 
     /// An event of a peer has to wait, perhaps for a queue that waits for room itself.
     pub(crate) fn review_pace(&mut self) {
-        if !self.takeover.migrations.batches.is_empty() {
-            self.takeover.recheck();
+        if !self.migrations.batches.is_empty() {
+            self.recheck();
         }
     }
 
     /// Goes on with a leaving session that has waited for room.
-    pub(super) fn resume_if_room(&mut self, session: u32) {
-        let leaving = self.takeover.migrations.leaving_mut(session);
+    pub(super) fn resume_if_room(
+        &mut self,
+        session: u32,
+        peers: &Peers,
+        sessions: &Sessions,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let leaving = self.migrations.leaving_mut(session);
         let Some(to) = leaving.filter(|it| it.phase == MovePhase::Paused).map(|it| it.to) else {
             return;
         };
-        if self.has_room_to_move(session, to) {
-            self.retry_leaving(session);
+        if self.has_room_to_move(session, to, peers, sessions, config) {
+            self.retry_leaving(session, journal);
         }
     }
 }

@@ -12,12 +12,15 @@ use outpost_shadow::is_notification;
 use outpost_store::{ReadError, Space};
 
 use crate::ledger::DropReason;
+use crate::ledger::Ledger;
 use crate::record::{self, DeliveryRecord, ParkedRecord, PartKind};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrate_in::delivery_of;
 use crate::shard::cluster::takeover::repeats::forwarded;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    ClusterState, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
+};
 
 /// Bytes of the parked messages of all sessions. Lower: busy sessions lose their order in a move; higher: memory.
 /// `outpost_mqtt_moves_unordered_total`
@@ -96,33 +99,79 @@ fn row_key(number: u64, row: u64) -> Vec<u8> {
     [PREFIX, &number.to_be_bytes(), &row.to_be_bytes()].concat()
 }
 
-impl Shard {
+impl Takeover {
     /// A session arrives: its messages wait for the linked nodes that have parts of it.
-    pub(super) fn begin_parking(&mut self, session: u32) {
-        let (me, client_id) = (self.config.node, &self.sessions[session].client_id);
-        let claim = self.session_claim(client_id).filter(|(owner, _)| *owner == me);
+    pub(super) fn begin_parking(
+        &mut self,
+        session: u32,
+        peers: &Peers,
+        cluster_state: &ClusterState,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) {
+        let (me, client_id) = (config.node, &sessions[session].client_id);
+        let claim =
+            cluster_state.session_claim(client_id, config).filter(|(owner, _)| *owner == me);
         let Some((_, claim)) = claim else { return };
-        for node in takeover::expected_from(&claim, self.migration(me, client_id).as_ref()) {
-            if self.peers.get(node).is_some_and(Peer::shares_state) {
-                self.takeover.parkings.all.entry(session).or_default().expect(node);
+        for node in takeover::expected_from(&claim, cluster_state.migration(me, client_id).as_ref())
+        {
+            if peers.get(node).is_some_and(Peer::shares_state) {
+                self.parkings.all.entry(session).or_default().expect(node);
             }
         }
     }
 
+    /// A session ends.
+    pub(crate) fn drop_parked(
+        &mut self,
+        session: u32,
+        sessions: &Sessions,
+        journal: &mut ShardJournal,
+        ledger: &mut Ledger,
+    ) {
+        for parked in self.take_parked(session) {
+            self.delete_parked(sessions[session].number, &parked, journal);
+            ledger.drop_unqueued(DropReason::SessionEnded, 1);
+        }
+    }
+
+    fn take_parked(&mut self, session: u32) -> Vec<Parked> {
+        let Some(mut parking) = self.parkings.all.remove(&session) else {
+            return Vec::new();
+        };
+        parking.give_up();
+        parking.poll_released()
+    }
+
+    fn delete_parked(&mut self, number: u64, parked: &Parked, journal: &mut ShardJournal) {
+        self.parkings.bytes -= parked.message.cost_bytes();
+        journal.delete(Space::Meta, row_key(number, parked.row));
+    }
+
+    /// The new owner of a leaving session has parked messages.
+    pub(super) fn handle_parked(&mut self, session: u32, owner: NodeId) {
+        if let Some(leaving) = self.migrations.leaving_mut(session).filter(|it| it.to == owner) {
+            leaving.reported = Some(0);
+            self.recheck();
+        }
+    }
+}
+
+impl Shard {
     /// Parks a message from the node that accepted it, if older ones may still be on their way. False: it is not parked.
     pub(super) fn park_direct(&mut self, session: u32, outgoing: &Outgoing<'_>) -> bool {
         let Some(parking) = self.takeover.parkings.all.get(&session) else { return false };
         let message = outgoing.message;
         // Notifications of shadows have their own order. A retained message is not forwarded under its id.
         let waits = !outgoing.retain && parking.awaits(message.id.node, None);
-        let candidate = self.direct(message);
+        let candidate = self.takeover.direct(message, &self.peers, &self.config);
         if is_notification(&message.topic)
             || !(waits || parking.has_topic(candidate.topic))
             || (!outgoing.retain && self.takeover.has_had(session, &candidate))
         {
             return false;
         }
-        let record = self.record_to_forward(outgoing, None);
+        let record = self.retained.record_to_forward(outgoing, None, &self.config);
         self.park(session, (!outgoing.retain).then_some(message.id), record, message);
         self.takeover.migrations.forwarded.insert(message.id); // its acknowledgement waits for the row
         true
@@ -181,10 +230,11 @@ impl Shard {
         if parkings.bytes > PARKED_BYTES_MAX {
             parking.give_up();
             parkings.unordered += 1;
-            self.log_limit(
+            self.events.log_limit(
                 "PARKED_BYTES_MAX",
-                Some(session),
+                self.sessions.client_id(session),
                 "its messages may change their order in its move",
+                self.now,
             );
         }
     }
@@ -193,7 +243,12 @@ impl Shard {
     pub(super) fn continue_parking(&mut self) {
         for session in self.takeover.parkings.handle_timeout(self.now.mono_ms) {
             let effect = "its earlier node is too slow, and older messages may follow newer ones";
-            self.log_limit("PARKED_MS_MAX", Some(session), effect);
+            self.events.log_limit(
+                "PARKED_MS_MAX",
+                self.sessions.client_id(session),
+                effect,
+                self.now,
+            );
         }
         while let Some(session) = self.takeover.parkings.changed.pop_first() {
             let Some(parking) = self.takeover.parkings.all.get_mut(&session) else { continue };
@@ -211,36 +266,15 @@ impl Shard {
 
     /// A session leaves: its parked messages enter the queue.
     pub(super) fn end_parking(&mut self, session: u32) {
-        let released = self.take_parked(session);
+        let released = self.takeover.take_parked(session);
         self.unpark(session, released);
-    }
-
-    /// A session ends.
-    pub(crate) fn drop_parked(&mut self, session: u32) {
-        for parked in self.take_parked(session) {
-            self.delete_parked(self.sessions[session].number, &parked);
-            self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
-        }
-    }
-
-    fn take_parked(&mut self, session: u32) -> Vec<Parked> {
-        let Some(mut parking) = self.takeover.parkings.all.remove(&session) else {
-            return Vec::new();
-        };
-        parking.give_up();
-        parking.poll_released()
-    }
-
-    fn delete_parked(&mut self, number: u64, parked: &Parked) {
-        self.takeover.parkings.bytes -= parked.message.cost_bytes();
-        self.journal.delete(Space::Meta, row_key(number, parked.row));
     }
 
     fn unpark(&mut self, session: u32, released: Vec<Parked>) {
         let number = self.sessions[session].number;
         for parked in released {
-            self.delete_parked(number, &parked);
-            if self.slot_of(session, number).is_some() {
+            self.takeover.delete_parked(number, &parked, &mut self.journal);
+            if self.sessions.slot_of(session, number).is_some() {
                 self.queue_parked(session, parked.record, &parked.message);
             } else {
                 self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
@@ -254,21 +288,11 @@ impl Shard {
             return self.receive_delivery(session, 0, record, message);
         }
         let Some(delivery) = delivery_of(0, &record, message) else { return };
-        self.note_single(message.id);
+        self.takeover.note_single(message.id);
         if record.retain || self.is_new_directly(session, message) {
-            self.reserve_next_seq(session);
+            self.takeover.reserve_next_seq(session, &mut self.sessions);
             self.enqueue_here(session, Outgoing { waits: true, ..Outgoing::of(&delivery) }, None);
             self.run_cells();
-        }
-    }
-
-    /// The new owner of a leaving session has parked messages.
-    pub(super) fn handle_parked(&mut self, session: u32, owner: NodeId) {
-        if let Some(leaving) =
-            self.takeover.migrations.leaving_mut(session).filter(|it| it.to == owner)
-        {
-            leaving.reported = Some(0);
-            self.takeover.recheck();
         }
     }
 
@@ -308,7 +332,7 @@ impl Shard {
                 (None, Ok(_)) => self.ledger.drop_unqueued(DropReason::SessionEnded, 1),
                 (_, Err(error)) => {
                     self.ledger.drop_unqueued(DropReason::Damaged, 1);
-                    self.log(LogLevel::Warn, format!("{error}; it is left out"));
+                    self.events.log(LogLevel::Warn, format!("{error}; it is left out"));
                 }
             }
         })

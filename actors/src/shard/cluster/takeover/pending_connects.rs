@@ -5,17 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use outpost_membership::PeerFrame;
+use outpost_model::Now;
 use outpost_model::{NodeId, Role};
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::ports::Identity;
 use crate::record::PartKind;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::cluster::takeover::Takeover;
 use crate::shard::cluster::takeover::migrations::Asked;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{ConnId, LogLevel, Shard};
+use crate::shard::{
+    ConnId, Connections, LogLevel, Scheduler, Sessions, Shard, ShardJournal, Takeover,
+};
 
 /// Time that a CONNECT waits for parts of the session at other linked nodes, milliseconds. Shorter: older messages come after
 /// newer ones more often; longer: clients that wait only five seconds give up and try again.
@@ -82,6 +84,93 @@ struct Answer {
     asked: Asked,
 }
 
+impl Takeover {
+    pub(crate) fn defer_connect(
+        &mut self,
+        conn: ConnId,
+        connect: Box<Connect>,
+        identity: Identity,
+        connections: &mut Connections,
+        now: Now,
+    ) {
+        let client_id = connect.client_id.clone();
+        if connections.await_session(conn, connect, now.mono_ms + DEFERRED_MS_MAX) {
+            let deferred = Deferred { conn, identity, connected_ms: now.wall_ms };
+            self.pending.deferred.insert(client_id, deferred);
+        }
+    }
+
+    /// The nodes that an earlier CONNECT of this client waits for.
+    pub(crate) fn nodes_waited_for(&self, client_id: &str) -> BTreeSet<NodeId> {
+        let waiting = self.pending.waiting.get(client_id);
+        waiting.map(|waiting| waiting.from.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn roles_of_waiting(&self, client_id: &str) -> Vec<Role> {
+        let waiting = self.pending.waiting.get(client_id);
+        waiting.map(|waiting| waiting.identity.roles.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn is_waiting(&self, client_id: &str) -> bool {
+        self.pending.waiting.contains_key(client_id)
+    }
+
+    /// Two nodes have sent all their parts of a session, or have none.
+    pub(crate) fn stop_waiting_for_nodes(&mut self, client_id: &str, nodes: [NodeId; 2]) {
+        if let Some(waiting) = self.pending.waiting.get_mut(client_id) {
+            waiting.from.retain(|node| !nodes.contains(node));
+        }
+    }
+
+    /// Puts the moved messages of a session in order, before its CONNECT completes. False: the CONNECT waits for the disk.
+    fn sort_queue(
+        &mut self,
+        session: u32,
+        client_id: &str,
+        sessions: &mut Sessions,
+        scheduler: &Scheduler,
+        journal: &mut ShardJournal,
+    ) -> bool {
+        let (slot, Takeover { pending, migrations, .. }) = (&sessions[session], &mut *self);
+        let waiting = pending.waiting.get_mut(client_id).filter(|it| it.sorting != Sorting::Done);
+        let Some(waiting) =
+            waiting.filter(|_| migrations.unsorted.contains(&session) && slot.queued > 1)
+        else {
+            return true;
+        };
+        if waiting.sorting == Sorting::NotBegun && !journal.is_synced(slot.rows_mark) {
+            waiting.sorting = Sorting::Reading;
+        } else {
+            waiting.sorting = Sorting::Done;
+            if !self.sort_rows(session, sessions, scheduler, journal) {
+                return true;
+            }
+        }
+        let sent = sessions.sent_mark(session, self, scheduler);
+        sessions[session].set_sent(sent);
+        let step = self.migrations.reopen(session);
+        journal.hold_for_reading(AfterSync::Arrive { session, step });
+        false
+    }
+
+    pub(crate) fn forget_pending_connect(&mut self, conn: ConnId) {
+        self.pending.waiting.retain(|_, waiting| waiting.conn != conn);
+        self.pending.deferred.retain(|_, deferred| deferred.conn != conn);
+    }
+
+    /// Each CONNECT that waits belongs to a connection that waits for it.
+    #[cfg(debug_assertions)]
+    pub(super) fn check_pending_connects(&self, connections: &Connections) {
+        for (client_id, waiting) in self.pending.waiting.iter().take(16) {
+            let connection = connections.get(waiting.conn);
+            assert!(
+                connection.is_some_and(Connection::awaits_session),
+                "the CONNECT of {client_id:?} waits for nobody"
+            );
+        }
+    }
+}
+
 impl Shard {
     /// Whether a CONNECT has to wait before it claims its session. An earlier such CONNECT is closed.
     pub(crate) fn must_defer(&mut self, conn: ConnId, client_id: &str, clean: bool) -> bool {
@@ -92,7 +181,7 @@ impl Shard {
                 "another connection uses this client id",
             );
         }
-        let has_waited = self.connection(conn).is_some_and(Connection::awaits_session);
+        let has_waited = self.connections.get(conn).is_some_and(Connection::awaits_session);
         !clean && !has_waited && self.is_out_of_reach(client_id)
     }
 
@@ -100,40 +189,32 @@ impl Shard {
     /// link brings the claims that this node has missed.
     fn is_out_of_reach(&self, client_id: &str) -> bool {
         let me = self.config.node;
-        let is_unheard = |node: NodeId| self.peers.contains(node) && !self.has_claims_of(node);
-        let Some((owner, claim)) = self.session_claim(client_id) else {
+        let is_unheard = |node: NodeId| {
+            self.peers.contains(node) && !self.presence.has_claims_of(node, &self.peers)
+        };
+        let Some((owner, claim)) = self.cluster_state.session_claim(client_id, &self.config) else {
             return self.is_catching_up()
                 && self.sessions.of_client(client_id).is_none()
-                && !self.is_local_client(client_id);
+                && !self.config.is_local_client(client_id);
         };
-        let is_on_its_way =
-            |node: &NodeId| is_unheard(*node) && self.awaits_handover(client_id, *node);
-        self.is_handed_over(client_id)
+        let is_on_its_way = |node: &NodeId| {
+            is_unheard(*node) && self.cluster_state.awaits_handover(client_id, *node, &self.config)
+        };
+        self.cluster_state.is_handed_over(client_id)
             && ((owner != me && is_unheard(owner))
                 || claim.from.iter().any(is_on_its_way)
-                || self.is_being_handed_over(client_id))
+                || self.peers.is_being_handed_over(client_id, &self.cluster_state, &self.config))
     }
 
     /// Whether a link that has just begun is still bringing the cluster state.
     pub(crate) fn is_catching_up(&self) -> bool {
-        self.peers.iter().any(|(node, peer)| self.has_new_link(peer) && !self.has_claims_of(node))
+        self.peers.iter().any(|(node, peer)| {
+            self.has_new_link(peer) && !self.presence.has_claims_of(node, &self.peers)
+        })
     }
 
     pub(super) fn has_new_link(&self, peer: &Peer) -> bool {
         peer.is_up() && self.now.mono_ms < peer.linked_ms + DEFERRED_MS_MAX
-    }
-
-    pub(crate) fn defer_connect(
-        &mut self,
-        conn: ConnId,
-        connect: Box<Connect>,
-        identity: Identity,
-    ) {
-        let client_id = connect.client_id.clone();
-        if self.connections.await_session(conn, connect, self.now.mono_ms + DEFERRED_MS_MAX) {
-            let deferred = Deferred { conn, identity, connected_ms: self.now.wall_ms };
-            self.takeover.pending.deferred.insert(client_id, deferred);
-        }
     }
 
     /// Goes on with the handovers and CONNECTs that have waited for each other.
@@ -142,9 +223,19 @@ impl Shard {
             return;
         }
         for client_id in self.takeover.pending.handovers.keys().cloned().collect::<Vec<_>>() {
-            let owner = self.session_claim(&client_id).map_or(self.config.node, |(owner, _)| owner);
+            let owner = self
+                .cluster_state
+                .session_claim(&client_id, &self.config)
+                .map_or(self.config.node, |(owner, _)| owner);
             let mark = self.takeover.pending.handovers.get(&client_id).copied();
-            if !self.awaits_other_claims(&client_id, owner) {
+            if !self.takeover.awaits_other_claims(
+                &client_id,
+                owner,
+                &self.peers,
+                &self.cluster_state,
+                &self.sessions,
+                &self.config,
+            ) {
                 self.takeover.pending.handovers.extend(mark.map(|mark| (client_id.clone(), mark)));
                 self.review(&client_id);
                 self.takeover.pending.handovers.remove(&client_id);
@@ -164,10 +255,12 @@ impl Shard {
         else {
             return;
         };
-        let is_overtaken = self.session_claim(client_id).is_some_and(|(owner, claim)| {
-            let theirs = self.peers.get(owner).and_then(Peer::lead).zip(claim.connected_ms);
-            theirs.is_some_and(|(lead, ms)| !lead.is_before(ms, connected_ms))
-        });
+        let is_overtaken = self.cluster_state.session_claim(client_id, &self.config).is_some_and(
+            |(owner, claim)| {
+                let theirs = self.peers.get(owner).and_then(Peer::lead).zip(claim.connected_ms);
+                theirs.is_some_and(|(lead, ms)| !lead.is_before(ms, connected_ms))
+            },
+        );
         if is_overtaken {
             self.close(conn, ReasonCode::SessionTakenOver, "it has connected to another node");
         } else {
@@ -183,7 +276,8 @@ impl Shard {
         identity: Identity,
         from: BTreeSet<NodeId>,
     ) {
-        let has_waited = self.connection(conn).filter(|connection| connection.awaits_session());
+        let has_waited =
+            self.connections.get(conn).filter(|connection| connection.awaits_session());
         let waited_ms = has_waited.map_or(0, |connection| {
             self.now.mono_ms.saturating_sub(connection.traffic().moments_ms().0)
         });
@@ -204,21 +298,6 @@ impl Shard {
         }
     }
 
-    /// The nodes that an earlier CONNECT of this client waits for.
-    pub(crate) fn nodes_waited_for(&self, client_id: &str) -> BTreeSet<NodeId> {
-        let waiting = self.takeover.pending.waiting.get(client_id);
-        waiting.map(|waiting| waiting.from.clone()).unwrap_or_default()
-    }
-
-    pub(super) fn roles_of_waiting(&self, client_id: &str) -> Vec<Role> {
-        let waiting = self.takeover.pending.waiting.get(client_id);
-        waiting.map(|waiting| waiting.identity.roles.clone()).unwrap_or_default()
-    }
-
-    pub(crate) fn is_waiting(&self, client_id: &str) -> bool {
-        self.takeover.pending.waiting.contains_key(client_id)
-    }
-
     /// Completes a CONNECT: its session is here, or will not come in time.
     pub(crate) fn complete_connect(&mut self, client_id: &str) {
         let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else { return };
@@ -226,11 +305,12 @@ impl Shard {
     }
 
     fn enter_again(&mut self, conn: ConnId, identity: Identity, has_sorted: bool) {
-        if let Some(connect) = self.connection_mut(conn).and_then(Connection::take_awaiting_connect)
+        if let Some(connect) =
+            self.connections.get_mut(conn).and_then(Connection::take_awaiting_connect)
         {
             self.enter(conn, connect, identity, has_sorted);
             self.run_cells();
-            self.resume(conn);
+            self.connections.resume(conn, &mut self.events);
         }
     }
 
@@ -244,70 +324,42 @@ impl Shard {
         waiting.from
     }
 
-    /// Two nodes have sent all their parts of a session, or have none.
-    pub(crate) fn stop_waiting_for_nodes(&mut self, client_id: &str, nodes: [NodeId; 2]) {
-        if let Some(waiting) = self.takeover.pending.waiting.get_mut(client_id) {
-            waiting.from.retain(|node| !nodes.contains(node));
-        }
-    }
-
     /// Completes a CONNECT that waits for no node and not for the disk.
     pub(crate) fn admit_waiting(&mut self, client_id: &str) {
         let waiting = self.takeover.pending.waiting.get(client_id);
         let session = self.sessions.of_client(client_id);
         let has_all_answers = waiting.is_some_and(|waiting| waiting.from.is_empty());
-        let is_ready = |session| !self.is_migrating(session) && self.sort_queue(session, client_id);
+        let is_ready = |session| {
+            !self.takeover.is_migrating(session)
+                && self.takeover.sort_queue(
+                    session,
+                    client_id,
+                    &mut self.sessions,
+                    &self.scheduler,
+                    &mut self.journal,
+                )
+        };
         if has_all_answers && session.is_none_or(is_ready) {
             self.complete_connect(client_id);
         }
     }
 
-    /// Puts the moved messages of a session in order, before its CONNECT completes. False: the CONNECT waits for the disk.
-    fn sort_queue(&mut self, session: u32, client_id: &str) -> bool {
-        let (slot, Takeover { pending, migrations, .. }) =
-            (&self.sessions[session], &mut self.takeover);
-        let waiting = pending.waiting.get_mut(client_id).filter(|it| it.sorting != Sorting::Done);
-        let Some(waiting) =
-            waiting.filter(|_| migrations.unsorted.contains(&session) && slot.queued > 1)
-        else {
-            return true;
-        };
-        if waiting.sorting == Sorting::NotBegun && !self.journal.is_synced(slot.rows_mark) {
-            waiting.sorting = Sorting::Reading;
-        } else {
-            waiting.sorting = Sorting::Done;
-            if !self.sort_rows(session) {
-                return true;
-            }
-        }
-        let sent = self.sent_mark(session);
-        self.sessions[session].set_sent(sent);
-        let step = self.takeover.migrations.reopen(session);
-        self.journal.hold_for_reading(AfterSync::Arrive { session, step });
-        false
-    }
-
     /// A CONNECT has waited for [`TAKEOVER_WAIT_MS_MAX`].
     pub(crate) fn pending_connect_timeout(&mut self, conn: ConnId) {
-        let waiting = self.connection(conn).and_then(Connection::pending_connect);
+        let waiting = self.connections.get(conn).and_then(Connection::pending_connect);
         let Some(client_id) = waiting.map(|connect| connect.client_id.clone()) else { return };
         if self.takeover.pending.deferred.get(&client_id).is_some_and(|it| it.conn == conn) {
             return self.resume_deferred(&client_id);
         }
-        for node in self.nodes_waited_for(&client_id) {
+        for node in self.takeover.nodes_waited_for(&client_id) {
             let text = format!(
                 "client {client_id:?} is let in without all that it had at node {}, which has not passed it on in time; \
                  it follows",
                 self.peers.name(node)
             );
-            self.log(LogLevel::Warn, text);
+            self.events.log(LogLevel::Warn, text);
         }
         self.complete_connect(&client_id);
-    }
-
-    pub(crate) fn forget_pending_connect(&mut self, conn: ConnId) {
-        self.takeover.pending.waiting.retain(|_, waiting| waiting.conn != conn);
-        self.takeover.pending.deferred.retain(|_, deferred| deferred.conn != conn);
     }
 
     /// The link to a node is down, so no answer waits for that node. A CONNECT waits on, because a new link may follow at once.
@@ -331,7 +383,7 @@ impl Shard {
         if self.takeover.pending.answers.len() < TAKEOVER_ANSWERS_MAX {
             for node in waited_for.into_iter().filter(|node| *node != owner) {
                 // Sent after the directory change: a node that has received the change sends nothing more here.
-                let number = self.next_barrier(node);
+                let number = self.peers.next_barrier(node);
                 self.journal.hold(AfterSync::Peer(node, PeerFrame::Barrier { number }));
                 asked.insert(node, number);
             }
@@ -351,22 +403,13 @@ impl Shard {
         let due = self.takeover.pending.answers.extract_if(.., |_, answer| is_due(answer));
         for (client_id, Answer { to, .. }) in due.collect::<Vec<_>>() {
             // A session that has come here meanwhile answers with its own parts.
-            if !self.sessions.of_client(&client_id).is_some_and(|session| self.is_leaving(session))
+            if !self
+                .sessions
+                .of_client(&client_id)
+                .is_some_and(|session| self.takeover.is_leaving(session))
             {
                 self.send_part(to, &client_id, None, PartKind::Absent, None);
             }
-        }
-    }
-
-    /// Each CONNECT that waits belongs to a connection that waits for it.
-    #[cfg(debug_assertions)]
-    pub(super) fn check_pending_connects(&self) {
-        for (client_id, waiting) in self.takeover.pending.waiting.iter().take(16) {
-            let connection = self.connection(waiting.conn);
-            assert!(
-                connection.is_some_and(Connection::awaits_session),
-                "the CONNECT of {client_id:?} waits for nobody"
-            );
         }
     }
 }

@@ -17,7 +17,10 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::given::{given_of, rows_of};
 use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState};
 use crate::shard::cluster::takeover::requests::Requests;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{
+    ClusterState, LogLevel, Peers, Presences, Scheduler, Sessions, Shard, ShardConfig,
+    ShardJournal, Takeover,
+};
 
 /// Runs of all sessions together. Fewer: more messages come twice after an outage; more: about 150 bytes of memory each.
 /// `outpost_mqtt_receipts_refused_total`
@@ -41,7 +44,7 @@ pub(crate) struct Absences {
     pub(super) replaced_until_ms: u64,
     /// The id of the part that came last, and the id under which its message was accepted.
     pub(super) last_part: Option<(MessageId, Option<(u64, u64)>)>,
-    /// See [`Shard::note_single`].
+    /// See `Takeover::note_single`.
     pub(super) last_single: Option<MessageId>,
     pub(super) runs: usize,
     pub(super) refused: u64,
@@ -90,14 +93,165 @@ pub(super) fn needs_receipt(record: &DeliveryRecord) -> bool {
     record.share.is_none() && !record.retain && record.is_original.is_some()
 }
 
+impl Takeover {
+    /// Whether a node that has returned is still passing on copies, which only the receipts here can leave out.
+    pub(crate) fn awaits_copies(
+        &self,
+        session: u32,
+        peers: &Peers,
+        cluster_state: &ClusterState,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        let is_linked = |node: &NodeId| peers.get(*node).is_some_and(Peer::is_up);
+        let absence = self.absences.all.get(&session);
+        absence.is_some_and(|absence| absence.nodes.iter().any(is_linked))
+            && cluster_state.expects_more(&sessions[session].client_id, config)
+    }
+
+    /// Writes the nodes of a session's receipts, and the deliveries at its earlier node.
+    pub(super) fn write_absence(
+        &self,
+        session: u32,
+        sessions: &Sessions,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(mut record) = self.absence_to_send(session) else { return };
+        record.given = Some(rows_of(&self.migrations.given(session)));
+        let key = head_key(sessions[session].number);
+        journal.put(Space::Meta, key, record::encode(&record));
+    }
+
+    pub(super) fn absence_to_send(&self, session: u32) -> Option<AbsenceRecord> {
+        let absence = self.absences.all.get(&session)?;
+        let numbers = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
+        Some(AbsenceRecord {
+            nodes: numbers(&absence.nodes),
+            lost: numbers(&absence.lost),
+            given: None,
+        })
+    }
+
+    /// A message gets a run of its own, because the session may lack the messages before and after it. For example, its event
+    /// names share groups of this node, and the sender may have chosen other nodes for its neighbours.
+    pub(crate) fn note_single(&mut self, id: MessageId) {
+        self.absences.last_single = Some(id);
+    }
+
+    /// Whether the row that is written for a delivery has the id under which the message was accepted. The id of a part lies
+    /// between the ids of other messages, so a run may cover it by chance.
+    pub(crate) fn is_original(&self, id: MessageId, progress: SendProgress, peers: &Peers) -> bool {
+        let is_first_row = progress == SendProgress::Unsent;
+        is_first_row
+            && !peers.is_empty()
+            && self.absences.last_part.is_none_or(|(part, _)| part != id)
+    }
+
+    /// Removes the receipt of a delivery that leaves for another node, where it must not count as a repeat.
+    /// A delivery that gets no new receipt there keeps the old one.
+    pub(super) fn take_receipt_back(
+        &mut self,
+        session: u32,
+        record: &DeliveryRecord,
+        topic: &str,
+        journal: &mut ShardJournal,
+    ) {
+        let absence = self.absences.all.get_mut(&session);
+        let Some(absence) = absence.filter(|_| needs_receipt(record)) else { return };
+        let (number, id) =
+            (absence.number, MessageId { node: NodeId(record.node), seq: record.seq });
+        match absence.receipts.take_back(id, TopicId::of(topic)) {
+            Some((_, Some(rest))) => journal.write_run(number, rest),
+            Some((run, None)) => {
+                self.absences.runs -= 1;
+                journal.delete(Space::Meta, run_key(number, run));
+            }
+            None => {}
+        }
+    }
+
+    /// The session unsubscribes or leaves, so it may miss the next messages.
+    pub(super) fn close_receipts(&mut self, session: u32) {
+        if let Some(absence) = self.absences.all.get_mut(&session) {
+            absence.receipts.close();
+        }
+    }
+
+    pub(super) fn receipts_to_send(&self, session: u32) -> Rows {
+        let runs = self.absences.all.get(&session)?.receipts.iter();
+        Some(runs.map(|run| (run.node.0, run.topic.0, run.first, run.last)).collect())
+    }
+
+    pub(super) fn receive_receipts(
+        &mut self,
+        session: u32,
+        rows: Rows,
+        sessions: &Sessions,
+        journal: &mut ShardJournal,
+    ) {
+        let number = sessions[session].number;
+        for (node, topic, first, last) in rows.into_iter().flatten() {
+            let run = Run { node: NodeId(node), topic: TopicId(topic), first, last };
+            for run in self.merge_run(session, run) {
+                journal.write_run(number, run);
+            }
+        }
+    }
+
+    fn merge_run(&mut self, session: u32, run: Run) -> Vec<Run> {
+        let absences = &mut self.absences;
+        let Some(absence) = absences.all.get_mut(&session) else { return Vec::new() };
+        if absences.runs >= NODE_RECEIPT_RUNS_MAX {
+            absences.refused += 1;
+            return Vec::new();
+        }
+        let added = absence.receipts.merge(run);
+        absences.runs += added.len();
+        added
+    }
+
+    pub(super) fn delete_receipts(&mut self, absence: &Absence, journal: &mut ShardJournal) {
+        self.absences.runs -= absence.receipts.len();
+        for run in absence.receipts.iter() {
+            journal.delete(Space::Meta, run_key(absence.number, run));
+        }
+        journal.delete(Space::Meta, head_key(absence.number));
+    }
+}
+
+impl Presences {
+    /// Whether a peer has sent all its cluster state over the present link.
+    pub(crate) fn has_claims_of(&self, node: NodeId, peers: &Peers) -> bool {
+        peers.state_confirmed_by(node).is_some() && self.is_complete(node)
+    }
+}
+
+impl Sessions {
+    fn has_qos_2(&self, session: u32, scheduler: &Scheduler) -> bool {
+        let mut all = self[session].subscriptions.iter();
+        all.any(|(_, cell)| {
+            scheduler.subscription_of(*cell).is_some_and(|(it, _)| it.qos == QoS::ExactlyOnce)
+        })
+    }
+}
+
+impl ShardJournal {
+    pub(super) fn write_run(&mut self, number: u64, run: Run) {
+        self.put(Space::Meta, run_key(number, run), run.last.to_be_bytes().to_vec().into());
+    }
+}
+
 impl Shard {
     /// Begins the receipts of a session that expects parts, if these may be late. With QoS 2 it always has receipts,
     /// because a crash loses the ids in memory.
     pub(super) fn keep_receipts_if_delayed(&mut self, session: u32) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
-        let claim = self.session_claim(&slot.client_id).filter(|(owner, _)| *owner == me);
+        let claim = self
+            .cluster_state
+            .session_claim(&slot.client_id, &self.config)
+            .filter(|(owner, _)| *owner == me);
         let Some((_, claim)) = claim else { return };
-        let migration = self.migration(me, &slot.client_id).unwrap_or_default();
+        let migration = self.cluster_state.migration(me, &slot.client_id).unwrap_or_default();
         let expected = takeover::expected_from(&claim, Some(&migration));
         let is_late = |node: &NodeId| {
             !self.peers.contains(*node)
@@ -105,7 +259,7 @@ impl Shard {
         };
         // An earlier node forwards messages until every node has confirmed the move.
         let is_delayed = self.takeover.absences.all.contains_key(&session)
-            || self.has_qos_2(session)
+            || self.sessions.has_qos_2(session, &self.scheduler)
             || expected.iter().any(is_late)
             || !self.peers.iter().all(|(_, peer)| Peer::is_up(peer));
         if is_delayed && !expected.is_empty() {
@@ -117,18 +271,19 @@ impl Shard {
     /// known here. That node would queue the same messages, and pass them on later.
     pub(crate) fn keep_receipts_if_cut(&mut self, session: u32) {
         let slot = &self.sessions[session];
-        let unheard = || self.peers.ids().filter(|node| !self.has_claims_of(*node));
+        let unheard =
+            || self.peers.ids().filter(|node| !self.presence.has_claims_of(*node, &self.peers));
         if slot.durable
             && unheard().next().is_some()
-            && !self.is_local_client(&slot.client_id)
-            && self.has_qos_2(session)
+            && !self.config.is_local_client(&slot.client_id)
+            && self.sessions.has_qos_2(session, &self.scheduler)
         {
             let unheard: Vec<NodeId> = unheard().collect();
             let is_new = !self.takeover.absences.all.contains_key(&session);
             self.keep_receipts(session, [], []);
             self.takeover.absences.all.entry(session).and_modify(|it| it.unheard.extend(unheard));
             if is_new {
-                self.write_absence(session);
+                self.takeover.write_absence(session, &self.sessions, &mut self.journal);
             }
         }
     }
@@ -143,38 +298,24 @@ impl Shard {
         }
     }
 
-    fn has_qos_2(&self, session: u32) -> bool {
-        let mut all = self.sessions[session].subscriptions.iter();
-        all.any(|(_, cell)| {
-            self.subscription_of(*cell).is_some_and(|(it, _)| it.qos == QoS::ExactlyOnce)
-        })
-    }
-
-    /// Whether a peer has sent all its cluster state over the present link.
-    pub(crate) fn has_claims_of(&self, node: NodeId) -> bool {
-        self.state_confirmed_by(node).is_some() && self.presence.is_complete(node)
-    }
-
-    /// Whether a node that has returned is still passing on copies, which only the receipts here can leave out.
-    pub(crate) fn awaits_copies(&self, session: u32) -> bool {
-        let is_linked = |node: &NodeId| self.peers.get(*node).is_some_and(Peer::is_up);
-        let absence = self.takeover.absences.all.get(&session);
-        absence.is_some_and(|absence| absence.nodes.iter().any(is_linked))
-            && self.expects_more(&self.sessions[session].client_id)
-    }
-
     /// Begins the receipts of a new session whose client had a session in a store that is lost.
     pub(super) fn keep_receipts_if_lost(&mut self, session: u32) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         if slot.subscriptions.len() > 0 {
             return;
         }
-        let claim = self.session_claim(&slot.client_id).filter(|(_, claim)| !claim.discards);
-        let local = || self.is_local_client(&slot.client_id).then(BTreeSet::new);
+        let claim = self
+            .cluster_state
+            .session_claim(&slot.client_id, &self.config)
+            .filter(|(_, claim)| !claim.discards);
+        let local = || self.config.is_local_client(&slot.client_id).then(BTreeSet::new);
         let Some(from) = claim.map(|(_, claim)| claim.from).or_else(local) else { return };
         let mut lost: Vec<NodeId> = from.into_iter().chain([me]).collect();
         let is_replacement = self.now.mono_ms < self.takeover.absences.replaced_until_ms;
-        lost.retain(|node| self.loss_of(*node).is_some() || (*node == me && is_replacement));
+        lost.retain(|node| {
+            self.peers.loss_of(*node, &self.cluster_state, &self.clocks, self.now).is_some()
+                || (*node == me && is_replacement)
+        });
         if !lost.is_empty() {
             self.keep_receipts(session, lost.clone(), lost);
         }
@@ -196,115 +337,25 @@ impl Shard {
         absence.nodes.extend(nodes);
         absence.lost.extend(lost);
         if absence.nodes.len() + absence.lost.len() > before {
-            self.write_absence(session);
+            self.takeover.write_absence(session, &self.sessions, &mut self.journal);
         }
         self.takeover.absences.due.get_or_insert((now_ms, 0));
-    }
-
-    /// Writes the nodes of a session's receipts, and the deliveries at its earlier node.
-    pub(super) fn write_absence(&mut self, session: u32) {
-        let Some(mut record) = self.absence_to_send(session) else { return };
-        record.given = Some(rows_of(&self.takeover.migrations.given(session)));
-        let key = head_key(self.sessions[session].number);
-        self.journal.put(Space::Meta, key, record::encode(&record));
-    }
-
-    pub(super) fn absence_to_send(&self, session: u32) -> Option<AbsenceRecord> {
-        let absence = self.takeover.absences.all.get(&session)?;
-        let numbers = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
-        Some(AbsenceRecord {
-            nodes: numbers(&absence.nodes),
-            lost: numbers(&absence.lost),
-            given: None,
-        })
     }
 
     pub(super) fn receive_absence(&mut self, session: u32, record: Option<AbsenceRecord>) {
         let Some(AbsenceRecord { nodes, lost, .. }) = record else { return };
         let known = |numbers: Vec<u64>| -> Vec<NodeId> {
-            let is_known = |node: &NodeId| self.was_peer(*node) || self.loss_of(*node).is_some();
+            let is_known = |node: &NodeId| {
+                self.peers.was_peer(*node)
+                    || self
+                        .peers
+                        .loss_of(*node, &self.cluster_state, &self.clocks, self.now)
+                        .is_some()
+            };
             numbers.into_iter().map(NodeId).filter(is_known).collect()
         };
         let (nodes, lost) = (known(nodes), known(lost));
         self.keep_receipts(session, nodes, lost);
-    }
-
-    /// A message gets a run of its own, because the session may lack the messages before and after it. For example, its event
-    /// names share groups of this node, and the sender may have chosen other nodes for its neighbours.
-    pub(crate) fn note_single(&mut self, id: MessageId) {
-        self.takeover.absences.last_single = Some(id);
-    }
-
-    /// Whether the row that is written for a delivery has the id under which the message was accepted. The id of a part lies
-    /// between the ids of other messages, so a run may cover it by chance.
-    pub(crate) fn is_original(&self, id: MessageId, progress: SendProgress) -> bool {
-        let is_first_row = progress == SendProgress::Unsent;
-        is_first_row
-            && !self.peers.is_empty()
-            && self.takeover.absences.last_part.is_none_or(|(part, _)| part != id)
-    }
-
-    /// Removes the receipt of a delivery that leaves for another node, where it must not count as a repeat.
-    /// A delivery that gets no new receipt there keeps the old one.
-    pub(super) fn take_receipt_back(&mut self, session: u32, record: &DeliveryRecord, topic: &str) {
-        let absence = self.takeover.absences.all.get_mut(&session);
-        let Some(absence) = absence.filter(|_| needs_receipt(record)) else { return };
-        let (number, id) =
-            (absence.number, MessageId { node: NodeId(record.node), seq: record.seq });
-        match absence.receipts.take_back(id, TopicId::of(topic)) {
-            Some((_, Some(rest))) => self.write_run(number, rest),
-            Some((run, None)) => {
-                self.takeover.absences.runs -= 1;
-                self.journal.delete(Space::Meta, run_key(number, run));
-            }
-            None => {}
-        }
-    }
-
-    /// The session unsubscribes or leaves, so it may miss the next messages.
-    pub(super) fn close_receipts(&mut self, session: u32) {
-        if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
-            absence.receipts.close();
-        }
-    }
-
-    pub(super) fn receipts_to_send(&self, session: u32) -> Rows {
-        let runs = self.takeover.absences.all.get(&session)?.receipts.iter();
-        Some(runs.map(|run| (run.node.0, run.topic.0, run.first, run.last)).collect())
-    }
-
-    pub(super) fn receive_receipts(&mut self, session: u32, rows: Rows) {
-        let number = self.sessions[session].number;
-        for (node, topic, first, last) in rows.into_iter().flatten() {
-            let run = Run { node: NodeId(node), topic: TopicId(topic), first, last };
-            for run in self.merge_run(session, run) {
-                self.write_run(number, run);
-            }
-        }
-    }
-
-    fn merge_run(&mut self, session: u32, run: Run) -> Vec<Run> {
-        let absences = &mut self.takeover.absences;
-        let Some(absence) = absences.all.get_mut(&session) else { return Vec::new() };
-        if absences.runs >= NODE_RECEIPT_RUNS_MAX {
-            absences.refused += 1;
-            return Vec::new();
-        }
-        let added = absence.receipts.merge(run);
-        absences.runs += added.len();
-        added
-    }
-
-    pub(super) fn write_run(&mut self, number: u64, run: Run) {
-        self.journal.put(Space::Meta, run_key(number, run), run.last.to_be_bytes().to_vec().into());
-    }
-
-    pub(super) fn delete_receipts(&mut self, absence: &Absence) {
-        self.takeover.absences.runs -= absence.receipts.len();
-        for run in absence.receipts.iter() {
-            self.journal.delete(Space::Meta, run_key(absence.number, run));
-        }
-        self.journal.delete(Space::Meta, head_key(absence.number));
     }
 
     /// At start, after the sessions. Rows of sessions that have ended are deleted.
@@ -327,10 +378,11 @@ impl Shard {
         if key.len() > 8 {
             let (node, topic) = (NodeId(number_at(key, 1)?), TopicId(number_at(key, 2)?));
             let run = Run { node, topic, first: number_at(key, 3)?, last: number_at(row, 0)? };
-            return (!self.merge_run(session, run).is_empty()).then_some(());
+            return (!self.takeover.merge_run(session, run).is_empty()).then_some(());
         }
         let record = record::decode::<AbsenceRecord>("receipts", row);
-        let record = record.map_err(|error| self.log(LogLevel::Warn, error.to_string())).ok()?;
+        let record =
+            record.map_err(|error| self.events.log(LogLevel::Warn, error.to_string())).ok()?;
         let (given, stay) = (given_of(record.given, None), self.takeover.migrations.next_step());
         if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
             leaving.given = given;

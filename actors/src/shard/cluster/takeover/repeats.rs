@@ -3,15 +3,15 @@
 use outpost_membership::TopicId;
 use outpost_membership::receipts::{Recorded, Way};
 use outpost_membership::repeats::{Candidate, Evidence, Stay, Verdict};
+use outpost_model::Now;
 use outpost_model::{Message, MessageId, NodeId};
 use outpost_shadow::is_notification;
 
 use crate::record::DeliveryRecord;
-use crate::shard::Shard;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::cluster::takeover::Takeover;
 use crate::shard::cluster::takeover::migrations::MigrationState;
 use crate::shard::cluster::takeover::receipts::{NODE_RECEIPT_RUNS_MAX, needs_receipt};
+use crate::shard::{Events, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
 
 impl Takeover {
     /// Whether a session has had a message during its present stay, or at its earlier node.
@@ -33,24 +33,21 @@ impl Takeover {
         absences.refused += u64::from(verdict == Verdict::New(Some(Recorded::Full)));
         verdict
     }
-}
 
-impl Shard {
-    /// Decides on a message that comes from the node which accepted it.
-    pub(crate) fn is_new_directly(&mut self, session: u32, message: &Message) -> bool {
-        !self.takeover.has_migrations()
-            || matches!(self.decide(session, &self.direct(message)), Verdict::New(_))
-    }
-
-    pub(super) fn direct(&self, message: &Message) -> Candidate {
-        let (id, peer) = (message.id, self.peers.get(message.id.node));
-        let way = if self.takeover.absences.last_single == Some(id) {
+    pub(super) fn direct(
+        &self,
+        message: &Message,
+        peers: &Peers,
+        config: &ShardConfig,
+    ) -> Candidate {
+        let (id, peer) = (message.id, peers.get(message.id.node));
+        let way = if self.absences.last_single == Some(id) {
             Way::Forwarded
         } else {
             Way::Direct(peer.map_or(0, Peer::link))
         };
         // Each node has its own copy of a shadow's notification, which may be held back and queued later.
-        let is_own_notification = id.node == self.config.node && is_notification(&message.topic);
+        let is_own_notification = id.node == config.node && is_notification(&message.topic);
         Candidate {
             id,
             topic: TopicId::of(&message.topic),
@@ -58,6 +55,49 @@ impl Shard {
             way: (!is_own_notification).then_some(way),
             holds_id: false,
         }
+    }
+
+    fn decide(
+        &mut self,
+        session: u32,
+        candidate: &Candidate,
+        sessions: &Sessions,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+        now: Now,
+    ) -> Verdict {
+        let has_room = self.absences.runs < NODE_RECEIPT_RUNS_MAX;
+        let verdict = self.admit(session, candidate);
+        match verdict {
+            Verdict::New(Some(Recorded::New(run))) => {
+                journal.write_run(sessions[session].number, run)
+            }
+            Verdict::New(Some(Recorded::Full)) => {
+                let key = if has_room { "RECEIPT_RUNS_MAX" } else { "NODE_RECEIPT_RUNS_MAX" };
+                let effect = "messages may come twice when an absent node returns or is forgotten";
+                events.log_limit(key, sessions.client_id(session), effect, now);
+            }
+            _ => {}
+        }
+        verdict
+    }
+}
+
+impl Shard {
+    /// Decides on a message that comes from the node which accepted it.
+    pub(crate) fn is_new_directly(&mut self, session: u32, message: &Message) -> bool {
+        !self.takeover.has_migrations()
+            || matches!(
+                self.takeover.decide(
+                    session,
+                    &self.takeover.direct(message, &self.peers, &self.config),
+                    &self.sessions,
+                    &mut self.journal,
+                    &mut self.events,
+                    self.now
+                ),
+                Verdict::New(_)
+            )
     }
 
     /// Decides on a delivery from another node of the session.
@@ -72,24 +112,14 @@ impl Shard {
         if record.share.is_some() || (record.retain && holds_id) {
             return Verdict::New(None);
         }
-        self.decide(session, &Candidate { holds_id, ..forwarded(record, topic) })
-    }
-
-    fn decide(&mut self, session: u32, candidate: &Candidate) -> Verdict {
-        let has_room = self.takeover.absences.runs < NODE_RECEIPT_RUNS_MAX;
-        let verdict = self.takeover.admit(session, candidate);
-        match verdict {
-            Verdict::New(Some(Recorded::New(run))) => {
-                self.write_run(self.sessions[session].number, run)
-            }
-            Verdict::New(Some(Recorded::Full)) => {
-                let key = if has_room { "RECEIPT_RUNS_MAX" } else { "NODE_RECEIPT_RUNS_MAX" };
-                let effect = "messages may come twice when an absent node returns or is forgotten";
-                self.log_limit(key, Some(session), effect);
-            }
-            _ => {}
-        }
-        verdict
+        self.takeover.decide(
+            session,
+            &Candidate { holds_id, ..forwarded(record, topic) },
+            &self.sessions,
+            &mut self.journal,
+            &mut self.events,
+            self.now,
+        )
     }
 }
 

@@ -12,13 +12,13 @@ use outpost_membership::{SessionClaim, takeover};
 use outpost_model::{Message, NodeId};
 
 use crate::record::{self, PartKind, SessionPart};
-use crate::shard::Shard;
 use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
 use crate::shard::cluster::takeover::migrate_out::fit_into_frame;
 use crate::shard::cluster::takeover::migrations::MigrationState;
 use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Sessions, Shard, Takeover};
 
 /// Interval at which sessions with receipts are looked at. Shorter: more work while a node is away; longer: held messages
 /// come later.
@@ -49,18 +49,71 @@ struct Request {
     is_current: bool,
 }
 
-impl Shard {
+impl Takeover {
     pub(crate) fn receipts_due_ms(&self) -> Option<u64> {
-        self.takeover.absences.due.map(|(due_ms, _)| due_ms)
+        self.absences.due.map(|(due_ms, _)| due_ms)
     }
 
+    fn is_arriving_or_leaving(&self, session: u32) -> bool {
+        let state = self.migrations.all.get(&session);
+        matches!(state, Some(MigrationState::Leaving(_) | MigrationState::Arriving(_)))
+    }
+
+    /// The session moves. Its next node repeats the requests, and gets the answers.
+    pub(super) fn forget_requests(&mut self, session: u32) {
+        if let Some(absence) = self.absences.all.get_mut(&session) {
+            absence.requests = Requests::default();
+        }
+    }
+
+    /// A node may have lost the requests that it has not served yet, so they are sent again.
+    pub(crate) fn forget_open_requests(&mut self, at: NodeId) {
+        for absence in self.absences.all.values_mut() {
+            absence.requests.sent.retain(|(to, _), request| *to != at || request.number.is_none());
+        }
+    }
+
+    /// A node may have lost another store. The answers to earlier requests lack the messages for that store.
+    pub(crate) fn repeat_requests(&mut self) {
+        let sent = self.absences.all.values_mut().map(|it| &mut it.requests.sent);
+        sent.flat_map(BTreeMap::values_mut).for_each(|request| request.is_current = false);
+    }
+
+    /// A node has sent all its held messages for a request.
+    pub(super) fn handle_served(
+        &mut self,
+        client_id: &str,
+        key: (NodeId, NodeId),
+        number: u64,
+        sessions: &Sessions,
+    ) {
+        let session = sessions.of_client(client_id);
+        let absence = session.and_then(|session| self.absences.all.get_mut(&session));
+        if let Some(request) = absence.and_then(|absence| absence.requests.sent.get_mut(&key)) {
+            request.number.take_if(|sent| *sent == number);
+        }
+    }
+
+    /// Whether a part belongs to a request for held messages. Feeds and bridges take no other parts.
+    pub(super) fn is_of_request(&self, part: &SessionPart, sessions: &Sessions) -> bool {
+        let session = sessions.of_client(&part.client_id);
+        let absence = session.and_then(|session| self.absences.all.get(&session));
+        match part.kind {
+            PartKind::Wanted { .. } | PartKind::Served { .. } => true,
+            PartKind::Delivery { seq: 0, .. } => absence.is_some_and(|it| !it.lost.is_empty()),
+            _ => false,
+        }
+    }
+}
+
+impl Shard {
     /// Looks at some sessions with receipts: sends their requests, and ends receipts that are not needed any more.
     pub(crate) fn receipts_timeout(&mut self) {
         let now_ms = self.now.mono_ms;
         let due = self.takeover.absences.due.filter(|(due_ms, _)| *due_ms <= now_ms);
         let Some((_, from)) = due else { return };
         for absence in std::mem::take(&mut self.takeover.absences.ended) {
-            self.delete_receipts(&absence);
+            self.takeover.delete_receipts(&absence, &mut self.journal);
         }
         let mut all = self.takeover.absences.all.range(from..).map(|(session, _)| *session);
         let some: Vec<u32> = all.by_ref().take(MIGRATED_AT_ONCE).collect();
@@ -76,15 +129,23 @@ impl Shard {
 
     fn look_at_absence(&mut self, session: u32) {
         let Some(absence) = self.takeover.absences.all.get(&session) else { return };
-        let losses = absence.nodes.iter().filter_map(|node| Some((*node, self.loss_of(*node)?)));
+        let losses = absence.nodes.iter().filter_map(|node| {
+            Some((*node, self.peers.loss_of(*node, &self.cluster_state, &self.clocks, self.now)?))
+        });
         let losses: Vec<(NodeId, Loss)> = losses.collect();
         self.keep_receipts(session, [], losses.iter().map(|(node, _)| *node));
-        if self.is_arriving_or_leaving(session) {
-            return self.forget_requests(session);
+        if self.takeover.is_arriving_or_leaving(session) {
+            return self.takeover.forget_requests(session);
         }
         let client_id = self.sessions[session].client_id();
         for (node, _) in &losses {
-            if self.is_forgotten(*node) {
+            if self.peers.is_forgotten(
+                *node,
+                &self.cluster_state,
+                &self.clocks,
+                &self.config,
+                self.now,
+            ) {
                 self.adopt(session, *node);
                 self.handle_absent(&client_id, *node);
             }
@@ -95,7 +156,9 @@ impl Shard {
             || losses.iter().any(|(_, loss)| *loss == Loss::Replaced);
         let now_ms = self.now.mono_ms;
         let absence = self.takeover.absences.all.get(&session);
-        let is_unheard = |node: &NodeId| self.peers.contains(*node) && !self.has_claims_of(*node);
+        let is_unheard = |node: &NodeId| {
+            self.peers.contains(*node) && !self.presence.has_claims_of(*node, &self.peers)
+        };
         let unheard =
             absence.iter().flat_map(|it| &it.unheard).copied().filter(is_unheard).collect();
         let Some(absence) = self.takeover.absences.all.get_mut(&session) else { return };
@@ -109,33 +172,8 @@ impl Shard {
         } else if now_ms >= absence.expected_ms + RECEIPTS_LINGER_MS
             && let Some(absence) = self.takeover.absences.all.remove(&session)
         {
-            self.delete_receipts(&absence);
+            self.takeover.delete_receipts(&absence, &mut self.journal);
         }
-    }
-
-    fn is_arriving_or_leaving(&self, session: u32) -> bool {
-        let state = self.takeover.migrations.all.get(&session);
-        matches!(state, Some(MigrationState::Leaving(_) | MigrationState::Arriving(_)))
-    }
-
-    /// The session moves. Its next node repeats the requests, and gets the answers.
-    pub(super) fn forget_requests(&mut self, session: u32) {
-        if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
-            absence.requests = Requests::default();
-        }
-    }
-
-    /// A node may have lost the requests that it has not served yet, so they are sent again.
-    pub(crate) fn forget_open_requests(&mut self, at: NodeId) {
-        for absence in self.takeover.absences.all.values_mut() {
-            absence.requests.sent.retain(|(to, _), request| *to != at || request.number.is_none());
-        }
-    }
-
-    /// A node may have lost another store. The answers to earlier requests lack the messages for that store.
-    pub(crate) fn repeat_requests(&mut self) {
-        let sent = self.takeover.absences.all.values_mut().map(|it| &mut it.requests.sent);
-        sent.flat_map(BTreeMap::values_mut).for_each(|request| request.is_current = false);
     }
 
     /// Claims a session that is here, if the directory has it at a forgotten node.
@@ -143,9 +181,12 @@ impl Shard {
         let slot = &self.sessions[session];
         let (client_id, next_seq) = (slot.client_id(), slot.next_seq);
         let user = slot.user.as_deref().map(ToOwned::to_owned);
-        let before = self.session_claim(&client_id).filter(|(owner, _)| *owner == forgotten);
+        let before = self
+            .cluster_state
+            .session_claim(&client_id, &self.config)
+            .filter(|(owner, _)| *owner == forgotten);
         let Some((_, before)) = before else { return };
-        let migration = self.migration(forgotten, &client_id);
+        let migration = self.cluster_state.migration(forgotten, &client_id);
         let from = takeover::sources(self.config.node, (forgotten, &before), migration.as_ref());
         let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below).max(next_seq);
         let claim = SessionClaim { user, from, seq_below, ..SessionClaim::default() };
@@ -193,7 +234,7 @@ impl Shard {
             let request = Request { number: Some(number), is_current: true };
             absence.requests.sent.insert((to, lost), request);
         }
-        let mut subscriptions = self.subscriptions_to_send(session);
+        let mut subscriptions = self.sessions.subscriptions_to_send(session, &self.scheduler);
         fit_into_frame(&mut subscriptions);
         let slot = &self.sessions[session];
         let part = SessionPart {
@@ -204,20 +245,11 @@ impl Shard {
                 lost: lost.0,
                 number,
                 subscriptions,
-                is_local: self.is_local_client(&slot.client_id),
+                is_local: self.config.is_local_client(&slot.client_id),
             },
             copied: None,
         };
         self.send_or_receive_part(to, &part, None);
-    }
-
-    /// A node has sent all its held messages for a request.
-    pub(super) fn handle_served(&mut self, client_id: &str, key: (NodeId, NodeId), number: u64) {
-        let session = self.sessions.of_client(client_id);
-        let absence = session.and_then(|session| self.takeover.absences.all.get_mut(&session));
-        if let Some(request) = absence.and_then(|absence| absence.requests.sent.get_mut(&key)) {
-            request.number.take_if(|sent| *sent == number);
-        }
     }
 
     /// Passes a part to a peer, or to the session here.
@@ -228,7 +260,7 @@ impl Shard {
         message: Option<&Message>,
     ) {
         if to == self.config.node {
-            let message = self.message_of_part(message);
+            let message = self.message_ids.message_of_part(message, &mut self.journal, self.now);
             self.receive_part(to, &record::encode(part), &message);
         } else {
             self.send_whole_part(to, part, message);
@@ -255,17 +287,6 @@ impl Shard {
             && !self.feeds.is_local(session)
         {
             self.keep_receipts(session, [self.config.node], [self.config.node]);
-        }
-    }
-
-    /// Whether a part belongs to a request for held messages. Feeds and bridges take no other parts.
-    pub(super) fn is_of_request(&self, part: &SessionPart) -> bool {
-        let session = self.sessions.of_client(&part.client_id);
-        let absence = session.and_then(|session| self.takeover.absences.all.get(&session));
-        match part.kind {
-            PartKind::Wanted { .. } | PartKind::Served { .. } => true,
-            PartKind::Delivery { seq: 0, .. } => absence.is_some_and(|it| !it.lost.is_empty()),
-            _ => false,
         }
     }
 }

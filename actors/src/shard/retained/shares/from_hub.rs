@@ -11,7 +11,7 @@ use outpost_membership::RetainedEntry;
 use outpost_model::{LwwEntry, LwwStamp, NodeId, Share, topic};
 
 use crate::shard::retained::{Kept, from_wire};
-use crate::shard::{NAME_BYTES_MAX, Shard};
+use crate::shard::{NAME_BYTES_MAX, Peers, Retained, Shard, ShardConfig, ShardJournal};
 
 /// The leaf's state of its link.
 #[derive(Debug, Default)]
@@ -26,6 +26,46 @@ pub(super) struct HubState {
     has_gap: bool,
 }
 
+impl Retained {
+    /// The hub begins to send all entries of the share.
+    pub(crate) fn list_begins(
+        &mut self,
+        hub: NodeId,
+        peers: &mut Peers,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        if peers.has_clock_skew(hub) {
+            return;
+        }
+        let all = self.map.range::<str, _>(..);
+        let foreign = all.filter(|(_, entry)| entry.stamp.node != config.node);
+        let unlisted = foreign.map(|(topic, _)| Arc::clone(topic)).collect();
+        if let Some(feed) = self.shares.links.get_mut(&hub) {
+            feed.at_leaf.unlisted = Some(unlisted);
+            peers.store_share_cursor(hub, 0, journal);
+        }
+    }
+
+    /// Confirms the hub's changes, unless one of them was skipped for an own write that is still on its way.
+    pub(super) fn confirm_to_hub(
+        &mut self,
+        hub: NodeId,
+        peers: &mut Peers,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(feed) = self.shares.links.get_mut(&hub) else { return };
+        let state = &feed.at_leaf;
+        let Some(seen) = state.received.filter(|_| state.skipped_for <= feed.confirmed) else {
+            return;
+        };
+        let stored = if state.unlisted.is_some() || state.has_gap { 0 } else { seen };
+        feed.seen = seen;
+        self.shares.due.insert(hub);
+        peers.store_share_cursor(hub, stored, journal);
+    }
+}
+
 impl Shard {
     /// The hub sends an entry.
     pub(crate) fn hub_entry(
@@ -34,7 +74,7 @@ impl Shard {
         feed_seq: u64,
         entry: RetainedEntry,
     ) -> Result<(), String> {
-        if self.has_clock_skew(hub) {
+        if self.peers.has_clock_skew(hub) {
             return Ok(()); // the hub sends the entry again on the next link
         }
         if topic::check_name(&entry.topic).is_err() || entry.topic.len() > NAME_BYTES_MAX {
@@ -43,7 +83,8 @@ impl Shard {
         self.observe_stamp(entry.stamp)?;
         let (topic, entry) = from_wire(RetainedEntry { node: hub, ..entry });
         let is_up = self.peers.share_of(hub).is_some_and(|share| share.is_up(&topic));
-        let is_own = self.retained_stamp(&topic).is_some_and(|at| at.node == self.config.node);
+        let is_own =
+            self.retained.retained_stamp(&topic).is_some_and(|at| at.node == self.config.node);
         let own_seq = self.retained.map.seq_of(&*topic).filter(|_| is_own && is_up);
         let value = entry.value.as_ref();
         let is_same = self.retained.value(&topic) == value.map(|kept| kept.0.origin());
@@ -67,30 +108,17 @@ impl Shard {
             state.has_gap = true;
             self.retained.counts.left_out += 1;
             self.retained.unsettled.take(&topic);
-            self.log_limit(
+            self.events.log_limit(
                 "limits.retained_max",
                 None,
                 "retained messages of the hub are left out",
+                self.now,
             );
         } else if !is_same {
             self.follow_hub(&topic, entry);
         }
-        self.confirm_to_hub(hub);
+        self.retained.confirm_to_hub(hub, &mut self.peers, &mut self.journal);
         Ok(())
-    }
-
-    /// The hub begins to send all entries of the share.
-    pub(crate) fn list_begins(&mut self, hub: NodeId) {
-        if self.has_clock_skew(hub) {
-            return;
-        }
-        let all = self.retained.map.range::<str, _>(..);
-        let foreign = all.filter(|(_, entry)| entry.stamp.node != self.config.node);
-        let unlisted = foreign.map(|(topic, _)| Arc::clone(topic)).collect();
-        if let Some(feed) = self.retained.shares.links.get_mut(&hub) {
-            feed.at_leaf.unlisted = Some(unlisted);
-            self.store_share_cursor(hub, 0);
-        }
     }
 
     /// The list is complete. The hub has removed the topics that it did not name.
@@ -99,51 +127,39 @@ impl Shard {
         let Some(unlisted) = feed.at_leaf.unlisted.take() else { return };
         (feed.at_leaf.received, feed.told) = (Some(feed_seq), None);
         for topic in unlisted {
-            let stamp = self.retained_stamp(&topic).filter(|at| at.node != self.config.node);
+            let stamp =
+                self.retained.retained_stamp(&topic).filter(|at| at.node != self.config.node);
             if let Some(stamp) = stamp.filter(|_| self.retained.get(&topic).is_some()) {
                 let stamp = LwwStamp { node: hub, ..stamp };
                 self.follow_hub(&topic, LwwEntry { stamp, value: None });
             }
         }
-        self.confirm_to_hub(hub);
+        self.retained.confirm_to_hub(hub, &mut self.peers, &mut self.journal);
     }
 
     /// The share is new or has changed. Entries of other nodes outside it are dropped, and own entries that go up now are sent.
     pub(crate) fn fit_retained_to_share(&mut self, hub: NodeId, before: Option<&Share>) {
         let Some(share) = self.peers.share_of(hub).cloned() else { return };
         for (hlc, topic) in self.retained.stamps() {
-            if self.retained_stamp(&topic).is_some_and(|at| at.node != self.config.node) {
+            if self.retained.retained_stamp(&topic).is_some_and(|at| at.node != self.config.node) {
                 if !share.holds_retained(&topic) {
-                    self.discard_retained(&topic);
+                    self.retained.discard_retained(&topic, &mut self.journal, &self.config);
                 }
             } else if share.is_up(&topic) && before.is_some_and(|before| !before.is_up(&topic)) {
                 self.restamp_retained(&topic, hlc);
             }
         }
-        self.write_retained_floor();
-        self.store_share_cursor(hub, 0);
-    }
-
-    /// Confirms the hub's changes, unless one of them was skipped for an own write that is still on its way.
-    pub(super) fn confirm_to_hub(&mut self, hub: NodeId) {
-        let Some(feed) = self.retained.shares.links.get_mut(&hub) else { return };
-        let state = &feed.at_leaf;
-        let Some(seen) = state.received.filter(|_| state.skipped_for <= feed.confirmed) else {
-            return;
-        };
-        let stored = if state.unlisted.is_some() || state.has_gap { 0 } else { seen };
-        feed.seen = seen;
-        self.retained.shares.due.insert(hub);
-        self.store_share_cursor(hub, stored);
+        self.retained.write_retained_floor(&self.clocks, &mut self.journal);
+        self.peers.store_share_cursor(hub, 0, &mut self.journal);
     }
 
     /// Puts an entry of the hub into the map, whatever the stamp of the entry there.
     fn follow_hub(&mut self, topic: &Arc<str>, entry: LwwEntry<Kept>) {
         let (mut before, stamp) = (self.retained.shown(self.config.node, topic), entry.stamp);
-        if self.retained_stamp(topic) == Some(stamp) {
+        if self.retained.retained_stamp(topic) == Some(stamp) {
             before.expires_ms = before.expires_ms.map(|_| 0); // the writer has removed it at its expiry
         }
-        self.discard_retained(topic);
+        self.retained.discard_retained(topic, &mut self.journal, &self.config);
         self.merge_marked(topic, entry, None);
         self.note_entry(topic, before, stamp);
     }

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use outpost_flow::Budget;
 use outpost_membership::{PeerFrame, RetainedEntry, RetainedMark, RetainedNote, TopicId};
 use outpost_model::{Hlc, LwwEntry, LwwStamp, Message, MessageId, NodeId, Share};
 
@@ -18,7 +19,7 @@ use crate::shard::retained::room::GROWTH_BYTES;
 use crate::shard::retained::shares::bytes_of;
 use crate::shard::retained::unsettled::Shown;
 use crate::shard::retained::{Kept, Retained};
-use crate::shard::{Event, Shard};
+use crate::shard::{Clocks, Event, Events, Peers, Shard, ShardConfig, ShardJournal};
 
 /// A message that has taken longer to the hub gets a mark, milliseconds.
 const LATE_MS: u64 = 200;
@@ -45,6 +46,153 @@ pub(super) struct LeafState {
     earlier_events: u64,
 }
 
+impl Retained {
+    /// Answers whether something is still on its way to a leaf, for topics of its share. See [`super::super::questions`].
+    pub(crate) fn leaf_question(
+        &self,
+        leaf: NodeId,
+        number: u64,
+        topics: &[(String, Option<LwwStamp>)],
+        peers: &Peers,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let (peer, share) = (peers.all.get(&leaf), peers.share_of(leaf));
+        let feed = self.shares.links.get(&leaf);
+        let (Some(peer), Some(share), Some(feed)) = (peer, share, feed) else { return };
+        let is_busy = |topic: &str| {
+            let entry = self.get(topic);
+            let is_sent = entry.is_none_or(|message| message.origin().node != leaf);
+            let is_own = entry.filter(|message| message.id.node == config.node);
+            let upto = is_own.map_or(u64::MAX, |message| message.id.seq);
+            (is_sent && self.map.seq_of(topic).is_some_and(|seq| seq > feed.confirmed))
+                || self.unsettled.get(topic).is_some_and(|state| state.seen.is_empty())
+                || peer.overtaking().owes(TopicId::of(topic), upto)
+        };
+        let asked = (0..).zip(topics).filter(|(_, (topic, _))| share.holds_retained(topic));
+        let busy: Vec<u32> = asked.filter(|(_, (it, _))| is_busy(it)).map(|(at, _)| at).collect();
+        for is_express in [false, true] {
+            let answer = RetainedNote::Answer { number, busy: busy.clone(), is_express };
+            journal.hold(AfterSync::Peer(leaf, PeerFrame::RetainedNote(answer)));
+        }
+    }
+
+    /// A link to a leaf begins. `has_lost_some`: the leaf has fewer changes than it has confirmed, or none.
+    pub(super) fn begin_for_leaf(
+        &mut self,
+        leaf: NodeId,
+        has_lost_some: bool,
+        peers: &Peers,
+        clocks: &Clocks,
+    ) {
+        let is_listing = peers.needs_list(leaf) || has_lost_some;
+        let Some(feed) = self.shares.links.get_mut(&leaf) else { return };
+        feed.at_hub = LeafState {
+            is_greeting_due: true,
+            is_listing,
+            awaits_list_confirmation: is_listing,
+            began: clocks.last_stamp(),
+            earlier_events: peers.last_event_of(leaf),
+            ..LeafState::default()
+        };
+        if is_listing {
+            feed.sent = 0;
+        }
+    }
+
+    /// The list ends when no change of the share is left to send.
+    pub(super) fn end_list(&mut self, leaf: NodeId, events: &mut Events) {
+        let Some(feed) = self.shares.links.get_mut(&leaf) else { return };
+        if std::mem::take(&mut feed.at_hub.is_listing) {
+            let note = RetainedNote::ListEnds { feed_seq: feed.sent };
+            events.push_back(Event::Peer(leaf, PeerFrame::RetainedNote(note)));
+        }
+    }
+
+    /// From its first confirmation on, the leaf itself asks for the list again if the link ends too early.
+    pub(super) fn leaf_has_confirmed(
+        &mut self,
+        leaf: NodeId,
+        peers: &mut Peers,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(feed) = self.shares.links.get_mut(&leaf) else { return };
+        if std::mem::take(&mut feed.at_hub.awaits_list_confirmation) {
+            peers.set_needs_list(leaf, false, journal);
+        }
+    }
+
+    pub(super) fn request_list(
+        &mut self,
+        leaf: NodeId,
+        peers: &mut Peers,
+        journal: &mut ShardJournal,
+    ) {
+        if let Some(feed) = self.shares.links.get_mut(&leaf) {
+            feed.at_hub.awaits_list_confirmation = false;
+            peers.set_needs_list(leaf, peers.is_leaf(leaf), journal);
+        }
+    }
+
+    /// Half of the room for retained messages is kept for the leaves that use less than an equal part. That holds for topics,
+    /// removals included, and for memory.
+    fn is_within_part(
+        &self,
+        share: &Share,
+        message: &Message,
+        peers: &Peers,
+        budget: &Budget,
+        config: &ShardConfig,
+    ) -> bool {
+        let Retained { shares, map, .. } = self;
+        let shared = share.up().iter().filter_map(|filter| shares.by_filter.get(&**filter));
+        let (topics, bytes) =
+            shared.fold((0, 0), |(n, b), it| (n + it.entries.len(), b + it.bytes));
+        let (max, leaves) = (config.retained_max, peers.leaf_count().max(1));
+        let old = map.entry(&*message.topic).map(bytes_of);
+        let has_topic =
+            old.is_some() || map.len() + map.tombstones() < max / 2 || topics < max / leaves;
+        let room = self.room(config, budget).bytes_of_peers();
+        let has_memory = room == 0
+            || message.payload.is_empty()
+            || old.is_some_and(|old| message.cost_bytes() as u64 <= old + GROWTH_BYTES as u64)
+            || self.bytes() < room / 2
+            || bytes < room / leaves as u64;
+        has_topic && has_memory
+    }
+
+    /// The stamp of a leaf's entry. If the entry's event came on an earlier link, a write in the cloud may have replaced that
+    /// event, and the lead of the leaf's clock is taken off. Other stamps stay: the leaf may have had the hub's entry, and
+    /// stamped its write just above it.
+    fn in_hub_time(&self, leaf: NodeId, sent: &Message, stamp: Hlc, peers: &Peers) -> Hlc {
+        let Some(feed) = self.shares.links.get(&leaf) else { return stamp };
+        let has_ours = self.map.seq_of(&*sent.topic).is_some_and(|seq| seq <= feed.confirmed);
+        if has_ours || sent.id.seq > feed.at_hub.earlier_events {
+            return stamp;
+        }
+        Hlc(stamp.0.saturating_sub(Hlc::from_ms(peers.leaf_ahead_ms(leaf)).0))
+    }
+
+    /// Whether the message `write` of a leaf, from the given time, replaces the entry of a topic.
+    fn is_later_write(&self, topic: &str, write: MessageId, time: Hlc) -> bool {
+        let (Some(written), Some(stamp)) = (self.written_at(topic), self.retained_stamp(topic))
+        else {
+            return true;
+        };
+        let Some(earlier) = self.last_writer(topic).filter(|it| it.node == write.node) else {
+            return time > written.hlc;
+        };
+        // Numbers rise on one link. Before it, the leaf may have had another disk.
+        let feed = self.shares.links.get(&write.node);
+        let is_of_link = feed.is_some_and(|feed| stamp.hlc > feed.at_hub.began);
+        write.seq > earlier.seq || (!is_of_link && write != earlier && time > written.hlc)
+    }
+
+    fn last_writer(&self, topic: &str) -> Option<MessageId> {
+        self.value(topic).or_else(|| self.shares.removed_by.get(topic).copied())
+    }
+}
+
 impl Shard {
     /// Whether the retain flag of a leaf's message stays.
     pub(crate) fn may_retain_for(&mut self, leaf: NodeId, message: &Message) -> bool {
@@ -52,7 +200,7 @@ impl Shard {
         let Some(share) = self.peers.share_of(leaf).filter(|share| share.is_up(topic)) else {
             return false;
         };
-        if self.has_clock_skew(leaf) {
+        if self.peers.has_clock_skew(leaf) {
             return false;
         }
         let fits = message.payload.is_empty()
@@ -61,18 +209,20 @@ impl Shard {
                 topic,
                 message.payload.len(),
             );
-        if fits && self.is_within_part(share, message) {
+        if fits
+            && self.retained.is_within_part(share, message, &self.peers, &self.budget, &self.config)
+        {
             return true;
         }
         self.retained.counts.left_out += 1;
         let effect = format!("retained messages of leaf {} are left out", self.peers.name(leaf));
-        self.log_limit("limits.retained_max", None, &effect);
+        self.events.log_limit("limits.retained_max", None, &effect, self.now);
         false
     }
 
     /// Retains the event of a leaf, unless the topic has a later write.
     pub(crate) fn retain_for(&mut self, leaf: NodeId, message: &Arc<Message>, numbered: bool) {
-        let (kept, origin) = (self.in_wall_time(message), message.origin());
+        let (kept, origin) = (self.clocks.in_wall_time(message), message.origin());
         let (topic, accepted_ms) = (Arc::from(&*message.topic), kept.accepted_wall_ms);
         let feed = self.retained.shares.links.get(&leaf);
         let is_behind_entry =
@@ -82,7 +232,8 @@ impl Shard {
         // A stamp is as far ahead as the fastest clock of the cluster. A message of this node's clients has a better time.
         let own = self.retained.get(&topic).filter(|own| own.origin().node == self.config.node);
         let is_after_own = own.is_some_and(|own| own.accepted_wall_ms < accepted_ms);
-        if !is_behind_entry && (is_after_own || self.is_later_write(&topic, origin, time)) {
+        if !is_behind_entry && (is_after_own || self.retained.is_later_write(&topic, origin, time))
+        {
             self.retained.unsettled.take(&topic); // subscribers get the new entry now
             self.write_for_leaf(&topic, kept, time);
             self.retained.shares.retained_events.insert(topic, origin);
@@ -92,60 +243,39 @@ impl Shard {
         let value = (!message.payload.is_empty()).then_some(origin);
         let (node, event_ms) = (self.config.node, Some(accepted_ms));
         let shown = Shown { value, node, event_ms, expires_ms: None };
-        let (key, mut state) = self.take_unsettled(&topic, shown);
+        let (key, mut state) = self.retained.take_unsettled(&topic, shown);
         state.shown = shown;
-        self.put_changed(key, state);
+        self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
     }
 
     /// A leaf sends an entry.
     pub(crate) fn leaf_entry(&mut self, leaf: NodeId, feed_seq: u64, entry: RetainedEntry) {
-        if self.has_clock_skew(leaf) {
+        if self.peers.has_clock_skew(leaf) {
             return; // the leaf sends the entry again on the next link
         }
         let RetainedEntry { topic, stamp, node, message } = entry;
-        let stamp = message.as_ref().map_or(stamp, |sent| self.in_hub_time(leaf, sent, stamp));
+        let stamp = message
+            .as_ref()
+            .map_or(stamp, |sent| self.retained.in_hub_time(leaf, sent, stamp, &self.peers));
         let is_up = self.peers.share_of(leaf).is_some_and(|share| share.is_up(&topic));
         let is_own = |message: &Arc<Message>| {
             message.topic == *topic
                 && topic.len() <= crate::shard::NAME_BYTES_MAX
-                && self.outside_share(leaf, message, None).is_none()
+                && self.peers.outside_share(leaf, message, None, &self.config).is_none()
         };
         match message.filter(|message| is_up && node == leaf && is_own(message)) {
             Some(message) => self.repair_from(leaf, &topic.into(), &message, stamp),
-            None => self.note_outside(leaf, format!("a retained message on {:?}", cut(&topic))),
+            None => self.peers.note_outside(
+                leaf,
+                format!("a retained message on {:?}", cut(&topic)),
+                &mut self.events,
+            ),
         }
         let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
         feed.seen = feed.seen.max(feed_seq);
         let seen = feed.seen;
         self.retained.shares.due.insert(leaf);
-        self.store_share_cursor(leaf, seen);
-    }
-
-    /// Answers whether something is still on its way to a leaf, for topics of its share. See [`super::super::questions`].
-    pub(crate) fn leaf_question(
-        &mut self,
-        leaf: NodeId,
-        number: u64,
-        topics: &[(String, Option<LwwStamp>)],
-    ) {
-        let (peer, share) = (self.peers.all.get(&leaf), self.peers.share_of(leaf));
-        let feed = self.retained.shares.links.get(&leaf);
-        let (Some(peer), Some(share), Some(feed)) = (peer, share, feed) else { return };
-        let is_busy = |topic: &str| {
-            let entry = self.retained.get(topic);
-            let is_sent = entry.is_none_or(|message| message.origin().node != leaf);
-            let is_own = entry.filter(|message| message.id.node == self.config.node);
-            let upto = is_own.map_or(u64::MAX, |message| message.id.seq);
-            (is_sent && self.retained.map.seq_of(topic).is_some_and(|seq| seq > feed.confirmed))
-                || self.retained.unsettled.get(topic).is_some_and(|state| state.seen.is_empty())
-                || peer.overtaking().owes(TopicId::of(topic), upto)
-        };
-        let asked = (0..).zip(topics).filter(|(_, (topic, _))| share.holds_retained(topic));
-        let busy: Vec<u32> = asked.filter(|(_, (it, _))| is_busy(it)).map(|(at, _)| at).collect();
-        for is_express in [false, true] {
-            let answer = RetainedNote::Answer { number, busy: busy.clone(), is_express };
-            self.journal.hold(AfterSync::Peer(leaf, PeerFrame::RetainedNote(answer)));
-        }
+        self.peers.store_share_cursor(leaf, seen, &mut self.journal);
     }
 
     /// A member's entry is about to lose against the stamp of a leaf's older message. The hub writes the entry again, because
@@ -158,7 +288,8 @@ impl Shard {
     ) {
         let since = mark.map_or(entry.stamp.hlc, |mark| mark.since);
         let is_own = |stamp: LwwStamp| stamp.node == self.config.node;
-        let loses = self.retained_stamp(topic).is_some_and(|at| is_own(at) && at > entry.stamp);
+        let loses =
+            self.retained.retained_stamp(topic).is_some_and(|at| is_own(at) && at > entry.stamp);
         let is_older = |own: &RetainedMark| own.will.is_none() && own.since < since;
         if loses && !is_own(entry.stamp) && self.retained.marks.get(topic).is_some_and(is_older) {
             let (before, stamp) = (self.retained.shown(self.config.node, topic), self.own_stamp());
@@ -168,85 +299,11 @@ impl Shard {
         }
     }
 
-    /// A link to a leaf begins. `has_lost_some`: the leaf has fewer changes than it has confirmed, or none.
-    pub(super) fn begin_for_leaf(&mut self, leaf: NodeId, has_lost_some: bool) {
-        let is_listing = self.needs_list(leaf) || has_lost_some;
-        let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
-        feed.at_hub = LeafState {
-            is_greeting_due: true,
-            is_listing,
-            awaits_list_confirmation: is_listing,
-            began: self.clocks.last_stamp(),
-            earlier_events: self.peers.last_event_of(leaf),
-            ..LeafState::default()
-        };
-        if is_listing {
-            feed.sent = 0;
-        }
-    }
-
-    /// The list ends when no change of the share is left to send.
-    pub(super) fn end_list(&mut self, leaf: NodeId) {
-        let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
-        if std::mem::take(&mut feed.at_hub.is_listing) {
-            let note = RetainedNote::ListEnds { feed_seq: feed.sent };
-            self.events.push_back(Event::Peer(leaf, PeerFrame::RetainedNote(note)));
-        }
-    }
-
-    /// From its first confirmation on, the leaf itself asks for the list again if the link ends too early.
-    pub(super) fn leaf_has_confirmed(&mut self, leaf: NodeId) {
-        let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
-        if std::mem::take(&mut feed.at_hub.awaits_list_confirmation) {
-            self.set_needs_list(leaf, false);
-        }
-    }
-
-    pub(super) fn request_list(&mut self, leaf: NodeId) {
-        if let Some(feed) = self.retained.shares.links.get_mut(&leaf) {
-            feed.at_hub.awaits_list_confirmation = false;
-            self.set_needs_list(leaf, self.peers.is_leaf(leaf));
-        }
-    }
-
-    /// Half of the room for retained messages is kept for the leaves that use less than an equal part. That holds for topics,
-    /// removals included, and for memory.
-    fn is_within_part(&self, share: &Share, message: &Message) -> bool {
-        let Retained { shares, map, .. } = &self.retained;
-        let shared = share.up().iter().filter_map(|filter| shares.by_filter.get(&**filter));
-        let (topics, bytes) =
-            shared.fold((0, 0), |(n, b), it| (n + it.entries.len(), b + it.bytes));
-        let (max, leaves) = (self.config.retained_max, self.peers.leaf_count().max(1));
-        let old = map.entry(&*message.topic).map(bytes_of);
-        let has_topic =
-            old.is_some() || map.len() + map.tombstones() < max / 2 || topics < max / leaves;
-        let room = self.retained.room(&self.config, &self.budget).bytes_of_peers();
-        let has_memory = room == 0
-            || message.payload.is_empty()
-            || old.is_some_and(|old| message.cost_bytes() as u64 <= old + GROWTH_BYTES as u64)
-            || self.retained.bytes() < room / 2
-            || bytes < room / leaves as u64;
-        has_topic && has_memory
-    }
-
-    /// The stamp of a leaf's entry. If the entry's event came on an earlier link, a write in the cloud may have replaced that
-    /// event, and the lead of the leaf's clock is taken off. Other stamps stay: the leaf may have had the hub's entry, and
-    /// stamped its write just above it.
-    fn in_hub_time(&self, leaf: NodeId, sent: &Message, stamp: Hlc) -> Hlc {
-        let Some(feed) = self.retained.shares.links.get(&leaf) else { return stamp };
-        let has_ours =
-            self.retained.map.seq_of(&*sent.topic).is_some_and(|seq| seq <= feed.confirmed);
-        if has_ours || sent.id.seq > feed.at_hub.earlier_events {
-            return stamp;
-        }
-        Hlc(stamp.0.saturating_sub(Hlc::from_ms(self.leaf_ahead_ms(leaf)).0))
-    }
-
     fn repair_from(&mut self, leaf: NodeId, topic: &Arc<str>, sent: &Message, time: Hlc) {
         let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
         feed.at_hub.entries_upto = feed.at_hub.entries_upto.max(sent.id.seq);
         let began = feed.at_hub.began;
-        let stamp = self.retained_stamp(topic);
+        let stamp = self.retained.retained_stamp(topic);
         // Whatever has replaced the event of this entry is later, also if the leaf's clock is ahead.
         let events = &mut self.retained.shares.retained_events;
         let event = events.get(topic).filter(|event| event.node == leaf);
@@ -255,7 +312,7 @@ impl Shard {
             events.remove(topic);
         }
         let was_retained = lead.is_some_and(|lead| lead < SAME_START);
-        let is_later = !was_retained && self.is_later_write(topic, sent.id, time);
+        let is_later = !was_retained && self.retained.is_later_write(topic, sent.id, time);
         // A member may have a message that the hub lacks, so the time of a removal counts also for an empty topic.
         let is_news = is_later && sent.payload.is_empty() && !self.peers.is_empty();
         if self.retained.value(topic) == (!sent.payload.is_empty()).then_some(sent.id) && !is_news {
@@ -263,8 +320,15 @@ impl Shard {
         }
         if is_later {
             if self.may_retain_for(leaf, sent) {
-                let mut message = self.take_into_custody(leaf, sent);
-                message.accepted_wall_ms = message.accepted_wall_ms.min(self.wall_now().wall_ms);
+                let mut message = self.peers.take_into_custody(
+                    leaf,
+                    sent,
+                    &mut self.message_ids,
+                    &mut self.journal,
+                    &mut self.events,
+                );
+                message.accepted_wall_ms =
+                    message.accepted_wall_ms.min(self.clocks.wall_now(self.now).wall_ms);
                 message.retain = true;
                 let before = self.retained.shown(self.config.node, topic);
                 let stamp = self.write_for_leaf(topic, Arc::new(message), time);
@@ -272,7 +336,7 @@ impl Shard {
             }
             return;
         }
-        let is_own = self.last_writer(topic).is_some_and(|writer| writer.node == leaf);
+        let is_own = self.retained.last_writer(topic).is_some_and(|writer| writer.node == leaf);
         // After a later event on this link, the leaf has the hub's entry.
         if !is_own || stamp.is_some_and(|stamp| stamp.hlc <= began) {
             self.repeat_retained(leaf, topic, is_own);
@@ -289,26 +353,6 @@ impl Shard {
         if let Some(feed) = self.retained.shares.links.get_mut(&leaf).filter(|_| is_echo) {
             feed.at_hub.echo_upto = self.retained.map.last_seq();
         }
-    }
-
-    /// Whether the message `write` of a leaf, from the given time, replaces the entry of a topic.
-    fn is_later_write(&self, topic: &str, write: MessageId, time: Hlc) -> bool {
-        let (Some(written), Some(stamp)) =
-            (self.retained.written_at(topic), self.retained_stamp(topic))
-        else {
-            return true;
-        };
-        let Some(earlier) = self.last_writer(topic).filter(|it| it.node == write.node) else {
-            return time > written.hlc;
-        };
-        // Numbers rise on one link. Before it, the leaf may have had another disk.
-        let feed = self.retained.shares.links.get(&write.node);
-        let is_of_link = feed.is_some_and(|feed| stamp.hlc > feed.at_hub.began);
-        write.seq > earlier.seq || (!is_of_link && write != earlier && time > written.hlc)
-    }
-
-    fn last_writer(&self, topic: &str) -> Option<MessageId> {
-        self.retained.value(topic).or_else(|| self.retained.shares.removed_by.get(topic).copied())
     }
 
     /// `message` has the time of the wall clock.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_membership::{PeerFrame, RetainedEntry, RetainedNote, TopicId};
+use outpost_model::Now;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{LwwEntry, LwwMap, Message, MessageId, NodeId, QoS, Share, TopicTable};
 
@@ -21,7 +22,7 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::send_window::SendWindow;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::{Kept, Retained, to_wire};
-use crate::shard::{Event, Shard};
+use crate::shard::{Clocks, Event, MessageIds, Peers, Shard, ShardConfig, ShardJournal};
 
 /// New filters above which one pass over all entries is cheaper than a search for each filter.
 const SEARCHED_FILTERS: usize = 16;
@@ -94,7 +95,7 @@ struct ShareFeed {
 }
 
 impl Retained {
-    /// Follow with [`Shard::index_shares`].
+    /// Follow with `Retained::index_shares`.
     pub(crate) fn add_share(&mut self, id: NodeId, share: &Share, is_hub: bool) {
         let shares = &mut self.shares;
         let down = if is_hub { &[] } else { share.down() };
@@ -165,10 +166,10 @@ impl Shares {
     }
 }
 
-impl Shard {
+impl Retained {
     /// Finds the entries of the filters that were added.
     pub(crate) fn index_shares(&mut self) {
-        let Retained { shares, map, .. } = &mut self.retained;
+        let Retained { shares, map, .. } = self;
         let filters = std::mem::take(&mut shares.unindexed);
         if filters.len() > SEARCHED_FILTERS {
             for (topic, _) in map.range::<str, _>(..) {
@@ -187,6 +188,84 @@ impl Shard {
         }
     }
 
+    /// The hello of a leaf or the hub has come. That node has this node's changes up to `confirmed`.
+    pub(crate) fn begin_share(
+        &mut self,
+        id: NodeId,
+        confirmed: u64,
+        peers: &Peers,
+        clocks: &Clocks,
+        now: Now,
+    ) {
+        // A list may begin below the cursor, so a leaf counts only the changes of this link.
+        let leaf = peers.all.get(&id).filter(|_| peers.is_leaf(id));
+        let seen = leaf.map_or(0, |peer| peer.retained().seen());
+        let Some(feed) = self.shares.links.get_mut(&id) else { return };
+        let has_lost_some = confirmed == 0 || confirmed < feed.confirmed;
+        let (filters, held) = (std::mem::take(&mut feed.filters), std::mem::take(&mut feed.held));
+        *feed = ShareFeed { filters, held, seen, sent: confirmed, ..ShareFeed::default() };
+        feed.told = Some(seen); // the hello has it
+        if peers.is_leaf(id) {
+            self.begin_for_leaf(id, has_lost_some, peers, clocks);
+        }
+        self.shares.due.insert(id);
+        self.confirm_share(id, confirmed, now.mono_ms);
+    }
+
+    /// Ends a turn. Each link with news gets the state of this moment once it is durable: the confirmation of the other end's
+    /// changes, and behind it the own changes. A leaf relies on that order.
+    pub(super) fn end_shares_turn(&mut self, peers: &Peers, journal: &mut ShardJournal) {
+        while let Some(id) = self.shares.due.pop_first() {
+            let feed = self.shares.links.get(&id);
+            let Some((feed, peer)) = feed.zip(peers.all.get(&id)) else { continue };
+            let (link, seen, upto) = (peer.link(), feed.seen, self.last_seq());
+            journal.hold(AfterSync::Share { peer: id, link, seen, upto });
+        }
+    }
+
+    /// A removal goes up as an empty message. Its number tells the hub which events it is later than.
+    fn entry_for_hub(
+        &self,
+        topic: &str,
+        entry: &LwwEntry<Kept>,
+        message_ids: &MessageIds,
+        config: &ShardConfig,
+    ) -> RetainedEntry {
+        let mut wire = to_wire(topic, entry);
+        let (node, stamp) = (config.node, entry.stamp.hlc);
+        let removal = self.shares.removed_by.get(topic);
+        let seq = removal.map_or(message_ids.last(), |id| id.seq);
+        let message = wire.message.get_or_insert_with(|| {
+            Arc::new(Message {
+                id: MessageId { node, seq },
+                topic: topic.to_owned().into(),
+                payload: Bytes::new(),
+                qos: QoS::AtLeastOnce,
+                retain: true,
+                properties: None,
+                accepted_wall_ms: stamp.ms(),
+                expiry_s: None,
+            })
+        });
+        if message.id.node != node {
+            Arc::make_mut(message).id.node = node; // the node had another name then
+        }
+        wire
+    }
+}
+
+impl Peers {
+    /// Moves the stored cursor over the changes of a leaf or the hub.
+    fn store_share_cursor(&mut self, id: NodeId, seen: u64, journal: &mut ShardJournal) {
+        let peer = self.all.get_mut(&id).filter(|peer| peer.retained().seen() != seen);
+        if let Some(peer) = peer {
+            peer.retained_mut().set_seen(seen);
+            self.write_peer(id, journal);
+        }
+    }
+}
+
+impl Shard {
     /// The entry of a topic has a new sequence number.
     pub(super) fn note_shared_change(&mut self, topic: &str, old: Option<Indexed>) {
         let new = self.retained.indexed(topic);
@@ -203,43 +282,15 @@ impl Shard {
         shares.due = due;
     }
 
-    /// The hello of a leaf or the hub has come. That node has this node's changes up to `confirmed`.
-    pub(crate) fn begin_share(&mut self, id: NodeId, confirmed: u64) {
-        // A list may begin below the cursor, so a leaf counts only the changes of this link.
-        let leaf = self.peers.all.get(&id).filter(|_| self.peers.is_leaf(id));
-        let seen = leaf.map_or(0, |peer| peer.retained().seen());
-        let Some(feed) = self.retained.shares.links.get_mut(&id) else { return };
-        let has_lost_some = confirmed == 0 || confirmed < feed.confirmed;
-        let (filters, held) = (std::mem::take(&mut feed.filters), std::mem::take(&mut feed.held));
-        *feed = ShareFeed { filters, held, seen, sent: confirmed, ..ShareFeed::default() };
-        feed.told = Some(seen); // the hello has it
-        if self.peers.is_leaf(id) {
-            self.begin_for_leaf(id, has_lost_some);
-        }
-        self.retained.shares.due.insert(id);
-        self.retained.confirm_share(id, confirmed, self.now.mono_ms);
-    }
-
     /// A leaf or the hub has stored this node's changes up to `feed_seq`.
     pub(crate) fn share_confirmed(&mut self, id: NodeId, feed_seq: u64) {
         self.retained.confirm_share(id, feed_seq, self.now.mono_ms);
         if self.peers.is_leaf(id) {
-            self.leaf_has_confirmed(id);
+            self.retained.leaf_has_confirmed(id, &mut self.peers, &mut self.journal);
         } else {
-            self.confirm_to_hub(id);
+            self.retained.confirm_to_hub(id, &mut self.peers, &mut self.journal);
         }
         self.pump_share(id);
-    }
-
-    /// Ends a turn. Each link with news gets the state of this moment once it is durable: the confirmation of the other end's
-    /// changes, and behind it the own changes. A leaf relies on that order.
-    pub(super) fn end_shares_turn(&mut self) {
-        while let Some(id) = self.retained.shares.due.pop_first() {
-            let feed = self.retained.shares.links.get(&id);
-            let Some((feed, peer)) = feed.zip(self.peers.all.get(&id)) else { continue };
-            let (link, seen, upto) = (peer.link(), feed.seen, self.retained.last_seq());
-            self.journal.hold(AfterSync::Share { peer: id, link, seen, upto });
-        }
     }
 
     pub(crate) fn share_durable(&mut self, id: NodeId, link: u64, seen: u64, upto: u64) {
@@ -274,7 +325,7 @@ impl Shard {
         let shares = &self.retained.shares;
         let feed = shares.links.get(&id).filter(|it| it.is_open && it.window.has_room())?;
         let Some(feed_seq) = shares.next_of(feed) else {
-            self.end_list(id);
+            self.retained.end_list(id, &mut self.events);
             return None;
         };
         let found =
@@ -290,7 +341,7 @@ impl Shard {
         } else if peer.overtaking().owes(TopicId::of(topic), origin.map_or(u64::MAX, |it| it.seq)) {
             return None; // the hub retains the events of a topic in their order, and the entry comes last
         } else {
-            Some(self.entry_for_hub(topic, entry))
+            Some(self.retained.entry_for_hub(topic, entry, &self.message_ids, &self.config))
         };
         let feed = self.retained.shares.links.get_mut(&id)?;
         feed.sent = feed_seq;
@@ -300,38 +351,5 @@ impl Shard {
             self.events.push_back(Event::Peer(id, frame));
         }
         Some(())
-    }
-
-    /// A removal goes up as an empty message. Its number tells the hub which events it is later than.
-    fn entry_for_hub(&self, topic: &str, entry: &LwwEntry<Kept>) -> RetainedEntry {
-        let mut wire = to_wire(topic, entry);
-        let (node, stamp) = (self.config.node, entry.stamp.hlc);
-        let removal = self.retained.shares.removed_by.get(topic);
-        let seq = removal.map_or(self.message_ids.last(), |id| id.seq);
-        let message = wire.message.get_or_insert_with(|| {
-            Arc::new(Message {
-                id: MessageId { node, seq },
-                topic: topic.to_owned().into(),
-                payload: Bytes::new(),
-                qos: QoS::AtLeastOnce,
-                retain: true,
-                properties: None,
-                accepted_wall_ms: stamp.ms(),
-                expiry_s: None,
-            })
-        });
-        if message.id.node != node {
-            Arc::make_mut(message).id.node = node; // the node had another name then
-        }
-        wire
-    }
-
-    /// Moves the stored cursor over the changes of a leaf or the hub.
-    fn store_share_cursor(&mut self, id: NodeId, seen: u64) {
-        let peer = self.peers.all.get_mut(&id).filter(|peer| peer.retained().seen() != seen);
-        if let Some(peer) = peer {
-            peer.retained_mut().set_seen(seen);
-            self.write_peer(id);
-        }
     }
 }

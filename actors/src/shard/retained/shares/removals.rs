@@ -5,11 +5,10 @@ use std::sync::Arc;
 use outpost_model::NodeId;
 use outpost_store::Space;
 
-use crate::shard::Shard;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::retained::Retained;
 use crate::shard::retained::replication::COLLECTED_AT_ONCE;
 use crate::shard::retained::room::Usage;
+use crate::shard::{Clocks, Peers, Retained, ShardConfig, ShardJournal};
 
 impl Retained {
     pub(super) fn confirm_share(&mut self, id: NodeId, feed_seq: u64, now_ms: u64) {
@@ -30,72 +29,87 @@ impl Retained {
             _ = links.filter(lacks).any(|id| found(*id));
         });
     }
-}
 
-impl Shard {
     /// Drops the removals that all members and all links of their share have confirmed, and the oldest ones above the limit.
-    pub(in crate::shard::retained) fn collect_shared(&mut self) {
-        let before = self.retained.map.tombstones();
+    pub(in crate::shard::retained) fn collect_shared(
+        &mut self,
+        peers: &mut Peers,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let before = self.map.tombstones();
         if before == 0 {
-            return self.retained.shares.released.clear();
+            return self.shares.released.clear();
         }
-        let confirmed = self.peers.retained_confirmed();
+        let confirmed = peers.retained_confirmed();
         for _ in 0..COLLECTED_AT_ONCE {
-            let Retained { shares, map, .. } = &mut self.retained;
+            let Retained { shares, map, .. } = self;
             let next = shares.released.pop_first().or_else(|| {
                 shares.examined =
                     map.next_tombstone(shares.examined).filter(|it| *it <= confirmed)?;
                 Some(shares.examined)
             });
             let Some(seq) = next else { break };
-            self.examine_removal(seq, confirmed);
+            self.examine_removal(seq, confirmed, peers, journal, config);
         }
-        while self.retained.map.tombstones() > self.config.retained_max
-            && let Some(seq) = self.retained.map.next_tombstone(0)
+        while self.map.tombstones() > config.retained_max
+            && let Some(seq) = self.map.next_tombstone(0)
         {
-            self.give_up_removal(seq);
+            self.give_up_removal(seq, peers, journal, config);
         }
-        if self.retained.map.tombstones() < before {
-            self.retained.wills.collected = self.clocks.last_stamp();
-            self.write_retained_floor();
+        if self.map.tombstones() < before {
+            self.wills.collected = clocks.last_stamp();
+            self.write_retained_floor(clocks, journal);
         }
     }
 
     /// Takes an entry out of the map and the store, and leaves no removal.
-    pub(super) fn discard_retained(&mut self, topic: &Arc<str>) {
-        let retained = &mut self.retained;
-        let (old, seq) = (retained.usage_of(self.config.node, topic), retained.indexed(topic));
-        let Some(entry) = retained.map.discard(topic) else { return };
-        retained.usage.replace(old, Usage::default());
-        retained.note_expiry(topic, entry.value.as_ref(), None);
-        retained.marks.remove(topic);
-        retained.publishers.remove(topic);
-        retained.shares.removed_by.remove(topic);
-        retained.shares.retained_events.remove(topic);
-        retained.shares.reindex(topic, (seq, None), &mut |_| {});
-        self.journal.delete(Space::Retained, topic.as_bytes().to_vec());
+    pub(super) fn discard_retained(
+        &mut self,
+        topic: &Arc<str>,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let (old, seq) = (self.usage_of(config.node, topic), self.indexed(topic));
+        let Some(entry) = self.map.discard(topic) else { return };
+        self.usage.replace(old, Usage::default());
+        self.note_expiry(topic, entry.value.as_ref(), None);
+        self.marks.remove(topic);
+        self.publishers.remove(topic);
+        self.shares.removed_by.remove(topic);
+        self.shares.retained_events.remove(topic);
+        self.shares.reindex(topic, (seq, None), &mut |_| {});
+        journal.delete(Space::Retained, topic.as_bytes().to_vec());
     }
 
     /// Drops a removal, or holds it for one link that lacks it.
-    fn examine_removal(&mut self, seq: u64, members_have: u64) {
-        let found = self.retained.map.next_change(seq - 1).filter(|(at, ..)| *at == seq);
+    fn examine_removal(
+        &mut self,
+        seq: u64,
+        members_have: u64,
+        peers: &Peers,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let found = self.map.next_change(seq - 1).filter(|(at, ..)| *at == seq);
         let Some((_, topic, entry)) = found else { return };
         if seq > members_have {
             // A member has come since the removal was examined.
-            self.retained.shares.examined = self.retained.shares.examined.min(seq - 1);
+            self.shares.examined = self.shares.examined.min(seq - 1);
             return;
         }
         let (topic, mut lacking) = (topic.clone(), None);
         // A leaf sends only its own removals.
-        if self.peers.hub().is_none() || entry.stamp.node == self.config.node {
-            self.retained.each_lacking(&topic, seq, &mut |id| {
+        if peers.hub().is_none() || entry.stamp.node == config.node {
+            self.each_lacking(&topic, seq, &mut |id| {
                 lacking = Some(id);
                 true
             });
         }
-        let Retained { shares, map, .. } = &mut self.retained;
+        let Retained { shares, map, .. } = self;
         let Some(feed) = lacking.and_then(|id| shares.links.get_mut(&id)) else {
-            return self.discard_retained(&topic);
+            return self.discard_retained(&topic, journal, config);
         };
         feed.held.insert(seq);
         // Removals that were replaced meanwhile would pile up for a leaf that stays away.
@@ -105,18 +119,24 @@ impl Shard {
     }
 
     /// Drops a removal that a member or a link still lacks. Such a leaf gets a complete list on its next link.
-    fn give_up_removal(&mut self, seq: u64) {
-        let Some((_, topic, _)) = self.retained.map.next_change(seq - 1) else { return };
+    fn give_up_removal(
+        &mut self,
+        seq: u64,
+        peers: &mut Peers,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let Some((_, topic, _)) = self.map.next_change(seq - 1) else { return };
         let (topic, mut lacking) = (topic.clone(), Vec::new());
-        self.retained.each_lacking(&topic, seq, &mut |id| {
+        self.each_lacking(&topic, seq, &mut |id| {
             lacking.push(id);
             false
         });
         for id in lacking {
-            self.request_list(id);
+            self.request_list(id, peers, journal);
         }
-        self.retained.forgotten += 1;
-        self.note_forgotten(seq, Peer::retained_mut);
-        self.discard_retained(&topic);
+        self.forgotten += 1;
+        peers.note_forgotten(seq, Peer::retained_mut, journal);
+        self.discard_retained(&topic, journal, config);
     }
 }

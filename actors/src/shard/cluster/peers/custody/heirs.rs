@@ -5,16 +5,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytestring::ByteString;
+use outpost_model::Now;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, NodeId, QoS};
 use outpost_store::Space;
 
 use crate::record::{self, DeliveryRecord, HeirRecord, PartKind, SessionPart, WantedRecord};
-use crate::shard::Shard;
 use crate::shard::cluster::peers::custody::held::{FormerStore, Held};
 use crate::shard::cluster::peers::custody::stores::{CLIENT, HEIR, row_key};
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
 use crate::shard::routing::subscribe::options_of;
+use crate::shard::{Peers, Shard, ShardJournal};
 
 /// Messages in an outbox above which no held messages are added. Lower: a long line is partly idle; higher: new messages wait
 /// behind more old ones.
@@ -85,6 +86,49 @@ fn delivery_for(wanted: &[WantedRecord], message: &Message) -> Option<DeliveryRe
     (record.qos > QoS::AtMostOnce as u8).then_some(record)
 }
 
+impl Peers {
+    /// A node has lost another store. The clients that were served before may have had sessions in that store too, so
+    /// their next requests get the messages above `after`.
+    pub(super) fn reopen_heirs(&mut self, lost: NodeId, after: u64, journal: &mut ShardJournal) {
+        let of_node = self.custody.heirs.all.range_mut((lost, String::new())..);
+        let mut keys = Vec::new();
+        for (key, heir) in of_node.take_while(|(key, _)| key.0 == lost) {
+            heir.record.wanted.iter_mut().for_each(|one| one.after = one.after.min(after));
+            heir.due = None;
+            keys.push(key.clone());
+        }
+        keys.iter().for_each(|key| self.write_heir(key, journal));
+    }
+
+    fn write_heir(&self, heir: &Key, journal: &mut ShardJournal) {
+        let key = row_key(heir.0, HEIR, &heir.1);
+        match self.custody.heirs.all.get(heir) {
+            Some(heir) => journal.put(Space::Peers, key, record::encode(&heir.record)),
+            None => journal.delete(Space::Peers, key),
+        }
+    }
+
+    pub(super) fn recover_heir(
+        &mut self,
+        lost: NodeId,
+        client_id: String,
+        row: &[u8],
+        now: Now,
+    ) -> Option<()> {
+        let record: HeirRecord = record::decode("heir", row).ok()?;
+        if let Some(former) =
+            self.custody.former.get_mut(&lost).filter(|_| record.request.is_none())
+        {
+            former.note_served(&record.wanted);
+        }
+        let heirs = &mut self.custody.heirs;
+        heirs.open.extend(record.request.map(|_| (lost, client_id.clone())));
+        heirs.all.insert((lost, client_id), Heir { record, due: None });
+        self.wake_custody(0, now);
+        Some(())
+    }
+}
+
 impl Shard {
     /// A session at this node or at a peer requests the messages that waited for a lost node.
     pub(crate) fn handle_wanted(&mut self, from: NodeId, part: SessionPart) {
@@ -92,7 +136,12 @@ impl Shard {
         let key = (NodeId(lost), part.client_id);
         let heirs = &mut self.peers.custody.heirs;
         if heirs.all.len() >= self.config.directory_max && !heirs.all.contains_key(&key) {
-            self.log_limit("limits.directory_max", None, "further clients get no held messages");
+            self.events.log_limit(
+                "limits.directory_max",
+                None,
+                "further clients get no held messages",
+                self.now,
+            );
             return self.send_served(&key, (from.0, number));
         }
         let heir = heirs.all.entry(key.clone()).or_insert_with(|| {
@@ -114,8 +163,8 @@ impl Shard {
         (heir.record.user, heir.record.request, heir.due) =
             (part.user, Some((from.0, number)), None);
         heirs.open.insert(key.clone());
-        self.write_heir(&key);
-        self.wake_custody(0);
+        self.peers.write_heir(&key, &mut self.journal);
+        self.peers.wake_custody(0, self.now);
     }
 
     /// Goes on with some open requests.
@@ -127,15 +176,15 @@ impl Shard {
         for key in some {
             if budget == 0 {
                 self.peers.custody.heirs.next = Some(key);
-                return self.wake_custody(0);
+                return self.peers.wake_custody(0, self.now);
             }
             budget -= 1;
             if let Err(after_ms) = self.serve_heir(&key, &mut budget) {
-                self.wake_custody(after_ms);
+                self.peers.wake_custody(after_ms, self.now);
             }
         }
         if !self.peers.custody.heirs.open.is_empty() {
-            self.wake_custody(RETRY_MS);
+            self.peers.wake_custody(RETRY_MS, self.now);
         }
     }
 
@@ -172,7 +221,9 @@ impl Shard {
         };
         match sent {
             Ok(()) => self.close_request(key, true),
-            Err(_) if is_new || *budget < budget_before => self.write_heir(key),
+            Err(_) if is_new || *budget < budget_before => {
+                self.peers.write_heir(key, &mut self.journal)
+            }
             Err(_) => {}
         }
         sent
@@ -195,7 +246,8 @@ impl Shard {
             }
             *budget = budget.checked_sub(1).ok_or(0_u64)?;
             let message = self.read_held(lost, seq)?;
-            let is_will = message.as_ref().and_then(|message| self.will_flag(message));
+            let is_will =
+                message.as_ref().and_then(|message| self.retained.will_flag(message, &self.config));
             let custody = &mut self.peers.custody;
             let held = custody.former.get(&lost).and_then(|former| former.held.get(&seq));
             let moving = held.and_then(Held::delivery);
@@ -220,7 +272,7 @@ impl Shard {
             if is_moving {
                 self.end_held(lost, seq, None);
             } else {
-                self.mark_taken(lost, seq);
+                self.peers.mark_taken(lost, seq, &mut self.journal, &mut self.ledger);
             }
         }
     }
@@ -240,7 +292,7 @@ impl Shard {
         if !keeps {
             heirs.all.remove(key);
         }
-        self.write_heir(key);
+        self.peers.write_heir(key, &mut self.journal);
         if let Some(request) = request {
             self.send_served(key, request);
         }
@@ -253,19 +305,6 @@ impl Shard {
         self.send_or_receive_part(NodeId(to), &part, None);
     }
 
-    /// A node has lost another store. The clients that were served before may have had sessions in that store too, so
-    /// their next requests get the messages above `after`.
-    pub(super) fn reopen_heirs(&mut self, lost: NodeId, after: u64) {
-        let of_node = self.peers.custody.heirs.all.range_mut((lost, String::new())..);
-        let mut keys = Vec::new();
-        for (key, heir) in of_node.take_while(|(key, _)| key.0 == lost) {
-            heir.record.wanted.iter_mut().for_each(|one| one.after = one.after.min(after));
-            heir.due = None;
-            keys.push(key.clone());
-        }
-        keys.iter().for_each(|key| self.write_heir(key));
-    }
-
     /// Nothing is held for a node any more. Open requests are answered in their turn.
     pub(super) fn end_heirs(&mut self, lost: NodeId) {
         let Heirs { all, open, .. } = &self.peers.custody.heirs;
@@ -274,32 +313,5 @@ impl Shard {
         for key in served.cloned().collect::<Vec<Key>>() {
             self.close_request(&key, false);
         }
-    }
-
-    fn write_heir(&mut self, heir: &Key) {
-        let key = row_key(heir.0, HEIR, &heir.1);
-        match self.peers.custody.heirs.all.get(heir) {
-            Some(heir) => self.journal.put(Space::Peers, key, record::encode(&heir.record)),
-            None => self.journal.delete(Space::Peers, key),
-        }
-    }
-
-    pub(super) fn recover_heir(
-        &mut self,
-        lost: NodeId,
-        client_id: String,
-        row: &[u8],
-    ) -> Option<()> {
-        let record: HeirRecord = record::decode("heir", row).ok()?;
-        if let Some(former) =
-            self.peers.custody.former.get_mut(&lost).filter(|_| record.request.is_none())
-        {
-            former.note_served(&record.wanted);
-        }
-        let heirs = &mut self.peers.custody.heirs;
-        heirs.open.extend(record.request.map(|_| (lost, client_id.clone())));
-        heirs.all.insert((lost, client_id), Heir { record, due: None });
-        self.wake_custody(0);
-        Some(())
     }
 }

@@ -13,10 +13,11 @@ use outpost_store::Space;
 
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
+use crate::ledger::Ledger;
 use crate::record::{self, FormerRecord, OutboxRecord, PartKind, SessionPart, WantedRecord};
-use crate::shard::Shard;
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES, address_of};
 use crate::shard::cluster::peers::outbox::{outbox_key, outbox_record, target_of};
+use crate::shard::{Peers, Shard, ShardJournal};
 
 /// Pause of work that waits for the next sync.
 pub(super) const SYNC_RETRY_MS: u64 = 20;
@@ -142,7 +143,7 @@ fn held_key(node: NodeId, seq: u64) -> Vec<u8> {
     [outbox_key(node, seq), vec![1]].concat()
 }
 
-impl Shard {
+impl Peers {
     /// Adds the former stores that want a topic to its recipients. `has_member`: whether a share group has a member at any
     /// node.
     pub(crate) fn former_recipients(
@@ -151,7 +152,7 @@ impl Shard {
         has_member: impl Fn(&str) -> bool,
     ) -> Vec<Recipient> {
         let (mut found, mut served) = (Vec::new(), BTreeSet::new());
-        for (node, former) in self.peers.custody.former.iter().filter(|(_, it)| it.collects()) {
+        for (node, former) in self.custody.former.iter().filter(|(_, it)| it.collects()) {
             let mut groups = Vec::new();
             former.interest.shares(topic, |name, _| {
                 if !has_member(name) && groups.len() < EVENT_SHARES_MAX && served.insert(name) {
@@ -167,6 +168,44 @@ impl Shard {
         found
     }
 
+    pub(super) fn write_held(&self, node: NodeId, seq: u64, journal: &mut ShardJournal) {
+        let Some(former) = self.custody.former.get(&node) else { return };
+        let Some(held) = former.held.get(&seq) else { return };
+        let record = outbox_record(held.bytes, held.topic_id, held.target.as_deref());
+        let taken = former.taken.contains(&seq).then_some(true);
+        let row = record::encode(&OutboxRecord { taken, ..record });
+        journal.put(Space::Outbox, held_key(node, seq), row);
+    }
+
+    /// A receiver has got a held message.
+    pub(super) fn mark_taken(
+        &mut self,
+        node: NodeId,
+        seq: u64,
+        journal: &mut ShardJournal,
+        ledger: &mut Ledger,
+    ) {
+        let former = self.custody.former.get_mut(&node);
+        if former.is_some_and(|it| it.held.contains_key(&seq) && it.taken.insert(seq)) {
+            ledger.delivered += 1;
+            self.write_held(node, seq, journal);
+        }
+    }
+
+    /// Removes a held message and its row. The caller settles the ledger and the body.
+    pub(super) fn remove_held(
+        &mut self,
+        node: NodeId,
+        seq: u64,
+        journal: &mut ShardJournal,
+    ) -> Option<(Held, bool)> {
+        let removed = self.custody.former.get_mut(&node)?.remove(seq)?;
+        journal.delete(Space::Outbox, held_key(node, seq));
+        Some(removed)
+    }
+}
+
+impl Shard {
     /// Holds a new message for a former store.
     pub(crate) fn hold_new(
         &mut self,
@@ -204,56 +243,33 @@ impl Shard {
         if former.held.contains_key(&seq) {
             // It waited for two stores of the node.
             self.ledger.delivered += 1;
-            return self.journal.release_body(self.own_message(seq));
+            return self.journal.release_body(self.peers.own_message(seq, &self.config));
         }
         let has_groups = !held.groups().is_empty();
         former.insert(seq, held, is_taken);
         self.ledger.delivered += u64::from(is_taken);
-        self.write_held(node, seq);
+        self.peers.write_held(node, seq, &mut self.journal);
         if has_groups {
-            self.wake_custody(RETRY_MS);
+            self.peers.wake_custody(RETRY_MS, self.now);
         }
-    }
-
-    pub(super) fn write_held(&mut self, node: NodeId, seq: u64) {
-        let Some(former) = self.peers.custody.former.get(&node) else { return };
-        let Some(held) = former.held.get(&seq) else { return };
-        let record = outbox_record(held.bytes, held.topic_id, held.target.as_deref());
-        let taken = former.taken.contains(&seq).then_some(true);
-        let row = record::encode(&OutboxRecord { taken, ..record });
-        self.journal.put(Space::Outbox, held_key(node, seq), row);
-    }
-
-    /// A receiver has got a held message.
-    pub(super) fn mark_taken(&mut self, node: NodeId, seq: u64) {
-        let former = self.peers.custody.former.get_mut(&node);
-        if former.is_some_and(|it| it.held.contains_key(&seq) && it.taken.insert(seq)) {
-            self.ledger.delivered += 1;
-            self.write_held(node, seq);
-        }
-    }
-
-    /// Removes a held message and its row. The caller settles the ledger and the body.
-    pub(super) fn remove_held(&mut self, node: NodeId, seq: u64) -> Option<(Held, bool)> {
-        let removed = self.peers.custody.former.get_mut(&node)?.remove(seq)?;
-        self.journal.delete(Space::Outbox, held_key(node, seq));
-        Some(removed)
     }
 
     /// Ends a held message. If no receiver has taken it, it is dropped for the reason, or delivered without one.
     pub(super) fn end_held(&mut self, node: NodeId, seq: u64, why: Option<DropReason>) {
-        let Some((_, is_taken)) = self.remove_held(node, seq) else { return };
+        let Some((_, is_taken)) = self.peers.remove_held(node, seq, &mut self.journal) else {
+            return;
+        };
         match why {
             _ if is_taken => {}
             Some(why) => self.ledger.drop(why, 1),
             None => self.ledger.delivered += 1,
         }
-        self.journal.release_body(self.own_message(seq));
+        self.journal.release_body(self.peers.own_message(seq, &self.config));
     }
 
     /// Keeps the held messages within the limits of an outbox. Messages that a receiver has taken go first.
     pub(super) fn trim_held(&mut self, node: NodeId) {
-        let limits = self.outbox_limits();
+        let limits = self.config.outbox_limits();
         while let Some(former) = self.peers.custody.former.get(&node)
             && (former.held.len() as u64 > limits.messages || former.bytes > limits.bytes)
             && let Some(&seq) = former.taken.first().or(former.held.keys().next())
@@ -262,7 +278,12 @@ impl Shard {
                 "the oldest messages for the lost store of {} are dropped",
                 former.record.name
             );
-            self.log_limit("limits.outbox_messages_max or outbox_bytes_max", None, &effect);
+            self.events.log_limit(
+                "limits.outbox_messages_max or outbox_bytes_max",
+                None,
+                &effect,
+                self.now,
+            );
             self.end_held(node, seq, Some(DropReason::OutboxFull));
         }
     }
@@ -275,13 +296,13 @@ impl Shard {
             let message = match self.read_held(node, seq) {
                 Ok(Some(message)) => message,
                 Ok(None) => continue,
-                Err(after_ms) => return self.wake_custody(after_ms),
+                Err(after_ms) => return self.peers.wake_custody(after_ms, self.now),
             };
             if let Some(former) = self.peers.custody.former.get_mut(&node) {
                 former.index(seq, &message.topic);
             }
         }
-        self.wake_custody(0);
+        self.peers.wake_custody(0, self.now);
     }
 
     /// Reads a held message. A damaged one is dropped.
@@ -316,9 +337,9 @@ impl Shard {
             target: target_of(record),
             mark: 0,
         };
-        self.former_mut(node).insert(seq, held, is_taken);
+        self.peers.former_mut(node, self.now).insert(seq, held, is_taken);
         self.ledger.owed += u64::from(!is_taken);
-        self.journal.count_body(self.own_message(seq));
+        self.journal.count_body(self.peers.own_message(seq, &self.config));
         Some(())
     }
 }

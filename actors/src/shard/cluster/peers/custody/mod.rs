@@ -16,9 +16,10 @@ mod stores;
 
 use std::collections::BTreeMap;
 
+use outpost_model::Now;
 use outpost_model::{Meter, NodeId, Observe};
 
-use crate::shard::Shard;
+use crate::shard::{Clocks, ClusterState, Peers, Shard, ShardConfig, Takeover};
 use heirs::Heirs;
 use held::FormerStore;
 pub use share_groups::SHARE_WAIT_MS;
@@ -111,15 +112,15 @@ fn lost_key(node: NodeId) -> String {
     format!("{LOST}{}", node.0)
 }
 
-impl Shard {
+impl Peers {
     /// Messages for a node's lost store that no receiver has taken.
-    pub fn held_for(&self, node: NodeId) -> u64 {
-        self.peers.custody.former.get(&node).map_or(0, FormerStore::waiting)
+    pub(crate) fn held_for(&self, node: NodeId) -> u64 {
+        self.custody.former.get(&node).map_or(0, FormerStore::waiting)
     }
 
     /// The names of the nodes whose held messages may still find a receiver, with the number of those messages.
     pub(crate) fn awaited_held(&self) -> impl Iterator<Item = (&str, u64)> {
-        let Custody { former, heirs, .. } = &self.peers.custody;
+        let Custody { former, heirs, .. } = &self.custody;
         let awaited = former.iter().filter(|(node, former)| {
             !former.record.is_forgotten
                 || !former.clients.is_empty()
@@ -135,12 +136,12 @@ impl Shard {
     }
 
     pub(crate) fn holds_for(&self, node: NodeId) -> bool {
-        self.peers.custody.former.contains_key(&node)
+        self.custody.former.contains_key(&node)
     }
 
-    pub(crate) fn custody_stats(&self) -> CustodyStats {
-        let Custody { former, handed_over, .. } = &self.peers.custody;
-        let (receipts, receipts_refused, repeats) = self.takeover.absences().figures();
+    pub(crate) fn custody_stats(&self, takeover: &Takeover) -> CustodyStats {
+        let Custody { former, handed_over, .. } = &self.custody;
+        let (receipts, receipts_refused, repeats) = takeover.absences().figures();
         CustodyStats {
             held: former.values().map(FormerStore::waiting).sum(),
             held_awaited: self.awaited_held().map(|(_, count)| count).sum(),
@@ -154,33 +155,52 @@ impl Shard {
     }
 
     /// How a node has lost its store, if this node or another holds messages for that store.
-    pub(crate) fn loss_of(&self, node: NodeId) -> Option<Loss> {
-        let is_forgotten = if let Some(former) = self.peers.custody.former.get(&node) {
+    pub(crate) fn loss_of(
+        &self,
+        node: NodeId,
+        cluster_state: &ClusterState,
+        clocks: &Clocks,
+        now: Now,
+    ) -> Option<Loss> {
+        let is_forgotten = if let Some(former) = self.custody.former.get(&node) {
             former.record.is_forgotten
         } else {
             // The node that would have removed an old mark may be lost too.
-            let mark = self.cluster_state.entry(&lost_key(node))?;
-            let age_ms = self.wall_now().wall_ms.saturating_sub(mark.stamp.hlc.ms());
+            let mark = cluster_state.entry(&lost_key(node))?;
+            let age_ms = clocks.wall_now(now).wall_ms.saturating_sub(mark.stamp.hlc.ms());
             mark.value.as_ref().filter(|_| age_ms <= HELD_MS_MAX)?[..] == [Loss::Forgotten as u8]
         };
         Some(if is_forgotten { Loss::Forgotten } else { Loss::Replaced })
     }
 
     /// Whether a node is forgotten, and its sessions are still in the directory.
-    pub(crate) fn is_forgotten(&self, node: NodeId) -> bool {
-        let is_there = node == self.config.node || self.peers.contains(node);
-        !is_there && self.loss_of(node) == Some(Loss::Forgotten)
+    pub(crate) fn is_forgotten(
+        &self,
+        node: NodeId,
+        cluster_state: &ClusterState,
+        clocks: &Clocks,
+        config: &ShardConfig,
+        now: Now,
+    ) -> bool {
+        let is_there = node == config.node || self.contains(node);
+        !is_there && self.loss_of(node, cluster_state, clocks, now) == Some(Loss::Forgotten)
     }
 
     /// Whether there is no other node, and no held message of one.
     pub(crate) fn is_alone(&self) -> bool {
-        self.peers.is_empty() && self.peers.custody.former.is_empty()
+        self.is_empty() && self.custody.former.is_empty()
     }
 
-    pub(crate) fn custody_due_ms(&self) -> Option<u64> {
-        self.peers.custody.due_ms.into_iter().chain(self.receipts_due_ms()).min()
+    pub(crate) fn custody_due_ms(&self, takeover: &Takeover) -> Option<u64> {
+        self.custody.due_ms.into_iter().chain(takeover.receipts_due_ms()).min()
     }
 
+    fn wake_custody(&mut self, after_ms: u64, now: Now) {
+        self.custody.wake_at(now.mono_ms + after_ms);
+    }
+}
+
+impl Shard {
     /// Does one step of each kind of work. Work that is left sets the timer again.
     pub(crate) fn custody_timeout(&mut self) {
         self.receipts_timeout();
@@ -189,7 +209,7 @@ impl Shard {
             return;
         }
         if self.journal.stalled().is_some() || self.journal.is_busy() {
-            return self.wake_custody(RETRY_MS);
+            return self.peers.wake_custody(RETRY_MS, self.now);
         }
         for node in self.peers.custody.stranded.keys().copied().collect::<Vec<_>>() {
             self.hand_over_stranded(node);
@@ -200,9 +220,5 @@ impl Shard {
             self.expire_former(node);
         }
         self.serve_heirs();
-    }
-
-    fn wake_custody(&mut self, after_ms: u64) {
-        self.peers.custody.wake_at(self.now.mono_ms + after_ms);
     }
 }

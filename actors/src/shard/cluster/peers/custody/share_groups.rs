@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_membership::EventTarget;
+use outpost_model::Now;
 use outpost_model::{Message, NodeId, QoS};
 use outpost_telemetry::Step;
 
 use crate::channel::Destination;
-use crate::shard::Shard;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::outbox::Owed;
+use crate::shard::{Peers, Shard, ShardConfig, ShardJournal};
 
 /// Time without a link after which a peer's messages of share groups go to other members. Shorter: a brief cut repeats
 /// messages of QoS 1; longer: the work of a group waits longer for a node that has failed.
@@ -34,38 +35,28 @@ pub(super) struct Stranded {
     waiting: BTreeMap<String, BTreeSet<u64>>,
 }
 
-impl Shard {
+impl Peers {
     /// The outbox of a peer without a link may have messages of share groups.
-    pub(crate) fn watch_stranded(&mut self, id: NodeId) {
-        let from_ms = self.now.mono_ms + SHARE_WAIT_MS;
-        let custody = &mut self.peers.custody;
+    pub(crate) fn watch_stranded(&mut self, id: NodeId, now: Now) {
+        let from_ms = now.mono_ms + SHARE_WAIT_MS;
+        let custody = &mut self.custody;
         custody.stranded.entry(id).or_insert_with(|| Stranded { from_ms, ..Stranded::default() });
         custody.wake_at(from_ms);
     }
 
     pub(crate) fn end_stranded(&mut self, id: NodeId) {
-        self.peers.custody.stranded.remove(&id);
-    }
-
-    pub(super) fn hand_over_stranded(&mut self, id: NodeId) {
-        let Some(mut stranded) = self.peers.custody.stranded.remove(&id) else { return };
-        let after_ms = if self.now.mono_ms < stranded.from_ms {
-            Some(stranded.from_ms - self.now.mono_ms)
-        } else {
-            let search = self.search_outbox(id, &mut stranded);
-            let is_cut_short = self.pass_stranded_on(id, &mut stranded);
-            let waits = (!stranded.waiting.is_empty()).then_some(RETRY_MS);
-            [search, is_cut_short.then_some(0), waits].into_iter().flatten().min()
-        };
-        if let Some(after_ms) = after_ms {
-            self.peers.custody.stranded.insert(id, stranded);
-            self.wake_custody(after_ms);
-        }
+        self.custody.stranded.remove(&id);
     }
 
     /// Notes the groups of further messages. Returns when to go on, unless the search has reached the end.
-    fn search_outbox(&self, id: NodeId, stranded: &mut Stranded) -> Option<u64> {
-        let outbox = &self.peers.get(id)?.outbox;
+    fn search_outbox(
+        &self,
+        id: NodeId,
+        stranded: &mut Stranded,
+        journal: &ShardJournal,
+        config: &ShardConfig,
+    ) -> Option<u64> {
+        let outbox = &self.get(id)?.outbox;
         // A full outbox has dropped its oldest messages.
         let oldest = outbox.front().map_or(u64::MAX, |owed| owed.seq);
         stranded.waiting.values_mut().for_each(|seqs| *seqs = seqs.split_off(&oldest));
@@ -79,12 +70,31 @@ impl Shard {
             }
             budget -= cost;
             stranded.searched = owed.seq;
-            let target = has_groups.then(|| self.target_of_owed(id, owed)).flatten();
+            let target =
+                has_groups.then(|| self.target_of_owed(id, owed, journal, config)).flatten();
             for group in target.iter().flat_map(|target| &target.groups) {
                 stranded.waiting.entry(group.clone()).or_default().insert(owed.seq);
             }
         }
         None
+    }
+}
+
+impl Shard {
+    pub(super) fn hand_over_stranded(&mut self, id: NodeId) {
+        let Some(mut stranded) = self.peers.custody.stranded.remove(&id) else { return };
+        let after_ms = if self.now.mono_ms < stranded.from_ms {
+            Some(stranded.from_ms - self.now.mono_ms)
+        } else {
+            let search = self.peers.search_outbox(id, &mut stranded, &self.journal, &self.config);
+            let is_cut_short = self.pass_stranded_on(id, &mut stranded);
+            let waits = (!stranded.waiting.is_empty()).then_some(RETRY_MS);
+            [search, is_cut_short.then_some(0), waits].into_iter().flatten().min()
+        };
+        if let Some(after_ms) = after_ms {
+            self.peers.custody.stranded.insert(id, stranded);
+            self.peers.wake_custody(after_ms, self.now);
+        }
     }
 
     /// Passes some messages to connected members. Returns whether more could go at once.
@@ -109,7 +119,7 @@ impl Shard {
                     peer.is_some_and(|peer| peer.interest.wants(&message.topic).is_some());
                 match without_group(&target, group) {
                     None if target.hops > 0 || !is_plain => drop(emptied.insert(seq)),
-                    rest => self.change_target(id, seq, rest),
+                    rest => self.peers.change_target(id, seq, rest, &mut self.journal),
                 }
             }
         }
@@ -117,8 +127,8 @@ impl Shard {
         if !emptied.is_empty() {
             for owed in self.take_owed(id, |owed| emptied.contains(&owed.seq)) {
                 self.ledger.delivered += 1;
-                self.span_end(Step::Forward(id), self.own_message(owed.seq));
-                self.journal.release_body(self.own_message(owed.seq));
+                self.span_end(Step::Forward(id), self.peers.own_message(owed.seq, &self.config));
+                self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
             }
         }
         budget == 0
@@ -129,7 +139,7 @@ impl Shard {
         let peer = self.peers.get(id)?;
         let index = peer.outbox.binary_search_by_key(&seq, |owed: &Owed| owed.seq).ok()?;
         let (owed, may_have_it) = (&peer.outbox[index], seq <= peer.sent_upto);
-        let target = self.target_of_owed(id, owed)?;
+        let target = self.peers.target_of_owed(id, owed, &self.journal, &self.config)?;
         let message = match owed.message.clone() {
             Some(message) => message,
             None => self.read_owed(id, seq, false).ok()??.0,
@@ -145,7 +155,7 @@ impl Shard {
             let Some((group, seq)) = former.by_group.range((from.clone(), 0)..).next().cloned()
             else {
                 if !former.by_group.is_empty() {
-                    self.wake_custody(RETRY_MS);
+                    self.peers.wake_custody(RETRY_MS, self.now);
                 }
                 return;
             };
@@ -154,7 +164,7 @@ impl Shard {
             let message = match self.read_held(id, seq) {
                 Ok(Some(message)) => message,
                 Ok(None) => continue,
-                Err(after_ms) => return self.wake_custody(after_ms),
+                Err(after_ms) => return self.peers.wake_custody(after_ms, self.now),
             };
             if self.pass_to_member(&group, &message, must_be_connected) {
                 self.remove_held_group(id, seq, group);
@@ -162,7 +172,7 @@ impl Shard {
                 from = group + "\0"; // the next group
             }
         }
-        self.wake_custody(if from.is_empty() { 0 } else { RETRY_MS });
+        self.peers.wake_custody(if from.is_empty() { 0 } else { RETRY_MS }, self.now);
     }
 
     fn remove_held_group(&mut self, id: NodeId, seq: u64, group: String) {
@@ -172,7 +182,7 @@ impl Shard {
         former.by_group.remove(&(group, seq));
         let is_plain = held.topic.clone().is_some_and(|it| former.by_topic.contains(&(it, seq)));
         if held.target.is_some() || is_plain {
-            self.write_held(id, seq);
+            self.peers.write_held(id, seq, &mut self.journal);
         } else {
             self.end_held(id, seq, None);
         }
@@ -180,7 +190,14 @@ impl Shard {
 
     /// Passes a message to a member of a group that has room. False when there is none.
     fn pass_to_member(&mut self, group: &str, message: &Message, must_be_connected: bool) -> bool {
-        let shared = self.shared(group.into(), &message.topic);
+        let shared = self.router.shared(
+            group.into(),
+            &message.topic,
+            &self.peers,
+            &self.access,
+            &self.sessions,
+            &*self.gate,
+        );
         match self.choose_with_room(&shared, message, must_be_connected) {
             Some(Destination::Here(group)) => {
                 // With an id of its own, as the stored body may be under an earlier name of this node.

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use outpost_membership::interest::PeerInterest;
 use outpost_membership::{Hello, Interest, PeerFrame};
+use outpost_model::Now;
 use outpost_model::{Hlc, LwwPeer, NodeId};
 use outpost_store::Space;
 use outpost_telemetry::Step;
@@ -14,7 +15,7 @@ use crate::shard::cluster::peers::custody::held::{FormerStore, Held};
 use crate::shard::cluster::peers::custody::{Loss, lost_key};
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Events, LogLevel, Peers, Shard, ShardJournal};
 
 /// Time that messages are held for a lost store. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
@@ -41,6 +42,43 @@ fn durable(pattern: String) -> Interest {
     Interest { pattern, durable: true, live: false }
 }
 
+impl Peers {
+    pub(super) fn former_mut(&mut self, id: NodeId, now: Now) -> &mut FormerStore {
+        let until_ms = now.mono_ms + HELD_MS_MAX;
+        self.wake_custody(0, now);
+        self.custody.former.entry(id).or_insert_with(|| {
+            // A salvaged store has held messages without their record.
+            let record = FormerRecord { name: id.to_string(), ..FormerRecord::default() };
+            FormerStore { record, until_ms, ..FormerStore::default() }
+        })
+    }
+
+    fn add_former_filter(
+        &mut self,
+        id: NodeId,
+        filter: &str,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let frame = PeerFrame::InterestAdd(vec![durable(filter.to_owned())]);
+        if self.former_mut(id, now).interest.apply(&frame).is_err() {
+            journal.delete(Space::Peers, row_key(id, FILTER, filter));
+            events.log_limit("PEER_FILTERS_MAX", None, "further filters of a lost store end", now);
+        }
+    }
+
+    /// The lost stores of a peer, for the beginning of a link.
+    pub(crate) fn former_frames(&self, id: NodeId) -> Vec<PeerFrame> {
+        let stores = self.custody.former.get(&id).into_iter().flat_map(|it| &it.record.stores);
+        let frame = |record: &PeerRecord| PeerFrame::FormerStore {
+            store_id: record.store_id,
+            events_seen: record.events_seen,
+        };
+        stores.map(frame).collect()
+    }
+}
+
 impl Shard {
     /// The hello of a peer names another store than the last one. Returns the record of that store, if it was lost and is
     /// back.
@@ -65,12 +103,15 @@ impl Shard {
             let text = format!(
                 "peer {} has an empty store now; {} messages for its earlier store are held for {} hours, for that store and \
                  for clients that subscribe again",
-                self.peer_name(id),
-                self.held_for(id),
+                self.peers.peer_name(id),
+                self.peers.held_for(id),
                 HELD_MS_MAX / 3_600_000
             );
-            self.log(LogLevel::Warn, text);
-        } else if self.loss_of(id) == Some(Loss::Forgotten) && former.is_some() {
+            self.events.log(LogLevel::Warn, text);
+        } else if self.peers.loss_of(id, &self.cluster_state, &self.clocks, self.now)
+            == Some(Loss::Forgotten)
+            && former.is_some()
+        {
             self.mark_lost(id, Loss::Replaced);
         }
         None
@@ -83,16 +124,22 @@ impl Shard {
         let filters: Vec<String> = filters.map(|interest| interest.pattern).collect();
         let first = peer.outbox.iter().map(|owed| owed.seq).min();
         let first = first.unwrap_or_else(|| self.message_ids.next(&mut self.journal).seq);
-        self.former_mut(id).served = PeerInterest::default();
+        self.peers.former_mut(id, self.now).served = PeerInterest::default();
         let after = first.saturating_sub(1);
-        if !self.former_mut(id).record.stores.is_empty() {
-            self.former_mut(id).record.after = Some(after);
+        if !self.peers.former_mut(id, self.now).record.stores.is_empty() {
+            self.peers.former_mut(id, self.now).record.after = Some(after);
         }
-        self.reopen_heirs(id, after);
-        self.repeat_requests();
+        self.peers.reopen_heirs(id, after, &mut self.journal);
+        self.takeover.repeat_requests();
         for filter in filters {
             self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
-            self.add_former_filter(id, &filter);
+            self.peers.add_former_filter(
+                id,
+                &filter,
+                &mut self.journal,
+                &mut self.events,
+                self.now,
+            );
         }
         // A moving session goes on to the node's present store. The former store gets copies of the parts.
         let is_copied = |owed: &Owed| owed.is_part && loss == Loss::Replaced;
@@ -100,7 +147,7 @@ impl Shard {
         let copies: Vec<Owed> = outbox.filter(|owed| is_copied(owed)).cloned().collect();
         for owed in copies {
             self.ledger.owed += 1;
-            self.journal.count_body(self.own_message(owed.seq));
+            self.journal.count_body(self.peers.own_message(owed.seq, &self.config));
             self.hold_owed(id, &owed, true);
         }
         for owed in self.take_owed(id, |owed| !is_copied(owed)) {
@@ -108,9 +155,9 @@ impl Shard {
         }
         self.span_queue_ended(Step::Forward(id), 0, DropReason::Drained);
         self.peers.custody.stranded.remove(&id);
-        let (name, now) = (self.peer_name(id), self.now);
+        let (name, now) = (self.peers.peer_name(id), self.now);
         let record = self.peers.get(id).map(Peer::full_record).filter(|it| it.store_id != 0);
-        let former = self.former_mut(id);
+        let former = self.peers.former_mut(id, self.now);
         former.record.stores.extend(record);
         if former.record.stores.len() > FORMER_IDS_MAX {
             former.record.stores.remove(1);
@@ -122,7 +169,7 @@ impl Shard {
     }
 
     fn hold_owed(&mut self, id: NodeId, owed: &Owed, is_copy: bool) {
-        let target = self.target_of_owed(id, owed);
+        let target = self.peers.target_of_owed(id, owed, &self.journal, &self.config);
         let is_damaged = owed.has_target && target.is_none();
         let (bytes, topic_id, mark) = (owed.bytes, owed.topic, self.journal.mark());
         let held = Held { bytes, topic_id, topic: None, target, mark };
@@ -135,42 +182,27 @@ impl Shard {
         } else {
             return self.hold(id, owed.seq, held, is_copy);
         }
-        self.journal.release_body(self.own_message(owed.seq));
+        self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
     }
 
     /// Writes the clients and the record of a former store, and the mark for the other nodes.
     fn mark_lost(&mut self, id: NodeId, loss: Loss) {
-        let latest = self.former_mut(id).record.after.unwrap_or(0);
-        for client_id in self.clients_with_sessions_at(id, loss == Loss::Replaced) {
+        let latest = self.peers.former_mut(id, self.now).record.after.unwrap_or(0);
+        for client_id in
+            self.cluster_state.clients_with_sessions_at(id, loss == Loss::Replaced, &self.config)
+        {
             let key = row_key(id, CLIENT, &client_id);
-            let after = *self.former_mut(id).clients.entry(client_id).or_insert(latest);
+            let after =
+                *self.peers.former_mut(id, self.now).clients.entry(client_id).or_insert(latest);
             self.journal.put(Space::Peers, key, after.to_be_bytes().to_vec().into());
         }
-        let record = &mut self.former_mut(id).record;
+        let record = &mut self.peers.former_mut(id, self.now).record;
         record.is_forgotten = loss == Loss::Forgotten;
         let row = record::encode(&*record);
         self.journal.put(Space::Peers, row_key(id, RECORD, ""), row);
         self.write_state(&lost_key(id), Some(vec![loss as u8].into()));
         self.router.receivers_changed();
-        self.wake_custody(0);
-    }
-
-    pub(super) fn former_mut(&mut self, id: NodeId) -> &mut FormerStore {
-        let until_ms = self.now.mono_ms + HELD_MS_MAX;
-        self.wake_custody(0);
-        self.peers.custody.former.entry(id).or_insert_with(|| {
-            // A salvaged store has held messages without their record.
-            let record = FormerRecord { name: id.to_string(), ..FormerRecord::default() };
-            FormerStore { record, until_ms, ..FormerStore::default() }
-        })
-    }
-
-    fn add_former_filter(&mut self, id: NodeId, filter: &str) {
-        let frame = PeerFrame::InterestAdd(vec![durable(filter.to_owned())]);
-        if self.former_mut(id).interest.apply(&frame).is_err() {
-            self.journal.delete(Space::Peers, row_key(id, FILTER, filter));
-            self.log_limit("PEER_FILTERS_MAX", None, "further filters of a lost store end");
-        }
+        self.peers.wake_custody(0, self.now);
     }
 
     /// A lost store is back. It gets the held messages, and those for the store that stood in for it.
@@ -183,17 +215,19 @@ impl Shard {
             if !is_first && record.acked.is_some_and(|acked| seq <= acked) {
                 // The message is for a still earlier store, and this one would take it for a repeat.
                 self.end_held(id, seq, Some(DropReason::Drained));
-            } else if let Some((held, is_taken)) = self.remove_held(id, seq) {
+            } else if let Some((held, is_taken)) =
+                self.peers.remove_held(id, seq, &mut self.journal)
+            {
                 self.ledger.owed += u64::from(is_taken);
                 returned.push(Owed::on_disk(seq, held.bytes, held.topic_id, held.target));
             }
         }
         let text = format!(
             "peer {} has its store back, and gets the {} messages that were held for it",
-            self.peer_name(id),
+            self.peers.peer_name(id),
             returned.len()
         );
-        self.log(LogLevel::Info, text);
+        self.events.log(LogLevel::Info, text);
         self.put_back_owed(id, returned);
         self.remove_former(id);
         self.write_state(&lost_key(id), None);
@@ -205,14 +239,20 @@ impl Shard {
         }
         // The filters count until the peer has sent its list. Above the limit of filters the list alone counts.
         if !filters.is_empty() {
-            _ = self.apply_interest(id, &PeerFrame::InterestAdd(filters));
+            _ = self.peers.apply_interest(
+                id,
+                &PeerFrame::InterestAdd(filters),
+                &mut self.router,
+                &mut self.connections,
+                &mut self.journal,
+            );
         }
     }
 
     /// Drops the held messages of all stores now.
     pub(crate) fn end_former_stores(&mut self) {
         for id in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
-            self.former_mut(id).until_ms = 0;
+            self.peers.former_mut(id, self.now).until_ms = 0;
             self.expire_former(id);
         }
     }
@@ -231,9 +271,9 @@ impl Shard {
                 former.record.name,
                 examples(former)
             );
-            self.log(LogLevel::Warn, text);
+            self.events.log(LogLevel::Warn, text);
         }
-        let seqs: Vec<u64> = self.former_mut(id).held.keys().copied().collect();
+        let seqs: Vec<u64> = self.peers.former_mut(id, self.now).held.keys().copied().collect();
         for seq in seqs {
             self.end_held(id, seq, Some(DropReason::Drained));
         }
@@ -259,17 +299,6 @@ impl Shard {
         self.router.receivers_changed();
     }
 
-    /// The lost stores of a peer, for the beginning of a link.
-    pub(crate) fn former_frames(&self, id: NodeId) -> Vec<PeerFrame> {
-        let stores =
-            self.peers.custody.former.get(&id).into_iter().flat_map(|it| &it.record.stores);
-        let frame = |record: &PeerRecord| PeerFrame::FormerStore {
-            store_id: record.store_id,
-            events_seen: record.events_seen,
-        };
-        stores.map(frame).collect()
-    }
-
     /// At start: a row of `Space::Peers` that belongs to a former store.
     pub(crate) fn recover_custody_row(&mut self, id: NodeId, key: &[u8], row: &[u8]) -> Option<()> {
         let name = String::from_utf8(key.get(9..)?.to_vec()).ok()?;
@@ -280,15 +309,21 @@ impl Shard {
                     self.now.wall_ms.saturating_sub(self.clocks.correct_age(record.since_ms));
                 let until_ms =
                     self.now.mono_ms + HELD_MS_MAX.saturating_sub(age_ms).max(AFTER_START_MS);
-                let former = self.former_mut(id);
+                let former = self.peers.former_mut(id, self.now);
                 (former.record, former.until_ms) = (record, until_ms);
             }
-            FILTER => self.add_former_filter(id, &name),
+            FILTER => self.peers.add_former_filter(
+                id,
+                &name,
+                &mut self.journal,
+                &mut self.events,
+                self.now,
+            ),
             CLIENT => {
                 let after = row.try_into().map_or(0, u64::from_be_bytes); // empty in earlier releases
-                self.former_mut(id).clients.insert(name, after);
+                self.peers.former_mut(id, self.now).clients.insert(name, after);
             }
-            HEIR => self.recover_heir(id, name, row)?,
+            HEIR => self.peers.recover_heir(id, name, row, self.now)?,
             _ => return None,
         }
         Some(())

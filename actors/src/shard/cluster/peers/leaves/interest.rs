@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use outpost_membership::interest::LocalInterest;
 use outpost_membership::{Interest, PeerFrame};
+use outpost_model::Now;
 use outpost_model::share::thing_of_crossing_topic;
 use outpost_model::{NodeId, Share, TopicFilter, TopicTable};
 
 use crate::channel::Recipient;
-use crate::shard::Shard;
-use crate::shard::cluster::peers::Peers;
 use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{Events, Peers, Retained, Router, Shard};
 
 /// Filters of one leaf that its hub keeps. Above the limit the leaf gets all messages of its share, until its next link. Lower:
 /// more unwanted messages cross the link; higher: each leaf can take more memory at the hub. Metric:
@@ -138,73 +138,74 @@ impl Peers {
             }
         }
     }
-}
 
-impl Shard {
     /// Enters the share of a leaf or hub into the tables.
-    pub(super) fn route_share(&mut self, id: NodeId) {
-        let Some(link) = self.peers.leaf_link(id) else { return };
+    pub(super) fn route_share(
+        &mut self,
+        id: NodeId,
+        retained: &mut Retained,
+        router: &mut Router,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let Some(link) = self.leaf_link(id) else { return };
         let (share, is_hub) = (Arc::clone(&link.share), link.is_hub);
-        self.router.receivers_changed();
-        self.retained.add_share(id, &share, is_hub);
+        router.receivers_changed();
+        retained.add_share(id, &share, is_hub);
         if is_hub {
             return;
         }
         for filter in share.down() {
-            self.peers.leaves.routes.down.insert(&filter.as_str().into(), id);
-            self.change_interest(|interest| interest.add(filter, true));
+            self.leaves.routes.down.insert(&filter.as_str().into(), id);
+            self.change_interest(|interest| interest.add(filter, true), events, now);
         }
         for pattern in share.things() {
             let start = pattern.trim_end_matches('*').into();
-            self.peers.leaves.routes.things.entry(start).or_default().insert(id);
+            self.leaves.routes.things.entry(start).or_default().insert(id);
         }
-        self.announce_shadow_filters(id, &share);
+        self.announce_shadow_filters(id, &share, events, now);
     }
 
-    /// Undoes [`Shard::route_share`].
-    pub(super) fn unroute_share(&mut self, id: NodeId) {
-        let Some(link) = self.peers.leaf_link(id) else { return };
+    /// Undoes `Peers::route_share`.
+    pub(super) fn unroute_share(
+        &mut self,
+        id: NodeId,
+        retained: &mut Retained,
+        router: &mut Router,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let Some(link) = self.leaf_link(id) else { return };
         let (share, is_hub) = (Arc::clone(&link.share), link.is_hub);
-        self.router.receivers_changed();
-        self.retained.remove_share(id);
+        router.receivers_changed();
+        retained.remove_share(id);
         if is_hub {
             return;
         }
         for filter in share.down() {
-            self.peers.leaves.routes.down.remove(filter, &id);
-            self.change_interest(|interest| interest.remove(filter, true));
+            self.leaves.routes.down.remove(filter, &id);
+            self.change_interest(|interest| interest.remove(filter, true), events, now);
         }
-        let things = &mut self.peers.leaves.routes.things;
+        let things = &mut self.leaves.routes.things;
         for start in share.things().iter().map(|pattern| pattern.trim_end_matches('*')) {
             if things.get_mut(start).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
                 things.remove(start);
             }
         }
-        self.announce_shadow_filters(id, &Share::default());
-    }
-
-    /// A leaf sends its filters, or a change of them.
-    pub(super) fn leaf_interest(&mut self, id: NodeId, mut frame: PeerFrame) -> Result<(), String> {
-        let Some(share) = self.peers.share_of(id).cloned() else { return Ok(()) };
-        match &mut frame {
-            PeerFrame::InterestAll(all) => self.admit_filters(id, &share, all),
-            PeerFrame::InterestAdd(more) if !more.is_empty() => {
-                self.admit_filters(id, &share, more);
-                if more.is_empty() {
-                    return Ok(());
-                }
-            }
-            _ => {}
-        }
-        self.apply_interest(id, &frame)?;
-        self.announce_shadow_filters(id, &share);
-        Ok(())
+        self.announce_shadow_filters(id, &Share::default(), events, now);
     }
 
     /// Leaves the filters that the hub keeps. Those within `down` become durable: a device with a clean session stays connected
     /// to its leaf while the link is down, and expects its commands.
-    fn admit_filters(&mut self, id: NodeId, share: &Share, filters: &mut Vec<Interest>) {
-        let Some(peer) = self.peers.all.outer.get(&id) else { return };
+    fn admit_filters(
+        &mut self,
+        id: NodeId,
+        share: &Share,
+        filters: &mut Vec<Interest>,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let Some(peer) = self.all.outer.get(&id) else { return };
         let mut room = LEAF_FILTERS_MAX.saturating_sub(peer.interest.len());
         let (mut has_outside, mut wide) = (false, BTreeSet::new());
         filters.retain_mut(|one| {
@@ -221,34 +222,68 @@ impl Shard {
             fits
         });
         if wide.iter().any(|filter| !peer.interest.is_durable(filter)) {
-            self.peers.leaves.totals.widened += 1;
-            let effect = format!("leaf {} gets all messages of its share", self.peers.name(id));
-            self.log_limit("LEAF_FILTERS_MAX", None, &effect);
+            self.leaves.totals.widened += 1;
+            let effect = format!("leaf {} gets all messages of its share", self.name(id));
+            events.log_limit("LEAF_FILTERS_MAX", None, &effect, now);
         }
         for filter in wide {
             filters.push(Interest { pattern: filter.to_owned(), durable: true, live: false });
         }
         if has_outside {
-            self.note_outside(id, "a subscription".to_owned());
+            self.note_outside(id, "a subscription".to_owned(), events);
         }
     }
 
     /// Patterns of things are no topic filters, so members are sent the leaf's own filters for the topics of shadows.
-    fn announce_shadow_filters(&mut self, id: NodeId, share: &Share) {
-        let peer = self.peers.all.outer.get(&id).filter(|_| self.peers.counts_interest());
+    fn announce_shadow_filters(
+        &mut self,
+        id: NodeId,
+        share: &Share,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let peer = self.all.outer.get(&id).filter(|_| self.counts_interest());
         let Some(new) = peer.map(|peer| peer.shadow_filters(share)) else { return };
-        let Some(link) = self.peers.leaf_link_mut(id) else { return };
+        let Some(link) = self.leaf_link_mut(id) else { return };
         let old = std::mem::replace(&mut link.shadow_filters, new.clone());
         // Both lists are in the same order, and one frame changes little.
         let same_start = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
         let (old, new) = (&old[same_start..], &new[same_start..]);
         let same_end = old.iter().rev().zip(new.iter().rev()).take_while(|(a, b)| a == b).count();
         for (filter, durable) in &new[..new.len() - same_end] {
-            self.change_interest(|interest| interest.add(filter, *durable));
+            self.change_interest(|interest| interest.add(filter, *durable), events, now);
         }
         for (filter, durable) in &old[..old.len() - same_end] {
-            self.change_interest(|interest| interest.remove(filter, *durable));
+            self.change_interest(|interest| interest.remove(filter, *durable), events, now);
         }
+    }
+}
+
+impl Shard {
+    /// A leaf sends its filters, or a change of them.
+    pub(super) fn leaf_interest(&mut self, id: NodeId, mut frame: PeerFrame) -> Result<(), String> {
+        let Some(share) = self.peers.share_of(id).cloned() else { return Ok(()) };
+        match &mut frame {
+            PeerFrame::InterestAll(all) => {
+                self.peers.admit_filters(id, &share, all, &mut self.events, self.now)
+            }
+            PeerFrame::InterestAdd(more) if !more.is_empty() => {
+                self.peers.admit_filters(id, &share, more, &mut self.events, self.now);
+                if more.is_empty() {
+                    return Ok(());
+                }
+            }
+            _ => {}
+        }
+        self.peers.apply_interest(
+            id,
+            &frame,
+            &mut self.router,
+            &mut self.connections,
+            &mut self.journal,
+        )?;
+        self.peers.announce_shadow_filters(id, &share, &mut self.events, self.now);
+        Ok(())
     }
 }
 

@@ -15,7 +15,74 @@ use crate::shard::cluster::peers::inbox::{Arrived, Inbox};
 use crate::shard::cluster::peers::interest_sync::Exchange;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Event, Incident, IncidentKind, LogLevel, Shard};
+use crate::shard::{
+    Clocks, Event, Events, Incident, IncidentKind, LogLevel, Peers, Shard, ShardConfig,
+};
+
+impl Peers {
+    /// The rest of [`Shard::send_hello`] on a leaf link.
+    pub(in crate::shard::cluster::peers) fn send_leaf_hello(
+        &mut self,
+        id: NodeId,
+        hello: Hello,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        for frame in self.earlier_frames(id) {
+            if matches!(&frame, PeerFrame::PreviousStore(one) if one.node == config.node) {
+                self.send_to_peer(id, frame, events);
+            }
+        }
+        self.send_to_peer(id, PeerFrame::Hello(hello), events);
+        if self.hub().is_some() {
+            self.send_filters(id, events, now);
+        }
+    }
+
+    /// Counts something that a leaf has sent outside its share, and hands it to the audit log.
+    pub(crate) fn note_outside(&mut self, id: NodeId, what: String, events: &mut Events) {
+        let Some(link) = self.leaf_link_mut(id) else { return };
+        link.outside += 1;
+        events.push_back(Event::Audit(Box::new(Incident {
+            kind: IncidentKind::OutsideShare,
+            address: None,
+            listener: "cluster".into(),
+            client_id: link.name.clone().into(),
+            user: bytestring::ByteString::new(),
+            reason: "OutsideShare".into(),
+            detail: what,
+            limit: None,
+        })));
+    }
+
+    pub(crate) fn leaf_ahead_ms(&self, id: NodeId) -> u64 {
+        self.leaf_link(id).map_or(0, |link| link.ahead_ms)
+    }
+
+    /// Compares the clock of a leaf with the hub's. The hub's clock never follows it.
+    fn leaf_clock(&mut self, id: NodeId, ms: u64, clocks: &Clocks, events: &mut Events, now: Now) {
+        let own_ms = clocks.stamps().announced_ms(clocks.wall_now(now));
+        if let Some(link) = self.leaf_link_mut(id) {
+            link.ahead_ms = if own_ms == 0 { 0 } else { ms.saturating_sub(own_ms) };
+        }
+        if ms == 0 || own_ms == 0 || ms.abs_diff(own_ms) <= SKEW_LIMIT_MS {
+            return;
+        }
+        let Some(peer) = self.all.get_mut(&id).filter(|peer| !peer.has_clock_skew) else {
+            return;
+        };
+        peer.has_clock_skew = true;
+        let text = format!(
+            "the clock of leaf {} says {}, that of this node {} (seconds since 1970): retained messages and shadows are not \
+             exchanged until one of them is set right",
+            self.name(id),
+            ms / 1_000,
+            own_ms / 1_000
+        );
+        events.log(LogLevel::Warn, text);
+    }
+}
 
 impl Shard {
     /// A link to a leaf of this node is up, or to this node's hub. False: the peer is neither, so close the link.
@@ -27,7 +94,7 @@ impl Shard {
         }
         self.leaf_link_down(id);
         self.peers.links += 1;
-        let (link, store_id) = (self.peers.links, self.store_id_for(id));
+        let (link, store_id) = (self.peers.links, self.peers.store_id_for(id));
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return false };
         peer.begin_link(link, now.mono_ms, false);
         peer.exchange = Exchange::default();
@@ -49,28 +116,15 @@ impl Shard {
         if !self.peers.all.outer.get(&id).is_some_and(Peer::is_up) {
             return;
         }
-        self.drop_unsent_frames(id);
-        self.acknowledge_events();
+        self.events.drop_unsent_frames(id, &mut self.ledger);
+        self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return };
         peer.phase.handle(LinkEvent::Closed);
         (peer.inbox, peer.early) = (Inbox::default(), Vec::new());
         (peer.sent, peer.window) = (0, AdaptiveWindow::default());
         self.peers.leaves.stalled.remove(&id);
         if self.peers.is_leaf(id) {
-            self.free_leaf_memory(id);
-        }
-    }
-
-    /// The rest of [`Shard::send_hello`] on a leaf link.
-    pub(in crate::shard::cluster::peers) fn send_leaf_hello(&mut self, id: NodeId, hello: Hello) {
-        for frame in self.earlier_frames(id) {
-            if matches!(&frame, PeerFrame::PreviousStore(one) if one.node == self.config.node) {
-                self.send_to_peer(id, frame);
-            }
-        }
-        self.send_to_peer(id, PeerFrame::Hello(hello));
-        if self.peers.hub().is_some() {
-            self.send_filters(id);
+            self.peers.free_leaf_memory(id, &mut self.budget, &self.config);
         }
     }
 
@@ -93,8 +147,12 @@ impl Shard {
                 return Err("a frame of the greeting after its hello".to_owned());
             }
             PeerFrame::Clock { ms, ages_ms } => {
-                self.note_ages(id, ages_ms);
-                if is_leaf { self.leaf_clock(id, ms) } else { self.peer_clock(id, ms) }
+                self.peers.note_ages(id, ages_ms, self.now);
+                if is_leaf {
+                    self.peers.leaf_clock(id, ms, &self.clocks, &mut self.events, self.now)
+                } else {
+                    self.peer_clock(id, ms)
+                }
             }
             PeerFrame::TopicCursors(cursors) => peer.reported_cursors = Some(cursors),
             PeerFrame::PreviousStore(earlier)
@@ -132,26 +190,6 @@ impl Shard {
         Ok(())
     }
 
-    /// Counts something that a leaf has sent outside its share, and hands it to the audit log.
-    pub(crate) fn note_outside(&mut self, id: NodeId, what: String) {
-        let Some(link) = self.peers.leaf_link_mut(id) else { return };
-        link.outside += 1;
-        self.events.push_back(Event::Audit(Box::new(Incident {
-            kind: IncidentKind::OutsideShare,
-            address: None,
-            listener: "cluster".into(),
-            client_id: link.name.clone().into(),
-            user: bytestring::ByteString::new(),
-            reason: "OutsideShare".into(),
-            detail: what,
-            limit: None,
-        })));
-    }
-
-    pub(crate) fn leaf_ahead_ms(&self, id: NodeId) -> u64 {
-        self.peers.leaf_link(id).map_or(0, |link| link.ahead_ms)
-    }
-
     fn frame_of_leaf(&mut self, id: NodeId, frame: PeerFrame) -> Result<(), String> {
         match frame {
             PeerFrame::InterestAll(_)
@@ -160,13 +198,29 @@ impl Shard {
                 self.leaf_interest(id, frame)?;
             }
             PeerFrame::InterestSync(InterestSync::Check { number, sent_ms, .. }) => {
-                self.answer_check(id, InterestSync::Stored { number, sent_ms });
+                self.peers.answer_check(
+                    id,
+                    InterestSync::Stored { number, sent_ms },
+                    &mut self.journal,
+                    &mut self.events,
+                );
             }
             PeerFrame::Retained { feed_seq, entry } => self.leaf_entry(id, feed_seq, entry),
             PeerFrame::RetainedNote(RetainedNote::Question { number, topics }) => {
-                self.leaf_question(id, number, &topics);
+                self.retained.leaf_question(
+                    id,
+                    number,
+                    &topics,
+                    &self.peers,
+                    &mut self.journal,
+                    &self.config,
+                );
             }
-            _ => self.note_outside(id, "a frame that only members may send".to_owned()),
+            _ => self.peers.note_outside(
+                id,
+                "a frame that only members may send".to_owned(),
+                &mut self.events,
+            ),
         }
         Ok(())
     }
@@ -177,7 +231,9 @@ impl Shard {
                 self.peer_interest_sync(id, stored)?;
             }
             PeerFrame::Retained { feed_seq, entry } => self.hub_entry(id, feed_seq, entry)?,
-            PeerFrame::RetainedNote(RetainedNote::ListBegins) => self.list_begins(id),
+            PeerFrame::RetainedNote(RetainedNote::ListBegins) => {
+                self.retained.list_begins(id, &mut self.peers, &mut self.journal, &self.config)
+            }
             PeerFrame::RetainedNote(RetainedNote::ListEnds { feed_seq }) => {
                 self.list_ends(id, feed_seq);
             }
@@ -192,14 +248,15 @@ impl Shard {
     fn leaf_link_hello(&mut self, id: NodeId, hello: &Hello) -> Result<(), String> {
         let is_leaf = self.peers.is_leaf(id);
         if self.peers.all.get(&id).is_some_and(|peer| peer.record.store_id != hello.store_id) {
-            let record = self.record_of(id, hello.store_id);
+            let record =
+                self.peers.record_of(id, hello.store_id, &self.message_ids, &self.clocks, self.now);
             self.peers.inherit_topic_cursors(&mut self.journal, id, &record);
             let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
             (peer.record, peer.retained.progress) = (record, LwwPeer::default());
-            self.write_peer(id);
-            self.set_needs_list(id, is_leaf);
+            self.peers.write_peer(id, &mut self.journal);
+            self.peers.set_needs_list(id, is_leaf, &mut self.journal);
         }
-        let is_ours = hello.your_store_id == self.store_id_for(id);
+        let is_ours = hello.your_store_id == self.peers.store_id_for(id);
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         peer.phase.handle(LinkEvent::HelloReceived);
         peer.has_our_store_id = is_ours;
@@ -209,35 +266,18 @@ impl Shard {
             let why = "it names messages that this store never sent; its cursors start again";
             return if is_leaf { Err(why.to_owned()) } else { Ok(()) };
         }
-        let is_valid = is_ours && self.issued_retained(hello.retained_seen);
-        self.begin_share(id, if is_valid { hello.retained_seen } else { 0 });
+        let is_valid = is_ours && self.peers.issued_retained(hello.retained_seen, &self.retained);
+        self.retained.begin_share(
+            id,
+            if is_valid { hello.retained_seen } else { 0 },
+            &self.peers,
+            &self.clocks,
+            self.now,
+        );
         self.pump(id);
         if self.peers.leaves.stalled.contains(&id) {
             self.connections.retry_held_publishes(); // events that came before the hello
         }
         Ok(())
-    }
-
-    /// Compares the clock of a leaf with the hub's. The hub's clock never follows it.
-    fn leaf_clock(&mut self, id: NodeId, ms: u64) {
-        let own_ms = self.clocks.stamps().announced_ms(self.wall_now());
-        if let Some(link) = self.peers.leaf_link_mut(id) {
-            link.ahead_ms = if own_ms == 0 { 0 } else { ms.saturating_sub(own_ms) };
-        }
-        if ms == 0 || own_ms == 0 || ms.abs_diff(own_ms) <= SKEW_LIMIT_MS {
-            return;
-        }
-        let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| !peer.has_clock_skew) else {
-            return;
-        };
-        peer.has_clock_skew = true;
-        let text = format!(
-            "the clock of leaf {} says {}, that of this node {} (seconds since 1970): retained messages and shadows are not \
-             exchanged until one of them is set right",
-            self.peers.name(id),
-            ms / 1_000,
-            own_ms / 1_000
-        );
-        self.log(LogLevel::Warn, text);
     }
 }

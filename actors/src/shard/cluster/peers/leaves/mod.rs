@@ -20,10 +20,9 @@ use outpost_model::{Meter, NodeId, Now, Observe, Share};
 use outpost_store::{ReadError, Space};
 
 use crate::record;
-use crate::shard::cluster::peers::Peers;
 use crate::shard::cluster::peers::links::{interest_key, record_key};
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{Events, LogLevel, Peers, Retained, Router, Shard, ShardJournal};
 pub use interest::LEAF_FILTERS_MAX;
 
 /// Prefix of a node's id in `Space::Meta`, for its [`LinkRecord`].
@@ -207,6 +206,57 @@ impl Peers {
     pub(super) fn leaf_link_mut(&mut self, id: NodeId) -> Option<&mut LeafLink> {
         self.all.outer.get_mut(&id)?.leaf.as_deref_mut()
     }
+
+    /// Stores whether a leaf needs a complete list of retained messages.
+    pub(crate) fn set_needs_list(
+        &mut self,
+        id: NodeId,
+        needs_list: bool,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(link) = self.leaf_link_mut(id) else { return };
+        if std::mem::replace(&mut link.needs_list, needs_list) != needs_list {
+            self.write_leaf_link(id, journal);
+        }
+    }
+
+    pub(crate) fn needs_list(&self, id: NodeId) -> bool {
+        self.leaf_link(id).is_some_and(|link| link.needs_list)
+    }
+
+    pub(super) fn write_leaf_link(&self, id: NodeId, journal: &mut ShardJournal) {
+        let Some(link) = self.leaf_link(id) else { return };
+        let record = LinkRecord {
+            name: link.name.clone(),
+            up: link.share.up().to_vec(),
+            down: link.share.down().to_vec(),
+            things: link.share.things().to_vec(),
+            is_hub: link.is_hub,
+            restarts: link.restarts,
+            needs_list: link.needs_list,
+        };
+        journal.put(Space::Meta, key(id), record::encode(&record));
+    }
+
+    fn recover_leaf_link(
+        &mut self,
+        key: &[u8],
+        row: &[u8],
+        retained: &mut Retained,
+        router: &mut Router,
+        events: &mut Events,
+        now: Now,
+    ) -> Option<()> {
+        let id = NodeId(u64::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?));
+        let LinkRecord { name, up, down, things, is_hub, restarts, needs_list } =
+            record::decode("leaf link", row).ok()?;
+        let share = Share::new(up, down, things).ok()?;
+        let link = LeafLink { restarts, needs_list, ..LeafLink::new(name, share, is_hub) };
+        self.all.outer.entry(id).or_default().leaf = Some(Box::new(link));
+        self.leaves.hub = is_hub.then_some(id);
+        self.route_share(id, retained, router, events, now);
+        Some(())
+    }
 }
 
 impl Shard {
@@ -231,7 +281,7 @@ impl Shard {
                 self.set_leaf_link(id, LeafLink::new(name, share, false));
             }
         }
-        self.index_shares();
+        self.retained.index_shares();
         self.settle();
     }
 
@@ -255,7 +305,7 @@ impl Shard {
         }
         self.set_leaf_link(hub, LeafLink::new(name.to_owned(), share, true));
         self.put_back_owed(hub, inherited);
-        self.index_shares();
+        self.retained.index_shares();
         self.fit_retained_to_share(hub, before.as_deref());
         self.settle();
     }
@@ -285,39 +335,24 @@ impl Shard {
     pub(crate) fn recover_leaf_links(&mut self) -> Result<(), ReadError> {
         let store = self.journal.shared_store();
         store.visit(Space::Meta, PREFIX, &mut |key, row| {
-            if self.recover_leaf_link(key, row).is_none() {
+            if self
+                .peers
+                .recover_leaf_link(
+                    key,
+                    row,
+                    &mut self.retained,
+                    &mut self.router,
+                    &mut self.events,
+                    self.now,
+                )
+                .is_none()
+            {
                 let text = "the record of a leaf or hub cannot be read; it is left out";
-                self.log(LogLevel::Warn, text.to_owned());
+                self.events.log(LogLevel::Warn, text.to_owned());
             }
         })?;
-        self.index_shares();
-        self.recover_leaf_names()
-    }
-
-    /// Stores whether a leaf needs a complete list of retained messages.
-    pub(crate) fn set_needs_list(&mut self, id: NodeId, needs_list: bool) {
-        let Some(link) = self.peers.leaf_link_mut(id) else { return };
-        if std::mem::replace(&mut link.needs_list, needs_list) != needs_list {
-            self.write_leaf_link(id);
-        }
-    }
-
-    pub(crate) fn needs_list(&self, id: NodeId) -> bool {
-        self.peers.leaf_link(id).is_some_and(|link| link.needs_list)
-    }
-
-    pub(super) fn write_leaf_link(&mut self, id: NodeId) {
-        let Some(link) = self.peers.leaf_link(id) else { return };
-        let record = LinkRecord {
-            name: link.name.clone(),
-            up: link.share.up().to_vec(),
-            down: link.share.down().to_vec(),
-            things: link.share.things().to_vec(),
-            is_hub: link.is_hub,
-            restarts: link.restarts,
-            needs_list: link.needs_list,
-        };
-        self.journal.put(Space::Meta, key(id), record::encode(&record));
+        self.retained.index_shares();
+        self.peers.recover_leaf_names(&self.journal)
     }
 
     /// Removes a leaf or the hub with all its rows.
@@ -325,7 +360,13 @@ impl Shard {
         self.leaf_link_down(id);
         let dropped = self.drop_outbox(id);
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
-        self.unroute_share(id);
+        self.peers.unroute_share(
+            id,
+            &mut self.retained,
+            &mut self.router,
+            &mut self.events,
+            self.now,
+        );
         let Some(peer) = self.peers.all.outer.remove(&id) else { return };
         for filter in peer.interest.durable_filters() {
             self.journal.delete(Space::Peers, interest_key(id, &filter));
@@ -336,7 +377,8 @@ impl Shard {
         let Some(link) = peer.leaf else { return };
         let (kind, name) = (if link.is_hub { "hub" } else { "leaf" }, link.name);
         let level = if dropped > 0 { LogLevel::Warn } else { LogLevel::Info };
-        self.log(level, format!("{kind} {name} is removed; {dropped} messages for it are dropped"));
+        self.events
+            .log(level, format!("{kind} {name} is removed; {dropped} messages for it are dropped"));
     }
 
     /// Adds a leaf or the hub, or changes its share.
@@ -345,14 +387,26 @@ impl Shard {
             return;
         }
         self.leaf_link_down(id);
-        self.unroute_share(id);
+        self.peers.unroute_share(
+            id,
+            &mut self.retained,
+            &mut self.router,
+            &mut self.events,
+            self.now,
+        );
         self.peers.leaves.hub = new.is_hub.then_some(id);
         match &mut self.peers.all.outer.entry(id).or_default().leaf {
             Some(link) => (link.share, link.needs_list) = (new.share, new.needs_list),
             empty => *empty = Some(Box::new(new)),
         }
-        self.write_leaf_link(id);
-        self.route_share(id);
+        self.peers.write_leaf_link(id, &mut self.journal);
+        self.peers.route_share(
+            id,
+            &mut self.retained,
+            &mut self.router,
+            &mut self.events,
+            self.now,
+        );
     }
 
     /// Ends all that this node had as a member, as a hub, or as the leaf of another hub.
@@ -365,19 +419,7 @@ impl Shard {
             self.forget_peer(id, now);
         }
         self.end_former_stores();
-        self.drop_foreign_state();
-    }
-
-    fn recover_leaf_link(&mut self, key: &[u8], row: &[u8]) -> Option<()> {
-        let id = NodeId(u64::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?));
-        let LinkRecord { name, up, down, things, is_hub, restarts, needs_list } =
-            record::decode("leaf link", row).ok()?;
-        let share = Share::new(up, down, things).ok()?;
-        let link = LeafLink { restarts, needs_list, ..LeafLink::new(name, share, is_hub) };
-        self.peers.all.outer.entry(id).or_default().leaf = Some(Box::new(link));
-        self.peers.leaves.hub = is_hub.then_some(id);
-        self.route_share(id);
-        Some(())
+        self.cluster_state.drop_foreign_state(&self.clocks, &mut self.journal, &self.config);
     }
 }
 

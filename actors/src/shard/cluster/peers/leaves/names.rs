@@ -6,38 +6,38 @@ use outpost_model::{Message, NodeId};
 use outpost_store::{ReadError, Space};
 
 use crate::record;
-use crate::shard::Shard;
-use crate::shard::cluster::peers::Peers;
+use crate::shard::{Peers, ShardJournal};
 
 /// Key in `Space::Meta`. The names are stored, because a sink may read its backlog before the table of leaves has come.
 const KEY: &[u8] = b"leaf_names";
 
-impl Shard {
+impl Peers {
     /// Sets the names of the leaves of all hubs.
-    pub fn name_leaves(&mut self, names: BTreeMap<NodeId, String>) {
-        if names != self.peers.leaves.names {
+    pub(crate) fn name_leaves(
+        &mut self,
+        names: BTreeMap<NodeId, String>,
+        journal: &mut ShardJournal,
+    ) {
+        if names != self.leaves.names {
             let row: Vec<(u64, &str)> = names.iter().map(|(id, name)| (id.0, &**name)).collect();
-            self.journal.put(Space::Meta, KEY, record::encode(&row));
-            self.peers.leaves.names = names;
+            journal.put(Space::Meta, KEY, record::encode(&row));
+            self.leaves.names = names;
         }
     }
 
     /// The name of the leaf that has accepted a message, or the id of a removed leaf. `None` for the message of a member, and
     /// at a leaf.
-    pub fn leaf_of(&self, message: &Message) -> Option<String> {
-        let origin = message.properties.as_ref()?.origin.filter(|_| self.peers.hub().is_none())?;
-        let name = self.peers.leaves.names.get(&origin.node).cloned();
-        Some(name.unwrap_or_else(|| self.peers.name(origin.node)))
+    pub(crate) fn leaf_of(&self, message: &Message) -> Option<String> {
+        let origin = message.properties.as_ref()?.origin.filter(|_| self.hub().is_none())?;
+        let name = self.leaves.names.get(&origin.node).cloned();
+        Some(name.unwrap_or_else(|| self.name(origin.node)))
     }
 
-    pub(super) fn recover_leaf_names(&mut self) -> Result<(), ReadError> {
-        let row = self.journal.store().get(Space::Meta, KEY)?.unwrap_or_default();
+    pub(super) fn recover_leaf_names(&mut self, journal: &ShardJournal) -> Result<(), ReadError> {
+        let row = journal.store().get(Space::Meta, KEY)?.unwrap_or_default();
         // An unreadable row is written again with the next table.
         let names: Vec<(u64, &str)> = record::decode("leaf names", &row).unwrap_or_default();
-        self.peers
-            .leaves
-            .names
-            .extend(names.into_iter().map(|(id, name)| (NodeId(id), name.to_owned())));
+        self.leaves.names.extend(names.into_iter().map(|(id, name)| (NodeId(id), name.to_owned())));
         Ok(())
     }
 }
