@@ -34,6 +34,19 @@ fn sleeping_sessions_move_with_their_queues_and_all_nodes_forget_the_node() {
 }
 
 #[test]
+fn a_link_that_is_renewed_just_before_the_exit_does_not_undo_a_leave() {
+    let mut world = with_sleeper(3);
+    leave(&mut world, 0, Leave::default());
+    assert_eq!(run(&mut world, 5), DrainPhase::Left);
+    world.unlink(0, 1);
+    world.link(0, 1);
+    rest(&mut world);
+    cut_off(&mut world, 3);
+    assert!(!world.shard(1).is_peer(LEAVER) && !world.shard(2).is_peer(LEAVER));
+    assert_eq!(world.shard(2).forgotten_by(LEAVER), Some(LEAVER));
+}
+
+#[test]
 fn a_leave_waits_for_an_absent_member_names_it_and_survives_a_restart() {
     let mut world = with_sleeper(3);
     sleep(&mut world, 2, v5("at-the-site"));

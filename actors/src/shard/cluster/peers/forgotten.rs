@@ -3,8 +3,9 @@
 //! | the named node | each node that has the order |
 //! |---|---|
 //! | has no link here | forgets it |
+//! | wrote the order itself to leave, and has a link | forgets it when the link ends |
 //! | greets on a link that began after the order, or answers on an older link | withdraws the order |
-//! | has a link and does not answer, or wrote the order itself to leave | forgets it when the link ends |
+//! | has a link and does not answer | forgets it when the link ends |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -221,8 +222,9 @@ impl Shard {
         let has_written_since =
             !leaves && peer.state.seen_own().ms() > order.stamp.hlc.ms() + SKEW_LIMIT_MS;
         let due_ms = orders.settled_ms.min(order.latest_ms);
-        // A relay may offer a circuit to a dead node for a moment, so only a hello counts.
-        let has_returned = peer.link > order.links && peer.phase.has_received_hello();
+        // A relay may offer a circuit to a dead node for a moment, so only a hello counts. A node that leaves may
+        // renew a link until it exits, and withdraws the order itself if it stays.
+        let has_returned = !leaves && peer.link > order.links && peer.phase.has_received_hello();
         if has_returned || has_answered || has_written_since {
             let text = format!("node {} is alive, and is not forgotten", self.peers.name(id));
             self.events.log(LogLevel::Info, text);
