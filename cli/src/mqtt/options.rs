@@ -316,22 +316,12 @@ fn apply_url(url: &str, target: &mut Target) -> Result<OfUrl, String> {
 }
 
 fn percent_decoded(text: &str) -> Result<String, String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&first, after)) = rest.split_first() {
-        if first == b'%' {
-            let hex = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-            bytes.push(
-                hex.and_then(|hex| u8::from_str_radix(hex, 16).ok())
-                    .ok_or("a % without two hex digits after it")?,
-            );
-            rest = &after[2..];
-        } else {
-            bytes.push(first);
-            rest = after;
-        }
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err("a % without two hex digits after it".into());
     }
-    String::from_utf8(bytes).map_err(|_| "it is no UTF-8 after decoding %".into())
+    let decoded = percent_encoding::percent_decode_str(text).decode_utf8();
+    decoded.map(Into::into).map_err(|_| "it is no UTF-8 after decoding %".into())
 }
 
 #[cfg(test)]

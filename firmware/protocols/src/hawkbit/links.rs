@@ -1,8 +1,7 @@
 //! The URLs of one device.
 
-use std::fmt::Write as _;
-
 use outpost_release::File;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 /// Zephyr's buffer for the path of a download, from the tenant on.
@@ -63,12 +62,12 @@ pub fn controller_in(path: &str) -> Option<String> {
 }
 
 fn encoded(segment: &str) -> String {
-    segment.bytes().fold(String::new(), |mut text, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~:@".contains(&byte) {
-            text.push(byte.into());
-        } else {
-            let _ = write!(text, "%{byte:02X}");
-        }
-        text
-    })
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~')
+        .remove(b':')
+        .remove(b'@');
+    utf8_percent_encode(segment, ESCAPED).to_string()
 }
