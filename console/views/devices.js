@@ -352,9 +352,9 @@ async function exportCsv(params) {
     }
     after = page.next;
   } while (after);
-  // A spreadsheet runs a cell that begins like a formula.
-  const cell = (text) =>
-    `"${(text ?? "").replace(/^(?=\s*[=+\-@]|[\t\r])/, "'").replaceAll('"', '""')}"`;
+  // A spreadsheet runs a cell that begins like a formula. If it expects semicolons or tabs, a cell begins after each of them.
+  const formula = /((?:^|[;\t\r\n])(?:[^\S\t\r\n]|")*)(?=[=+\-@＝＋－＠])/g;
+  const cell = (text) => `"${(text ?? "").replace(formula, "$1'").replaceAll('"', '""')}"`;
   const csv = `\ufeff${lines.map((line) => `${line.map(cell).join(",")}\r\n`).join("")}`;
   const href = URL.createObjectURL(new Blob([csv], { type: "text/csv" }));
   download(href, "devices.csv");

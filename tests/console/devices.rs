@@ -193,6 +193,16 @@ async fn behind_nginx_a_hostile_name_and_any_topic_get_their_own_page_and_plot()
     visit(&browser, "plots?topic=hall/word").await;
     browser.shows("[data-view=plots]:not(:has(.canvas)) .empty", "number").await;
     assert_only_text(&browser);
+
+    let formula = Client::connect(site.mqtt, Options::v5("=1;=2")).await;
+    formula.publish("hall/t", "1", 1).await;
+    visit(&browser, "devices").await;
+    browser.until(&format!("{NAMES}.includes('=1;=2')")).await;
+    browser.run("URL.createObjectURL = (blob) => { window.blob = blob; return '' }");
+    browser.press("Export CSV").await;
+    browser.until("window.blob != null").await;
+    let csv = browser.run("return window.blob.text()").to_string();
+    assert!(csv.contains("'=1;'=2"), "no cell begins like a formula: {csv}");
 }
 
 fn search(browser: &Browser, text: &str) {
