@@ -52,13 +52,16 @@ pub(crate) struct Known {
 
 impl Cluster {
     /// Stops listing and dialling a node until it has a link or circuit again. Seeds are still dialled.
-    pub fn forget(&self, id: NodeId) {
+    /// False: nothing has changed, because the node still has a link or a route.
+    pub fn forget(&self, id: NodeId) -> bool {
         let Context { members, links, mesh, .. } = &*self.context;
         members.forgotten().insert(id);
         // Checked afterwards, because the node may return at any moment.
-        if links.is_linked(id) || mesh.is_relayed(id) {
+        let is_reached = links.is_linked(id) || mesh.is_relayed(id);
+        if is_reached {
             members.note_return(id);
         }
+        !is_reached
     }
 }
 

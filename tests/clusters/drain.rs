@@ -52,6 +52,8 @@ async fn after_a_leave_the_other_nodes_have_sessions_queues_and_shadow_homes() {
     assert_eq!(http::post(a.http(), "/topics/valve", "late").await.0, 503);
     assert_eq!(http::post(a.http(), LAMP, r#"{"state":{"desired":{"level":9}}}"#).await.0, 503);
     until("all have forgotten it", async || !lists(&b, "a").await && !lists(&c, "a").await).await;
+    let status = run(&a, &["status"]).await.stdout;
+    assert!(status.contains("left") && !status.contains("cluster forget"), "{status}");
 
     let a = start(a.stop().await).await;
     assert_eq!(health(&a).await, (503, "left".to_owned()));

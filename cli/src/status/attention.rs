@@ -93,7 +93,9 @@ impl Snapshot {
     }
 
     fn members(&self) -> impl Iterator<Item = Finding> {
-        self.cluster.members.iter().filter_map(|member| {
+        // To a node that has left, all members only seem to be away.
+        let members = self.cluster.members.iter().filter(|_| self.health.status != "left");
+        members.filter_map(|member| {
             let name = &member.name;
             let (state, remedy) = if !member.is_reachable() {
                 let state: Vec<_> =

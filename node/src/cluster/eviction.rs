@@ -86,7 +86,7 @@ impl Evictor {
     /// Passes on the peers that were forgotten before this start, which other nodes still name in gossip.
     async fn restore_forgotten(&self, cluster: &Cluster) {
         let forgotten = self.data_thread.with(|shard, _| shard.forgotten_nodes()).await;
-        forgotten.into_iter().flatten().for_each(|peer| cluster.forget(peer));
+        forgotten.into_iter().flatten().for_each(|peer| _ = cluster.forget(peer));
     }
 
     /// Returns whether the evictions are durable. The store reports its own failures.

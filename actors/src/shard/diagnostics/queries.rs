@@ -7,8 +7,9 @@ use outpost_model::{Message, Now, TopicFilter};
 use tokio::sync::mpsc;
 
 use crate::shard::{
-    ClientDetail, ClientFilter, ClientOrder, ClientPage, ConnectionChange, ListenerStats, Login,
-    Present, Refusal, RetainedInfo, RetainedPage, Shard, Throughput, TopClients,
+    ClientDetail, ClientFilter, ClientOrder, ClientPage, ConnectionChange, DrainPhase,
+    ListenerStats, Login, Present, Refusal, RetainedInfo, RetainedPage, Shard, Throughput,
+    TopClients,
 };
 
 impl Shard {
@@ -59,7 +60,8 @@ impl Shard {
 
     /// The names of the members that this node does not reach, or that of the absent hub of a leaf.
     pub fn absent_peers(&self) -> Vec<String> {
-        self.peers.absent_peers()
+        let has_left = self.departures.drain_phase() == DrainPhase::Left;
+        if has_left { Vec::new() } else { self.peers.absent_peers() }
     }
 
     /// At most `limit` retained messages whose topic matches and comes after `after`, and the next `after`.

@@ -174,17 +174,18 @@ impl NodeBackend {
 
     /// Returns whether all nodes are forgotten. A node that has returned meanwhile is left out.
     async fn forget_all(&self, nodes: &mut BTreeSet<NodeId>) -> bool {
-        while let Some(node) = nodes.first().copied() {
+        for node in nodes.clone() {
             let Ok(is_back) = self.data_thread.with(move |shard, _| shard.is_peer(node)).await
             else {
                 return false;
             };
-            if !is_back && !self.forget_in_other_parts(node).await {
-                return false;
+            // The link, or a route through another node, may end a moment later than the shard's link.
+            let is_gone = || self.cluster.running().is_none_or(|cluster| cluster.forget(node));
+            if is_back || (is_gone() && self.forget_in_other_parts(node).await) {
+                nodes.remove(&node);
             }
-            nodes.remove(&node);
         }
-        true
+        nodes.is_empty()
     }
 
     /// Takes one step of a leave. Returns whether nothing is left to do until the phase changes.
