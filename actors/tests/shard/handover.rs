@@ -132,6 +132,8 @@ fn rolling_restarts_keep_sessions_and_order_while_a_member_is_away() {
         assert_eq!((is_present, world.drain(client)), (true, numbers(1, 6)), "round {round}");
         world.cut(client);
         world.cut(sender);
+        let dropped = |node| world.shard(node).ledger().dropped.iter().sum::<u64>();
+        assert_eq!([0, 1, 2].map(dropped), [0; 3], "a second copy is no drop");
     }
 }
 
@@ -275,7 +277,9 @@ fn a_parked_message_waits_for_the_older_one() {
     let (mut world, client, _) = with_parked_message();
     world.release_events();
     assert_eq!(world.drain(client), ["older", "newer"]);
-    assert_eq!(world.shard(1).stats().moves_unordered, 0);
+    let stats = world.shard(1).stats();
+    assert_eq!(stats.moves_unordered, 0);
+    assert_eq!(stats.ledger.dropped.iter().sum::<u64>(), 0, "a second copy is no drop");
 }
 
 #[test]

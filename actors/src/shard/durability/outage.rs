@@ -91,7 +91,10 @@ impl Shard {
     pub fn store_stalled(&mut self, cause: &str, now: Now) {
         self.set_now(now);
         if self.journal.stall(cause) {
-            self.events.log(LogLevel::Warn, format!("store.stalled: {cause}; QoS 1 and 2 that need the disk are refused (0x97) or wait (3.1.1), QoS 0 and deliveries go on"));
+            let text = format!(
+                "store.stalled: {cause}; QoS 1 and 2 that need the disk are refused (0x97) or wait (3.1.1), QoS 0 and deliveries go on"
+            );
+            self.events.log(LogLevel::Warn, text);
         }
     }
 

@@ -186,7 +186,11 @@ impl Shard {
                 let user = self.sessions[session].user.as_deref();
                 if !may_take_over(part.user.as_deref(), user) {
                     self.reject_part(&kind, message);
-                    return self.events.log(LogLevel::Warn, format!("peer {} passes on a session of client {client_id:?}, which is another user's here; it is left out", self.peers.name(from)));
+                    let text = format!(
+                        "peer {} passes on a session of client {client_id:?}, which is another user's here; it is left out",
+                        self.peers.name(from)
+                    );
+                    return self.events.log(LogLevel::Warn, text);
                 }
                 if self.sessions.is_discarded(session, &self.cluster_state, &self.config)
                     && !is_requested
@@ -281,8 +285,11 @@ impl Shard {
         // With another packet id, the client would accept the message again and never release the old id.
         let holds_id = holds_id(seq, &record);
         let is_repeat = match self.decide_forwarded(session, &record, &message.topic, holds_id) {
-            Verdict::Repeat(Evidence::Receipt) => return, // it has a counter of its own
-            Verdict::Repeat(_) => return self.ledger.drop_unqueued(DropReason::Looped, 1),
+            Verdict::Repeat(Evidence::Receipt) => return, // the decision has counted it
+            Verdict::Repeat(_) => {
+                self.takeover.absences.repeats += 1;
+                return;
+            }
             verdict => verdict == Verdict::ReleaseOnly,
         };
         if record.is_will.is_some() {
@@ -302,7 +309,7 @@ impl Shard {
                 &self.sessions,
             )
         {
-            self.ledger.drop_unqueued(DropReason::Looped, 1);
+            self.takeover.absences.repeats += 1;
         } else if self.takeover.keeps_seq(session, seq, &self.sessions, &self.scheduler)
             || (holds_id
                 && self.takeover.is_free(
@@ -320,7 +327,7 @@ impl Shard {
             let record = if is_repeat { record.at(SendProgress::Released) } else { record };
             self.insert_delivery(session, seq, &record, message);
         } else if is_repeat {
-            self.ledger.drop_unqueued(DropReason::Looped, 1);
+            self.takeover.absences.repeats += 1;
         } else {
             self.append_delivery(session, (&record, seq != 0), message);
         }
@@ -399,7 +406,8 @@ impl Shard {
             return self.drop_message(session, DropReason::Revoked, message);
         }
         if !self.admit_late_retained(session, part, message) {
-            return self.ledger.drop_unqueued(DropReason::Looped, 1);
+            self.takeover.absences.repeats += 1;
+            return;
         }
         self.takeover.reserve_next_seq(session, &mut self.sessions);
         let outgoing = Outgoing { waits: true, ..Outgoing::of(&delivery) };
