@@ -282,6 +282,29 @@ fn a_node_with_a_new_disk_and_a_wrong_clock_gets_its_own_retained_messages_back(
 }
 
 #[test]
+fn the_first_write_of_a_new_disk_with_a_slow_clock_survives_the_way_over_a_third_node() {
+    let mut world = World::with(3, |_| {});
+    world.mesh();
+    let sender = world.connect_to(0, fleeting("s"));
+    put(&mut world, sender, "old", "before");
+    world.unlink(0, 1);
+    world.unlink(0, 2);
+    let real = world.now().wall_ms;
+    world.set_clock(real - 9_000);
+    world.restart_alone(0, |world| world.wipe(0));
+    let sender = world.connect_to(0, fleeting("s"));
+    put(&mut world, sender, "new", "after");
+    world.set_clock(real);
+    world.link(0, 1);
+    world.sync();
+    world.link(0, 2);
+    world.sync();
+    for node in 0..3 {
+        assert_eq!(shown(&mut world, node), ["after", "before"], "node {node}");
+    }
+}
+
+#[test]
 fn an_unreadable_retained_row_is_replaced_by_peers() {
     let mut world = World::with(2, |_| {});
     world.join();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outpost_membership::{PeerFrame, RetainedEntry, RetainedMark, RetainedNote};
 use outpost_model::lww::was_removed;
-use outpost_model::{LwwEntry, LwwStamp, MessageId, NodeId, topic};
+use outpost_model::{LwwEntry, LwwStamp, MessageId, NodeId, Now, topic};
 use outpost_store::Space;
 
 use crate::record::{self, RetainedFloor};
@@ -19,10 +19,30 @@ use crate::shard::{
 /// Removals dropped in one turn. More: the turn after a peer has come back takes longer; fewer: removals use memory for longer.
 pub(crate) const COLLECTED_AT_ONCE: usize = 1_024;
 
+/// Time after the first link of a new store in which all members are expected to learn of that store.
+const INTRODUCTION_MS: u64 = 60_000;
+
 /// Key of [`RetainedFloor`] in `Space::Meta`.
 pub(crate) const FLOOR_KEY: &[u8] = b"retained_floor";
 
 impl Retained {
+    /// The store gets its first peer.
+    pub(crate) fn note_first_link(&mut self, now: Now) {
+        self.first_writes = Some((self.own, now.mono_ms + INTRODUCTION_MS));
+    }
+
+    /// Whether a member took a write of this new store for a removed write of the machine that this one replaces. That happens
+    /// when the clock here was behind, and the write reached the member through a third node before the first link did.
+    fn is_mistaken(&self, topic: &str, removal: &LwwEntry<Kept>, me: NodeId, now: Now) -> bool {
+        let Some((writes, until_ms)) = self.first_writes else { return false };
+        let is_removed = |it: &LwwEntry<Kept>| it.value.is_some() && it.stamp == removal.stamp;
+        removal.value.is_none()
+            && removal.stamp.node == me
+            && now.mono_ms < until_ms
+            && writes.span.is_some_and(|(first, last)| (first..=last).contains(&removal.stamp.hlc))
+            && self.map.entry(topic).is_some_and(is_removed)
+    }
+
     /// Whether a peer has corrected the wrong stamp of an entry of this node, to a time before later writes of this node. Passed on
     /// behind these writes, the entry would count as removed at a node that lacks it.
     fn is_behind_own_writes(
@@ -154,6 +174,7 @@ impl Shard {
         self.observe_stamp(entry.stamp)?;
         let (topic, entry) = from_wire(entry);
         if self.peers.was_removed_by_mistake(&entry, self.retained.map.entry(&*topic), &self.config)
+            || self.retained.is_mistaken(&topic, &entry, self.config.node, self.now)
         {
             self.write_again(&topic);
         }

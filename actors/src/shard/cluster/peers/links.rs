@@ -129,7 +129,11 @@ impl Shard {
             self.remove_leaf_link(hub); // this node has joined as a member
         }
         self.events.drop_unsent_frames(id, &mut self.ledger);
-        self.peers.acknowledge_events(&mut self.connections, &mut self.journal); // before the hello, so that no acknowledgement leaves on the new link
+        // Before the hello, so that no acknowledgement leaves on the new link.
+        self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
+        if self.peers.is_empty() && self.peers.gone.is_empty() {
+            self.retained.note_first_link(self.now);
+        }
         self.peers.links += 1;
         let link = self.peers.links;
         let is_new = !self.peers.contains(id);
