@@ -264,6 +264,9 @@ async fn a_node_gives_up_a_device_that_beats_elsewhere() {
     interest_is_known(&publisher, &mut client, "dev/probe").await;
     beat(a.http(), "van").await;
     assert_eq!(client.next().await.payload, "online");
+    // Nodes compare milliseconds, and read their clocks with an error of one.
+    let first = std::time::Instant::now();
+    until("the next beat is later", async || first.elapsed().as_millis() > 3).await;
     beat(b.http(), "van").await;
     until("a has given it up", async || a.figure("heartbeat", "online").await == 0).await;
     assert_eq!(b.figure("heartbeat", "online").await, 1);

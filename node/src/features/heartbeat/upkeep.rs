@@ -32,7 +32,8 @@ impl Tracker {
         while self.presence.lock().devices().is_empty() {
             let _ = changed.changed().await;
         }
-        tokio::join!(self.expire(), self.publish_changes(), self.follow_peers());
+        // The subscription comes before the first status, because another node may answer that status at once.
+        tokio::join!(biased; self.follow_peers(), self.expire(), self.publish_changes());
     }
 
     async fn expire(&self) {
