@@ -153,7 +153,7 @@ async fn behind_nginx_a_hostile_name_and_any_topic_get_their_own_page_and_plot()
     let site = Site::with_sections(&format!("{HISTORY}{url}")).await;
     let folder = tempfile::tempdir().expect("a folder");
     let _nginx = nginx(folder.path(), front, site.http).await;
-    let name = "a//../<img src=x onerror=hit=1>%2F?x=1&y";
+    let name = "=1;=2a//../<img src=x onerror=hit=1>%2F?x=1&y";
     let client = Client::connect(site.mqtt, Options::v5(name)).await;
     let browser = Browser::start().await;
     let direct = link(site.http).await;
@@ -194,8 +194,6 @@ async fn behind_nginx_a_hostile_name_and_any_topic_get_their_own_page_and_plot()
     browser.shows("[data-view=plots]:not(:has(.canvas)) .empty", "number").await;
     assert_only_text(&browser);
 
-    let formula = Client::connect(site.mqtt, Options::v5("=1;=2")).await;
-    formula.publish("hall/t", "1", 1).await;
     visit(&browser, "devices").await;
     browser.until(&format!("{NAMES}.includes('=1;=2')")).await;
     browser.run("URL.createObjectURL = (blob) => { window.blob = blob; return '' }");
