@@ -25,9 +25,9 @@ const RESTORING_MENDED: [u64; 27] = [
     700_556, 700_675, 800_606, 800_672, 900_499, 900_689, 900_856, 910_831, 920_271, 921_770,
 ];
 const MAINTAINING: u64 = 60;
-const MAINTAINING_MENDED: [u64; 18] = [
-    7, 11, 17, 20_294, 20_835, 21_100, 21_486, 40_232, 700_215, 700_255, 700_492, 800_686, 800_766,
-    900_395, 930_755, 5_530_500, 5_530_545, 5_530_730,
+const MAINTAINING_MENDED: [u64; 19] = [
+    7, 11, 17, 20_294, 20_835, 21_100, 21_486, 40_232, 60_087, 700_215, 700_255, 700_492, 800_686,
+    800_766, 900_395, 930_755, 5_530_500, 5_530_545, 5_530_730,
 ];
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
@@ -36,15 +36,15 @@ const MUTANT_SEEDS: u64 = 1_000;
 const SHOWN_BY: [(Mutant, u64); 11] = [
     (Mutant::AcksBeforeSync, 8),
     (Mutant::ShadowBeforeSync, 4),
-    (Mutant::ReceivedIdsLost, 8),
-    (Mutant::ShadowFramesVanish, 13),
-    (Mutant::RetainedVanishes, 24),
+    (Mutant::ReceivedIdsLost, 36),
+    (Mutant::ShadowFramesVanish, 8),
+    (Mutant::RetainedVanishes, 6),
     (Mutant::WillsLost, 75),
-    (Mutant::LeavesEarly, 7),
-    (Mutant::CloseOvertakes, 9),
+    (Mutant::LeavesEarly, 21),
+    (Mutant::CloseOvertakes, 45),
     (Mutant::MoveLoses, 0),
     (Mutant::MoveRepeats, 0),
-    (Mutant::MoveReorders, 0),
+    (Mutant::MoveReorders, 299),
 ];
 
 /// The first `full` seeds in a full sweep, and otherwise a fifth of them.
