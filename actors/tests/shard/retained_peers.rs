@@ -286,15 +286,15 @@ fn the_first_write_of_a_new_disk_with_a_slow_clock_survives_the_way_over_a_third
     let mut world = World::with(3, |_| {});
     world.mesh();
     let sender = world.connect_to(0, fleeting("s"));
+    put(&mut world, sender, "old", "long before");
+    world.skip(20_000);
     put(&mut world, sender, "old", "before");
     world.unlink(0, 1);
     world.unlink(0, 2);
-    let real = world.now().wall_ms;
-    world.set_clock(real - 9_000);
+    world.set_clock(world.now().wall_ms - 9_000);
     world.restart_alone(0, |world| world.wipe(0));
     let sender = world.connect_to(0, fleeting("s"));
     put(&mut world, sender, "new", "after");
-    world.set_clock(real);
     world.link(0, 1);
     world.sync();
     world.link(0, 2);
