@@ -3,15 +3,14 @@
 //! Charges are rough: owned bytes, without the allocator's overhead. A message queued for several
 //! clients counts for each.
 
-use outpost_flow::Budget;
-use outpost_flow::{Class, Pressure};
+use outpost_flow::{Budget, Class, Pressure};
 use outpost_mqtt::window::{HOT_BYTES_MAX, HOT_MAX};
 
+#[cfg(debug_assertions)]
 use super::CHECKED_MAX;
 use super::{ConnId, LogLevel, Shard};
 use crate::channel::Recipient;
 use crate::shard::ShardConfig;
-#[cfg(debug_assertions)]
 use crate::shard::connection::Connections;
 use crate::shard::routing::Router;
 use crate::shard::scheduler::Scheduler;

@@ -1,8 +1,7 @@
 //! CONNECT: who is it, may it come in, is there a session already (MQTT 5, §3.1.4, §4.9 of 3.1.1 alike).
 
 use bytestring::ByteString;
-use outpost_flow::Budget;
-use outpost_flow::Pressure;
+use outpost_flow::{Budget, Pressure};
 use outpost_mqtt::alias::SentAliases;
 use outpost_mqtt::packet::{Connack, Connect, ReasonCode, Version};
 use outpost_mqtt::session::keep_alive_override;

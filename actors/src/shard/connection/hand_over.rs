@@ -2,8 +2,7 @@
 //! until the thread reports them as written.
 
 use bytes::Bytes;
-use outpost_flow::Budget;
-use outpost_flow::{Class, Pressure};
+use outpost_flow::{Budget, Class, Pressure};
 use outpost_model::Now;
 use outpost_mqtt::codec::Decoder;
 use outpost_mqtt::packet::Packet;

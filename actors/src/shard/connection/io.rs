@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use outpost_flow::Pressure;
 use outpost_flow::fair_share::Portion;
-use outpost_model::Now;
-use outpost_model::QoS;
+use outpost_model::{Now, QoS};
 use outpost_mqtt::codec::{Decoder, encode_within};
 use outpost_mqtt::error::DecodeError;
 use outpost_mqtt::packet::{Packet, ReasonCode, Version};

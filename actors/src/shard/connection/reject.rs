@@ -1,7 +1,6 @@
 //! Refuses connections before their CONNACK, and reports the cause.
 
-use outpost_flow::Budget;
-use outpost_flow::Pressure;
+use outpost_flow::{Budget, Pressure};
 use outpost_mqtt::error::DecodeError;
 use outpost_mqtt::packet::{Connack, Connect, Packet, ReasonCode};
 

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost_model::Now;
-use outpost_model::QoS;
+use outpost_model::{Now, QoS};
 
 use crate::shard::ConnId;
 use crate::shard::connection::{Connection, Connections};

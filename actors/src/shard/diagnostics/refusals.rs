@@ -6,8 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use bytestring::ByteString;
-use outpost_model::Now;
-use outpost_model::{Message, TopicFilter};
+use outpost_model::{Message, Now, TopicFilter};
 use outpost_mqtt::packet::{Publish, ReasonCode};
 use outpost_telemetry::{Step, Subject};
 use serde::Serialize;

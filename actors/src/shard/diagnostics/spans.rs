@@ -1,7 +1,6 @@
 //! Records the steps of sampled, refused and dropped messages. A message without properties costs one comparison a step.
 
-use outpost_model::Now;
-use outpost_model::{Message, MessageId, TopicFilter};
+use outpost_model::{Message, MessageId, Now, TopicFilter};
 use outpost_mqtt::packet::{Publish, ReasonCode};
 use outpost_telemetry::context::is_sampled;
 use outpost_telemetry::{Ending, Outcome, Recorder, Span, Step, Subject};

@@ -9,15 +9,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_flow::LoadAverage;
-use outpost_model::Now;
-use outpost_model::{Message, QoS, TopicFilter};
+use outpost_model::{Message, Now, QoS, TopicFilter};
 
 use crate::channel::Recipient;
 use crate::ledger::Ledger;
 #[cfg(debug_assertions)]
 use crate::shard::CHECKED_MAX;
 use crate::shard::routing::deliver::Outgoing;
-#[cfg(debug_assertions)]
 use crate::shard::session::Sessions;
 use crate::shard::{
     Connections, Diagnostics, MessageIds, Scheduler, Shard, ShardConfig, ShardJournal,

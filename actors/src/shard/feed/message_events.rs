@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use base64ct::{Base64, Encoding};
 use bytestring::ByteString;
-use outpost_model::Now;
-use outpost_model::{Message, MessageId, QoS};
+use outpost_model::{Message, MessageId, Now, QoS};
 use outpost_telemetry::Subject;
 use serde::Serialize;
 use serde_json::{Map, Value, json};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use outpost_flow::QueueFull;
-use outpost_model::Now;
-use outpost_model::{Message, QoS};
+use outpost_model::{Message, Now, QoS};
 use outpost_mqtt::window::Outbound;
 use outpost_telemetry::Step;
 

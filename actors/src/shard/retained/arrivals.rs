@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use outpost_model::Now;
-use outpost_model::{LwwStamp, Message, NodeId, QoS, TopicFilter};
+use outpost_model::{LwwStamp, Message, NodeId, Now, QoS, TopicFilter};
 
 use crate::channel::Recipient;
 use crate::shard::retained::expiry::due_ms;

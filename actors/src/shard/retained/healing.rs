@@ -14,8 +14,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use outpost_model::Now;
-use outpost_model::{Message, NodeId, QoS};
+use outpost_model::{Message, NodeId, Now, QoS};
 
 use crate::channel::Recipient;
 use crate::ledger::DropReason;

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::{PeerFrame, QUESTION_TOPICS_MAX, RetainedNote, TopicId};
-use outpost_model::Now;
-use outpost_model::{LwwStamp, NodeId};
+use outpost_model::{LwwStamp, NodeId, Now};
 
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{Event, Events, Peers, Retained, Shard, ShardConfig};

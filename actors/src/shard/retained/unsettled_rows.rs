@@ -2,8 +2,7 @@
 //!
 //! The row is written in the batch of that delivery. After the start, [`super::healing`] goes on with the topic.
 
-use outpost_model::Now;
-use outpost_model::{MessageId, NodeId};
+use outpost_model::{MessageId, NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, UnsettledRecord};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use hashbrown::{Equivalent, HashMap};
-use outpost_model::Now;
-use outpost_model::{Message, NodeId};
+use outpost_model::{Message, NodeId, Now};
 
 use crate::cell::CellId;
 use crate::channel::{

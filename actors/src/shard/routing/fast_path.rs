@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use outpost_flow::Pressure;
 use outpost_flow::fair_share::Portion;
-use outpost_model::Now;
-use outpost_model::{Message, QoS};
+use outpost_model::{Message, Now, QoS};
 use outpost_mqtt::packet::Version;
 use outpost_mqtt::plain::{FIRST_BYTE, FIRST_BYTE_ACKED, FIRST_BYTE_OF_ACK, PlainRun};
 use outpost_mqtt::session::Session;

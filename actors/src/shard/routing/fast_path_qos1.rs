@@ -10,10 +10,8 @@
 
 use std::sync::Arc;
 
-use outpost_flow::Budget;
-use outpost_flow::Pressure;
-use outpost_model::Now;
-use outpost_model::{Message, QoS};
+use outpost_flow::{Budget, Pressure};
+use outpost_model::{Message, Now, QoS};
 use outpost_mqtt::packet::{PacketId, Version};
 use outpost_mqtt::plain::{PLAIN_ACK_BYTES, PlainAcked, plain_ack, plain_ack_of};
 use outpost_mqtt::session::{End, Session};

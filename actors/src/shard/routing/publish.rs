@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use outpost_flow::Budget;
-use outpost_flow::{Pressure, QueueFull};
+use outpost_flow::{Budget, Pressure, QueueFull};
 use outpost_model::{Hlc, Message, MessageProperties, QoS};
 use outpost_mqtt::packet::{Publish, ReasonCode, Version};
 use outpost_shadow::ChangeOrigin;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use outpost_flow::Pressure;
 use outpost_membership::interest::LocalInterest;
-use outpost_model::Now;
-use outpost_model::{QoS, TopicFilter};
+use outpost_model::{Now, QoS, TopicFilter};
 use outpost_mqtt::packet::{ReasonCode, RetainHandling, Subscribe, SubscribeOptions, Unsubscribe};
 use outpost_store::Space;
 

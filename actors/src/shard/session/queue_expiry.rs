@@ -1,7 +1,6 @@
 //! Removes expired messages from the full queues of clients that are away, so that the queues have room again.
 
-use outpost_model::Now;
-use outpost_model::{MessageId, NodeId, QoS};
+use outpost_model::{MessageId, NodeId, Now, QoS};
 use outpost_mqtt::window::SendProgress;
 use outpost_store::Space;
 use outpost_telemetry::Subject;

@@ -3,8 +3,7 @@
 
 use bytestring::ByteString;
 use minicbor::bytes::ByteVec;
-use outpost_model::Now;
-use outpost_model::{Hlc, MessageProperties, Role, topic};
+use outpost_model::{Hlc, MessageProperties, Now, Role, topic};
 use outpost_mqtt::packet::{Publish, ReasonCode, Will};
 use outpost_store::{ReadError, Space};
 

@@ -1,7 +1,6 @@
 //! The data that only a draining node has, and the reasons why its leave does not go on.
 
-use outpost_model::NodeId;
-use outpost_model::Now;
+use outpost_model::{NodeId, Now};
 
 use crate::ports::{BRIDGE_CLIENTS, FEED_CLIENTS, is_bound_to_node};
 use crate::shard::cluster::leave::DrainPhase;

@@ -8,8 +8,7 @@
 
 use std::cmp::Reverse;
 
-use outpost_model::NodeId;
-use outpost_model::Now;
+use outpost_model::{NodeId, Now};
 
 use crate::shard::cluster::leave::offers::{Offer, digest_of};
 use crate::shard::cluster::leave::remaining::is_of_client;

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_model::NodeId;
-use outpost_model::Now;
+use outpost_model::{NodeId, Now};
 
 use crate::shard::cluster::leave::offers::Offer;
 use crate::shard::cluster::leave::{DrainPhase, Leave, Wait};

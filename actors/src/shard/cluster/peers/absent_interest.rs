@@ -11,8 +11,7 @@ use outpost_membership::PeerFrame;
 use outpost_membership::frame::{InterestSync, NodeFilters};
 use outpost_membership::interest::{INTEREST_FRAME_BYTES, PEER_FILTERS_MAX, compare_versions};
 use outpost_membership::swim::MEMBERS_MAX;
-use outpost_model::Now;
-use outpost_model::{NodeId, TopicFilter};
+use outpost_model::{NodeId, Now, TopicFilter};
 
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{Events, LogLevel, Peers, Shard, ShardConfig, ShardJournal};

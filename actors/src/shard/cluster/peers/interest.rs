@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use outpost_membership::PeerFrame;
 use outpost_membership::interest::LocalInterest;
-use outpost_model::Now;
-use outpost_model::{NodeId, QoS};
+use outpost_model::{NodeId, Now, QoS};
 use outpost_store::Space;
 
 use crate::shard::cluster::peers::links::interest_key;

@@ -4,8 +4,7 @@
 use outpost_membership::PeerFrame;
 use outpost_membership::frame::InterestSync;
 use outpost_membership::interest::{Confirmation, LocalInterest, Passing};
-use outpost_model::NodeId;
-use outpost_model::Now;
+use outpost_model::{NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::shard::durability::after_sync::AfterSync;

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use outpost_membership::PeerFrame;
-use outpost_model::NodeId;
-use outpost_model::Now;
+use outpost_model::{NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::shard::cluster::peers::links::REROUTE_MS_MAX;

@@ -10,8 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use outpost_model::NodeId;
-use outpost_model::Now;
+use outpost_model::{NodeId, Now};
 
 use crate::session::SessionMsg;
 use crate::shard::{ConnId, Events, Peers, Shard};

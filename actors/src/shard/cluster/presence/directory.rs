@@ -6,8 +6,7 @@
 
 use minicbor::{Decode, Encode};
 use outpost_membership::presence::{Meeting, Presence, meet};
-use outpost_model::Now;
-use outpost_model::{LwwStamp, NodeId};
+use outpost_model::{LwwStamp, NodeId, Now};
 
 use super::Local;
 use crate::ports::is_bound_to_node;

@@ -14,8 +14,7 @@ pub(crate) mod predecessor;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use outpost_membership::presence::Rivals;
-use outpost_model::Now;
-use outpost_model::{Hlc, NodeId};
+use outpost_model::{Hlc, NodeId, Now};
 
 use crate::shard::cluster::presence::late_wills::HeldWills;
 use crate::shard::cluster::presence::predecessor::WaitingConnack;

@@ -1,8 +1,7 @@
 //! CONNACKs that wait until another node has closed the client's earlier connection. The will of that connection then
 //! comes before the first message of the new one, as with one broker.
 
-use outpost_model::Now;
-use outpost_model::{LwwStamp, NodeId};
+use outpost_model::{LwwStamp, NodeId, Now};
 use outpost_mqtt::packet::{Connack, Connect};
 
 use crate::shard::durability::after_sync::AfterSync;

@@ -26,20 +26,20 @@ use std::sync::Arc;
 
 use outpost_flow::QueueFull;
 use outpost_membership::EventTarget;
-use outpost_model::Now;
-use outpost_model::{Message, MessageId, NodeId, QoS};
+use outpost_model::{Message, MessageId, NodeId, Now, QoS};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart};
 use crate::reserved::is_job_notification;
+#[cfg(debug_assertions)]
+use crate::shard::Connections;
 use crate::shard::cluster::takeover::migrations::{Asked, MigrationState, Migrations};
 use crate::shard::cluster::takeover::pending_connects::PendingConnects;
 use crate::shard::cluster::takeover::receipts::Absences;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{
-    Connections, Events, MessageIds, Peers, Retained, Scheduler, Sessions, Shard, ShardConfig,
-    ShardJournal,
+    Events, MessageIds, Peers, Retained, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
 };
 
 /// Deliveries sent, or sessions looked at, in one turn. Lower: more batches until a session has migrated; higher: a turn takes

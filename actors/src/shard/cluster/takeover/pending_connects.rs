@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use outpost_membership::PeerFrame;
-use outpost_model::Now;
-use outpost_model::{NodeId, Role};
+use outpost_model::{NodeId, Now, Role};
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::ports::Identity;

@@ -3,8 +3,7 @@
 use outpost_membership::TopicId;
 use outpost_membership::receipts::{Recorded, Way};
 use outpost_membership::repeats::{Candidate, Evidence, Stay, Verdict};
-use outpost_model::Now;
-use outpost_model::{Message, MessageId, NodeId};
+use outpost_model::{Message, MessageId, NodeId, Now};
 use outpost_shadow::is_notification;
 
 use crate::record::DeliveryRecord;

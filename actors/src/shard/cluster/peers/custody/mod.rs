@@ -16,8 +16,7 @@ mod stores;
 
 use std::collections::BTreeMap;
 
-use outpost_model::Now;
-use outpost_model::{Meter, NodeId, Observe};
+use outpost_model::{Meter, NodeId, Now, Observe};
 
 use crate::shard::{Clocks, ClusterState, Peers, Shard, ShardConfig, Takeover};
 use heirs::Heirs;

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_membership::EventTarget;
-use outpost_model::Now;
-use outpost_model::{Message, NodeId, QoS};
+use outpost_model::{Message, NodeId, Now, QoS};
 use outpost_telemetry::Step;
 
 use crate::channel::Destination;

@@ -4,8 +4,7 @@
 use bytes::Bytes;
 use outpost_membership::interest::PeerInterest;
 use outpost_membership::{Hello, Interest, PeerFrame};
-use outpost_model::Now;
-use outpost_model::{Hlc, LwwPeer, NodeId};
+use outpost_model::{Hlc, LwwPeer, NodeId, Now};
 use outpost_store::Space;
 use outpost_telemetry::Step;
 

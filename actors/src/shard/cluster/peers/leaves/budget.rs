@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use outpost_flow::Budget;
-use outpost_flow::{Class, QueueFull};
-use outpost_model::Now;
-use outpost_model::{Message, NodeId};
+use outpost_flow::{Budget, Class, QueueFull};
+use outpost_model::{Message, NodeId, Now};
 
 use crate::ledger::DropReason;
 use crate::shard::{Clocks, Connections, Peers, Shard, ShardConfig};
