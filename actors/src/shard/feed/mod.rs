@@ -178,7 +178,15 @@ impl Feeds {
     }
 
     /// Makes the new entries of each feed wait for the next sync.
+    #[inline]
     pub(crate) fn announce_feeds(&mut self, sessions: &Sessions, journal: &mut ShardJournal) {
+        if !self.unannounced.is_empty() {
+            self.announce_due(sessions, journal);
+        }
+    }
+
+    #[inline(never)]
+    fn announce_due(&mut self, sessions: &Sessions, journal: &mut ShardJournal) {
         while let Some(session) = self.unannounced.pop_first() {
             let (number, upto) = (sessions[session].number, sessions[session].next_seq);
             journal.hold_for_reading(AfterSync::Feed { session, number, upto });

@@ -86,11 +86,20 @@ impl Peers {
 
     /// Writes the peers' cursors and holds one acknowledgement for each lane. Must precede each commit, so that a crash cannot
     /// separate a cursor from the rows of its messages.
+    #[inline]
     pub(crate) fn acknowledge_events(
         &mut self,
         connections: &mut Connections,
         journal: &mut ShardJournal,
     ) {
+        // Most turns of a single node have nothing to do here, and save the call.
+        if !self.acks_due.is_empty() {
+            self.acknowledge_due(connections, journal);
+        }
+    }
+
+    #[inline(never)]
+    fn acknowledge_due(&mut self, connections: &mut Connections, journal: &mut ShardJournal) {
         while let Some(id) = self.acks_due.pop_first() {
             let Some(peer) = self.all.get_mut(&id) else { continue };
             let Inbox { in_order, ahead } = &mut peer.inbox;
