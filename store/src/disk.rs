@@ -31,9 +31,12 @@
 //!   This store checks first and waits itself, so that loop is never entered.
 //! - Table blocks are verified when they are read, not at the start. A damaged block fails the reads of its rows, or
 //!   a compaction, which poisons the engine. Then all tables are read completely, and damaged ones are rewritten
-//!   without the unreadable parts. `disk/disk_usage.rs` keeps the files in proportion to the disk.
+//!   without the unreadable parts.
+//!
+//! `disk/disk_usage.rs` keeps the files in proportion to the disk, and `disk/reclaim.rs` frees the space of delivered backlogs.
 
 mod archive;
+mod backlog;
 mod bad_sectors;
 mod copy;
 mod disk_usage;
@@ -45,6 +48,7 @@ mod open;
 pub mod private;
 mod quarantine;
 mod recent;
+mod reclaim;
 mod recovery;
 mod repair;
 mod report;
@@ -73,7 +77,7 @@ pub use self::report::{Cut, OpenReport, Quarantine, Repaired};
 use self::{manifest::Lists, recent::Recent, writer::Writer};
 use crate::{
     BACKLOG_BYTES_DEFAULT, Batch, Listener, Lsn, ReadError, Row, Space, Stall, Store, SubmitError,
-    Urgency,
+    Urgency, after_prefix,
 };
 
 /// A value of this size has a block of its own in the engine.
@@ -286,14 +290,24 @@ impl DiskStore {
         limit: usize,
         take: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<(), ReadError> {
-        let start = prefix.max(from);
-        if !start.starts_with(prefix) {
+        self.walk_range(space, prefix.max(from), after_prefix(prefix).as_deref(), limit, take)
+    }
+
+    fn walk_range(
+        &self,
+        space: Space,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+        take: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Result<(), ReadError> {
+        if end.is_some_and(|end| end <= start) {
             return Ok(());
         }
         let engine = self.engine.read();
         let engine = engine.as_ref().ok_or_else(|| closed(space))?;
         // A snapshot hides later batches. It may still see the beginning of one; see `last_changes`.
-        for row in engine.rows(space, prefix, start, limit) {
+        for row in engine.rows(space, start, end, limit) {
             let (key, value) = row.map_err(|cause| self.read_error(space, &cause))?;
             take(&key, &value);
         }
@@ -367,13 +381,14 @@ impl Store for DiskStore {
         Ok(rows)
     }
 
-    fn visit(
+    fn visit_range(
         &self,
         space: Space,
-        prefix: &[u8],
+        from: &[u8],
+        end: Option<&[u8]>,
         each: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<(), ReadError> {
-        self.walk(space, prefix, &[], usize::MAX, each)
+        self.walk_range(space, from, end, usize::MAX, each)
     }
 
     fn scan_keys(
@@ -441,14 +456,6 @@ impl Drop for Spaces {
             tracing::error!(%error, "cannot restore the engine's last table lists");
         }
     }
-}
-
-/// The first key after all keys with this prefix; `None` for a prefix of only 0xFF.
-fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte != 0xFF)?;
-    let mut end = prefix[..=last].to_vec();
-    end[last] += 1;
-    Some(end)
 }
 
 /// The read error while the engine is being reopened.

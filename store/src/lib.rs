@@ -16,6 +16,7 @@ pub mod rows;
 pub mod suite;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -39,6 +40,14 @@ pub const STORE_ID_KEY: &[u8] = b"store/id";
 /// Bytes accepted but not synced before a batch is refused as busy. Lower: bursts are refused that one sync could
 /// write; higher: waiting batches may exhaust the memory of an edge node.
 pub const BACKLOG_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
+
+/// Longest wait of a batch with [`Urgency::Soon`]. Lower: a trickle of messages needs a second sync for each finished delivery;
+/// higher: more duplicates after a crash.
+pub const SOON: Duration = Duration::from_secs(5);
+
+/// Longest wait of a batch with [`Urgency::Lazy`]. Lower: more wear of a flash card; higher: a power cut takes back more changes
+/// that were never acknowledged.
+pub const LAZY: Duration = Duration::from_secs(30);
 
 /// Longest key, by the engine's limit (16 bits). Owners of a space hash longer ones.
 pub const KEY_BYTES_MAX: usize = 65_535;
@@ -112,13 +121,16 @@ pub enum Op {
 /// Changes that are applied atomically.
 pub type Batch = Vec<Op>;
 
-/// When a batch is synced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// When a batch is synced. Every sync includes all earlier batches, and [`Store::hurry`] ends each wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Urgency {
     /// As soon as possible.
     Now,
-    /// Together with the next urgent batch, after [`Store::hurry`], or some milliseconds later.
+    /// Within [`SOON`].
     Soon,
+    /// Within [`LAZY`].
+    #[default]
+    Lazy,
 }
 
 /// The number of a batch. Batches become durable in the order of their numbers.
@@ -220,9 +232,22 @@ pub trait Store: Send + Sync + 'static {
         prefix: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<(), ReadError> {
-        let mut from = Vec::new();
+        self.visit_range(space, prefix, after_prefix(prefix).as_deref(), each)
+    }
+
+    /// Like [`Store::visit`], for the keys from `from` on and below `end`. The disk store reads nothing outside that range, where
+    /// millions of deleted rows may lie.
+    fn visit_range(
+        &self,
+        space: Space,
+        from: &[u8],
+        end: Option<&[u8]>,
+        each: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Result<(), ReadError> {
+        let mut from = from.to_vec();
         loop {
-            let rows = self.scan(space, prefix, &from, VISIT_ROWS)?;
+            let mut rows = self.scan(space, &[], &from, VISIT_ROWS)?;
+            rows.retain(|(key, _)| end.is_none_or(|end| key[..] < *end));
             let Some((last, _)) = rows.last() else { return Ok(()) };
             from = [last, &[0][..]].concat();
             rows.iter().for_each(|(key, value)| each(key, value));
@@ -237,6 +262,14 @@ pub trait Store: Send + Sync + 'static {
         from: &[u8],
         limit: usize,
     ) -> Result<Vec<Bytes>, ReadError>;
+}
+
+/// The first key after all keys with this prefix; `None` for a prefix of only 0xFF.
+fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte != 0xFF)?;
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    Some(end)
 }
 
 fn batch_bytes(batch: &Batch) -> usize {

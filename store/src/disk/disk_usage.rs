@@ -18,7 +18,7 @@ use std::{
 
 use fjall::{AbstractTree, Keyspace};
 
-use super::{Engine, Options};
+use super::{Engine, Options, reclaim};
 
 /// The journal may take one part in this many of the file system. Lower: a small disk is full of journal; higher: the
 /// engine is reopened more often.
@@ -46,9 +46,6 @@ const PACK_SHARE: u64 = 4;
 /// A longer journal is emptied when the store closes.
 const CHECKPOINT_FROM_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Free bytes that a compaction leaves for the journal.
-const MERGE_MARGIN_BYTES: u64 = 1024 * 1024;
-
 /// First pause between attempts to free space. Lower: wears out a full flash card; higher: clients are refused for
 /// longer than needed.
 const MAKE_ROOM_PAUSE: Duration = Duration::from_secs(1);
@@ -59,6 +56,8 @@ pub(super) struct DiskUsage {
     journal_bytes_max: u64,
     /// All batches below this number are being moved to tables.
     moving: Option<u64>,
+    /// A new journal is due, whatever its length.
+    is_renewal_due: bool,
     /// Whether anything was written since space was last freed.
     is_changed: bool,
     next_attempt: Instant,
@@ -71,6 +70,7 @@ impl DiskUsage {
             journal_bytes,
             journal_bytes_max: journal_bytes_max(path, options),
             moving: None,
+            is_renewal_due: false,
             is_changed: true,
             next_attempt: Instant::now(),
             pause: MAKE_ROOM_PAUSE,
@@ -84,7 +84,12 @@ impl DiskUsage {
 
     pub(super) fn opened(&mut self, journal_bytes: u64) {
         self.journal_bytes = journal_bytes;
-        self.moving = None;
+        (self.moving, self.is_renewal_due) = (None, false);
+    }
+
+    /// Asks for a new journal. That also reopens the engine, which deletes the tables that a compaction has replaced.
+    pub(super) fn renew_journal(&mut self) {
+        self.is_renewal_due = true;
     }
 
     pub(super) fn is_slow_to_replay(&self) -> bool {
@@ -99,7 +104,7 @@ impl DiskUsage {
         }
         let limit = self.journal_bytes_max;
         let is_long = self.journal_bytes > limit && limit < JOURNAL_BYTES_ENGINE;
-        if is_long || engine.keeps_old_journals()? {
+        if is_long || self.is_renewal_due || engine.keeps_old_journals()? {
             self.moving = Some(engine.move_to_tables()?);
         }
         Ok(None)
@@ -141,7 +146,7 @@ impl Engine {
         self.spaces.0.iter().all(|space| space.tree.sealed_memtable_count() == 0)
     }
 
-    /// Writes all rows to tables. There must be no other writes. The journal may start at the returned number.
+    /// Writes all rows so far to tables. The journal may start at the returned number.
     pub(super) fn flush(&self) -> fjall::Result<u64> {
         let number = self.move_to_tables()?;
         self.wait_until(&|| self.is_moved())?;
@@ -156,19 +161,12 @@ impl Engine {
         for space in spaces {
             let tree = &space.tree;
             let is_merged = tree.table_count() <= 1 && tree.tombstone_count() == 0;
-            if !is_merged && merged_bytes(space) + MERGE_MARGIN_BYTES < free() {
+            if !is_merged && reclaim::fits(reclaim::live_bytes(space), free()) {
                 space.major_compact()?;
             }
         }
         Ok(number)
     }
-}
-
-/// Upper limit for the size of a compacted key space: each deletion removes a row.
-fn merged_bytes(space: &Keyspace) -> u64 {
-    let (rows, deleted) = (space.tree.approximate_len() as u64, space.tree.tombstone_count());
-    let left = rows.saturating_sub(2 * deleted);
-    (u128::from(space.tree.disk_space()) * u128::from(left) / u128::from(rows.max(1))) as u64
 }
 
 fn journal_bytes_max(path: &Path, options: &Options) -> u64 {

@@ -12,10 +12,13 @@ use std::{
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
+use fjall::compaction::Leveled;
 use fjall::config::{
-    BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy,
+    BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
+    PartitioningPolicy, PinningPolicy,
 };
 use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode};
 
@@ -70,6 +73,10 @@ const ENGINE_MARKER: &str = "version";
 const ENGINE_VERSION: u8 = 3;
 /// The engine's minimum.
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
+
+/// Size of the tables with queues and outboxes. Several queues grow at once, so each flush is merged with all of the first level,
+/// which has four tables. Lower: more files; higher: more wear.
+const QUEUE_TABLE_BYTES: u64 = 4 << 20;
 
 pub(super) enum Problem {
     Damage(String),
@@ -230,6 +237,9 @@ fn open_data(
         Err(_) => return Err(Problem::Damage("the engine panicked on it".into())),
     };
     engine.journal_bytes = journal_bytes;
+    if report.created {
+        repair::mark_options(&data);
+    }
     let damaged = engine.read_packs(disk_usage::pack_bytes(path, options));
     let lost = damaged.map_err(|error| classify(path, error))?;
     if lost > 0 {
@@ -320,22 +330,35 @@ fn open_engine(
             .filter_block_pinning_policy(PinningPolicy::all(true))
             .index_block_pinning_policy(PinningPolicy::all(true))
     };
-    // The engine would compress rows and shrink filters only in compactions, which the tables of a backlog never see.
-    let compressed = || {
-        let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0));
-        make()
-            .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
-            .filter_policy(FilterPolicy::new([filter]))
-    };
     let spaces = Space::ALL.into_iter().map(|space| {
         let is_backlog = recent::SPACES.contains(&space);
-        database.keyspace(space.name(), || if is_backlog { compressed() } else { make() })
+        database.keyspace(space.name(), || {
+            if is_backlog { for_backlogs(make(), space) } else { make() }
+        })
     });
     let mut spaces = spaces.collect::<fjall::Result<Vec<Keyspace>>>()?;
     // The store flushes this memtable itself, when most packs in it are deleted.
     spaces.push(database.keyspace(recent::KEYSPACE, || make().max_memtable_size(JOURNAL_BYTES))?);
     let (spaces, recent) = (Spaces(spaces), Recent::default());
     Ok((Engine { database, spaces, recent, journal_bytes: 0 }, was_there))
+}
+
+/// The options of a key space that may have a hundred million rows. When they change, [`repair::OPTIONS_MARKER`] needs a new name.
+fn for_backlogs(options: KeyspaceCreateOptions, space: Space) -> KeyspaceCreateOptions {
+    // The engine would compress rows, and shrink and divide filters, only in compactions, which most tables never see.
+    let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0));
+    let options = options
+        .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
+        .filter_policy(FilterPolicy::new([filter]))
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+        .filter_block_pinning_policy(PinningPolicy::all(false))
+        .index_block_pinning_policy(PinningPolicy::all(false));
+    if space == Space::Messages {
+        return options;
+    }
+    let leveled = Leveled::default().with_table_target_size(QUEUE_TABLE_BYTES);
+    options.compaction_strategy(Arc::new(leveled))
 }
 
 /// Checks the format and returns the store id. Writes both for a new store, and a new id when rows may be lost.

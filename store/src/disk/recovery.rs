@@ -1,12 +1,13 @@
 //! Reaction of the writer to a full or failing disk: free space, wait, reopen the engine, and report a stall.
 
-use std::{io, path::Path, sync::atomic::Ordering, time::Duration, time::Instant};
+use std::{io, path::Path, sync::Arc, sync::atomic::Ordering, time::Duration, time::Instant};
 
 use fjall::LsmError;
 
 use super::disk_usage::{self, DiskUsage};
 use super::manifest::Lists;
 use super::open::{self, Problem};
+use super::reclaim::Reclaim;
 use super::writer::Writer;
 use super::{Engine, Slot, open::OpenError, quarantine};
 use crate::Stall;
@@ -36,7 +37,7 @@ const CHECK_PAUSE: Duration = Duration::from_mins(10);
 /// State of the disk as seen by the writer: free space and consecutive failures.
 pub(super) struct Recovery<'a> {
     writer: &'a Writer,
-    slot: &'a Slot,
+    slot: &'a Arc<Slot>,
     /// Free space is below the reserve.
     low: bool,
     /// The engine failed, and nothing has been written since.
@@ -47,6 +48,7 @@ pub(super) struct Recovery<'a> {
     unseen_bytes: u64,
     reserve: u64,
     disk_usage: DiskUsage,
+    reclaim: Reclaim,
     /// Table lists of the failed engine, until they are restored.
     lists: Option<Lists>,
     /// All batches below this number are in tables; the journals will start there.
@@ -58,7 +60,7 @@ pub(super) struct Recovery<'a> {
 }
 
 impl<'a> Recovery<'a> {
-    pub(super) fn new(writer: &'a Writer, slot: &'a Slot) -> Self {
+    pub(super) fn new(writer: &'a Writer, slot: &'a Arc<Slot>) -> Self {
         let (path, options) = (&writer.path, &writer.options);
         let journal_bytes = slot.read().as_ref().map_or(0, |engine| engine.journal_bytes);
         Self {
@@ -71,6 +73,7 @@ impl<'a> Recovery<'a> {
             unseen_bytes: 0,
             reserve: disk_usage::reserve_bytes(path, options.reserve_bytes),
             disk_usage: DiskUsage::new(path, options, journal_bytes),
+            reclaim: Reclaim::new(),
             lists: None,
             begin: 0,
             checked: None,
@@ -98,7 +101,7 @@ impl<'a> Recovery<'a> {
         if self.writer.is_suspect() {
             self.check_tables();
         }
-        self.tend_journal();
+        self.tend_files();
         self.look_at_space();
     }
 
@@ -116,7 +119,7 @@ impl<'a> Recovery<'a> {
         // A stall ends a little above the reserve, so that it does not flap with each table.
         let enough = if self.low { reserve + reserve / 8 } else { reserve };
         let is_short = free < enough.max(ROOM_BYTES_MIN) && free >= REOPEN_BYTES_MIN;
-        if is_short && self.disk_usage.is_worth_trying() {
+        if is_short && !self.reclaim.is_running() && self.disk_usage.is_worth_trying() {
             self.make_room();
             let before = free;
             free = free_bytes(&self.writer.path).unwrap_or(before);
@@ -169,10 +172,19 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Starts a new journal when it is too long for the disk. That waits until a backup has copied the rows.
-    fn tend_journal(&mut self) {
+    /// Frees the space of deleted rows, and starts a new journal when it is too long for the disk. Both wait until a backup
+    /// has copied the rows.
+    fn tend_files(&mut self) {
         let writer = self.writer;
         let Some(_no_copy) = writer.copying.tending.try_lock() else { return };
+        // The reserve stays free, so that a compaction refuses no client.
+        let free = || free_bytes(&writer.path).unwrap_or(0).saturating_sub(self.reserve);
+        if self.reclaim.tend(self.slot, free) {
+            self.disk_usage.renew_journal();
+        }
+        if self.reclaim.is_running() {
+            return;
+        }
         let ready = self.with_engine(DiskUsage::tend_journal);
         if let Some(Ok(Some(number))) = ready {
             self.begin_journal_at(number);
@@ -270,6 +282,7 @@ impl<'a> Recovery<'a> {
     }
 
     fn reopen(&mut self, whole: bool) -> Result<(), Problem> {
+        self.reclaim.wait(); // before the lock, for which all readers would wait too
         self.writer.copying.must_end.store(true, Ordering::Release);
         let mut slot = self.slot.write();
         self.writer.copying.must_end.store(false, Ordering::Release);

@@ -36,6 +36,9 @@ use crate::Space;
 /// Folder beside `data/` for key spaces that are being rewritten.
 const REPAIR_FOLDER: &str = "mending";
 
+/// An empty file in `data/`. Key space 0 has the options of this release, not those of the release that created the store.
+pub(super) const OPTIONS_MARKER: &str = "options-2";
+
 /// The reason of a repair that has created a missing key space.
 pub(super) const MISSING: &str = "its folder was missing";
 
@@ -85,6 +88,10 @@ pub(super) fn repair_all(
         report.repaired.push(Repaired { space: space_name(&number), why: damaged.why, lost });
     }
     fill(path, data, options, report)?;
+    if let Err(error) = renew_options(path, data, options) {
+        tracing::warn!(%error, "cannot update the options of the store; a backlog needs more memory until the next start");
+        fill(path, data, options, report)?;
+    }
     match fs::remove_dir_all(path.join(REPAIR_FOLDER)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -211,6 +218,28 @@ fn fill(path: &Path, data: &Path, options: &Options, report: &mut OpenReport) ->
         }
     }
     Ok(())
+}
+
+/// Gives a store of an earlier release today's options, by the key space 0 of a new store. After a crash between the two
+/// renames, [`fill`] completes that.
+fn renew_options(path: &Path, data: &Path, options: &Options) -> io::Result<()> {
+    let keyspaces = data.join(KEYSPACES);
+    let mut there = numbers(&keyspaces)?;
+    there.sort_unstable();
+    if data.join(OPTIONS_MARKER).exists() || !there.into_iter().eq(0..=KEYSPACE_COUNT as u64) {
+        return Ok(());
+    }
+    let template = path.join(REPAIR_FOLDER).join("options.part");
+    open::make_empty(&template, options).map_err(io::Error::other)?;
+    put(&keyspaces.join("0"), &path.join(REPAIR_FOLDER).join("old_options.part"))?;
+    put(&template.join(KEYSPACES).join("0"), &keyspaces.join("0"))?;
+    mark_options(data);
+    Ok(())
+}
+
+pub(super) fn mark_options(data: &Path) {
+    // Without the file, the next start renews the options once more.
+    _ = File::create(data.join(OPTIONS_MARKER));
 }
 
 /// Removes files that the engine mistakes for damage or fails on: left by file systems, copies and people.

@@ -1,5 +1,7 @@
 //! The disk store as a whole: the common suite, its directory, and a failed engine.
 
+mod files;
+
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
 

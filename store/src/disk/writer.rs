@@ -1,9 +1,10 @@
 //! The writer thread: a bounded backlog, group commit, and stalls when the disk fails or is full.
 
 use std::{
-    collections::{HashSet, VecDeque},
+    collections::HashSet,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
+    sync::Arc,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::{Duration, Instant},
 };
@@ -12,6 +13,7 @@ use fjall::{AbstractTree, PersistMode};
 use outpost_flow::Histogram;
 use parking_lot::{Condvar, Mutex};
 
+use super::backlog::{Group, Waiting};
 use super::copy::Copying;
 use super::recovery::{Recovery, SPACE_POLL};
 use super::{CLOSE_TIMEOUT, Engine, Options, Slot};
@@ -28,10 +30,6 @@ const FIRST_LEVEL_RUNS_MAX: usize = 19;
 
 /// Losses remembered by name; the log has all of them.
 const LOSSES_MAX: usize = 64;
-
-/// Longest wait of a batch that is not urgent. Lower: more syncs that only record finished deliveries; higher: more duplicates
-/// after a crash.
-const LINGER: Duration = Duration::from_millis(10);
 
 /// Shortest time from the start of one sync to the next, for each change in the first. A sync costs as much CPU as hundreds of
 /// changes, and writes whole blocks. So a fast disk under a heavy load gets fewer and larger syncs, while a load below 125,000
@@ -68,9 +66,7 @@ pub(super) struct Writer {
 
 #[derive(Default)]
 struct Backlog {
-    waiting: VecDeque<(Batch, usize)>,
-    /// One of the waiting batches is urgent.
-    is_urgent: bool,
+    waiting: Waiting,
     /// Bytes in `waiting` and in the group being synced.
     bytes: usize,
     /// The last number assigned.
@@ -87,13 +83,6 @@ enum Next {
     Group(Group),
     Look,
     Closed,
-}
-
-/// Batches that share a sync.
-struct Group {
-    batches: Vec<Batch>,
-    bytes: usize,
-    changes: usize,
 }
 
 impl Writer {
@@ -124,15 +113,17 @@ impl Writer {
         if let Some(why) = &backlog.failed {
             return Err(SubmitError::Failed(why.clone()));
         }
-        if backlog.bytes > 0 && backlog.bytes + bytes > self.options.backlog_bytes_max {
+        let bytes_max = self.options.backlog_bytes_max;
+        if backlog.stalled.is_some() && backlog.bytes + bytes > bytes_max / 4 {
+            backlog.bytes -= backlog.waiting.merge(bytes_max / 8);
+        }
+        if backlog.bytes > 0 && backlog.bytes + bytes > bytes_max {
             return Err(SubmitError::Busy { waiting_bytes: backlog.bytes });
         }
         backlog.bytes += bytes;
         backlog.last += 1;
-        let becomes_urgent = urgency == Urgency::Now && !backlog.is_urgent;
-        let is_news = becomes_urgent || backlog.waiting.is_empty();
-        backlog.is_urgent |= becomes_urgent;
-        backlog.waiting.push_back((std::mem::take(batch), bytes));
+        let is_news = backlog.waiting.push(std::mem::take(batch), bytes, urgency)
+            || backlog.bytes >= self.options.group_bytes_max;
         let lsn = Lsn(backlog.last);
         drop(backlog);
         if is_news {
@@ -142,10 +133,7 @@ impl Writer {
     }
 
     pub(super) fn hurry(&self) {
-        let mut backlog = self.backlog.lock();
-        if !backlog.is_urgent && !backlog.waiting.is_empty() {
-            backlog.is_urgent = true;
-            drop(backlog);
+        if self.backlog.lock().waiting.raise(Urgency::Now) {
             self.wake.notify_one();
         }
     }
@@ -189,6 +177,7 @@ impl Writer {
     }
 
     pub(super) fn wait_until_notified(&self, through_stalls: bool) -> Result<Lsn, SubmitError> {
+        self.hurry();
         let mut backlog = self.backlog.lock();
         let last = backlog.last;
         while backlog.notified < last {
@@ -226,12 +215,12 @@ impl Writer {
     }
 
     /// The thread: runs until the store is closed and drained, or has failed.
-    pub(super) fn run(&self, slot: &Slot) {
+    pub(super) fn run(&self, slot: &Arc<Slot>) {
         let mut recovery = Recovery::new(self, slot);
         recovery.look_at_space();
-        let mut earliest = Instant::now();
+        let (mut earliest, mut first_seen) = (Instant::now(), None);
         loop {
-            let group = match self.next_group(earliest) {
+            let group = match self.next_group(earliest, &mut first_seen) {
                 Next::Group(group) => group,
                 Next::Look => {
                     if !has_failed(slot) {
@@ -310,49 +299,34 @@ impl Writer {
         Ok(())
     }
 
-    /// Waits for batches. Unless they fill a group, more are gathered until `earliest`.
-    fn next_group(&self, earliest: Instant) -> Next {
+    /// Waits for batches. Unless they fill a group, more are gathered until `earliest`, and while their urgency allows.
+    /// `first_seen` outlasts the checks of the disk in between.
+    fn next_group(&self, earliest: Instant, first_seen: &mut Option<Instant>) -> Next {
+        let look_at = Instant::now() + SPACE_POLL;
         let mut backlog = self.backlog.lock();
-        while backlog.waiting.is_empty() {
-            if backlog.closing {
+        loop {
+            let (mut until, now) = (look_at, Instant::now());
+            if !backlog.waiting.is_empty() {
+                let wait = backlog.waiting.wait(self.options.gather);
+                let due = earliest.max(*first_seen.get_or_insert(now) + wait);
+                if backlog.closing || backlog.bytes >= self.options.group_bytes_max || due <= now {
+                    *first_seen = None;
+                    return Next::Group(backlog.waiting.take(self.options.group_bytes_max));
+                }
+                until = until.min(due);
+            } else if backlog.closing {
                 return Next::Closed;
             }
-            if self.suspect.load(Ordering::Relaxed) {
+            if self.suspect.load(Ordering::Relaxed) || look_at <= now {
                 return Next::Look;
-            }
-            if self.options.reserve_bytes == 0 {
-                self.wake.wait(&mut backlog);
-            } else if self.wake.wait_for(&mut backlog, SPACE_POLL).timed_out() {
-                return Next::Look;
-            }
-        }
-        let first_seen = Instant::now();
-        while !backlog.closing && backlog.bytes < self.options.group_bytes_max {
-            let wait = if backlog.is_urgent { self.options.gather } else { LINGER };
-            let until = earliest.max(first_seen + wait);
-            if until <= Instant::now() {
-                break;
             }
             self.wake.wait_until(&mut backlog, until);
         }
-        let mut group = Group { batches: Vec::new(), bytes: 0, changes: 0 };
-        while let Some((_, bytes)) = backlog.waiting.front() {
-            if !group.batches.is_empty() && group.bytes + bytes > self.options.group_bytes_max {
-                break;
-            }
-            let (batch, bytes) = backlog.waiting.pop_front().expect("there is a front");
-            group.bytes += bytes;
-            group.changes += batch.len();
-            group.batches.push(batch);
-        }
-        backlog.is_urgent &= !backlog.waiting.is_empty();
-        Next::Group(group)
     }
 
     fn publish(&self, group: &Group) {
         self.backlog.lock().bytes -= group.bytes;
-        let synced = self.synced.fetch_add(group.batches.len() as u64, Ordering::AcqRel)
-            + group.batches.len() as u64;
+        let synced = self.synced.fetch_add(group.count, Ordering::AcqRel) + group.count;
         self.notify(&StoreEvent::Synced(Lsn(synced)));
         self.backlog.lock().notified = synced;
         self.progress.notify_all();
@@ -372,7 +346,7 @@ impl Writer {
         let mut backlog = self.backlog.lock();
         backlog.done = true;
         backlog.failed.get_or_insert_with(|| failed.unwrap_or("the store was closed").into());
-        backlog.waiting.clear();
+        backlog.waiting = Waiting::default();
         self.progress.notify_all();
     }
 

@@ -29,7 +29,7 @@ pub(super) use self::pack::SPACES;
 use self::pack::{Key, Packer, UNPACKED_BYTES_MAX};
 pub use self::pack::{Unpacked, unpack};
 use self::rows::{ROW_BYTES, Rows};
-use super::{Engine, after_prefix};
+use super::Engine;
 use crate::{Batch, FORMAT, FORMAT_KEY, FORMAT_WITH_PACKS, Op, Space};
 
 /// The engine's key space for packs. A pack's key is its number, 8 bytes big endian.
@@ -116,22 +116,22 @@ impl Engine {
         self.recent.rows.read().get(key).map(Bytes::copy_from_slice)
     }
 
-    /// Up to `limit` rows with this prefix, from the key `start` on, which must be below the end of the prefix.
+    /// Up to `limit` rows from the key `start` on and below `end`, which must be above `start`.
     pub(super) fn rows(
         &self,
         space: Space,
-        prefix: &[u8],
         start: &[u8],
+        end: Option<&[u8]>,
         limit: usize,
     ) -> impl Iterator<Item = fjall::Result<KvPair>> {
         // Under one lock: otherwise the snapshot could have ordinary rows that are newer than rows missing in the copy.
         let (recent, snapshot) = {
             let rows = self.recent.rows.read();
-            (rows.copy(space, prefix, start, limit), self.database.snapshot())
+            (rows.copy(space, start, end, limit), self.database.snapshot())
         };
         let end = match recent.last().filter(|_| recent.len() == limit) {
             Some((last, _)) => Bound::Included(last.to_vec()),
-            None => after_prefix(prefix).map_or(Bound::Unbounded, Bound::Excluded),
+            None => end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.to_vec())),
         };
         let stored = snapshot.range(self.space(space), (Bound::Included(start.to_vec()), end));
         merge(recent, stored).take(limit)
@@ -140,7 +140,7 @@ impl Engine {
     /// There must be no commit meanwhile.
     pub(super) fn freeze(&self) -> Frozen {
         let rows = self.recent.rows.read();
-        let recent = Space::ALL.map(|space| rows.copy(space, &[], &[], usize::MAX));
+        let recent = Space::ALL.map(|space| rows.copy(space, &[], None, usize::MAX));
         Frozen { snapshot: self.database.snapshot(), recent }
     }
 

@@ -14,9 +14,8 @@ pub(super) const ROW_BYTES: usize = 64;
 /// Cost of the end of a row, which takes room in a pack only.
 const END_BYTES: usize = 8;
 
-/// Packs before the older half is retired, however small they are. Lower: a slow trickle causes more flushes; higher:
-/// the commit that deletes the packs takes longer.
-pub(super) const PACKS_MAX: usize = 2_048;
+/// Cost of a pack beside its rows: its entries here and in the engine's memtable.
+const PACK_BYTES: usize = 128;
 
 #[derive(Default)]
 pub(super) struct Rows {
@@ -60,7 +59,7 @@ impl Rows {
 
     /// Whether the packs cost `times` as much as allowed.
     pub(super) fn is_over(&self, times: usize, bytes_max: usize) -> bool {
-        self.pack_bytes > times * bytes_max || self.packs.len() > times * PACKS_MAX
+        self.pack_bytes > times * bytes_max
     }
 
     /// Whether commits should wait until old packs can be deleted. That bounds memory. The packs that a growing backlog adds
@@ -78,12 +77,12 @@ impl Rows {
         self.places.get(&key).map(|place| self.value(place))
     }
 
-    /// Copies up to `limit` rows with this prefix, from the key `start` on.
+    /// Copies up to `limit` rows from the key `start` on and below `end`.
     pub(super) fn copy(
         &self,
         space: Space,
-        prefix: &[u8],
         start: &[u8],
+        end: Option<&[u8]>,
         limit: usize,
     ) -> Vec<KvPair> {
         let Some(floor) = Key::floor(space, start) else { return Vec::new() };
@@ -91,7 +90,7 @@ impl Rows {
             .range(floor..)
             .map(|(key, place)| (key.bytes(), place))
             .skip_while(|(key, _)| key.space() == space && key.key() < start)
-            .take_while(|(key, _)| key.space() == space && key.key().starts_with(prefix))
+            .take_while(|(key, _)| key.space() == space && end.is_none_or(|end| key.key() < end))
             .take(limit)
             .map(|(key, place)| (key.key().into(), self.value(place).into()))
             .collect()
@@ -101,7 +100,7 @@ impl Rows {
     pub(super) fn apply(&mut self, number: u64, Unpacked { changes, values }: Unpacked) {
         let live = changes.iter().filter(|(_, value)| value.is_some()).count();
         let row_bytes = values.len() + live * ROW_BYTES;
-        let bytes = row_bytes + (changes.len() - live) * END_BYTES;
+        let bytes = PACK_BYTES + row_bytes + (changes.len() - live) * END_BYTES;
         self.packs.push_back(Pack { number, values, live, bytes });
         self.next = number.saturating_add(1);
         self.pack_bytes += bytes;
@@ -129,9 +128,8 @@ impl Rows {
             return self.next;
         }
         let mut bytes = self.pack_bytes;
-        for (index, pack) in self.packs.iter().enumerate() {
-            let is_young = bytes <= bytes_max / 2 && self.packs.len() - index <= PACKS_MAX / 2;
-            if is_young && pack.live > 0 {
+        for pack in &self.packs {
+            if bytes <= bytes_max / 2 && pack.live > 0 {
                 return pack.number;
             }
             bytes -= pack.bytes;
