@@ -12,11 +12,13 @@ mod custody;
 mod feed;
 mod retained_mark;
 mod session_part;
+mod summary;
 
 pub use custody::{AbsenceRecord, FormerRecord, HeirRecord, WantedRecord};
 pub use feed::{EntryRecord, FeedRecord};
 pub use retained_mark::decode_retained_mark;
 pub use session_part::{ParkedRecord, PartKind, SessionPart};
+pub use summary::{OutboxHead, QueueHead, TotalsRecord, WrittenBy};
 
 /// From this size on, a payload is worth the effort of avoiding its copies.
 const LARGE_BYTES: usize = 64 << 10;

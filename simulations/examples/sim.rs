@@ -37,6 +37,9 @@ struct Arguments {
     /// Let clients reach their shard through the queues of one to four I/O threads.
     #[arg(long, conflicts_with_all = ["maintain", "fleet", "leaves"])]
     queued: bool,
+    /// Keep only a few waiting messages in memory, as if each backlog had millions.
+    #[arg(long, conflicts_with = "fleet")]
+    paged: bool,
     /// Judge the health of devices that die, sleep and lose messages, and print its figures.
     #[arg(long, conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "nodes", "mutant"])]
     fleet: bool,
@@ -86,6 +89,7 @@ fn main() -> ExitCode {
         rules,
         maintain,
         queued: arguments.queued,
+        paged: arguments.paged,
         leaves,
         nodes: nodes.map(usize::from),
         mutant,

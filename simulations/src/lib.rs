@@ -179,6 +179,8 @@ pub struct Options {
     /// Clients reach their shard through the queues of I/O threads. When off, this has no effect on a seed's run. It cannot
     /// be combined with `maintain`.
     pub queued: bool,
+    /// Nodes keep only a few waiting messages in memory, as if each backlog had millions.
+    pub paged: bool,
     /// Two or three [`leaves`] join the members. When off, this has no effect on a seed's run. It cannot be combined with `relay`,
     /// `rules` or `queued`.
     pub leaves: bool,
@@ -197,6 +199,7 @@ impl Options {
             ("--rules", self.rules),
             ("--maintain", self.maintain),
             ("--queued", self.queued),
+            ("--paged", self.paged),
             ("--leaves", self.leaves),
         ];
         let mut words = vec![format!("cargo sim --replay {seed} --trace")];

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use outpost_actors::ports::{OpenGate, Origin};
 use outpost_actors::shadow_driver::ShadowDriver;
-use outpost_actors::shard::{ConnId, Shard, ShardConfig, ShardStats, Wait};
+use outpost_actors::shard::{ConnId, Paging, Shard, ShardConfig, ShardStats, Wait};
 use outpost_flow::QueueFull;
 use outpost_membership::PeerFrame;
 use outpost_model::{Hlc, NodeId, Now, TopicFilter};
@@ -97,6 +97,7 @@ pub struct Node {
     pub(crate) rules: Option<Rules>,
     /// Its clients are served by I/O threads, and whether such a thread may stall now.
     pub(crate) has_io_threads: bool,
+    pub(crate) is_paged: bool,
     pub(crate) may_stall: bool,
     pub(crate) mutant: Option<Mutant>,
     process: Option<Process>,
@@ -123,6 +124,7 @@ impl Node {
             site: None,
             rules: None,
             has_io_threads: false,
+            is_paged: false,
             may_stall: false,
             process: None,
             wanted: VecDeque::new(),
@@ -142,6 +144,10 @@ impl Node {
         config.queue_full = vec![(TopicFilter::new("#").expect("a filter"), QueueFull::Refuse)];
         if !self.has_default_limits {
             tighten(&mut config, random);
+        }
+        if self.is_paged {
+            // Absent sessions are unloaded only under a budget.
+            (config.paging, config.memory_bytes_max) = (Paging::TINY, 1 << 40);
         }
         let mut limits = Limits { sweep_every_ms: 1_000, hot_shadows_max: 1, ..Limits::default() };
         if let Some(tune) = self.tune {

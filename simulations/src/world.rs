@@ -208,7 +208,7 @@ impl World {
         self.faults.draw_clocks(&mut self.nodes);
         for node in &mut self.nodes {
             node.rules = self.options.rules.then(Rules::default);
-            node.has_io_threads = self.options.queued;
+            (node.has_io_threads, node.is_paged) = (self.options.queued, self.options.paged);
         }
         self.prepare_calm();
         self.prepare_clients();

@@ -111,6 +111,19 @@ fn stars_chains_and_rings_keep_the_promises_of_direct_links() {
 }
 
 #[test]
+fn backlogs_that_are_not_in_memory_keep_the_same_promises() {
+    let options = Options { paged: true, ..Options::default() };
+    let (roam, restore, maintain) = (true, true, true);
+    for options in [
+        Options { roam, ..options },
+        Options { restore, ..options },
+        Options { maintain, ..options },
+    ] {
+        assert_eq!(failures(sweep(25), options), "");
+    }
+}
+
+#[test]
 fn rules_count_each_accepted_message_once() {
     assert_eq!(failures(sweep(40), Options { rules: true, ..Options::default() }), "");
 }

@@ -117,7 +117,11 @@ impl Clocks {
     pub(crate) fn keep_ages(&mut self, is_due: bool, journal: &mut ShardJournal, now: Now) {
         if let Some(kept) = self.ages.save_due(is_due, self.wall_now(now)) {
             let row = record::encode(&AgesRecord::from(kept));
-            journal.put(Space::Meta, AGES_KEY, row);
+            if is_due {
+                journal.put(Space::Meta, AGES_KEY, row);
+            } else {
+                journal.put_lazily(Space::Meta, AGES_KEY, row);
+            }
         }
     }
 

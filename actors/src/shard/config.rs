@@ -9,7 +9,7 @@ use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::session::SessionLimits;
 
 use super::cluster::peers::transmit::{PEER_WINDOW_BYTES_MAX, PEER_WINDOW_BYTES_MIN};
-use super::{FixedInterest, Redirect, SpanConfig};
+use super::{DiskShare, FixedInterest, Redirect, SpanConfig};
 use crate::reserved::DeviceTopics;
 
 /// Each limit has a line in `docs/reference/limits.md`.
@@ -59,6 +59,12 @@ pub struct ShardConfig {
     pub leaf_outboxes_messages_max: u64,
     /// Bytes of these messages. A message for several leaves counts for each.
     pub leaf_outboxes_bytes_max: u64,
+    /// Messages held for one lost store. Unlike those of an outbox, each has an entry in memory.
+    pub held_messages_max: u64,
+    /// Replaces some of the limits in bytes above.
+    pub disk_share: Option<DiskShare>,
+    /// Fixed at the start.
+    pub paging: Paging,
     /// Bounds of the window of unacknowledged events. Peers reject more than the defaults.
     pub peer_window_bytes: RangeInclusive<usize>,
     /// An outbox is a backlog, which topics may overtake, once its oldest message has waited this long.
@@ -104,6 +110,44 @@ pub struct ShardConfig {
     pub duplicate_id_ban_ms: u64,
 }
 
+/// How much of a backlog is in memory. Tests use tiny numbers, so that few messages reach the code for millions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Paging {
+    /// Entries in memory of the outbox for a peer without a link. A linked leaf has four times as many.
+    pub outbox_absent: usize,
+    /// The same for a linked member or hub. Lower: a fast, distant link stays partly idle.
+    pub outbox_linked: usize,
+    /// Waiting deliveries of the node from which it writes summary rows. A start counts fewer deliveries one by one.
+    pub backlog_deliveries: u64,
+    /// A queue gets a new head row after so many deliveries. A start reads the rows behind the head.
+    pub head_rows: u32,
+    /// Absent clients keep deliveries in memory while all queues use less than one part in so many of the memory budget. Lower:
+    /// absent clients take memory from connected ones; higher: a client that was away for a moment waits for a read.
+    pub absent_share: u64,
+}
+
+impl Default for Paging {
+    fn default() -> Self {
+        Self {
+            outbox_absent: 1_024,
+            outbox_linked: 32_768,
+            backlog_deliveries: 16_384,
+            head_rows: 256,
+            absent_share: 16,
+        }
+    }
+}
+
+impl Paging {
+    pub const TINY: Self = Self {
+        outbox_absent: 2,
+        outbox_linked: 4,
+        backlog_deliveries: 4,
+        head_rows: 2,
+        absent_share: u64::MAX,
+    };
+}
+
 impl ShardConfig {
     pub fn new(node: NodeId, store_id: u64) -> Self {
         Self {
@@ -131,6 +175,9 @@ impl ShardConfig {
             outbox_bytes_max: 256 << 20,
             leaf_outboxes_messages_max: 4_000_000,
             leaf_outboxes_bytes_max: 1 << 30,
+            held_messages_max: 1_000_000,
+            disk_share: None,
+            paging: Paging::default(),
             peer_window_bytes: PEER_WINDOW_BYTES_MIN..=PEER_WINDOW_BYTES_MAX,
             backlog_after_ms: 1_000,
             subscribe_wait_ms: 1_000,

@@ -26,6 +26,9 @@ const CELL_BYTES: u64 = 512;
 /// Overhead of a retained message.
 pub(crate) const RETAINED_BYTES: u64 = 256;
 
+/// A delivery in memory, and the allocations of its message.
+const DELIVERY_BYTES: u64 = 128;
+
 /// The reference count of a message body on disk.
 const BODY_BYTES: u64 = 48;
 
@@ -43,7 +46,10 @@ impl SessionSlot {
     /// Memory of the deliveries; a durable session holds only the first ones.
     fn queue_bytes(&self) -> u64 {
         if !self.durable {
-            return self.queued_bytes;
+            return self.queued_bytes + u64::from(self.queued) * DELIVERY_BYTES;
+        }
+        if self.is_unloaded() {
+            return 0;
         }
         let first = if self.queued <= HOT_MAX as u32 {
             self.queued_bytes
@@ -56,19 +62,14 @@ impl SessionSlot {
 
 impl Router {
     /// Whether a QoS 1 or 2 message for this receiver would wait in memory behind others, when there is little left.
-    pub(crate) fn would_pile_up(
-        &self,
-        recipient: &Recipient,
-        sessions: &Sessions,
-        budget: &Budget,
-    ) -> bool {
+    pub(crate) fn would_pile_up(&self, recipient: &Recipient, sessions: &Sessions) -> bool {
         match recipient {
             Recipient::Session { session, qos, .. } => {
-                *qos > outpost_model::QoS::AtMostOnce && sessions.is_behind(*session, budget)
+                *qos > outpost_model::QoS::AtMostOnce && sessions.is_behind(*session)
             }
-            Recipient::Feed(session) => sessions.is_behind(*session, budget),
-            Recipient::Group(group) => self.is_group_behind(*group, sessions, budget),
-            Recipient::ClusterGroup(_)
+            Recipient::Group(group) => self.is_group_behind(*group, sessions),
+            Recipient::Feed(_)
+            | Recipient::ClusterGroup(_)
             | Recipient::Peer { .. }
             | Recipient::LeafLink { .. }
             | Recipient::Local(_) => false,
@@ -97,8 +98,12 @@ impl Sessions {
         let Some(slot) = self.get_mut(session) else { return };
         let now = slot.queue_bytes();
         if now != slot.charged {
+            let is_absent = slot.durable && slot.conn.is_none() && now > slot.charged;
             budget.recharge(Class::Queues, slot.charged, now);
             slot.charged = now;
+            if is_absent {
+                self.note_loaded(session);
+            }
         }
     }
 
@@ -121,11 +126,9 @@ impl Sessions {
         }
     }
 
-    /// Only the head of a durable queue is in memory; the rest costs almost nothing.
-    pub(crate) fn is_behind(&self, session: u32, budget: &Budget) -> bool {
-        let spared = |slot: &SessionSlot| slot.durable && budget.pressure() < Pressure::Closed;
-        let slot = self.get(session);
-        slot.is_some_and(|slot| slot.queued > BEHIND_MESSAGES && !spared(slot))
+    /// Whether new deliveries wait in memory behind many others. Those of a durable session wait on disk.
+    pub(crate) fn is_behind(&self, session: u32) -> bool {
+        self.get(session).is_some_and(|slot| slot.queued > BEHIND_MESSAGES && !slot.durable)
     }
 
     /// The totals for queues and buffers equal the sum of their charges.
@@ -166,7 +169,7 @@ impl Shard {
     pub(crate) fn update_memory_use(&mut self) {
         let sessions = self.connections.len() as u64 * CONNECTION_BYTES
             + self.scheduler.len() as u64 * CELL_BYTES
-            + self.journal.bodies() as u64 * BODY_BYTES;
+            + self.journal.counted_bodies() as u64 * BODY_BYTES;
         self.budget.set(Class::Sessions, sessions);
         let retained = self.retained.bytes() + self.retained.len() as u64 * RETAINED_BYTES;
         self.budget.set(Class::Retained, retained);

@@ -32,6 +32,7 @@ mod cluster;
 mod config;
 mod connection;
 mod diagnostics;
+mod disk_share;
 mod durability;
 mod event;
 mod feed;
@@ -73,7 +74,7 @@ pub use cluster::takeover::pending_connects::{
 pub use cluster::takeover::receipts::NODE_RECEIPT_RUNS_MAX;
 pub use cluster::takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};
 pub use cluster::takeover::sorting::SORTED_MAX;
-pub use config::ShardConfig;
+pub use config::{Paging, ShardConfig};
 pub use connection::auth::LATE_CHECK;
 pub(crate) use connection::hand_over::Piece;
 pub use connection::io::Received;
@@ -91,6 +92,7 @@ pub use diagnostics::connection_watch::{ConnectionChange, Present};
 pub use diagnostics::incident::{Incident, IncidentKind};
 pub use diagnostics::interest::InterestStats;
 pub use diagnostics::logins::{ENDED_LOGINS_MAX, Login};
+pub use diagnostics::outlook::Outlook;
 pub use diagnostics::queues::{
     DRAIN_AT_ONCE_MAX, Drained, QUEUE_PAGE_MAX, QueueInfo, QueuePage, QueuedMessage,
 };
@@ -102,6 +104,7 @@ pub use diagnostics::throughput::Throughput;
 pub use diagnostics::top_clients::{ClientMeasures, ClientOrder, TopClients};
 pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, TraceTarget};
 pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
+pub use disk_share::DiskShare;
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
 pub use feed::{EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, is_event_topic};
@@ -112,6 +115,7 @@ pub use routing::recording::{
 };
 pub use routing::service::Service;
 pub use routing::share_groups::PASSING_MAX;
+pub use session::link_waits::LINK_WAIT_MS_MAX;
 pub use signs::{Attendee, Parting, SIGNS_BYTES_MAX, SIGNS_SIGNAL, SensorMessage, Sign, Signs};
 
 use access::Access;
@@ -267,7 +271,7 @@ impl Shard {
             feeds: Feeds::default(),
             signs: signs::Collector::default(),
             scheduler: Scheduler::new(config.restart.clone(), now.mono_ms),
-            journal: Journal::new(store, !config.durable),
+            journal: Journal::new(store, !config.durable, config.paging.backlog_deliveries),
             acks: Acks::default(),
             message_ids: MessageIds::new(config.node),
             budget: Budget::new(config.memory_bytes_max),
@@ -358,6 +362,12 @@ impl Shard {
         self.end_state_turn();
         self.peers.end_acked_turn(&mut self.journal);
         self.feeds.announce_feeds(&self.sessions, &mut self.journal);
+        self.sessions.unload_absent(
+            &self.takeover,
+            &mut self.scheduler,
+            &mut self.budget,
+            &self.config,
+        );
         self.update_memory_use();
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         if !self.journal.is_idle() {
@@ -413,6 +423,13 @@ impl Shard {
     fn commit(&mut self) {
         for _ in 0..COMMITS_PER_TURN_MAX {
             let was_busy = self.journal.is_busy();
+            self.sessions.write_heads(
+                &self.scheduler,
+                &self.takeover,
+                &mut self.journal,
+                &self.config,
+            );
+            self.peers.write_heads(&mut self.journal);
             let free = self.journal.commit();
             self.release(free);
             self.settle();
@@ -472,6 +489,8 @@ impl Shard {
         self.custody_timeout();
         self.sessions.expire_full(&mut self.journal, self.now);
         self.journal.sweep_bodies(now.mono_ms);
+        self.peers.delete_dropped(&mut self.journal, &self.config, self.now);
+        self.sessions.end_silent_waits(&mut self.connections, &mut self.events, self.now);
         self.feed_timeout();
         self.retained_timeout();
         self.ages_timeout();
@@ -501,6 +520,8 @@ impl Shard {
         look_at(self.sessions.expire_due_ms());
         look_at(self.journal.body_sweep_due_ms());
         look_at(self.peers.feed_due_ms());
+        look_at(self.peers.dropped_due_ms());
+        look_at(self.sessions.waits_due_ms());
         look_at(self.retained.retained_due_ms(&self.clocks, self.now));
         look_at(self.peers.interest_due_ms(self.now));
         look_at(self.clocks.ages_due_ms());

@@ -23,6 +23,7 @@ mod leaf_distrust;
 mod leaf_retained;
 mod leave;
 mod leaves;
+mod long_backlogs;
 mod lost_nodes;
 mod lost_nodes_exactly_once;
 mod memory;

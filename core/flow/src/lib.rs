@@ -26,6 +26,7 @@ pub mod restart;
 pub mod shedding;
 pub mod timer_wheel;
 pub mod token_bucket;
+pub mod trend;
 
 pub use adaptive_window::AdaptiveWindow;
 pub use admission::{Admission, AdmissionLimits};
@@ -44,3 +45,4 @@ pub use quota::{Level, Quota, QuotaLimits};
 pub use restart::{Health, RestartDecision, RestartPolicy, RestartState};
 pub use timer_wheel::TimerWheel;
 pub use token_bucket::{Rate, TokenBucket};
+pub use trend::Trend;

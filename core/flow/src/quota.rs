@@ -66,7 +66,13 @@ impl Quota {
 
     /// Returns the level if it has changed.
     pub fn add(&mut self, limits: &QuotaLimits, bytes: u64) -> Option<Level> {
-        self.messages += 1;
+        self.add_many(limits, 1, bytes)
+    }
+
+    /// Like [`Quota::add`], for messages that have so many bytes together.
+    #[inline]
+    pub fn add_many(&mut self, limits: &QuotaLimits, messages: u64, bytes: u64) -> Option<Level> {
+        self.messages += messages;
         self.bytes = self.bytes.saturating_add(bytes);
         let reached = |percent| limits.is_reached(percent, self.messages, self.bytes);
         let level = match self.level {

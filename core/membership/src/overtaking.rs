@@ -25,7 +25,7 @@ enum Rank {
 /// The sender's state for one peer. See the module.
 #[derive(Debug, Default)]
 pub struct Overtaking {
-    /// All events of the outbox.
+    /// The events in the window of the outbox. Of the events behind the window, a topic may have its first ones here.
     queued: BTreeSet<(TopicId, u64)>,
     /// Topics that may overtake.
     candidates: BTreeMap<TopicId, Rank>,
@@ -50,13 +50,18 @@ impl Overtaking {
         self.queued.remove(&(topic, seq));
     }
 
-    /// Starts a link from the peer's cursors.
-    pub fn begin_link(&mut self, cursors: &[(TopicId, u64)]) {
+    /// Forgets the events from this number on, which are behind the window.
+    pub fn forget_from(&mut self, from: u64) {
+        self.queued.retain(|(_, seq)| *seq < from);
+    }
+
+    /// Starts a link from the peer's cursors. Returns the topics that were ahead, which should be nominated again.
+    pub fn begin_link(&mut self, cursors: &[(TopicId, u64)]) -> Vec<TopicId> {
         self.stored = TopicCursors::default();
         cursors.iter().for_each(|(topic, seq)| self.stored.advance(*topic, *seq));
         let before = std::mem::replace(&mut self.sent, self.stored.clone());
         (self.in_flight, self.in_flight_bytes, self.acked) = (VecDeque::new(), 0, 0);
-        before.iter().chain(cursors.iter().copied()).for_each(|(topic, _)| self.nominate(topic));
+        before.iter().chain(cursors.iter().copied()).map(|(topic, _)| topic).collect()
     }
 
     /// Makes a topic a candidate, unless it has a backlog of its own.
@@ -141,12 +146,28 @@ impl Overtaking {
         })
     }
 
+    /// The peer has stored the events of a topic up to this number ahead of the backlog.
+    pub fn stored_upto(&self, topic: TopicId) -> u64 {
+        self.stored.get(topic).unwrap_or(0)
+    }
+
+    /// Whether a topic has begun to overtake.
+    pub fn is_ahead(&self, topic: TopicId) -> bool {
+        self.sent.get(topic).is_some()
+    }
+
+    /// The unsent events of a topic, counted up to one more than [`OVERTAKING_QUEUE_MAX`], and the last number that is known.
+    pub fn known(&self, topic: TopicId) -> (usize, u64) {
+        let last = self.waiting(topic).next_back().or(self.sent.get(topic));
+        (self.waiting(topic).take(OVERTAKING_QUEUE_MAX + 1).count(), last.unwrap_or(0))
+    }
+
     /// Topics that are ahead of the backlog.
     pub fn topics(&self) -> usize {
         self.sent.len()
     }
 
-    /// Events of the outbox.
+    /// Events that are known here.
     pub fn queued(&self) -> usize {
         self.queued.len()
     }
@@ -188,7 +209,9 @@ mod tests {
     fn a_link_resumes_at_the_cursors_of_the_peer_however_many_events_wait() {
         let mut outbox = Overtaking::default();
         queue(&mut outbox, 1, 1..1_000);
-        outbox.begin_link(&[(TopicId(1), 10)]);
+        for topic in outbox.begin_link(&[(TopicId(1), 10)]) {
+            outbox.nominate(topic);
+        }
         queue(&mut outbox, 2, 1_000..1_010); // shorter, but not ahead yet
         assert_eq!(send(&mut outbox, usize::MAX), (11..1_010).collect::<Vec<_>>());
     }

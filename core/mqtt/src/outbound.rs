@@ -187,6 +187,12 @@ impl Outbound {
         }
     }
 
+    /// No delivery, in memory or on disk, has a lower sequence number. `None` when there is none.
+    pub fn first(&self) -> Option<u64> {
+        let cold = self.cold();
+        self.iter().map(|(delivery, _)| delivery.seq).chain(cold.take(1)).min()
+    }
+
     /// Removes at most `limit` deliveries in memory with sequence numbers below `upto`. A QoS 2 delivery that may
     /// have been sent stays: both sides use its packet id until the exchange is over.
     pub fn give_up(&mut self, upto: u64, limit: usize) -> Vec<Delivery> {

@@ -18,6 +18,11 @@ pub fn check(world: &World) -> Vec<String> {
         let held: BTreeSet<&[u8]> =
             held.filter(|_| stats.custody.lost_stores > 0).map(|(_, key)| &key[8..16]).collect();
         let is_held = |space: Space, key: &[u8]| {
+            if let (Space::Queues, Some(summary)) = (space, key.strip_prefix(&[0; 8])) {
+                // The totals, and the count of a body that is held for several stores.
+                let is_count = summary[0] == 2 && held.contains(&summary[9..]);
+                return is_count || (summary == [1] && !held.is_empty());
+            }
             let is_row = space == Space::Messages || (space == Space::Outbox && key.len() == 17);
             is_row && key.get(8..16).is_some_and(|number| held.contains(number))
         };

@@ -270,8 +270,11 @@ impl Shard {
                 };
                 if let Some(session) = self.scheduler.session(slot.cell) {
                     view.received = session.received().collect();
-                    view.oldest_wall_ms =
-                        session.outbound.oldest_ms().map(|ms| self.clocks.to_wall(ms));
+                    let oldest_ms = session.outbound.oldest_ms().or_else(|| {
+                        let first = session.outbound.first()?;
+                        self.clocks.first_accepted_ms(slot.number, first, &self.journal)
+                    });
+                    view.oldest_wall_ms = oldest_ms.map(|ms| self.clocks.to_wall(ms));
                 }
                 view
             })

@@ -47,6 +47,7 @@ impl Shard {
             last_seq: self.message_ids.last(),
             due_ms: Some(now.mono_ms),
         });
+        self.retained.write_repeated(&mut self.journal);
         self.stop_timeout();
     }
 

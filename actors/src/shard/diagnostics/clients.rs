@@ -6,6 +6,7 @@ use outpost_model::Now;
 use outpost_mqtt::packet::{ReasonCode, Version};
 
 use crate::ledger::DropReason;
+use crate::ports::{BRIDGE_CLIENTS, FEED_CLIENTS};
 use crate::shard::diagnostics::refusals::Refusal;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Diagnostics, Scheduler, Sessions, Shard, ShardConfig};
@@ -269,6 +270,16 @@ impl Scheduler {
 }
 
 impl Shard {
+    /// Whether a client has been away for so long. The sessions of bridges and feeds have no client.
+    pub fn is_away_for(&self, client_id: &str, away_s: u64, now: Now) -> bool {
+        let is_own = [BRIDGE_CLIENTS, FEED_CLIENTS].iter().any(|it| client_id.starts_with(it));
+        let slot = self.sessions.of_client(client_id).map(|session| &self.sessions[session]);
+        slot.filter(|slot| slot.conn.is_none() && !is_own).is_some_and(|slot| {
+            let left_s = slot.expires_ms.get().map(|ms| ms.saturating_sub(now.mono_ms) / 1000);
+            left_s.is_some_and(|left_s| u64::from(slot.expiry_s).saturating_sub(left_s) >= away_s)
+        })
+    }
+
     /// Disconnects a client and publishes its will. MQTT 5 clients get a DISCONNECT with Administrative action (0x98). With
     /// `end_session` the session ends as well, with its subscriptions and queue. `None`: the client has no session.
     pub fn kick(&mut self, client_id: &str, end_session: bool, now: Now) -> Option<Kicked> {

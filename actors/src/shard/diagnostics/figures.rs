@@ -64,11 +64,13 @@ impl ShardStats {
     }
 
     fn observe_peers(&self, meter: &mut dyn Meter) {
+        self.outlook.observe(meter);
         meter.set("peers.outbox", self.outbox);
         meter.set("peers.outbox_bytes", self.outbox_bytes);
         meter.set("peers.outboxes_full", self.outboxes_full);
         meter.set("peers.outboxes_high", self.outboxes_high);
         meter.set("peers.outbox_marks_total", self.outbox_marks);
+        meter.set("peers.link_waits_total", self.link_waits);
         meter.set("peers.events_in_total", self.peer_events_in);
         meter.set("peers.events_out_total", self.peer_events_out);
         meter.set("peers.events_ahead_total", self.peer_events_ahead);

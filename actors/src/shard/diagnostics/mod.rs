@@ -9,6 +9,7 @@ pub(crate) mod interest;
 pub(crate) mod latency;
 pub(crate) mod logins;
 mod modes;
+pub(crate) mod outlook;
 mod queries;
 pub(crate) mod queues;
 pub(crate) mod refusals;
@@ -44,6 +45,8 @@ pub(crate) struct Diagnostics {
     ended_logins: logins::EndedLogins,
     incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
     traces: Traces,
+    trends: outlook::Trends,
+    outlook: outlook::Outlook,
     connection_watch: Option<tokio::sync::mpsc::Sender<connection_watch::ConnectionChange>>,
 }
 
@@ -58,6 +61,8 @@ impl Diagnostics {
             ended_logins: logins::EndedLogins::default(),
             incident_lines: BTreeMap::new(),
             traces: Traces::default(),
+            trends: outlook::Trends::default(),
+            outlook: outlook::Outlook::default(),
             connection_watch: None,
         }
     }

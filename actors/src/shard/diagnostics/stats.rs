@@ -113,6 +113,9 @@ pub struct ShardStats {
     pub outboxes_high: usize,
     /// Watermarks of outboxes crossed upwards since the start.
     pub outbox_marks: u64,
+    /// Times that a link began to wait for a receiver without room.
+    pub link_waits: u64,
+    pub outlook: crate::shard::Outlook,
     /// The outbox of each peer, linked or not.
     pub backlogs: Vec<PeerBacklog>,
     pub custody: CustodyStats,
@@ -254,7 +257,9 @@ impl Shard {
             outboxes_full: self.peers.full_outboxes(),
             outboxes_high: peers.clone().filter(|p| p.quota().level() != Level::Low).count(),
             outbox_marks: self.sessions.watermarks().outbox_marks,
+            link_waits: self.sessions.link_waits(),
             backlogs: self.backlogs(),
+            outlook: self.outlook().clone(),
             interest: self.peers.interest_stats(),
             custody: self.peers.custody_stats(&self.takeover),
             leaves: self.peers.leaf_totals(),

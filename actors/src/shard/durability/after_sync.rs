@@ -138,6 +138,10 @@ pub(crate) struct EndedSession {
     pub(crate) mark: SentMark,
     /// The ledger has the deliveries as dropped.
     pub(crate) counted: bool,
+    /// The queue has a head row.
+    pub(crate) has_head: bool,
+    /// The rows below this key are deleted.
+    pub(crate) from: Vec<u8>,
 }
 
 /// The publisher that a message is acknowledged to.

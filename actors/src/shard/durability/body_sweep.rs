@@ -1,4 +1,5 @@
 //! Deletes message bodies that a crash has left without a delivery. Runs in portions after a start, while clients connect.
+//! The sweep needs all counts in memory, so a node with a backlog leaves it to a later start.
 
 use outpost_model::MessageId;
 use outpost_store::{ReadError, Space};
@@ -26,6 +27,9 @@ pub(super) struct BodySweep {
 impl<H> Journal<H> {
     /// Starts the sweep. All deliveries on disk must have been counted with [`Journal::count_body`].
     pub(crate) fn begin_body_sweep(&mut self, now_ms: u64) -> Result<(), ReadError> {
+        if !self.knows_all_bodies() {
+            return Ok(());
+        }
         let first = self.store().scan_keys(Space::Messages, &[], &[], 1)?.pop();
         self.body_sweep =
             first.map(|key| BodySweep { from_key: key.to_vec(), due_ms: now_ms + SWEEP_EVERY_MS });
@@ -43,6 +47,9 @@ impl<H> Journal<H> {
         else {
             return;
         };
+        if !self.knows_all_bodies() {
+            return;
+        }
         let Ok(keys) = self.store().scan_keys(Space::Messages, &[], &from_key, SWEEP_KEYS) else {
             self.body_sweep = Some(BodySweep { from_key, due_ms: now_ms + RETRY_MS });
             return;
@@ -71,7 +78,7 @@ mod tests {
     #[test]
     fn bodies_without_a_delivery_are_deleted_and_others_stay() {
         let store = Arc::new(MemoryStore::new(1));
-        let mut journal: Journal<()> = Journal::new(Arc::<MemoryStore>::clone(&store), false);
+        let mut journal: Journal<()> = Journal::new(Arc::<MemoryStore>::clone(&store), false, 100);
         let id = |seq| MessageId { node: NodeId(1), seq };
         for seq in 1..=3 {
             journal.put(Space::Messages, id(seq).to_bytes().to_vec(), Bytes::new());

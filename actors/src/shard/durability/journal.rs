@@ -5,16 +5,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 use outpost_model::{Message, MessageId};
-use outpost_store::{Batch, Lsn, Op, Space, Store, SubmitError, Urgency};
+use outpost_store::{Batch, Lsn, Op, ReadError, Space, Store, SubmitError, Urgency};
 
-use crate::record::{self, DeliveryRecord};
-#[cfg(debug_assertions)]
-use crate::shard::CHECKED_MAX;
+use crate::record::{self, DeliveryRecord, WrittenBy};
+use crate::shard::durability::bodies::Bodies;
 use crate::shard::durability::body_sweep::BodySweep;
 use crate::shard::durability::row_buffer::{RowBuffer, SMALL_BYTES};
+use crate::shard::durability::summary::{Summary, Trust, is_summary};
 
 /// A new batch has room for as many rows as the last one, up to this number. Lower: batches are copied as they grow; higher: an
 /// idle node keeps more memory.
@@ -45,8 +43,9 @@ pub struct Journal<H> {
     /// Why new work for the disk is refused.
     stalled: Option<String>,
     busy: bool,
-    /// Durable deliveries that need each message body.
-    bodies: HashMap<MessageId, u32>,
+    /// Rows of this turn that no acknowledgement depends on.
+    lazy_rows: usize,
+    bodies: Bodies,
     pub(super) body_sweep: Option<BodySweep>,
 }
 
@@ -59,7 +58,8 @@ impl std::fmt::Debug for StoreRef {
 }
 
 impl<H> Journal<H> {
-    pub fn new(store: Arc<dyn Store>, lazy: bool) -> Self {
+    /// `backlog_from`: see [`crate::shard::Paging::backlog_deliveries`].
+    pub fn new(store: Arc<dyn Store>, lazy: bool, backlog_from: u64) -> Self {
         Self {
             store: StoreRef(store),
             lazy,
@@ -77,7 +77,8 @@ impl<H> Journal<H> {
             failed: None,
             stalled: None,
             busy: false,
-            bodies: HashMap::new(),
+            lazy_rows: 0,
+            bodies: Bodies::new(backlog_from),
             body_sweep: None,
         }
     }
@@ -125,6 +126,12 @@ impl<H> Journal<H> {
         self.batch.push(Op::Put(space, key.into(), value));
     }
 
+    /// Writes a row that needs no sync of its own, unless work is held for it.
+    pub fn put_lazily(&mut self, space: Space, key: impl Into<Bytes>, value: Bytes) {
+        self.put(space, key, value);
+        self.lazy_rows += 1;
+    }
+
     pub fn delete(&mut self, space: Space, key: impl Into<Bytes>) {
         self.batch.push(Op::Delete(space, key.into()));
     }
@@ -142,9 +149,7 @@ impl<H> Journal<H> {
 
     /// Counts a durable delivery of this message. The first one writes the message body.
     pub fn need_body(&mut self, message: &Message) {
-        let needed = self.bodies.entry(message.id).or_insert(0);
-        *needed += 1;
-        if *needed == 1 {
+        if self.bodies.need(message.id, &*self.store.0) {
             let body = if message.cost_bytes() < SMALL_BYTES {
                 self.buffer.encode(|out| record::encode_message_into(message, out))
             } else {
@@ -155,30 +160,66 @@ impl<H> Journal<H> {
         }
     }
 
+    /// Counts another delivery of a message whose body is stored.
+    pub fn share_body(&mut self, id: MessageId) {
+        self.bodies.need(id, &*self.store.0);
+    }
+
     /// Uncounts a durable delivery of this message. The last one deletes the message body.
     pub fn release_body(&mut self, id: MessageId) {
-        if let Entry::Occupied(mut needed) = self.bodies.entry(id) {
-            *needed.get_mut() -= 1;
-            if *needed.get() == 0 {
-                needed.remove();
-                self.delete_short(Space::Messages, &id.to_bytes());
-            }
+        if self.bodies.release(id, &*self.store.0) {
+            self.delete_short(Space::Messages, &id.to_bytes());
         }
+    }
+
+    /// At a start, before any delivery is read. `before` describes the last start, and `by` this one.
+    pub(crate) fn recover_bodies(
+        &mut self,
+        before: WrittenBy,
+        by: WrittenBy,
+    ) -> Result<Trust, ReadError> {
+        let totals = Summary::Totals.read(self.store())?.pop().and_then(|(_, totals)| totals);
+        let trust = Trust::of(totals, before);
+        match totals.filter(|_| trust != Trust::Nothing) {
+            Some(totals) => self.bodies.resume(totals, by),
+            None => self.bodies.begin_anew(by, &*self.store.0, &mut self.batch)?,
+        }
+        Ok(trust)
     }
 
     /// Counts a delivery whose row and message body are on disk at a start.
     pub fn count_body(&mut self, id: MessageId) {
-        *self.bodies.entry(id).or_insert(0) += 1;
+        self.bodies.count(id);
     }
 
-    /// Whether a durable delivery needs this message.
+    /// Whether a durable delivery needs this message, which was routed in this turn.
     pub fn is_needed(&self, id: MessageId) -> bool {
-        self.bodies.contains_key(&id)
+        self.bodies.is_needed(id)
+    }
+
+    /// Whether [`Journal::is_needed`] is right for all messages.
+    pub(super) fn knows_all_bodies(&self) -> bool {
+        self.bodies.is_complete()
+    }
+
+    /// Whether so many deliveries wait that the next start will rely on summary rows.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.bodies.is_backlog() || self.bodies.is_backlog_due()
+    }
+
+    /// The start that writes summary rows now.
+    pub(crate) fn written_by(&self) -> WrittenBy {
+        self.bodies.totals().by
     }
 
     /// Message bodies on disk.
     pub fn bodies(&self) -> usize {
-        self.bodies.len()
+        self.bodies.totals().bodies as usize
+    }
+
+    /// Message bodies whose count is in memory.
+    pub(crate) fn counted_bodies(&self) -> usize {
+        self.bodies.resident()
     }
 
     /// Holds work until all rows so far, those of this turn included, are durable.
@@ -194,7 +235,7 @@ impl<H> Journal<H> {
     /// Whether work held now would be released at once.
     pub fn is_settled(&self) -> bool {
         let idle = self.batch.is_empty() && self.held.is_empty();
-        idle && (self.lazy || self.synced >= self.last)
+        idle && (self.lazy || self.or_hurry(self.synced >= self.last))
     }
 
     /// Number of this turn's batch, for [`Journal::is_synced`]. 0 stands for the rows that were there at the start.
@@ -205,12 +246,25 @@ impl<H> Journal<H> {
     /// Whether all rows up to this batch are durable and can be read from the store. May wrongly return `false` after
     /// two billion batches.
     pub fn is_synced(&self, mark: u32) -> bool {
-        self.batches_synced.wrapping_sub(mark) <= u32::MAX / 2
+        self.or_hurry(has_reached(self.batches_synced, mark))
     }
 
     /// Whether everything written so far can be read from the store.
     pub fn is_readable(&self) -> bool {
-        self.batch.is_empty() && self.synced >= self.last
+        self.or_hurry(self.batch.is_empty() && self.synced >= self.last)
+    }
+
+    /// A caller that finds rows unsynced will ask again, and must not wait seconds for a batch that is not urgent.
+    fn or_hurry(&self, is_synced: bool) -> bool {
+        if !is_synced && self.lingers {
+            self.store.0.hurry();
+        }
+        is_synced
+    }
+
+    /// The number of the last synced batch, for [`has_reached`]. Unlike [`Journal::is_synced`], this hurries no batch.
+    pub(crate) fn synced_mark(&self) -> u32 {
+        self.batches_synced
     }
 
     /// Whether a commit would do something.
@@ -236,8 +290,6 @@ impl<H> Journal<H> {
         }
         let unsynced = self.batches.wrapping_sub(self.batches_synced) as usize;
         assert_eq!(self.unsynced.len(), unsynced, "batches that are not synced");
-        let mut bodies = self.bodies.values().take(CHECKED_MAX);
-        assert!(bodies.all(|needed| *needed > 0), "a message body that no delivery needs");
     }
 
     /// Everything that waits for a sync.
@@ -256,17 +308,13 @@ impl<H> Journal<H> {
             return Vec::new();
         }
         if !self.batch.is_empty() {
-            let is_awaited = !self.held.is_empty() || !self.reads.is_empty();
-            let may_wait = !is_awaited && self.batch.iter().all(ends_delivery);
-            let rows = self.batch.len();
-            match self
-                .store
-                .0
-                .offer(&mut self.batch, if may_wait { Urgency::Soon } else { Urgency::Now })
-            {
+            let (mark, synced) = (self.mark(), self.batches_synced);
+            self.bodies.write(&mut self.batch, mark, |mark| has_reached(synced, mark));
+            let (urgency, rows) = (self.urgency(), self.batch.len());
+            match self.store.0.offer(&mut self.batch, urgency) {
                 Ok(lsn) => {
                     self.batch.reserve(rows.min(RESERVED_ROWS));
-                    self.lingers = may_wait;
+                    (self.lingers, self.lazy_rows) = (urgency != Urgency::Now, 0);
                     self.last = lsn;
                     self.busy = false;
                     self.batches = self.batches.wrapping_add(1);
@@ -299,6 +347,17 @@ impl<H> Journal<H> {
         free
     }
 
+    fn urgency(&self) -> Urgency {
+        if !self.held.is_empty() || !self.reads.is_empty() {
+            return Urgency::Now;
+        }
+        match self.batch.iter().filter(|op| !ends_delivery(op)).take(self.lazy_rows + 1).count() {
+            others if others > self.lazy_rows => Urgency::Now,
+            others if others == self.batch.len() => Urgency::Lazy,
+            _ => Urgency::Soon,
+        }
+    }
+
     /// The store has synced up to `lsn`. Returns the held work that was waiting for that, in order.
     pub fn handle_synced(&mut self, lsn: Lsn) -> Vec<H> {
         self.synced = self.synced.max(lsn);
@@ -323,13 +382,19 @@ impl<H> Journal<H> {
     }
 }
 
-/// Whether a change may only record the end of a delivery: a deleted row or body, or a row of a peer. Such changes need no
-/// sync of their own, because their loss means a duplicate at most.
+/// Whether the batch `mark` is among the first `batches`. See [`Journal::is_synced`].
+pub(crate) fn has_reached(batches: u32, mark: u32) -> bool {
+    batches.wrapping_sub(mark) <= u32::MAX / 2
+}
+
+/// Whether a change may only record the end of a delivery: a deleted row or body, a summary, or a row of a peer. Such changes
+/// need no sync of their own, because their loss means a duplicate at most.
 fn ends_delivery(op: &Op) -> bool {
-    matches!(
-        op,
-        Op::Delete(Space::Queues | Space::Outbox | Space::Messages, _) | Op::Put(Space::Peers, ..)
-    )
+    match op {
+        Op::Put(Space::Queues, key, _) => is_summary(key),
+        Op::Put(space, ..) => *space == Space::Peers,
+        Op::Delete(space, _) => matches!(space, Space::Queues | Space::Outbox | Space::Messages),
+    }
 }
 
 #[cfg(test)]
@@ -349,7 +414,7 @@ mod tests {
         }
 
         fn offer(&self, batch: &mut Batch, urgency: Urgency) -> Result<Lsn, SubmitError> {
-            self.1.lock().unwrap().push(if urgency == Urgency::Now { "now" } else { "soon" });
+            self.1.lock().unwrap().push(["now", "soon", "lazy"][urgency as usize]);
             self.0.offer(batch, urgency)
         }
 
@@ -385,7 +450,7 @@ mod tests {
     #[test]
     fn finished_deliveries_get_no_sync_of_their_own_until_work_waits_for_them() {
         let store = Arc::new(Watched(MemoryStore::new(7), Mutex::default()));
-        let mut journal = Journal::new(store.clone(), false);
+        let mut journal = Journal::new(store.clone(), false, 100);
         journal.delete(Space::Queues, "delivered");
         journal.commit();
         journal.hold("a later acknowledgement");
@@ -399,10 +464,23 @@ mod tests {
     }
 
     #[test]
+    fn a_lazy_row_waits_as_long_as_the_other_rows_of_its_batch_allow() {
+        let store = Arc::new(Watched(MemoryStore::new(7), Mutex::default()));
+        let mut journal: Journal<()> = Journal::new(store.clone(), false, 100);
+        for other in [None, Some(Space::Meta), Some(Space::Queues)] {
+            journal.put_lazily(Space::Retained, "reading", Bytes::new());
+            other.into_iter().for_each(|space| journal.delete(space, "other"));
+            journal.commit();
+        }
+        assert!(!journal.is_readable());
+        assert_eq!(*store.1.lock().unwrap(), ["lazy", "now", "soon", "hurry"]);
+    }
+
+    #[test]
     fn two_journals_on_one_store_each_wait_for_their_own_batch() {
         let store = Arc::new(MemoryStore::new(7));
         let submit = |name: &'static str| {
-            let mut journal = Journal::new(store.clone(), false);
+            let mut journal = Journal::new(store.clone(), false, 100);
             journal.put(Space::Meta, name, Bytes::new());
             journal.hold(name);
             assert!(journal.commit().is_empty());

@@ -2,6 +2,7 @@
 
 pub(crate) mod acks;
 pub(crate) mod after_sync;
+mod bodies;
 pub(crate) mod body_sweep;
 pub(crate) mod journal;
 pub(crate) mod message_ids;
@@ -9,6 +10,7 @@ pub(crate) mod outage;
 pub(crate) mod recover;
 mod row_buffer;
 pub(crate) mod salvage;
+pub(crate) mod summary;
 
 /// The journal of a shard: what waits for a sync is an [`after_sync::AfterSync`].
 pub(crate) type ShardJournal = journal::Journal<after_sync::AfterSync>;

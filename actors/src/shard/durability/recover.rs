@@ -10,11 +10,15 @@ use outpost_store::{ReadError, Space};
 
 use crate::ledger::Ledger;
 use crate::ports::Identity;
-use crate::record::{self, DeliveryRecord, RetainedFloor, SessionRecord, SubscriptionRecord};
+use crate::record::{
+    self, DeliveryRecord, QueueHead, RetainedFloor, SessionRecord, SubscriptionRecord,
+};
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
 use crate::shard::durability::message_ids;
+use crate::shard::durability::summary::{Trust, visit_except};
 use crate::shard::routing::subscribe::options_of;
-use crate::shard::session::queue::{received_id, seq_of};
+use crate::shard::session::heads;
+use crate::shard::session::queue::{queue_key, received_id, seq_of};
 use crate::shard::session::slot::Deadline;
 use crate::shard::{Events, LogLevel, Sessions, Shard, ShardConfig};
 
@@ -37,18 +41,18 @@ impl Sessions {
     fn count_owed(
         &mut self,
         session: u32,
-        seq: u64,
-        bytes: u64,
+        head: &QueueHead,
         events: &mut Events,
         ledger: &mut Ledger,
         config: &ShardConfig,
     ) {
         let slot = &mut self[session];
-        slot.next_seq = slot.next_seq.max(seq + 1);
-        slot.queued += 1;
-        slot.queued_bytes += bytes;
-        ledger.owed += 1;
-        self.add_to_node_queue(bytes, events, config);
+        slot.next_seq = slot.next_seq.max(head.end);
+        slot.queued += head.messages;
+        slot.queued_bytes += head.bytes;
+        slot.note_qos(if head.has_qos2 { QoS::ExactlyOnce } else { QoS::AtLeastOnce });
+        ledger.owed += u64::from(head.messages);
+        self.add_many_to_node_queue(head.messages.into(), head.bytes, events, config);
     }
 }
 
@@ -62,6 +66,8 @@ impl Shard {
         self.recover_ages(newest.ms())?;
         self.recover_retained(newest)?;
         self.begin_life()?;
+        let [before, by] = self.peers.last_two_starts(&self.config);
+        let trust = self.journal.recover_bodies(before, by)?;
         self.recover_leaf_links()?;
         self.each_row(Space::Peers, |shard, key, value| {
             if shard.recover_peer_row(key, value).is_none() {
@@ -79,20 +85,13 @@ impl Shard {
             &mut self.journal,
             &self.config,
         );
-        self.each_row(Space::Outbox, |shard, key, row| {
-            if shard.recover_outbox_row(key, row).is_none() {
-                shard.events.log(
-                    LogLevel::Warn,
-                    "a record of the outbox cannot be read; it is left out".to_owned(),
-                );
-            }
-        })?;
+        self.recover_outboxes(trust, before)?;
         self.peers.recover_interest(&mut self.journal, &mut self.events, &self.config)?;
         self.peers.assign_packet_ids(&mut self.takeover, &self.config);
         self.each_row(Space::Sessions, Self::recover_session)?;
         let numbers = self.sessions.iter().map(|(i, s)| (s.number, i)).collect();
         self.recover_subscriptions(&numbers)?;
-        self.recover_queues(&numbers)?;
+        self.recover_queues(&numbers, trust)?;
         self.recover_receipts()?;
         self.recover_parked(&numbers)?;
         self.retained.recover_unsettled(
@@ -103,6 +102,11 @@ impl Shard {
         )?;
         let is_anything_owed = self.sessions.iter().any(|(_, slot)| slot.queued > 0);
         self.clocks.set_ages_settled(!is_anything_owed);
+        self.config.share_disk(&self.sessions, &self.peers);
+        let queues = self.sessions.iter().filter(|(_, slot)| slot.queued > 0);
+        for session in queues.map(|(session, _)| session).collect::<Vec<_>>() {
+            self.sessions.mark_full(session, &mut self.events, &self.config);
+        }
         self.sessions.raise_limits(&self.peers, &self.config);
         self.journal.begin_body_sweep(self.now.mono_ms)?;
         self.takeover.review_all(&self.sessions);
@@ -226,48 +230,42 @@ impl Shard {
     }
 
     /// Counts the queue of each session. Rows of sessions that have ended are deleted.
-    fn recover_queues(&mut self, numbers: &Numbers) -> Result<(), ReadError> {
+    fn recover_queues(&mut self, numbers: &Numbers, trust: Trust) -> Result<(), ReadError> {
+        let (store, heads) = (self.journal.shared_store(), heads::read(trust, &mut self.journal)?);
         let mut orphans = BTreeSet::new();
         let mut queues: BTreeMap<u32, RecoveredQueue> = BTreeMap::new();
-        self.each_row(Space::Queues, |shard, key, value| {
+        for (number, head) in &heads {
+            let Some(session) = numbers.get(number) else {
+                orphans.insert(*number);
+                continue;
+            };
+            #[cfg(debug_assertions)]
+            check_head(&*store, *number, head);
+            let start = queue_key(*number, head.first);
+            let first = store.scan_keys(Space::Queues, &start[..9], &start, 1)?.pop();
+            queues.entry(*session).or_default().first = first.and_then(|key| seq_of(&key));
+            self.sessions[*session].set_has_head(true);
+            self.recover_deliveries(*session, head);
+        }
+        let covered = |(number, head): (&u64, &QueueHead)| {
+            queue_key(*number, 0).to_vec()..queue_key(*number, head.end).to_vec()
+        };
+        let (from, covered) = (1_u64.to_be_bytes().to_vec(), heads.iter().map(covered).collect());
+        visit_except(&*store, Space::Queues, from, covered, &mut |key, value| {
             let Some(number) = number_of(key) else { return };
-            let record = record::decode::<DeliveryRecord>("delivery", value);
-            if let (Some(0), Ok(record)) = (key.get(8), &record) {
-                let id = MessageId { node: NodeId(record.node), seq: record.seq };
-                shard.journal.count_body(id);
-                // On a copy of another node's disk, these numbers belong to the store that this node had before.
-                let is_own = id.node == shard.config.node && !shard.peers.was_renamed();
-                if is_own {
-                    // The reservation is higher, unless the disk has lost its row.
-                    shard.message_ids.skip_to(id.seq);
-                }
-            }
+            let delivery = seq_of(key).filter(|_| key[8] == 0);
+            let delivery = delivery.map(|seq| self.read_delivery_row(seq, value));
             let Some(session) = numbers.get(&number) else {
-                // The number stays taken until these rows are deleted.
-                shard.sessions.skip_to(number);
                 orphans.insert(number);
                 return;
             };
-            let queues = queues.entry(*session).or_default();
-            match (key.get(8), seq_of(key)) {
-                (Some(0), Some(seq)) => {
-                    queues.first.get_or_insert(seq);
-                    let bytes = record.as_ref().ok().and_then(|record| record.bytes).unwrap_or(0);
-                    shard.sessions.count_owed(
-                        *session,
-                        seq,
-                        bytes.into(),
-                        &mut shard.events,
-                        &mut shard.ledger,
-                        &shard.config,
-                    );
-                    if record.as_ref().is_ok_and(|record| record.origin.is_some()) {
-                        shard.takeover.note_unsorted(*session);
-                    }
-                    let qos = record.ok().and_then(|record| QoS::from_bits(record.qos));
-                    shard.sessions[*session].note_qos(qos.unwrap_or(QoS::ExactlyOnce));
+            let queue = queues.entry(*session).or_default();
+            match delivery {
+                Some(one) => {
+                    queue.first.get_or_insert(one.first);
+                    self.recover_deliveries(*session, &one);
                 }
-                _ => queues.received.extend(received_id(key, value)),
+                None => queue.received.extend(received_id(key, value)),
             }
         })?;
         for (_, slot) in self.sessions.iter_mut().filter(|(_, slot)| slot.queued == 0) {
@@ -277,23 +275,66 @@ impl Shard {
         for (session, RecoveredQueue { first, received }) in queues {
             let slot = &mut self.sessions[session];
             slot.set_sent(slot.sent().upto(slot.next_seq));
+            slot.set_unloaded(slot.queued > 0);
             let (cell, upto) = (slot.cell, slot.next_seq);
             let outbound = Outbound::from_disk(first.unwrap_or(upto)..upto);
             let body = Session::from_disk(received, outbound);
             self.scheduler.revive_session(cell, body);
-            self.sessions.mark_full(session, &mut self.events, &self.config);
+            self.sessions.note_queue_counted(session);
         }
         for number in orphans {
-            let (sent, mark, counted) = (BTreeSet::new(), SentMark::unknown(u64::MAX), false);
+            self.sessions.skip_to(number); // the number stays taken until these rows are deleted
             self.journal.hold_for_reading(AfterSync::Sweep(EndedSession {
                 number,
-                sent,
-                mark,
-                counted,
+                sent: BTreeSet::new(),
+                mark: SentMark::unknown(u64::MAX),
+                counted: false,
+                has_head: heads.contains_key(&number),
+                from: Vec::new(),
             }));
         }
         Ok(())
     }
+
+    /// Counts the body of a delivery, and describes the delivery as a queue of one.
+    fn read_delivery_row(&mut self, seq: u64, row: &[u8]) -> QueueHead {
+        let record = record::decode::<DeliveryRecord>("delivery", row).ok();
+        if let Some(record) = &record {
+            let id = MessageId { node: NodeId(record.node), seq: record.seq };
+            self.journal.count_body(id);
+            // On a copy of another node's disk, these numbers belong to the store that this node had before.
+            if id.node == self.config.node && !self.peers.was_renamed() {
+                // The reservation is higher, unless the disk has lost its row.
+                self.message_ids.skip_to(id.seq);
+            }
+        }
+        QueueHead {
+            first: seq,
+            end: seq + 1,
+            messages: 1,
+            bytes: record.as_ref().and_then(|record| record.bytes).unwrap_or(0).into(),
+            has_qos2: record.as_ref().is_none_or(|record| record.qos >= QoS::ExactlyOnce as u8),
+            is_unsorted: record.is_some_and(|record| record.origin.is_some()),
+        }
+    }
+
+    fn recover_deliveries(&mut self, session: u32, head: &QueueHead) {
+        self.sessions.count_owed(session, head, &mut self.events, &mut self.ledger, &self.config);
+        if head.is_unsorted {
+            self.takeover.note_unsorted(session);
+        }
+    }
+}
+
+/// A head must agree with the rows that it covers. Long queues would take a debug build too long.
+#[cfg(debug_assertions)]
+fn check_head(store: &dyn outpost_store::Store, number: u64, head: &QueueHead) {
+    let prefix = &queue_key(number, 0)[..9];
+    let keys = store.scan_keys(Space::Queues, prefix, &[], 1_000);
+    let Some(keys) = keys.ok().filter(|keys| keys.len() < 1_000) else { return };
+    let seqs: Vec<u64> =
+        keys.iter().filter_map(|key| seq_of(key)).filter(|seq| *seq < head.end).collect();
+    assert!(seqs.len() == head.messages as usize && seqs[0] >= head.first, "{head:?}: {seqs:?}");
 }
 
 pub(crate) fn number_of(key: &[u8]) -> Option<u64> {

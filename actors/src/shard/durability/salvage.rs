@@ -13,6 +13,7 @@ use outpost_store::{Batch, Op, ReadError, Space, Store};
 use crate::record::{self, DeliveryRecord, RetainedFloor, SessionRecord};
 use crate::shard::durability::message_ids;
 use crate::shard::durability::recover::number_of;
+use crate::shard::durability::summary::{Summary, is_summary};
 use crate::shard::retained::replication::FLOOR_KEY;
 use crate::shard::session::queue::{queue_key, seq_of};
 
@@ -59,7 +60,7 @@ pub fn salvage(
     new: &dyn Store,
     write: &mut dyn FnMut(Batch) -> Result<(), String>,
 ) -> Result<Salvaged, SalvageError> {
-    let mut salvage = Salvage { old, new, write, batch: Batch::new(), done: Salvaged::default() };
+    let mut salvage = Salvage::begin(old, new, write);
     let sessions = salvage.sessions()?;
     salvage.subscriptions(&sessions)?;
     salvage.queues(&sessions)?;
@@ -79,7 +80,7 @@ pub fn salvage_spaces(
     new: &dyn Store,
     write: &mut dyn FnMut(Batch) -> Result<(), String>,
 ) -> Result<u64, SalvageError> {
-    let mut salvage = Salvage { old, new, write, batch: Batch::new(), done: Salvaged::default() };
+    let mut salvage = Salvage::begin(old, new, write);
     let mut rows = 0;
     for space in Space::ALL {
         match space {
@@ -105,7 +106,17 @@ struct Salvage<'a> {
     done: Salvaged,
 }
 
-impl Salvage<'_> {
+impl<'a> Salvage<'a> {
+    fn begin(
+        old: &'a dyn Store,
+        new: &'a dyn Store,
+        write: &'a mut dyn FnMut(Batch) -> Result<(), String>,
+    ) -> Self {
+        // Without the totals, the next start counts all rows.
+        let batch = vec![Op::Delete(Space::Queues, Summary::Totals.key(&[]).into())];
+        Self { old, new, write, batch, done: Salvaged::default() }
+    }
+
     fn put(&mut self, space: Space, key: Vec<u8>, value: Bytes) -> Result<(), SalvageError> {
         self.batch.push(Op::Put(space, key.into(), value));
         if self.batch.len() >= BATCH_ROWS { self.flush() } else { Ok(()) }
@@ -119,6 +130,7 @@ impl Salvage<'_> {
     fn rows(&mut self, space: Space) -> Result<u64, SalvageError> {
         let (mut keys, mut count) = (Vec::new(), 0);
         self.old.visit(space, &[], &mut |key, _| keys.push(key.to_vec()))?;
+        keys.retain(|key| space != Space::Queues || !is_summary(key));
         for key in keys {
             let is_new = self.new.get(space, &key)?.is_none();
             if let Some(row) = self.old.get(space, &key)?.filter(|_| is_new) {

@@ -75,9 +75,10 @@ impl Clocks {
 }
 
 impl Shard {
-    /// Whether a peer is reachable, and its outbox is far from its limit.
+    /// Whether a peer is reachable, and its outbox is short and far from its limit.
     pub fn may_forward(&self, to: NodeId) -> bool {
-        self.peers.get(to).is_some_and(|peer| peer.is_up() && peer.quota().level() == Level::Low)
+        let peer = self.peers.get(to).filter(|peer| peer.is_up() && !peer.has_tail());
+        peer.is_some_and(|peer| peer.quota().level() == Level::Low)
     }
 
     /// Queues an entry for the feed of this name on a peer, in the batch of this turn.

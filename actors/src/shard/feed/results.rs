@@ -110,8 +110,7 @@ impl Shard {
             return None;
         }
         let lacks_room = |r: &&Recipient| {
-            self.is_full(r)
-                || (is_short && self.router.would_pile_up(r, &self.sessions, &self.budget))
+            self.is_full(r) || (is_short && self.router.would_pile_up(r, &self.sessions))
         };
         Some(match self.find_recipients(topic).iter().find(lacks_room)? {
             Recipient::Session { session, .. } | Recipient::Feed(session) => {

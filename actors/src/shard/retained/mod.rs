@@ -9,6 +9,7 @@ pub(crate) mod questions;
 pub(crate) mod replay;
 pub(crate) mod replication;
 mod room;
+mod rows;
 mod shares;
 mod unsettled;
 mod unsettled_rows;
@@ -22,15 +23,14 @@ use outpost_membership::{RetainedEntry, RetainedMark};
 use outpost_model::Now;
 use outpost_model::lww::OwnWrites;
 use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, Message, MessageId, NodeId, TopicFilter};
-use outpost_store::Space;
 
 use crate::record::{self, RetainedFloor};
 use crate::shard::cluster::peers::peer_clocks::stamps_of;
-use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::expiry::own_due_ms;
 use crate::shard::retained::late_wills::LateWills;
 use crate::shard::retained::replay::Replays;
 use crate::shard::retained::room::Usage;
+use crate::shard::retained::rows::Need;
 use crate::shard::retained::unsettled::UnsettledTopics;
 use crate::shard::{Clocks, Shard};
 
@@ -60,6 +60,8 @@ pub(crate) struct Retained {
     counts: RetainedCounts,
     /// Messages retained in this turn. Their acknowledgements wait for the disk.
     written: Vec<MessageId>,
+    /// Topics whose row has the present value with an earlier stamp.
+    repeated: BTreeSet<Arc<str>>,
     /// Peers whose changes came in this turn.
     unconfirmed: BTreeSet<NodeId>,
     forgotten: u64,
@@ -331,7 +333,8 @@ impl Shard {
         self.retained.written.push(message.id);
         let mark = connected
             .map(|connected| self.retained.mark_of_will(message, connected, self.is_catching_up()));
-        self.merge_marked(&(*message.topic).into(), LwwEntry { stamp, value: kept }, mark);
+        let need = if mark.is_some() { Need::Now } else { self.need_of(message) };
+        self.merge_and_write(&(*message.topic).into(), LwwEntry { stamp, value: kept }, mark, need);
         if message.payload.is_empty() && self.peers.hub().is_some() {
             self.retained.note_removed_by(&message.topic, message.id);
         }
@@ -364,11 +367,20 @@ impl Shard {
         entry: LwwEntry<Kept>,
         mark: Option<RetainedMark>,
     ) -> bool {
-        let wire = to_wire(topic, &entry);
+        self.merge_and_write(topic, entry, mark, Need::Now)
+    }
+
+    fn merge_and_write(
+        &mut self,
+        topic: &Arc<str>,
+        entry: LwwEntry<Kept>,
+        mark: Option<RetainedMark>,
+        need: Need,
+    ) -> bool {
         let (own, old) = (self.config.node, self.retained.indexed(topic));
         let Some(feed_seq) = self.retained.merge(own, topic, entry) else { return false };
         self.retained.set_mark(own, topic, mark);
-        self.write_retained(&wire, old, feed_seq);
+        self.write_retained(topic, (old, feed_seq), need);
         true
     }
 
@@ -376,27 +388,12 @@ impl Shard {
     pub(crate) fn restamp_retained(&mut self, topic: &Arc<str>, hlc: Hlc) {
         let Some(entry) = self.retained.map.entry(&**topic).cloned() else { return };
         let entry = LwwEntry { stamp: LwwStamp { hlc, ..entry.stamp }, ..entry };
-        let (wire, feed_seq) = (to_wire(topic, &entry), self.retained.map.last_seq() + 1);
+        let feed_seq = self.retained.map.last_seq() + 1;
         let old = self.retained.indexed(topic);
         self.retained.map.restore(Arc::clone(topic), entry, feed_seq);
         if let Some(mark) = self.retained.marks.get_mut(topic) {
             mark.since = mark.since.min(hlc);
         }
-        self.write_retained(&wire, old, feed_seq);
-    }
-
-    fn write_retained(
-        &mut self,
-        entry: &RetainedEntry,
-        old: Option<shares::Indexed>,
-        feed_seq: u64,
-    ) {
-        self.note_shared_change(&entry.topic, old);
-        let mark = self.retained.marks.get(&*entry.topic).copied();
-        let row = record::encode_marked_retained(entry, feed_seq, mark);
-        self.journal.put(Space::Retained, entry.topic.as_bytes().to_vec(), row);
-        for peer in self.peers.ids() {
-            self.journal.hold(AfterSync::Retained { peer, feed_seq });
-        }
+        self.write_retained(topic, (old, feed_seq), Need::Now);
     }
 }

@@ -8,7 +8,7 @@ use outpost_membership::{PeerFrame, QUESTION_TOPICS_MAX, RetainedNote, TopicId};
 use outpost_model::{LwwStamp, NodeId, Now};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Event, Events, Peers, Retained, Shard, ShardConfig};
+use crate::shard::{Event, Events, Peers, Retained, Shard, ShardConfig, ShardJournal};
 
 /// Bytes of topic names in one question, and one name more. Fewer: more round trips after a cut; more: a question delays retained
 /// messages and shadows on a slow link.
@@ -115,6 +115,7 @@ impl Retained {
         topic: &str,
         theirs: Option<LwwStamp>,
         peers: &Peers,
+        journal: &ShardJournal,
         config: &ShardConfig,
     ) -> bool {
         let differs = self.retained_stamp(topic).is_some() && self.message_stamp(topic) != theirs;
@@ -122,7 +123,7 @@ impl Retained {
         let own = self.get(topic).filter(|message| message.id.node == config.node);
         let upto = own.map_or(u64::MAX, |message| message.id.seq);
         let peer = peers.all.get(&id);
-        differs || peer.is_some_and(|peer| peer.overtaking().owes(TopicId::of(topic), upto))
+        differs || peer.is_some_and(|peer| peer.owes(TopicId::of(topic), upto, journal))
     }
 }
 
@@ -157,7 +158,7 @@ impl Shard {
             return;
         }
         let busy = (0..).zip(topics).filter(|(_, (topic, stamp))| {
-            self.retained.owes_more(id, topic, *stamp, &self.peers, &self.config)
+            self.retained.owes_more(id, topic, *stamp, &self.peers, &self.journal, &self.config)
         });
         let busy: Vec<u32> = busy.map(|(position, _)| position).collect();
         for is_express in [false, true] {

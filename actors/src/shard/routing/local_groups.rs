@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use outpost_flow::Budget;
 use outpost_model::{Message, QoS, TopicFilter};
 
 use crate::cell::CellId;
@@ -174,9 +173,14 @@ impl Router {
     }
 
     /// Whether a message for the group would wait in memory with any of its members.
-    pub(crate) fn is_group_behind(&self, id: u32, sessions: &Sessions, budget: &Budget) -> bool {
+    pub(crate) fn is_group_behind(&self, id: u32, sessions: &Sessions) -> bool {
         let Some(group) = self.groups.all.get(&id) else { return false };
-        group.members.iter().all(|m| sessions.is_behind(m.session, budget))
+        group.members.iter().all(|m| sessions.is_behind(m.session))
+    }
+
+    /// The sessions of a group's members.
+    pub(crate) fn members_of(&self, id: u32) -> impl Iterator<Item = u32> {
+        self.groups.all.get(&id).into_iter().flat_map(|group| &group.members).map(|it| it.session)
     }
 }
 

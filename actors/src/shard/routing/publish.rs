@@ -490,8 +490,7 @@ impl Shard {
         }
         let is_short = self.budget.pressure() >= Pressure::Refuse;
         let lacks_room = |r: &Recipient| {
-            self.is_full(r)
-                || (is_short && self.router.would_pile_up(r, &self.sessions, &self.budget))
+            self.is_full(r) || (is_short && self.router.would_pile_up(r, &self.sessions))
         };
         ((is_short || self.sessions.has_full_receiver(&self.peers, &self.config))
             && self.config.when_full(&publish.topic) == QueueFull::Refuse

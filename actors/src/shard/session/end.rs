@@ -10,6 +10,7 @@ use crate::channel::Destination;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
+use crate::shard::durability::summary::Summary;
 use crate::shard::session::queue::{ReadFailure, seq_of};
 use crate::shard::{LogLevel, Shard};
 
@@ -33,6 +34,7 @@ impl Shard {
         }
         self.takeover.drop_parked(session, &self.sessions, &mut self.journal, &mut self.ledger);
         self.sessions.wheel.cancel(session);
+        self.sessions.end_link_wait(session, &mut self.connections);
         self.retained.cancel_replays(session);
         let slot = self.sessions.slots.remove(session as usize);
         self.sessions.remove_from_index(&slot.client_id, session);
@@ -68,6 +70,8 @@ impl Shard {
                 sent: sent.collect(),
                 mark: slot.sent(),
                 counted: true,
+                has_head: slot.has_head(),
+                from: Vec::new(),
             }));
             return;
         }
@@ -109,8 +113,12 @@ impl Shard {
     /// deleted and the new row are in one batch: a crash leaves exactly one of them.
     pub(crate) fn sweep(&mut self, mut ended: EndedSession) {
         let prefix = ended.number.to_be_bytes();
-        let rows = self.journal.store().scan(Space::Queues, &prefix, &[], SWEEP_ROWS);
+        let rows = self.journal.store().scan(Space::Queues, &prefix, &ended.from, SWEEP_ROWS);
         let rows = match rows {
+            // The head goes last, so that a start in between need not read the rows.
+            Ok(rows) if rows.is_empty() && ended.has_head => {
+                return self.journal.delete(Space::Queues, Summary::Queue.key(&[ended.number]));
+            }
             Ok(rows) if rows.is_empty() => return,
             Ok(rows) => rows,
             Err(error) => {
@@ -119,6 +127,7 @@ impl Shard {
                     .log(LogLevel::Warn, format!("an ended session's rows stay: {error}"));
             }
         };
+        ended.from = rows.last().map(|(key, _)| key.to_vec()).unwrap_or_default();
         for (key, value) in rows {
             if key.get(8) == Some(&0) && !self.sweep_delivery(&mut ended, &key, &value) {
                 return; // the disk does not answer; the next start deletes the rest

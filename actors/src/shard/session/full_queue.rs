@@ -102,6 +102,11 @@ impl ShardConfig {
         rule.map(|(_, policy)| *policy).unwrap_or_default()
     }
 
+    /// Whether `limits.queue_full` has a rule for this topic.
+    pub(crate) fn has_full_policy(&self, topic: &str) -> bool {
+        self.queue_full.iter().any(|(filter, _)| filter.matches(topic))
+    }
+
     /// Whether the policy of any topic refuses publishers.
     pub(crate) fn refuses_any(&self) -> bool {
         self.queue_full.iter().any(|(_, policy)| *policy == QueueFull::Refuse)
@@ -109,7 +114,12 @@ impl ShardConfig {
 }
 
 impl Sessions {
-    fn is_over_quota(&self, slot: &SessionSlot, more: u32, config: &ShardConfig) -> bool {
+    pub(super) fn is_over_quota(
+        &self,
+        slot: &SessionSlot,
+        more: u32,
+        config: &ShardConfig,
+    ) -> bool {
         let limits = config.queue_limits();
         let limits = larger(limits, self.full_queues.raised.sessions.get(&slot.number));
         u64::from(slot.queued + more) > limits.messages
@@ -169,6 +179,14 @@ impl Sessions {
             outboxes.remove(&id);
         }
         larger(limits, outboxes.get(&id))
+    }
+
+    /// Whether the next message would make the longest queue drop some.
+    pub(super) fn is_node_queue_used_up(&self, config: &ShardConfig) -> bool {
+        let limits = larger(config.node_queue_limits(), self.full_queues.raised.all.as_ref());
+        let all = &self.watermarks.all;
+        // The size of the next message is unknown.
+        all.messages() >= limits.messages || all.bytes() >= limits.bytes - limits.bytes / 64
     }
 
     fn node_queue_room(&mut self, config: &ShardConfig) -> QuotaLimits {
@@ -249,7 +267,7 @@ impl Clocks {
 }
 
 impl ShardConfig {
-    fn queue_limits(&self) -> QuotaLimits {
+    pub(crate) fn queue_limits(&self) -> QuotaLimits {
         QuotaLimits { messages: self.queue_messages_max.into(), bytes: self.queue_bytes_max }
     }
 }
@@ -265,8 +283,8 @@ impl Shard {
         }
         let is_full = self.sessions.is_over_quota(slot, 1, &self.config);
         // While memory is short, the queue of a client that is behind does not grow.
-        let is_short = self.budget.pressure() >= Pressure::Refuse
-            && self.sessions.is_behind(session, &self.budget);
+        let is_short =
+            self.budget.pressure() >= Pressure::Refuse && self.sessions.is_behind(session);
         if !(is_full || is_short) || self.takeover.is_migrating(session) {
             return true;
         }

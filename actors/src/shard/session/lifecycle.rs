@@ -133,7 +133,11 @@ impl Shard {
         let has_failed = self.journal.failed().is_some();
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let Some(conn) = slot.conn else { return };
-        if (slot.held == 0 || has_failed) && !slot.durable {
+        // During a stall only unchanged subscriptions are granted, and their rows are durable.
+        let needs_no_rows = slot.held == 0
+            && matches!(packet, Packet::Suback(_))
+            && self.journal.stalled().is_some();
+        if needs_no_rows || ((slot.held == 0 || has_failed) && !slot.durable) {
             return self.send_answer(session, conn, &packet);
         }
         slot.held += 1;
@@ -199,7 +203,9 @@ impl Shard {
         if slot.queued > 0 {
             let sent = self.sessions.sent_mark(session, &self.takeover, &self.scheduler);
             self.sessions[session].set_sent(sent);
+            self.sessions.note_loaded(session);
         }
+        self.sessions.end_link_wait(session, &mut self.connections);
         self.send(cell, SessionMsg::LinkLost);
         self.drop_qos0_buffer(session);
         self.retained.suback_sent(session, None);

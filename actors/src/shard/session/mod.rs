@@ -5,8 +5,10 @@
 mod check;
 pub(crate) mod end;
 pub(crate) mod full_queue;
+pub(crate) mod heads;
 pub(crate) mod index;
 pub(crate) mod lifecycle;
+pub(crate) mod link_waits;
 pub(crate) mod ownership;
 pub(crate) mod qos0_buffer;
 pub(crate) mod queue;
@@ -15,17 +17,21 @@ pub(crate) mod renewal;
 pub(crate) mod restart;
 pub(crate) mod slot;
 pub(crate) mod subscriptions;
+pub(crate) mod unload;
 pub(crate) mod watermarks;
 pub(crate) mod will;
 pub(crate) mod will_record;
 
+use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 
 use outpost_flow::TimerWheel;
 use slab::Slab;
 
+use crate::shard::durability::journal::has_reached;
 use crate::shard::session::full_queue::FullQueues;
 use crate::shard::session::index::SessionIndex;
+use crate::shard::session::link_waits::LinkWaits;
 use crate::shard::session::queue_expiry::QueueExpiry;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::session::watermarks::Watermarks;
@@ -52,6 +58,11 @@ pub(crate) struct Sessions {
     full_queues: FullQueues,
     watermarks: Watermarks,
     queue_expiry: QueueExpiry,
+    /// Sessions whose head row is written in this turn.
+    heads_due: BTreeSet<u32>,
+    /// Sessions of absent clients that may have deliveries in memory.
+    loaded: BTreeSet<u32>,
+    link_waits: LinkWaits,
 }
 
 impl Index<u32> for Sessions {
@@ -160,7 +171,9 @@ impl Sessions {
     }
 
     pub(crate) fn note_deletion(&mut self, mark: u32) {
-        self.queue_expiry.gone = mark;
+        if !has_reached(self.queue_expiry.gone, mark) {
+            self.queue_expiry.gone = mark;
+        }
     }
 
     pub(crate) fn watermarks(&self) -> &Watermarks {
@@ -187,6 +200,9 @@ impl Sessions {
             full_queues: FullQueues::default(),
             watermarks: Watermarks::default(),
             queue_expiry: QueueExpiry::default(),
+            heads_due: BTreeSet::new(),
+            loaded: BTreeSet::new(),
+            link_waits: LinkWaits::default(),
         }
     }
 }

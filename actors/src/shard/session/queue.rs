@@ -95,6 +95,7 @@ impl Sessions {
         let slot = &mut self[session];
         slot.queued += 1;
         slot.queued_bytes += bytes;
+        self.note_queue_grew(session, config);
         self.mark_full(session, events, config);
         self.add_to_node_queue(bytes, events, config);
         self.charge_queue(session, budget);
@@ -137,6 +138,20 @@ impl Sessions {
 }
 
 impl Clocks {
+    /// When the first message of a queue on disk was accepted, from the sequence number `from` on.
+    pub(crate) fn first_accepted_ms(
+        &self,
+        number: u64,
+        from: u64,
+        journal: &ShardJournal,
+    ) -> Option<u64> {
+        let start = queue_key(number, from);
+        let (_, row) = journal.store().scan(Space::Queues, &start[..9], &start, 1).ok()?.pop()?;
+        // The delivery logs a row that cannot be read.
+        let (delivery, _) = self.read_delivery(from, &row, journal, &mut Events::default()).ok()?;
+        Some(delivery.message.accepted_wall_ms)
+    }
+
     /// Reads the message of a delivery's row. Returns the delivery and the progress that the row records.
     pub(crate) fn read_delivery(
         &self,
@@ -304,6 +319,7 @@ impl Shard {
     /// a crash before it means a duplicate.
     pub(crate) fn delivery_done(&mut self, session: u32, delivery: &Delivery, end: End) {
         self.delivery_ended(session, delivery, end);
+        self.sessions.note_reading(session, &mut self.connections, self.now);
         let cost_bytes = delivery.message.cost_bytes() as u64;
         self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
     }
@@ -320,6 +336,9 @@ impl Shard {
         let Some(slot) = self.sessions.slots.get_mut(session as usize) else { return };
         slot.queued = slot.queued.saturating_sub(1);
         slot.queued_bytes = slot.queued_bytes.saturating_sub(cost_bytes);
+        if slot.queued == 0 {
+            slot.set_unloaded(false);
+        }
         // An eighth must be free first, so that publishers are not woken for each message.
         if slot.full
             && slot.queued <= messages_max.saturating_sub((messages_max / 8).max(1))
@@ -349,6 +368,7 @@ impl Shard {
             let key = queue_key(slot.number, seq);
             self.journal.delete_short(Space::Queues, &key);
             self.journal.release_body(message);
+            self.sessions.note_queue_changed(session);
         }
     }
 
@@ -457,6 +477,8 @@ impl Shard {
         if self.scheduler.has_room(cell) {
             self.sessions[session].set_loading(Some(from));
         }
+        self.sessions[session].set_unloaded(false);
+        self.sessions.charge_queue(session, &mut self.budget);
         self.send(cell, SessionMsg::Loaded { from, rows: loaded, next, open });
         true
     }

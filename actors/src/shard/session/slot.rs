@@ -55,6 +55,8 @@ struct Extras {
     drops: Option<Box<SessionDrops>>,
     /// Rows read ahead from disk, to be dropped one by one while the queue is full.
     oldest_rows: OldestRows,
+    has_head: bool,
+    is_unloaded: bool,
     rights: Option<Box<Rights>>,
 }
 
@@ -248,6 +250,28 @@ impl SessionSlot {
     pub(crate) fn set_sent(&mut self, sent: SentMark) {
         if sent != SentMark::default() || self.extras.is_some() {
             self.extras.get_or_insert_default().sent = sent;
+        }
+    }
+
+    /// Whether the queue has a head row; see [`crate::shard::session::heads`].
+    pub(crate) fn has_head(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.has_head)
+    }
+
+    pub(crate) fn set_has_head(&mut self, has_head: bool) {
+        if has_head || self.extras.is_some() {
+            self.extras.get_or_insert_default().has_head = has_head;
+        }
+    }
+
+    /// Whether all deliveries are on disk only.
+    pub(crate) fn is_unloaded(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.is_unloaded)
+    }
+
+    pub(crate) fn set_unloaded(&mut self, is_unloaded: bool) {
+        if is_unloaded || self.extras.is_some() {
+            self.extras.get_or_insert_default().is_unloaded = is_unloaded;
         }
     }
 

@@ -32,7 +32,23 @@ impl Sessions {
         events: &mut Events,
         config: &ShardConfig,
     ) {
-        let changed = self.watermarks.all.add(&config.node_queue_limits(), bytes);
+        self.add_many_to_node_queue(1, bytes, events, config);
+    }
+
+    /// Bytes in the queues of all sessions.
+    pub(crate) fn queued_bytes(&self) -> u64 {
+        self.watermarks.all.bytes()
+    }
+
+    #[inline]
+    pub(crate) fn add_many_to_node_queue(
+        &mut self,
+        messages: u64,
+        bytes: u64,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
+        let changed = self.watermarks.all.add_many(&config.node_queue_limits(), messages, bytes);
         if let Some(level) = changed {
             self.log_node_queue(level, events);
         }

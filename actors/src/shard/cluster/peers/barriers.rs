@@ -88,7 +88,7 @@ impl Peers {
     /// Answers the barriers of a peer that has everything which waited for it then.
     pub(crate) fn pass_barriers(&mut self, id: NodeId, journal: &mut ShardJournal) {
         let Some(peer) = self.all.get_mut(&id) else { return };
-        let oldest = peer.outbox.front().map_or(u64::MAX, |owed| owed.seq);
+        let oldest = peer.first_owed().unwrap_or(u64::MAX);
         let mut passed = None;
         while let Some((number, _)) = peer.barriers.theirs.pop_front_if(|(_, upto)| *upto < oldest)
         {

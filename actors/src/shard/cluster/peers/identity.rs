@@ -7,6 +7,8 @@
 //!
 //! A *life* is the time between two starts of a node, with the numbers issued in it.
 
+mod lives;
+
 use std::collections::BTreeSet;
 
 use outpost_membership::{Hello, PeerFrame, PreviousStore};
@@ -41,13 +43,6 @@ pub const LIVES_MAX: usize = 64;
 /// Earlier ids and names of a store that peers are sent. Fewer: a peer that was away for more restores may get QoS 2 messages
 /// twice; more: each link begins with more frames.
 pub const EARLIER_IDS_MAX: usize = 8;
-
-/// Bits of a start's random number that its first sequence numbers do not use: 2^40 numbers to begin at, and room for 2^24
-/// starts.
-const UNUSED_BITS: u32 = 24;
-
-/// Bits that its first stamp does not use. The first stamp is up to 64 ms after the last one of the life before.
-const UNUSED_STAMP_BITS: u32 = 42;
 
 #[derive(Debug, Default)]
 pub(crate) struct Identity {
@@ -205,13 +200,19 @@ impl Peers {
     }
 
     /// Whether this store can have sent an event to a peer.
-    fn issued_event(&self, id: NodeId, seq: u64, message_ids: &MessageIds) -> bool {
+    fn issued_event(
+        &self,
+        id: NodeId,
+        seq: u64,
+        message_ids: &MessageIds,
+        journal: &ShardJournal,
+    ) -> bool {
         let Some(peer) = self.all.get(&id) else { return seq == 0 };
         let Identity { earlier, lives, .. } = &self.identity;
         let first_life = lives.first().map_or(0, |life| life.messages.1);
         seq <= peer.record.acked.unwrap_or(first_life)
             || (peer.record.withdrawn >= Some(seq) && self.issued_message(seq, message_ids))
-            || peer.outbox.binary_search_by_key(&seq, |owed| owed.seq).is_ok()
+            || !matches!(peer.find_owed(seq, journal), Ok(None))
             // This node itself sends the last event of each earlier id.
             || lives.iter().any(|life| life.messages.1 == seq)
             || earlier.iter().any(|one| one.upto == seq)
@@ -277,7 +278,7 @@ impl Peers {
         let (_, before) = self.identity.lives.split_last()?;
         let lives = before.iter().rev().filter(|life| life.messages.0 <= seen);
         let mut ends = lives.map(|life| seen.min(life.messages.1));
-        ends.find(|last| seen - last < 1 << UNUSED_BITS)
+        ends.find(|last| seen - last < 1 << lives::UNUSED_BITS)
     }
 
     /// The last event that a peer can have seen, going by the last life in which both were linked.
@@ -358,8 +359,9 @@ impl Peers {
     ) -> PeerRecord {
         let Some(peer) = self.all.get(&id) else { return PeerRecord::default() };
         let PeerRecord { acked, contact, withdrawn, .. } = peer.record;
-        let first = peer.outbox.iter().find(|owed| !owed.is_part);
-        let met_after = Some(first.map_or(message_ids.last(), |owed| owed.seq - 1));
+        let first = peer.outbox.iter().find(|owed| !owed.is_part).map(|owed| owed.seq);
+        let first = first.or(peer.tail.as_ref().map(|tail| tail.head.from));
+        let met_after = Some(first.map_or(message_ids.last(), |first| first - 1));
         let nothing =
             PeerRecord { store_id, acked, contact, withdrawn, met_after, ..PeerRecord::default() };
         let Some((known, earlier)) = self.predecessor(peer) else { return nothing };
@@ -382,69 +384,6 @@ impl Shard {
     /// The id by which peers know this node's store now.
     pub fn store_id(&self) -> u64 {
         self.peers.store_id()
-    }
-
-    /// Begins a life, once the last numbers on disk are known.
-    pub(crate) fn begin_life(&mut self) -> Result<(), ReadError> {
-        let row = self.journal.store().get(Space::Meta, IDENTITY_KEY)?;
-        let read = row.map(|row| record::decode::<IdentityRecord>("identity", &row)).transpose();
-        let record = read.unwrap_or_else(|error| {
-            self.events.log(LogLevel::Warn, error.to_string());
-            None
-        });
-        let IdentityRecord { store_id, earlier, lives, node, renewals, named } =
-            record.unwrap_or_default();
-        let store_id = store_id.unwrap_or(self.config.store_id);
-        let mut identity =
-            Identity { store_id, earlier, lives, renewals, named, ..Identity::default() };
-        let begin = self.end_life(&mut identity.lives);
-        if node != 0 && node != self.config.node.0 {
-            let (upto, stamp) = (self.message_ids.last(), self.clocks.last_stamp().0);
-            identity.earlier.push(EarlierRecord { node, store_id, upto, stamp });
-            identity.renewals = renewals.wrapping_add(1);
-            identity.named = Some(identity.renewals);
-        }
-        // Stamps must not repeat either: a lost life may have used the next ones, if the clock stood still or went back.
-        let unused = self.config.life >> UNUSED_STAMP_BITS;
-        self.clocks.skip_stamps(unused);
-        self.message_ids.restart_at(begin.messages.0 - 1);
-        self.retained.raise_seq(begin.retained.0 - 1);
-        self.cluster_state.raise_seq(begin.state.0 - 1);
-        identity.lives.push(begin);
-        if identity.lives.len() > LIVES_MAX {
-            let first = identity.lives.remove(0);
-            let next = &mut identity.lives[0];
-            (next.messages.0, next.retained.0, next.state.0) =
-                (first.messages.0, first.retained.0, first.state.0);
-        }
-        self.peers.identity = identity;
-        self.peers.write_identity(&mut self.journal, &self.config);
-        Ok(())
-    }
-
-    /// Notes where the last life ended. Returns where the next one begins.
-    fn end_life(&mut self, lives: &mut Vec<LifeRecord>) -> LifeRecord {
-        if lives.is_empty() {
-            lives.push(LifeRecord::default()); // an earlier release, or nothing yet
-        }
-        let last = lives.last_mut().expect("there is one now");
-        // A life that issued no number left nothing else on disk.
-        let before = |(first, _): (u64, u64)| first.saturating_sub(1);
-        self.message_ids.skip_to(before(last.messages));
-        self.retained.raise_seq(before(last.retained));
-        self.cluster_state.raise_seq(before(last.state));
-        last.stamp = self.clocks.last_stamp().0;
-        last.messages.1 = self.message_ids.last();
-        last.retained.1 = self.retained.last_seq();
-        last.state.1 = self.cluster_state.last_seq();
-        let jump = self.config.life >> UNUSED_BITS;
-        let after = |(_, last): (u64, u64)| (last.saturating_add(jump).saturating_add(1), 0);
-        LifeRecord {
-            messages: after(last.messages),
-            retained: after(last.retained),
-            state: after(last.state),
-            ..LifeRecord::default()
-        }
     }
 
     /// At start, after everything else: detects a copy of another node's store, which has this node among its peers, and a store
@@ -492,7 +431,8 @@ impl Shard {
     /// is renewed then, and the link starts again. The hello of a leaf renews the store for that leaf only.
     pub(crate) fn check_history(&mut self, id: NodeId, hello: &Hello) -> bool {
         let Hello { your_store_id, events_seen, retained_seen, .. } = *hello;
-        let is_event_issued = self.peers.issued_event(id, events_seen, &self.message_ids);
+        let is_event_issued =
+            self.peers.issued_event(id, events_seen, &self.message_ids, &self.journal);
         let is_that = |one: &&EarlierRecord| one.store_id == your_store_id;
         let earlier = self.peers.identity.earlier.iter().rfind(is_that).cloned();
         let (is_present, is_leaf) =

@@ -7,9 +7,10 @@ use outpost_flow::QueueFull;
 use outpost_membership::{EventTarget, PeerFrame};
 use outpost_model::{Message, NodeId, QoS, TopicFilter, topic};
 
-use crate::channel::Source;
+use crate::channel::{Recipient, Source};
 use crate::shard::cluster::peers::links::{PEER_WINDOW, STALLED_BYTES_MAX};
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::session::link_waits::is_memory_crowded;
 use crate::shard::{Connections, Event, Peers, Shard, ShardJournal};
 
 /// An event that came from a peer.
@@ -256,11 +257,15 @@ impl Shard {
             return false; // not acknowledged, so the peer keeps the message
         }
         let is_part = event.target.as_ref().is_some_and(|target| target.session.is_some());
-        if !self.sessions.has_full_receiver(&self.peers, &self.config)
-            || message.qos == QoS::AtMostOnce
-            || is_part
-        {
+        if message.qos == QoS::AtMostOnce || is_part {
             return true; // a session that arrives may exceed the limit: two full queues become one
+        }
+        let has_full = self.sessions.has_full_receiver(&self.peers, &self.config);
+        if (has_full || is_memory_crowded(&self.budget)) && self.waits_for_reader(id, event) {
+            return false;
+        }
+        if !has_full {
+            return true;
         }
         if self.peers.is_leaf(id) {
             return self.config.when_full(&message.topic) != QueueFull::Refuse
@@ -286,6 +291,44 @@ impl Shard {
             .iter()
             .any(|r| self.is_full(r) && !self.takeover.may_pass_on(r, &self.peers, &self.config))
             && !away.iter().any(|share| self.is_passing_full(share, message))
+    }
+
+    /// Whether an event waits for a receiver that has no room but keeps reading. A rule in `limits.queue_full` decides instead.
+    fn waits_for_reader(&mut self, id: NodeId, Arrived { message, target, .. }: &Arrived) -> bool {
+        if self.config.has_full_policy(&message.topic) {
+            return false;
+        }
+        let here = if !self.peers.is_leaf(id) {
+            self.receivers_of_event(message, target.as_deref()).0
+        } else if self.peers.outside_share(id, message, target.as_deref(), &self.config).is_none() {
+            self.address_event(&message.topic, Source::Leaf(id))
+        } else {
+            return false;
+        };
+        let mut waits = false;
+        for recipient in here.recipients.iter() {
+            let mut sessions: Vec<u32> = match recipient {
+                Recipient::Session { session, qos, .. } if *qos > QoS::AtMostOnce => vec![*session],
+                Recipient::Feed(session) => vec![*session],
+                Recipient::Group(group) => self.router.members_of(*group).collect(),
+                Recipient::ClusterGroup(shared) => {
+                    shared.here.into_iter().flat_map(|it| self.router.members_of(it)).collect()
+                }
+                _ => continue,
+            };
+            let is_reading =
+                |it: &u32| self.feeds.contains(*it) || self.sessions[*it].conn.is_some();
+            sessions.retain(|it| self.sessions.contains(*it) && is_reading(it));
+            let is_crowded = |it: &u32| {
+                self.sessions.is_crowded(&self.sessions[*it], &self.budget, &self.config)
+            };
+            if sessions.iter().all(is_crowded) {
+                for session in sessions {
+                    waits |= self.sessions.makes_link_wait(session, &mut self.events, self.now);
+                }
+            }
+        }
+        waits
     }
 }
 

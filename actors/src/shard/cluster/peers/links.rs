@@ -128,6 +128,7 @@ impl Shard {
         if let Some(hub) = self.peers.hub() {
             self.remove_leaf_link(hub); // this node has joined as a member
         }
+        self.retained.write_repeated(&mut self.journal);
         self.events.drop_unsent_frames(id, &mut self.ledger);
         // Before the hello, so that no acknowledgement leaves on the new link.
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
@@ -222,7 +223,7 @@ impl Shard {
             peer.relayed_until_ms = peer.relayed_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
             peer.inbox = Inbox::default();
             self.router.receivers_changed();
-            if !peer.outbox.is_empty() {
+            if peer.owed() > 0 {
                 self.peers.watch_stranded(id, self.now);
             }
             self.takeover.recheck(); // sessions that expect parts need receipts now
@@ -249,6 +250,9 @@ impl Shard {
             self.drop_outbox(id); // in a copy of another node's store; that node sends these messages
         } else {
             self.hold_outbox(id, Loss::Forgotten);
+            if self.peers.get(id).is_some_and(|peer| peer.owed() > 0) {
+                self.drop_outbox(id); // more than can be held
+            }
         }
         let dropped = (self.ledger.dropped_all() - before) as usize;
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
@@ -430,8 +434,7 @@ impl Shard {
         let hello = &self.hello_for_this_store(id, hello, is_first);
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.phase.handle(LinkEvent::HelloReceived);
-        let cursors = peer.reported_cursors.as_deref().filter(|_| has_our_store_id);
-        peer.overtaking.begin_link(cursors.unwrap_or_default());
+        peer.begin_overtaking(has_our_store_id, &self.journal, &self.config);
         // Sends events already, so the state of this link must be complete.
         if !self.check_history(id, hello) {
             return;

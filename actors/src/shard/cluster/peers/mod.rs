@@ -17,13 +17,16 @@ pub(crate) mod links;
 mod names;
 pub(crate) mod nodes;
 pub(crate) mod outbox;
+mod outbox_recovery;
 mod owed_topics;
+mod paging;
 pub(crate) mod peer;
 pub(crate) mod peer_clocks;
 mod peer_map;
 mod queries;
 pub(crate) mod send_window;
 pub(crate) mod subacks;
+mod tail;
 pub(crate) mod topics_ahead;
 pub(crate) mod transmit;
 
@@ -62,6 +65,7 @@ pub(crate) struct Peers {
     /// Identity of this node's store.
     identity: Identity,
     custody: custody::Custody,
+    tails: paging::Tails,
 }
 
 impl Peers {

@@ -74,15 +74,55 @@ impl Owed {
         }
     }
 
-    fn row(&self, target: Option<&EventTarget>) -> bytes::Bytes {
-        record::encode(&outbox_record(self.bytes, self.topic, target))
+    /// A message whose row is on disk. Rows of earlier releases may be the bare message id.
+    pub(super) fn of_row(seq: u64, row: &[u8]) -> Self {
+        let record = record::decode::<OutboxRecord>("outbox", row).ok();
+        let bytes = record.as_ref().and_then(|record| record.bytes).unwrap_or(0);
+        let topic = record.as_ref().and_then(|row| row.topic).map_or(TopicId::UNKNOWN, TopicId);
+        Self { durable: true, ..Self::on_disk(seq, bytes, topic, record.and_then(target_of)) }
+    }
+
+    /// For a message whose target, if it has one, is in memory.
+    pub(super) fn row(&self) -> bytes::Bytes {
+        record::encode(&outbox_record(self.bytes, self.topic, self.target.as_deref()))
     }
 }
 
 impl Peer {
     /// The peer may name this event in its next hello, which is no sign of a restored store then.
-    fn note_withdrawn(&mut self, seq: u64) {
+    pub(super) fn note_withdrawn(&mut self, seq: u64) {
         self.record.withdrawn = self.record.withdrawn.max((seq <= self.sent_upto).then_some(seq));
+    }
+
+    /// Writes the row of a message, and adds the message to the window or the tail.
+    fn insert_owed(&mut self, id: NodeId, owed: Owed, journal: &mut ShardJournal) {
+        if let Some(tail) = self.tail.as_mut().filter(|tail| owed.seq >= tail.head.from) {
+            return tail.insert(owed, journal);
+        }
+        journal.put(Space::Outbox, outbox_key(id, owed.seq), owed.row());
+        self.overtaking.insert(owed.topic, owed.seq);
+        // Two messages of one turn may come in another order than they were accepted.
+        let index = self.outbox.partition_point(|other| other.seq < owed.seq);
+        self.outbox.insert(index, owed);
+    }
+
+    /// Takes a message out of the window or the tail, and deletes its row.
+    fn take_one(
+        &mut self,
+        id: NodeId,
+        seq: u64,
+        journal: &mut ShardJournal,
+        now_ms: u64,
+    ) -> Option<Owed> {
+        if let Ok(index) = self.outbox.binary_search_by_key(&seq, |owed| owed.seq) {
+            journal.delete(Space::Outbox, outbox_key(id, seq));
+            return self.remove_owed(index, now_ms);
+        }
+        let tail = self.tail.as_mut()?;
+        let owed = tail.get(seq, journal).ok()??;
+        tail.remove(&owed, journal);
+        self.overtaking.remove(owed.topic, seq);
+        Some(owed)
     }
 
     fn remove_owed(&mut self, index: usize, now_ms: u64) -> Option<Owed> {
@@ -111,6 +151,9 @@ impl Peers {
         config: &ShardConfig,
     ) {
         self.count_leaf_outbox(id, connections, config);
+        if self.all.get(&id).is_some_and(Peer::has_tail) {
+            self.tails.changed.insert(id);
+        }
         let (Some(level), Some(peer)) = (changed, self.all.get(&id)) else { return };
         let text = format!(
             "{} messages, {} bytes wait for peer {} (limits.outbox_messages_max, outbox_bytes_max)",
@@ -149,10 +192,16 @@ impl Peers {
         journal: &mut ShardJournal,
     ) {
         let Some(peer) = self.all.get_mut(&id) else { return };
-        let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) else { return };
-        let owed = &mut peer.outbox[index];
-        journal.put(Space::Outbox, outbox_key(id, seq), owed.row(target.as_deref()));
-        (owed.has_target, owed.target) = (target.is_some(), target);
+        let has_target = target.is_some();
+        if let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) {
+            let owed = &mut peer.outbox[index];
+            (owed.has_target, owed.target) = (has_target, target);
+            journal.put(Space::Outbox, outbox_key(id, seq), owed.row());
+        } else if let Some(tail) = &mut peer.tail
+            && let Ok(Some(owed)) = tail.get(seq, journal)
+        {
+            tail.replace(Owed { has_target, target, ..owed }, journal);
+        }
     }
 
     /// The share groups or the session that a message is for. `None` also when its row cannot be read.
@@ -195,10 +244,9 @@ impl Shard {
         if !is_part {
             self.span_begin(Step::Forward(id), &message);
         }
-        let limits = self.config.outbox_limits();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         // A message that need not be kept may not overtake one that is.
-        let behind_kept = peer.is_up() && !peer.outbox.is_empty();
+        let behind_kept = peer.is_up() && peer.owed() > 0;
         let may_move = self.now.mono_ms < peer.relayed_until_ms.max(peer.moving_until_ms);
         let may_move = may_move && !peer.quota.is_full();
         // A peer without members of the share group passes the message on, so it must not get lost on the way.
@@ -225,41 +273,23 @@ impl Shard {
             return self.ledger.drop(DropReason::OutboxFull, 1);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let is_for_tail = peer.is_for_tail(id, seq, &self.config);
         let hot = !is_cold
+            && !is_for_tail
             && peer.outbox.len() < OUTBOX_HOT_MAX
             && peer.quota().bytes() < OUTBOX_HOT_BYTES_MAX;
         if hot {
             self.budget.recharge(Class::Peers, 0, message.cost_bytes() as u64);
         }
-        // Two messages of one turn may come in another order than they were accepted.
-        let index = peer.outbox.partition_point(|owed| owed.seq < seq);
+        let is_stranded = !peer.is_up() && target.is_some() && !is_part;
+        let bytes = message.cost_bytes() as u32;
         let owed = Owed {
-            seq,
-            bytes: message.cost_bytes() as u32,
             message: hot.then(|| Arc::clone(&message)),
-            target: target.clone(),
-            window_bytes: 0,
-            topic: TopicId::of(&message.topic),
             late_ms: self.now.mono_ms + self.config.backlog_after_ms,
-            has_target: target.is_some(),
-            durable: false,
-            is_part,
+            ..Owed::on_disk(seq, bytes, TopicId::of(&message.topic), target)
         };
-        let (row, is_stranded) =
-            (owed.row(target.as_deref()), !peer.is_up() && owed.has_target && !is_part);
-        peer.overtaking.insert(owed.topic, seq);
-        peer.outbox.insert(index, owed);
-        let changed = peer.quota.add(&limits, message.cost_bytes() as u64);
-        self.peers.full += u32::from(changed == Some(Level::Full));
-        self.peers.outbox_changed(
-            id,
-            changed,
-            &mut self.sessions,
-            &mut self.connections,
-            &mut self.events,
-            &self.config,
-        );
-        self.journal.put(Space::Outbox, outbox_key(id, seq), row);
+        peer.insert_owed(id, owed, &mut self.journal);
+        self.add_outbox_quota(id, 1, bytes.into());
         self.journal.need_body(&message);
         if is_stranded {
             self.peers.watch_stranded(id, self.now);
@@ -301,8 +331,23 @@ impl Shard {
         }
     }
 
+    /// Counts messages that were added to the outbox.
+    pub(super) fn add_outbox_quota(&mut self, id: NodeId, messages: u64, bytes: u64) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let changed = peer.quota.add_many(&self.config.outbox_limits(), messages, bytes);
+        self.peers.full += u32::from(changed == Some(Level::Full));
+        self.peers.outbox_changed(
+            id,
+            changed,
+            &mut self.sessions,
+            &mut self.connections,
+            &mut self.events,
+            &self.config,
+        );
+    }
+
     /// Gives quota back for messages that left the outbox.
-    fn release_outbox_quota(&mut self, id: NodeId, messages: u64, bytes: u64) {
+    pub(super) fn release_outbox_quota(&mut self, id: NodeId, messages: u64, bytes: u64) {
         let limits = self.config.outbox_limits();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         let was_full = peer.quota.is_full();
@@ -349,8 +394,9 @@ impl Shard {
     /// Without a reason, the message counts as delivered.
     pub(super) fn remove_from_outbox(&mut self, id: NodeId, seq: u64, why: Option<DropReason>) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) else { return };
-        let Some(owed) = peer.remove_owed(index, self.now.mono_ms) else { return };
+        let Some(owed) = peer.take_one(id, seq, &mut self.journal, self.now.mono_ms) else {
+            return;
+        };
         peer.note_withdrawn(seq);
         if seq <= peer.sent_upto {
             self.peers.identity.acked.insert(id); // writes the peer's row
@@ -370,8 +416,8 @@ impl Shard {
         let cost = owed.message.map_or(0, |message| message.cost_bytes());
         self.budget.recharge(Class::Peers, cost as u64, 0);
         self.release_outbox_quota(id, 1, owed.bytes.into());
-        self.journal.delete(Space::Outbox, outbox_key(id, seq));
         self.journal.release_body(self.peers.own_message(seq, &self.config));
+        self.refill_outbox(id);
     }
 
     pub(super) fn read_owed(
@@ -408,7 +454,22 @@ impl Shard {
     }
 
     pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        // After a crash, the peer may have events that are in the tail again.
+        while self.remove_acked(id, seq) > 0
+            && self.peers.all.get(&id).is_some_and(|peer| peer.has_tail() && peer.owes_upto(seq))
+        {
+            self.refill_outbox(id);
+        }
+        self.pump(id);
+        if self.peers.contains(id) {
+            self.peers.pass_barriers(id, &mut self.journal);
+            self.takeover.recheck();
+        }
+    }
+
+    /// Removes the events up to `seq` from the window, and returns their number.
+    fn remove_acked(&mut self, id: NodeId, seq: u64) -> usize {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return 0 };
         let (mut done, mut bytes) = (Vec::with_capacity(peer.sent.min(64)), 0);
         // A message that is not durable was never sent, so the peer cannot have acknowledged it.
         while peer.outbox.front().is_some_and(|owed| owed.seq <= seq && owed.durable) {
@@ -425,20 +486,16 @@ impl Shard {
             self.peers.identity.acked.insert(id);
         }
         self.release_outbox_quota(id, done.len() as u64, bytes);
-        for seq in done {
-            self.span_end(Step::Forward(id), self.peers.own_message(seq, &self.config));
+        for seq in &done {
+            self.span_end(Step::Forward(id), self.peers.own_message(*seq, &self.config));
             self.ledger.delivered += 1;
-            self.journal.delete(Space::Outbox, outbox_key(id, seq));
-            self.journal.release_body(self.peers.own_message(seq, &self.config));
+            self.journal.delete(Space::Outbox, outbox_key(id, *seq));
+            self.journal.release_body(self.peers.own_message(*seq, &self.config));
         }
-        self.pump(id);
-        if !self.peers.has_leaf_link(id) {
-            self.peers.pass_barriers(id, &mut self.journal);
-            self.takeover.recheck();
-        }
+        done.len()
     }
 
-    /// Takes messages out of the outbox of a peer that has no link, or none with a hello yet. The caller settles the ledger
+    /// Takes messages out of the window of a peer that has no link, or none with a hello yet. The caller settles the ledger
     /// and the message bodies.
     pub(super) fn take_owed(&mut self, id: NodeId, leaves: impl Fn(&Owed) -> bool) -> Vec<Owed> {
         let Some(peer) = self.peers.all.get_mut(&id) else { return Vec::new() };
@@ -460,88 +517,41 @@ impl Shard {
     }
 
     /// Adds messages that are owed, and whose bodies are counted, to an outbox of which nothing was sent on this link.
-    pub(super) fn put_back_owed(&mut self, id: NodeId, mut all: Vec<Owed>) {
-        let limits = self.config.outbox_limits();
-        let Some(peer) = self.peers.all.get(&id) else { return };
-        let is_there =
-            |owed: &mut Owed| peer.outbox.binary_search_by_key(&owed.seq, |it| it.seq).is_ok();
-        for copy in all.extract_if(.., is_there).collect::<Vec<Owed>>() {
+    pub(super) fn put_back_owed(&mut self, id: NodeId, all: Vec<Owed>) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let is_there = |owed: &Owed| matches!(peer.find_owed(owed.seq, &self.journal), Ok(Some(_)));
+        let (copies, new): (Vec<Owed>, Vec<Owed>) = all.into_iter().partition(is_there);
+        let (messages, bytes) = (new.len() as u64, new.iter().map(|it| u64::from(it.bytes)).sum());
+        // Inserted one by one, each would move those behind it.
+        let others = std::mem::take(&mut peer.outbox);
+        for owed in new {
+            peer.sent_upto = peer.sent_upto.max(owed.seq);
+            self.journal.hold_for_reading(AfterSync::Outbox { peer: id, seq: owed.seq });
+            peer.insert_owed(id, owed, &mut self.journal);
+        }
+        peer.outbox.extend(others);
+        peer.outbox.make_contiguous().sort_by_key(|owed| owed.seq);
+        self.add_outbox_quota(id, messages, bytes);
+        for copy in copies {
             self.ledger.delivered += 1;
             self.journal.release_body(self.peers.own_message(copy.seq, &self.config));
-        }
-        for owed in all {
-            let Some(peer) = self.peers.all.get_mut(&id) else { return };
-            let (seq, row) = (owed.seq, owed.row(owed.target.as_deref()));
-            peer.overtaking.insert(owed.topic, seq);
-            let changed = peer.quota.add(&limits, owed.bytes.into());
-            peer.sent_upto = peer.sent_upto.max(seq);
-            peer.outbox.push_back(owed);
-            self.peers.full += u32::from(changed == Some(Level::Full));
-            self.peers.outbox_changed(
-                id,
-                changed,
-                &mut self.sessions,
-                &mut self.connections,
-                &mut self.events,
-                &self.config,
-            );
-            self.journal.put(Space::Outbox, outbox_key(id, seq), row);
-            self.journal.hold_for_reading(AfterSync::Outbox { peer: id, seq });
-        }
-        if let Some(peer) = self.peers.all.get_mut(&id) {
-            peer.outbox.make_contiguous().sort_by_key(|owed| owed.seq);
         }
     }
 
     /// Drops the whole outbox of a peer. Returns how many messages were in it.
     pub(crate) fn drop_outbox(&mut self, id: NodeId) -> usize {
-        let owed = self.take_owed(id, |_| true);
-        for owed in &owed {
+        let mut dropped = 0;
+        if let Some(tail) = self.take_tail(id) {
+            dropped = tail.head.messages as usize;
+            self.peers.drop_tail(tail, &mut self.journal);
+        }
+        for owed in self.take_owed(id, |_| true) {
+            dropped += 1;
             self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
         }
-        self.ledger.drop(DropReason::Drained, owed.len() as u64);
-        self.span_queue_ended(Step::Forward(id), owed.len(), DropReason::Drained);
-        owed.len()
-    }
-
-    /// At start: a row of `Space::Outbox`.
-    pub(crate) fn recover_outbox_row(&mut self, key: &[u8], row: &[u8]) -> Option<()> {
-        let id = NodeId(u64::from_be_bytes(key.get(..8)?.try_into().ok()?));
-        let seq = u64::from_be_bytes(key.get(8..16)?.try_into().ok()?);
-        if key.len() > 16 {
-            return self.recover_held_row(id, seq, row);
-        }
-        let record = record::decode::<OutboxRecord>("outbox", row).ok();
-        let bytes = record.as_ref().and_then(|record| record.bytes).unwrap_or(0);
-        let topic = record.as_ref().and_then(|row| row.topic).map_or(TopicId::UNKNOWN, TopicId);
-        let has_groups = record.as_ref().is_some_and(|record| !record.groups.is_empty());
-        let is_part = record.is_some_and(|record| record.session.is_some());
-        let limits = self.config.outbox_limits();
-        let peer = self.peers.all.entry(id).or_default();
-        peer.overtaking.insert(topic, seq);
-        peer.sent_upto = seq;
-        peer.outbox.push_back(Owed {
-            has_target: is_part || has_groups,
-            durable: true,
-            is_part,
-            ..Owed::on_disk(seq, bytes, topic, None)
-        });
-        let changed = peer.quota.add(&limits, bytes.into());
-        self.peers.full += u32::from(changed == Some(Level::Full));
-        self.peers.outbox_changed(
-            id,
-            changed,
-            &mut self.sessions,
-            &mut self.connections,
-            &mut self.events,
-            &self.config,
-        );
-        self.ledger.owed += 1;
-        self.journal.count_body(self.peers.own_message(seq, &self.config));
-        if has_groups {
-            self.peers.watch_stranded(id, self.now);
-        }
-        Some(())
+        self.ledger.drop(DropReason::Drained, dropped as u64);
+        self.span_queue_ended(Step::Forward(id), dropped, DropReason::Drained);
+        dropped
     }
 }
 

@@ -7,7 +7,39 @@ use outpost_model::{Message, NodeId};
 use outpost_store::ReadError;
 
 use crate::ledger::DropReason;
-use crate::shard::Shard;
+use crate::shard::cluster::peers::outbox::Owed;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{Shard, ShardJournal};
+
+/// Rows of the index that are read at once.
+const INDEX_ROWS: usize = 256;
+
+impl Peer {
+    /// The first `count_max` messages of a topic with numbers up to `last`.
+    fn owed_on(
+        &self,
+        topic: TopicId,
+        (last, count_max): (u64, usize),
+        journal: &ShardJournal,
+    ) -> Result<Vec<Owed>, ReadError> {
+        let window = self.outbox.iter().take_while(|owed| owed.seq <= last);
+        let mut found: Vec<Owed> =
+            window.filter(|it| it.topic == topic).take(count_max).cloned().collect();
+        let Some(tail) = self.tail.as_ref().filter(|tail| tail.is_indexed()) else {
+            return Ok(found);
+        };
+        let mut after = 0;
+        while found.len() < count_max && after < last {
+            let count = INDEX_ROWS.min(count_max - found.len());
+            let seqs = tail.of_topic(topic, after, count, journal)?;
+            after = seqs.last().copied().unwrap_or(last);
+            for seq in seqs.into_iter().take_while(|seq| *seq <= last) {
+                found.extend(tail.get(seq, journal)?);
+            }
+        }
+        Ok(found)
+    }
+}
 
 impl Shard {
     /// The first `count_max` messages, in order. Damaged ones are dropped.
@@ -17,15 +49,13 @@ impl Shard {
         topic: TopicId,
         count_max: usize,
     ) -> Result<Vec<Arc<Message>>, ReadError> {
-        let outbox = self.peers.get(id).into_iter().flat_map(|peer| &peer.outbox);
-        let found = outbox.filter(|owed| owed.topic == topic).take(count_max);
-        let found: Vec<_> =
-            found.map(|owed| (owed.seq, owed.durable, owed.message.clone())).collect();
+        let Some(peer) = self.peers.get(id) else { return Ok(Vec::new()) };
+        let found = peer.owed_on(topic, (u64::MAX, count_max), &self.journal)?;
         let mut messages = Vec::new();
-        for (seq, is_durable, in_memory) in found {
-            match in_memory {
+        for Owed { seq, durable, message, .. } in found {
+            match message {
                 Some(message) => messages.push(message),
-                None if !is_durable => break, // its row cannot be read yet
+                None if !durable => break, // its row cannot be read yet
                 None => match self.read_owed(id, seq, false)? {
                     Some((message, _)) => messages.push(message),
                     None => self.drop_owed(id, seq, DropReason::Damaged),
@@ -38,9 +68,9 @@ impl Shard {
     /// Deletes the messages up to and including `last`, and counts them as delivered. If the peer is back, they stay.
     pub(crate) fn settle_owed_on(&mut self, id: NodeId, topic: TopicId, last: u64) {
         let Some(peer) = self.peers.get(id).filter(|peer| !peer.is_up()) else { return };
-        let earlier = peer.outbox.iter().take_while(|owed| owed.seq <= last);
-        let done: Vec<u64> = earlier.filter(|owed| owed.topic == topic).map(|o| o.seq).collect();
-        for seq in done {
+        // Messages that cannot be read now are delivered again.
+        let done = peer.owed_on(topic, (last, usize::MAX), &self.journal).unwrap_or_default();
+        for Owed { seq, .. } in done {
             self.remove_from_outbox(id, seq, None);
         }
     }

@@ -17,6 +17,7 @@ use crate::shard::cluster::peers::inbox::Inbox;
 use crate::shard::cluster::peers::interest_sync::Exchange;
 use crate::shard::cluster::peers::leaves::LeafLink;
 use crate::shard::cluster::peers::outbox::Owed;
+use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::cluster::peers::topics_ahead::TopicsAhead;
 
 /// Entries of each queue that [`Peer::check`] looks at.
@@ -60,7 +61,10 @@ pub(crate) struct Peer {
     /// The peer's hello named this node's present store.
     pub(super) has_our_store_id: bool,
     pub(super) barriers: Barriers,
+    /// The window of the outbox: its first messages.
     pub(super) outbox: VecDeque<Owed>,
+    /// The messages behind the window.
+    pub(super) tail: Option<Box<Tail>>,
     /// Messages at the front of `outbox` that were sent on this link.
     pub(super) sent: usize,
     /// The last event that may have been sent on any link.
@@ -170,12 +174,17 @@ impl Peer {
 
     /// Messages in the outbox.
     pub(crate) fn owed(&self) -> usize {
-        self.outbox.len()
+        self.quota.messages() as usize
+    }
+
+    /// Whether the outbox is longer than its window.
+    pub(crate) fn has_tail(&self) -> bool {
+        self.tail.is_some()
     }
 
     /// Whether the outbox has this event or an earlier one.
     pub(crate) fn owes_upto(&self, seq: u64) -> bool {
-        self.outbox.front().is_some_and(|owed| owed.seq <= seq)
+        self.first_owed().is_some_and(|first| first <= seq)
     }
 
     /// How much of its quota the outbox uses.
@@ -227,10 +236,17 @@ impl Peer {
     pub(super) fn check(&self, id: NodeId) {
         let Self { outbox, sent, quota, overtaking, .. } = self;
         assert!(*sent <= outbox.len(), "{sent} of {} events sent to peer {id}", outbox.len());
-        assert_eq!(quota.messages(), outbox.len() as u64, "quota of the outbox of peer {id}");
+        let tail = self.tail.as_ref().map(|tail| tail.head).unwrap_or_default();
+        let is_behind = |last: &Owed| self.tail.is_none() || last.seq < tail.from;
+        assert!(outbox.back().is_none_or(is_behind), "the tail of the outbox of peer {id}");
+        assert_eq!(
+            quota.messages(),
+            outbox.len() as u64 + tail.messages,
+            "quota of the outbox of peer {id}"
+        );
         if outbox.len() <= CHECKED {
             let bytes: u64 = outbox.iter().map(|owed| u64::from(owed.bytes)).sum();
-            assert_eq!(quota.bytes(), bytes, "bytes in the outbox of peer {id}");
+            assert_eq!(quota.bytes(), bytes + tail.bytes, "bytes in the outbox of peer {id}");
         }
         let first = outbox.iter().take(CHECKED);
         assert!(first.is_sorted_by(|a, b| a.seq < b.seq), "order of the outbox of peer {id}");
@@ -238,7 +254,8 @@ impl Peer {
         assert!(last.is_sorted_by(|a, b| a.seq > b.seq), "order of the outbox of peer {id}");
         let mut sent = outbox.iter().take((*sent).min(CHECKED));
         assert!(sent.all(|owed| owed.durable), "peer {id} was sent a message that can get lost");
-        assert_eq!(overtaking.queued(), outbox.len(), "topics of the outbox of peer {id}");
+        let known = outbox.len()..=outbox.len() + tail.messages as usize;
+        assert!(known.contains(&overtaking.queued()), "topics of the outbox of peer {id}");
         assert!(self.sent > 0 || self.window.in_flight() == 0, "window of peer {id}");
         self.inbox.check(id);
         assert!(

@@ -6,9 +6,9 @@ use outpost_telemetry::Step;
 
 use crate::ledger::DropReason;
 use crate::shard::cluster::peers::links::{PEER_WINDOW, PEER_WINDOW_BYTES};
-use crate::shard::cluster::peers::outbox::OwedBody;
+use crate::shard::cluster::peers::outbox::{Owed, OwedBody};
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{LogLevel, Shard, ShardJournal};
 
 /// The first window of a link. It holds fewer than [`PEER_WINDOW`] events, the peer's limit before the hello.
 pub(crate) const PEER_WINDOW_BYTES_MIN: usize = 64 * 1024;
@@ -39,18 +39,23 @@ impl Peer {
         next
     }
 
-    /// Index of the next event to overtake.
-    fn next_ahead(&mut self, window_bytes: usize, now_ms: u64) -> Option<usize> {
+    /// The next event to overtake.
+    fn next_ahead(
+        &mut self,
+        window_bytes: usize,
+        journal: &ShardJournal,
+        now_ms: u64,
+    ) -> Option<Owed> {
         let is_backlog = self.outbox.front()?.late_ms <= now_ms;
         if !is_backlog || self.reported_cursors.is_none() || self.has_transient_in_flight {
             return None;
         }
         loop {
             let (topic, seq) = self.overtaking.poll(self.last_sent(), window_bytes)?;
-            let index = self.outbox.binary_search_by_key(&seq, |owed| owed.seq).ok()?;
-            let owed = &self.outbox[index];
-            if owed.durable && !owed.is_part && owed.bytes <= OVERTAKING_BYTES_MAX {
-                return Some(index);
+            let may_go =
+                |owed: &Owed| owed.durable && !owed.is_part && owed.bytes <= OVERTAKING_BYTES_MAX;
+            if let Some(owed) = self.find_owed(seq, journal).ok().flatten().filter(may_go) {
+                return Some(owed);
             }
             self.overtaking.withdraw(topic);
         }
@@ -72,11 +77,13 @@ impl Shard {
             owed.target.take_if(|_| owed.message.is_none());
             owed.topic
         });
+        let topic = topic.or_else(|| peer.tail.as_mut()?.note_durable(seq, &self.journal));
+        self.refill_outbox(id);
         while self.send_in_order(id).is_some() {}
         let behind =
             self.peers.all.get_mut(&id).filter(|peer| peer.is_up() && peer.last_sent() < seq);
         if let (Some(peer), Some(topic)) = (behind, topic) {
-            peer.overtaking.nominate(topic);
+            peer.nominate(topic, &self.journal, &self.config);
             while self.send_ahead(id).is_some() {}
         }
     }
@@ -89,14 +96,18 @@ impl Shard {
 
     /// Sends what the window allows.
     pub(crate) fn pump(&mut self, id: NodeId) {
+        self.refill_outbox(id);
         while self.send_in_order(id).is_some() {}
         while self.send_ahead(id).is_some() {}
     }
 
     /// Sends one event. `None`: nothing can be sent now.
     fn send_in_order(&mut self, id: NodeId) -> Option<()> {
-        let (index, (message, target)) =
-            self.load_next(id, |peer, size| peer.next_in_order(size))?;
+        let mut index = 0;
+        let (_, (message, target)) = self.load_next(id, |peer, size, _| {
+            index = peer.next_in_order(size)?;
+            Some(peer.outbox[index].clone())
+        })?;
         let peer = self.peers.all.get_mut(&id)?;
         peer.outbox.range_mut(peer.sent..index).for_each(|skipped| skipped.window_bytes = 0);
         let owed = &mut peer.outbox[index];
@@ -117,11 +128,16 @@ impl Shard {
     /// Sends one event ahead of the backlog. `None`: nothing can be sent now.
     fn send_ahead(&mut self, id: NodeId) -> Option<()> {
         let now_ms = self.now.mono_ms;
-        let (index, (message, target)) =
-            self.load_next(id, |peer, size| peer.next_ahead(size, now_ms))?;
+        let (Owed { topic, seq, .. }, (message, target)) =
+            self.load_next(id, |peer, size, journal| peer.next_ahead(size, journal, now_ms))?;
         let peer = self.peers.all.get_mut(&id)?;
-        let (topic, seq) = (peer.outbox[index].topic, peer.outbox[index].seq);
         peer.overtaking.handle_sent(topic, seq, message.cost_bytes());
+        if let Some(tail) = &peer.tail {
+            if seq >= tail.head.from {
+                peer.overtaking.remove(topic, seq);
+            }
+            peer.nominate(topic, &self.journal, &self.config);
+        }
         peer.sent_upto = peer.sent_upto.max(seq);
         peer.traffic.events_out += 1;
         peer.traffic.ahead_out += 1;
@@ -142,23 +158,22 @@ impl Shard {
         Some(())
     }
 
-    /// Index and body of the event that `choose` picks for the size of the window. Damaged events are dropped.
+    /// Entry and body of the event that `choose` picks for the size of the window. Damaged events are dropped.
     fn load_next(
         &mut self,
         id: NodeId,
-        choose: impl Fn(&mut Peer, usize) -> Option<usize>,
-    ) -> Option<(usize, OwedBody)> {
+        mut choose: impl FnMut(&mut Peer, usize, &ShardJournal) -> Option<Owed>,
+    ) -> Option<(Owed, OwedBody)> {
         loop {
             let peer =
                 self.peers.all.get_mut(&id).filter(|peer| peer.phase.has_received_hello())?;
             let size = peer.window.size(&self.config.peer_window_bytes, self.now.mono_ms);
-            let index = choose(peer, size)?;
-            let owed = &peer.outbox[index];
+            let mut owed = choose(peer, size, &self.journal)?;
             let (seq, has_target, is_part) = (owed.seq, owed.has_target, owed.is_part);
-            let body = if let Some(message) = owed.message.clone() {
-                Ok(Some((message, owed.target.clone())))
+            let body = if let Some(message) = owed.message.take() {
+                Ok(Some((message, owed.target.take())))
             } else {
-                let target = owed.target.clone(); // newer than the row, if it is there
+                let target = owed.target.take(); // newer than the row, if it is there
                 let body = self.read_owed(id, seq, has_target && target.is_none());
                 body.map(|body| body.map(|(message, stored)| (message, target.or(stored))))
             };
@@ -174,7 +189,7 @@ impl Shard {
                         self.span_resume(Step::Forward(id), &message);
                     }
                     return Some((
-                        index,
+                        owed,
                         (self.clocks.for_peer(id, message, &self.peers, self.now), target),
                     ));
                 }

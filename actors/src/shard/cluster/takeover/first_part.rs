@@ -1,6 +1,5 @@
 //! Parts of a session that this node does not have yet. See [`crate::shard::cluster::takeover`].
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::takeover::may_take_over;
@@ -11,6 +10,7 @@ use crate::record::{PartKind, SessionPart};
 use crate::shard::Shard;
 use crate::shard::cluster::takeover::migrate_in::{SEQ_MAX, received_of};
 use crate::shard::cluster::takeover::migrations::{Arriving, MigrationState};
+use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::session::slot::Deadline;
 
 impl Shard {
@@ -88,7 +88,7 @@ impl Shard {
         );
         self.sessions[session].restore_rights(rights);
         let stay = self.takeover.migrations.next_step();
-        let arriving = Arriving { from: NodeId(node), taken: BTreeSet::new(), stay };
+        let arriving = Arriving { from: NodeId(node), taken: Taken::default(), stay };
         self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));
         self.set_expiry(session, expiry_s.max(1));
         let expires_ms = self.now.mono_ms + u64::from(expiry_s) * 1000;

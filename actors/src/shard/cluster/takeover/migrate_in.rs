@@ -358,6 +358,8 @@ impl Shard {
         self.sessions.mark_queue(session, &mut self.events, &self.config);
         self.write_delivery(session, &delivery, progress);
         self.journal.need_body(message);
+        self.sessions.note_queue_grew(session, &self.config);
+        self.sessions.note_queue_changed(session);
         // Later rows may be on disk earlier, so the client waits until all can be read.
         let step = self.takeover.migrations.next_step();
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session).filter(|_| !is_here) {

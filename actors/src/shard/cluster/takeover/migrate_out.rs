@@ -1,6 +1,5 @@
 //! Migration of sessions to another node. See [`crate::shard::cluster::takeover`].
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::Migration;
@@ -17,6 +16,7 @@ use crate::record::{self, DeliveryRecord, PartKind, SubscriptionRecord};
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
 use crate::shard::cluster::takeover::given::given_to_send;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, Leaving, MigrationState};
+use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::session::queue::{ReadFailure, seq_of};
@@ -161,6 +161,7 @@ impl Shard {
             stay: self.takeover.migrations.stay(session).unwrap_or(step),
             step,
             laps: 0,
+            from_key: Vec::new(),
             phase: if all_sent { MovePhase::Forwarding } else { MovePhase::Claimed },
             is_urgent: false,
             senders,
@@ -205,6 +206,7 @@ impl Shard {
             return self.takeover.recheck();
         }
         let (to, has_begun) = (leaving.to, leaving.phase != MovePhase::Claimed);
+        let from_key = leaving.from_key.clone();
         if has_begun
             && self.sessions[session].queued > 0
             && !self.takeover.has_room_to_move(
@@ -231,8 +233,11 @@ impl Shard {
         let (client_id, user, number) = (slot.client_id(), slot.user.clone(), slot.number);
         let prefix = number.to_be_bytes();
         let rows = self.journal.read_received(number).and_then(|received| {
-            let rows = self.journal.store().scan(Space::Queues, &prefix, &[], MIGRATED_AT_ONCE)?;
-            Ok((received, rows))
+            let scan =
+                |from| self.journal.store().scan(Space::Queues, &prefix, from, MIGRATED_AT_ONCE);
+            let rows = scan(&from_key)?;
+            // A delivery from another node may have been inserted before that key.
+            Ok((received, if rows.is_empty() && !from_key.is_empty() { scan(&[])? } else { rows }))
         });
         let (received, rows) = match rows {
             Ok(found) => found,
@@ -270,6 +275,10 @@ impl Shard {
         }
         let queued_bytes = self.sessions[session].queued_bytes;
         let mut is_lap = rows.len() < MIGRATED_AT_ONCE && queued_bytes <= HOT_BYTES_MAX as u64;
+        let is_long = rows.len() == MIGRATED_AT_ONCE;
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.from_key = if is_long { rows[0].0.to_vec() } else { Vec::new() };
+        }
         for (key, row) in rows {
             if self.sessions[session].queued_bytes + (HOT_BYTES_MAX as u64) < queued_bytes {
                 break;
@@ -457,7 +466,7 @@ impl Shard {
         if is_empty {
             slot.next_seq += SEQS_RESERVED;
         }
-        let back = is_empty.then(|| (slot.next_seq, BTreeSet::new()));
+        let back = is_empty.then(|| (slot.next_seq, Taken::default()));
         slot.expires_ms = Deadline::at(self.now.mono_ms + u64::from(slot.expiry_s) * 1000);
         let step = self.takeover.migrations.next_step();
         let given = if has_gone { Given::new() } else { self.takeover.migrations.given(session) };

@@ -9,6 +9,7 @@ use outpost_mqtt::packet_id_range::PacketIdRange;
 
 use crate::shard::cluster::takeover::notifications::CatchUp;
 use crate::shard::cluster::takeover::pacing::Batch;
+use crate::shard::cluster::takeover::taken::Taken;
 
 /// All sessions that migrate, by session.
 #[derive(Debug, Default)]
@@ -51,6 +52,8 @@ pub(super) struct Leaving {
     pub(super) step: u64,
     /// Steps that have sent all readable deliveries, while newer ones waited for their sync.
     pub(super) laps: u8,
+    /// The next step reads the rows from this key on, because the deleted rows of a long queue take time to pass.
+    pub(super) from_key: Vec<u8>,
     pub(super) phase: MovePhase,
     /// The queue was full while events of a peer waited, so the remaining deliveries do not wait for room.
     pub(super) is_urgent: bool,
@@ -70,7 +73,7 @@ pub(super) struct Arriving {
     /// The session's last node, whose final part completes it. Other nodes may have parts too.
     pub(super) from: NodeId,
     /// Sequence numbers in use so far.
-    pub(super) taken: BTreeSet<u64>,
+    pub(super) taken: Taken,
     /// As in [`Arrived`].
     pub(super) stay: u64,
 }
@@ -85,7 +88,7 @@ pub(super) struct Arrived {
     pub(super) step: Option<u64>,
     /// The session comes back. Its deliveries keep their sequence numbers if these are below the first value and not among
     /// the taken ones.
-    pub(super) back: Option<(u64, BTreeSet<u64>)>,
+    pub(super) back: Option<(u64, Taken)>,
     /// Barriers of the nodes that must learn of the session's subscriptions.
     pub(super) asked: Asked,
     /// Deliveries at the earlier node. Empty when the session was at several nodes, which delivered different messages.

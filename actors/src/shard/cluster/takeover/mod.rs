@@ -21,6 +21,7 @@ pub(crate) mod receipts;
 mod repeats;
 pub(crate) mod requests;
 pub(crate) mod sorting;
+mod taken;
 
 use std::sync::Arc;
 

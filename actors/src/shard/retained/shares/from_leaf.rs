@@ -67,7 +67,7 @@ impl Retained {
             let upto = is_own.map_or(u64::MAX, |message| message.id.seq);
             (is_sent && self.map.seq_of(topic).is_some_and(|seq| seq > feed.confirmed))
                 || self.unsettled.get(topic).is_some_and(|state| state.seen.is_empty())
-                || peer.overtaking().owes(TopicId::of(topic), upto)
+                || peer.owes(TopicId::of(topic), upto, journal)
         };
         let asked = (0..).zip(topics).filter(|(_, (topic, _))| share.holds_retained(topic));
         let busy: Vec<u32> = asked.filter(|(_, (it, _))| is_busy(it)).map(|(at, _)| at).collect();

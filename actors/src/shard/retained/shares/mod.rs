@@ -338,7 +338,8 @@ impl Shard {
             is_needed.then(|| RetainedEntry { node: self.config.node, ..to_wire(topic, entry) })
         } else if entry.stamp.node != self.config.node {
             None
-        } else if peer.overtaking().owes(TopicId::of(topic), origin.map_or(u64::MAX, |it| it.seq)) {
+        } else if peer.owes(TopicId::of(topic), origin.map_or(u64::MAX, |it| it.seq), &self.journal)
+        {
             return None; // the hub retains the events of a topic in their order, and the entry comes last
         } else {
             Some(self.retained.entry_for_hub(topic, entry, &self.message_ids, &self.config))

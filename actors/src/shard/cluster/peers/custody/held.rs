@@ -1,6 +1,6 @@
 //! Held messages: the outbox of a store that is lost. Its filters stay in force, so later messages are held too.
 //!
-//! The outbox limits apply. Held messages never hold up a publisher: the oldest message makes room.
+//! Each held message has an entry in memory, so their number has a limit of its own. Held messages never hold up a publisher: the oldest message makes room.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +21,8 @@ use crate::shard::{Peers, Shard, ShardJournal};
 
 /// Pause of work that waits for the next sync.
 pub(super) const SYNC_RETRY_MS: u64 = 20;
+
+pub(super) const HELD_LIMIT: &str = "limits.outbox_messages_max or outbox_bytes_max";
 
 /// The lost store of one node. Several lost stores of the same node share one.
 #[derive(Debug, Default)]
@@ -269,7 +271,8 @@ impl Shard {
 
     /// Keeps the held messages within the limits of an outbox. Messages that a receiver has taken go first.
     pub(super) fn trim_held(&mut self, node: NodeId) {
-        let limits = self.config.outbox_limits();
+        let mut limits = self.config.outbox_limits();
+        limits.messages = limits.messages.min(self.config.held_messages_max);
         while let Some(former) = self.peers.custody.former.get(&node)
             && (former.held.len() as u64 > limits.messages || former.bytes > limits.bytes)
             && let Some(&seq) = former.taken.first().or(former.held.keys().next())
@@ -278,12 +281,7 @@ impl Shard {
                 "the oldest messages for the lost store of {} are dropped",
                 former.record.name
             );
-            self.events.log_limit(
-                "limits.outbox_messages_max or outbox_bytes_max",
-                None,
-                &effect,
-                self.now,
-            );
+            self.events.log_limit(HELD_LIMIT, None, &effect, self.now);
             self.end_held(node, seq, Some(DropReason::OutboxFull));
         }
     }

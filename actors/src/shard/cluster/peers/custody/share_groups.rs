@@ -8,12 +8,10 @@ use std::sync::Arc;
 
 use outpost_membership::EventTarget;
 use outpost_model::{Message, NodeId, Now, QoS};
-use outpost_telemetry::Step;
 
 use crate::channel::Destination;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
-use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::{Peers, Shard, ShardConfig, ShardJournal};
 
 /// Time without a link after which a peer's messages of share groups go to other members. Shorter: a brief cut repeats
@@ -22,6 +20,10 @@ pub const SHARE_WAIT_MS: u64 = 5_000;
 
 /// Entries of an outbox that one step searches for share groups.
 const SEARCHED_AT_ONCE: usize = 32 * STEP_MESSAGES;
+
+/// Messages that wait for a member, from which the search pauses. Fewer: a group without members holds up the others sooner; more:
+/// more memory.
+const WAITING_MESSAGES: usize = 1 << 17;
 
 /// The messages of share groups in the outbox of a peer without a link.
 #[derive(Debug, Default)]
@@ -55,13 +57,20 @@ impl Peers {
         journal: &ShardJournal,
         config: &ShardConfig,
     ) -> Option<u64> {
-        let outbox = &self.get(id)?.outbox;
+        let peer = self.get(id)?;
         // A full outbox has dropped its oldest messages.
-        let oldest = outbox.front().map_or(u64::MAX, |owed| owed.seq);
+        let oldest = peer.first_owed().unwrap_or(u64::MAX);
         stranded.waiting.values_mut().for_each(|seqs| *seqs = seqs.split_off(&oldest));
+        if stranded.waiting.values().map(BTreeSet::len).sum::<usize>() >= WAITING_MESSAGES {
+            return Some(RETRY_MS);
+        }
         let (mut budget, start) =
-            (SEARCHED_AT_ONCE, outbox.partition_point(|owed| owed.seq <= stranded.searched));
-        for owed in outbox.range(start..) {
+            (SEARCHED_AT_ONCE, peer.outbox.partition_point(|owed| owed.seq <= stranded.searched));
+        let tail =
+            peer.tail.as_ref().filter(|it| it.head.has_groups && it.head.last > stranded.searched);
+        let page = tail.map(|tail| tail.page(stranded.searched + 1, STEP_MESSAGES, journal));
+        let Ok(page) = page.transpose() else { return Some(RETRY_MS) };
+        for owed in peer.outbox.range(start..).chain(page.iter().flat_map(|page| &page.rows)) {
             let has_groups = owed.has_target && !owed.is_part;
             let cost = if has_groups { SEARCHED_AT_ONCE / STEP_MESSAGES } else { 1 };
             if !owed.durable || budget < cost {
@@ -75,7 +84,8 @@ impl Peers {
                 stranded.waiting.entry(group.clone()).or_default().insert(owed.seq);
             }
         }
-        None
+        stranded.searched = page?.next - 1;
+        Some(0)
     }
 }
 
@@ -123,12 +133,8 @@ impl Shard {
             }
         }
         stranded.waiting.retain(|_, seqs| !seqs.is_empty());
-        if !emptied.is_empty() {
-            for owed in self.take_owed(id, |owed| emptied.contains(&owed.seq)) {
-                self.ledger.delivered += 1;
-                self.span_end(Step::Forward(id), self.peers.own_message(owed.seq, &self.config));
-                self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
-            }
+        for seq in emptied {
+            self.remove_from_outbox(id, seq, None);
         }
         budget == 0
     }
@@ -136,10 +142,10 @@ impl Shard {
     /// A message of the outbox that another member may get. `None`: it stays for the peer.
     fn read_stranded(&mut self, id: NodeId, seq: u64) -> Option<(Arc<Message>, Arc<EventTarget>)> {
         let peer = self.peers.get(id)?;
-        let index = peer.outbox.binary_search_by_key(&seq, |owed: &Owed| owed.seq).ok()?;
-        let (owed, may_have_it) = (&peer.outbox[index], seq <= peer.sent_upto);
-        let target = self.peers.target_of_owed(id, owed, &self.journal, &self.config)?;
-        let message = match owed.message.clone() {
+        let (owed, may_have_it) =
+            (peer.find_owed(seq, &self.journal).ok()??, seq <= peer.sent_upto);
+        let target = self.peers.target_of_owed(id, &owed, &self.journal, &self.config)?;
+        let message = match owed.message {
             Some(message) => message,
             None => self.read_owed(id, seq, false).ok()??.0,
         };

@@ -10,7 +10,7 @@ use outpost_telemetry::Step;
 
 use crate::ledger::DropReason;
 use crate::record::{self, FormerRecord, PeerRecord};
-use crate::shard::cluster::peers::custody::held::{FormerStore, Held};
+use crate::shard::cluster::peers::custody::held::{FormerStore, HELD_LIMIT, Held};
 use crate::shard::cluster::peers::custody::{Loss, lost_key};
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
@@ -116,8 +116,17 @@ impl Shard {
         None
     }
 
-    /// Moves the outbox and the filters of a peer to its former store.
+    /// Moves the outbox and the filters of a peer to its former store. Messages beyond the limit of held ones stay in the outbox.
     pub(crate) fn hold_outbox(&mut self, id: NodeId, loss: Loss) {
+        let rows = self.config.held_messages_max.try_into().unwrap_or(usize::MAX);
+        self.load_tail(id, rows..=rows);
+        if self.peers.get(id).is_some_and(Peer::has_tail) {
+            let effect = match loss {
+                Loss::Replaced => "the later messages for a lost store go to the node's new store",
+                Loss::Forgotten => "the later messages for a forgotten node are dropped",
+            };
+            self.events.log_limit(HELD_LIMIT, None, effect, self.now);
+        }
         let Some(peer) = self.peers.get(id) else { return };
         let filters = peer.interest.all().into_iter().filter(|interest| interest.durable);
         let filters: Vec<String> = filters.map(|interest| interest.pattern).collect();
@@ -146,7 +155,7 @@ impl Shard {
         let copies: Vec<Owed> = outbox.filter(|owed| is_copied(owed)).cloned().collect();
         for owed in copies {
             self.ledger.owed += 1;
-            self.journal.count_body(self.peers.own_message(owed.seq, &self.config));
+            self.journal.share_body(self.peers.own_message(owed.seq, &self.config));
             self.hold_owed(id, &owed, true);
         }
         for owed in self.take_owed(id, |owed| !is_copied(owed)) {

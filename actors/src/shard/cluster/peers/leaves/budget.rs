@@ -52,7 +52,7 @@ impl Peers {
         config: &ShardConfig,
     ) -> bool {
         self.all.outer.get(&id).is_some_and(|peer| {
-            let waits = !peer.is_up() || peer.sent < peer.outbox.len();
+            let waits = !peer.is_up() || peer.sent < peer.owed();
             (durable || peer.is_up())
                 && (peer.quota.is_full() || (waits && self.are_leaf_outboxes_full(config)))
         })

@@ -93,6 +93,7 @@ impl Shard {
             return false;
         }
         self.leaf_link_down(id);
+        self.retained.write_repeated(&mut self.journal);
         self.peers.links += 1;
         let (link, store_id) = (self.peers.links, self.peers.store_id_for(id));
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return false };
@@ -260,8 +261,7 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         peer.phase.handle(LinkEvent::HelloReceived);
         peer.has_our_store_id = is_ours;
-        let cursors = peer.reported_cursors.as_deref().filter(|_| is_ours);
-        peer.overtaking.begin_link(cursors.unwrap_or_default());
+        peer.begin_overtaking(is_ours, &self.journal, &self.config);
         if !self.check_history(id, hello) {
             let why = "it names messages that this store never sent; its cursors start again";
             return if is_leaf { Err(why.to_owned()) } else { Ok(()) };

@@ -293,10 +293,11 @@ impl Shard {
         if hub == self.config.node || before.as_deref() == Some(&share) {
             return;
         }
-        let mut inherited = Vec::new();
+        let (mut inherited, mut tail) = (Vec::new(), None);
         if before.is_none() {
             let earlier = self.peers.hub().unwrap_or(hub);
             self.peer_down(earlier, now);
+            tail = self.take_tail(earlier);
             inherited = self.take_owed(earlier, |owed| !owed.has_target);
             for owed in &mut inherited {
                 (owed.message, owed.durable) = (None, false); // its row is written again
@@ -305,6 +306,9 @@ impl Shard {
         }
         self.set_leaf_link(hub, LeafLink::new(name.to_owned(), share, true));
         self.put_back_owed(hub, inherited);
+        if let Some(tail) = tail {
+            self.put_tail(hub, tail);
+        }
         self.retained.index_shares();
         self.fit_retained_to_share(hub, before.as_deref());
         self.settle();

@@ -1,0 +1,268 @@
+//! Moves the messages of an outbox from its [`Tail`] into its window, and looks up messages in both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use outpost_membership::overtaking::OVERTAKING_QUEUE_MAX;
+use outpost_membership::{TOPIC_CURSORS_MAX, TopicId};
+use outpost_model::{NodeId, Now};
+use outpost_store::{ReadError, Space};
+
+use crate::ledger::DropReason;
+use crate::record::{self, OutboxHead};
+use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::peers::tail::Tail;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::outage::REREAD_MS;
+use crate::shard::durability::summary::Summary;
+use crate::shard::{LogLevel, Peers, Shard, ShardConfig, ShardJournal};
+
+/// Rows read at once. Fewer: more scans; more: a turn takes longer.
+const PAGE_ROWS: usize = 1_024;
+
+/// Pause between two pages of a dropped tail. Shorter: less time for clients; longer: the disk is free later.
+const DELETE_EVERY_MS: u64 = 10;
+
+/// A topic with fewer known events is looked up in the tail again.
+const KNOWN_EVENTS_MIN: usize = 8;
+
+/// The work on tails that is left to do.
+#[derive(Debug, Default)]
+pub(super) struct Tails {
+    /// Peers whose head row is written in this turn.
+    pub(super) changed: BTreeSet<NodeId>,
+    /// Tails of outboxes that are dropped, by owner and last number. The ledger has their messages as dropped.
+    pub(super) dropped: BTreeMap<(u64, u64), Tail>,
+    delete_ms: u64,
+}
+
+impl Peer {
+    /// Entries of the window from which new messages go to the tail.
+    fn window_rows(&self, config: &ShardConfig) -> usize {
+        let paging = &config.paging;
+        match self.leaf.as_ref().filter(|link| !link.is_hub) {
+            _ if !self.is_up() => paging.outbox_absent,
+            Some(_) => paging.outbox_linked.min(4 * paging.outbox_absent),
+            None => paging.outbox_linked,
+        }
+    }
+
+    /// Whether a new message belongs into the tail, which begins if the window is full.
+    pub(super) fn is_for_tail(&mut self, id: NodeId, seq: u64, config: &ShardConfig) -> bool {
+        if self.tail.is_none() && self.outbox.len() >= self.window_rows(config) {
+            let is_last = self.outbox.back().is_some_and(|last| last.seq < seq);
+            self.tail = is_last.then(|| Box::new(Tail::begin(id, seq)));
+        }
+        self.tail.as_ref().is_some_and(|tail| seq >= tail.head.from)
+    }
+
+    /// No message of the outbox has a lower number.
+    pub(super) fn first_owed(&self) -> Option<u64> {
+        self.outbox.front().map(|owed| owed.seq).or(self.tail.as_ref().map(|tail| tail.head.from))
+    }
+
+    pub(super) fn find_owed(
+        &self,
+        seq: u64,
+        journal: &ShardJournal,
+    ) -> Result<Option<Owed>, ReadError> {
+        match self.outbox.binary_search_by_key(&seq, |owed| owed.seq) {
+            Ok(index) => Ok(Some(self.outbox[index].clone())),
+            Err(_) => self.tail.as_ref().map_or(Ok(None), |tail| tail.get(seq, journal)),
+        }
+    }
+
+    /// Whether the peer has not stored an event of this topic with a number up to `upto`. True when that is unknown.
+    pub(crate) fn owes(&self, topic: TopicId, upto: u64, journal: &ShardJournal) -> bool {
+        let in_tail = |tail: &Tail| {
+            let first = || tail.of_topic(topic, self.overtaking.stored_upto(topic), 1, journal);
+            !tail.is_indexed() || first().map_or(true, |seqs| seqs.iter().any(|seq| *seq <= upto))
+        };
+        self.overtaking.owes(topic, upto)
+            || self.tail.as_deref().filter(|tail| tail.head.from <= upto).is_some_and(in_tail)
+    }
+
+    /// Makes a topic a candidate for overtaking, with its events in the window and the first ones in the tail.
+    pub(super) fn nominate(
+        &mut self,
+        topic: TopicId,
+        journal: &ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let Some(tail) = self.tail.as_deref_mut() else { return self.overtaking.nominate(topic) };
+        if self.overtaking.queued() > self.outbox.len() + config.paging.outbox_linked {
+            self.overtaking.forget_from(tail.head.from);
+        }
+        let (known, after) = self.overtaking.known(topic);
+        let is_ahead = self.overtaking.is_ahead(topic);
+        if known > if is_ahead { KNOWN_EVENTS_MIN } else { OVERTAKING_QUEUE_MAX } {
+            return self.overtaking.nominate(topic);
+        }
+        let is_behind = !is_ahead && tail.behind.get(&topic) >= Some(&tail.head.from);
+        let wanted = OVERTAKING_QUEUE_MAX + 1 - known;
+        let may_look = tail.is_indexed() && !is_behind;
+        let Some(Ok(seqs)) = may_look.then(|| tail.of_topic(topic, after, wanted, journal)) else {
+            return self.overtaking.withdraw(topic);
+        };
+        if !is_ahead && seqs.len() == wanted {
+            if tail.behind.len() >= 4 * TOPIC_CURSORS_MAX {
+                tail.behind.clear();
+            }
+            tail.behind.insert(topic, seqs[wanted - 1]);
+            return self.overtaking.withdraw(topic);
+        }
+        // A lower number may still join the rows of this turn.
+        for seq in seqs.into_iter().take_while(|seq| tail.is_durable(*seq)) {
+            self.overtaking.insert(topic, seq);
+        }
+        self.overtaking.nominate(topic);
+    }
+
+    /// Starts overtaking on a new link, from the peer's cursors if they are `valid`.
+    pub(super) fn begin_overtaking(
+        &mut self,
+        valid: bool,
+        journal: &ShardJournal,
+        config: &ShardConfig,
+    ) {
+        if let Some(tail) = &self.tail {
+            self.overtaking.forget_from(tail.head.from);
+        }
+        let cursors = self.reported_cursors.as_deref().filter(|_| valid);
+        for topic in self.overtaking.begin_link(cursors.unwrap_or_default()) {
+            self.nominate(topic, journal, config);
+        }
+    }
+}
+
+impl Peers {
+    /// Must precede each commit.
+    #[inline]
+    pub(crate) fn write_heads(&mut self, journal: &mut ShardJournal) {
+        while let Some(id) = self.tails.changed.pop_first() {
+            let key = Summary::Outbox.key(&[id.0]);
+            match self.all.get(&id).and_then(|peer| peer.tail.as_ref().zip(peer.first_owed())) {
+                Some((tail, first)) => {
+                    let head = OutboxHead { by: journal.written_by(), first, ..tail.head };
+                    journal.put(Space::Queues, key, record::encode(&head));
+                }
+                None => journal.delete(Space::Queues, key),
+            }
+        }
+    }
+
+    /// Deletes the rows of a tail in the background.
+    pub(super) fn drop_tail(&mut self, tail: Tail, journal: &mut ShardJournal) {
+        write_dropped(&tail, journal);
+        self.tails.dropped.insert((tail.head.owner, tail.head.last), tail);
+    }
+
+    pub(crate) fn dropped_due_ms(&self) -> Option<u64> {
+        (!self.tails.dropped.is_empty()).then_some(self.tails.delete_ms)
+    }
+
+    /// Deletes a page of a dropped tail, when that is due.
+    pub(crate) fn delete_dropped(
+        &mut self,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        if self.dropped_due_ms().is_none_or(|due_ms| now.mono_ms < due_ms) {
+            return;
+        }
+        let Some((key, mut tail)) = self.tails.dropped.pop_first() else { return };
+        let rows = (!journal.is_busy()).then(|| tail.take(PAGE_ROWS, journal).ok()).flatten();
+        self.tails.delete_ms =
+            now.mono_ms + if rows.is_some() { DELETE_EVERY_MS } else { REREAD_MS };
+        for owed in rows.iter().flatten() {
+            journal.delete(Space::Outbox, outbox_key(tail.owner(), owed.seq));
+            journal.release_body(self.own_message(owed.seq, config));
+        }
+        if rows.is_some() {
+            write_dropped(&tail, journal);
+        }
+        if !tail.is_empty() {
+            self.tails.dropped.insert(key, tail);
+        }
+    }
+}
+
+fn write_dropped(tail: &Tail, journal: &mut ShardJournal) {
+    let key = Summary::Dropped.key(&[tail.head.owner, tail.head.last]);
+    if tail.is_empty() {
+        return journal.delete(Space::Queues, key);
+    }
+    let head = OutboxHead { by: journal.written_by(), ..tail.head };
+    journal.put(Space::Queues, key, record::encode(&head));
+}
+
+impl Shard {
+    /// Fills the window of an outbox when it is half empty.
+    #[inline]
+    pub(super) fn refill_outbox(&mut self, id: NodeId) {
+        if let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.tail.is_some()) {
+            let rows = peer.window_rows(&self.config);
+            self.load_tail(id, rows.div_ceil(2)..=rows);
+        }
+    }
+
+    /// Takes messages from the tail until the window has so many `rows`, or the disk does not answer.
+    pub(super) fn load_tail(&mut self, id: NodeId, rows: RangeInclusive<usize>) {
+        while let Some(peer) = self.peers.all.get_mut(&id)
+            && let Some(tail) = peer.tail.as_deref_mut()
+            && (peer.outbox.len() < *rows.start() || tail.is_empty())
+        {
+            self.peers.tails.changed.insert(id);
+            if tail.is_empty() {
+                // What is still counted has no row: a repair of the store has lost it.
+                let OutboxHead { messages, bytes, .. } = tail.head;
+                peer.tail = None;
+                self.ledger.drop(DropReason::Damaged, messages);
+                return self.release_outbox_quota(id, messages, bytes);
+            }
+            let page =
+                match tail.take(PAGE_ROWS.min(rows.end() - peer.outbox.len()), &mut self.journal) {
+                    Ok(page) => page,
+                    Err(error) => {
+                        let name = self.peers.peer_name(id);
+                        let text = format!("events for peer {name} stay on disk: {error}");
+                        return self.events.log(LogLevel::Warn, text);
+                    }
+                };
+            for mut owed in page {
+                if tail.owner() != id {
+                    self.journal.delete(Space::Outbox, outbox_key(tail.owner(), owed.seq));
+                    self.journal.put(Space::Outbox, outbox_key(id, owed.seq), owed.row());
+                }
+                peer.overtaking.insert(owed.topic, owed.seq);
+                owed.late_ms = 0;
+                peer.outbox.push_back(owed);
+            }
+        }
+    }
+
+    /// Takes the tail out of an outbox. The caller settles the ledger.
+    pub(super) fn take_tail(&mut self, id: NodeId) -> Option<Tail> {
+        let peer = self.peers.all.get_mut(&id)?;
+        let tail = *peer.tail.take()?;
+        peer.overtaking.forget_from(tail.head.from);
+        peer.note_withdrawn(tail.head.last.min(peer.sent_upto));
+        self.peers.tails.changed.insert(id);
+        self.release_outbox_quota(id, tail.head.messages, tail.head.bytes);
+        Some(tail)
+    }
+
+    /// Gives a tail to an outbox that has none, and whose messages have lower numbers.
+    pub(super) fn put_tail(&mut self, id: NodeId, tail: Tail) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let OutboxHead { messages, bytes, last, .. } = tail.head;
+        for seq in tail.awaiting_sync() {
+            self.journal.hold_for_reading(AfterSync::Outbox { peer: id, seq });
+        }
+        (peer.tail, peer.sent_upto) = (Some(Box::new(tail)), peer.sent_upto.max(last));
+        self.peers.tails.changed.insert(id);
+        self.add_outbox_quota(id, messages, bytes);
+    }
+}

@@ -1,0 +1,226 @@
+//! The tail of an outbox: the messages behind its window, which have no entry in memory.
+//!
+//! ```text
+//!  window (memory and disk)        tail (disk only)
+//!  [ sent | unsent ] ◀── refill ── from ............ last ◀── new messages
+//! ```
+//! Each row of the tail also has a row in an index by topic, so that a quiet topic can overtake. The store may not show a change
+//! before its sync, so the tail remembers changes until then.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+use outpost_membership::TopicId;
+use outpost_model::NodeId;
+use outpost_store::{ReadError, Space};
+
+use crate::record::OutboxHead;
+use crate::shard::ShardJournal;
+use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
+use crate::shard::durability::journal::has_reached;
+use crate::shard::durability::summary::Summary;
+
+#[derive(Debug, Default)]
+pub(crate) struct Tail {
+    pub(super) head: OutboxHead,
+    /// Rows with a change that is not synced, and the batch of the last change. `None`: the row is deleted.
+    unsynced: BTreeMap<u64, (u32, Option<Owed>)>,
+    /// Those changes in the order of their batches.
+    changes: VecDeque<(u32, u64)>,
+    /// The written rows among them, by topic.
+    unsynced_topics: BTreeSet<(TopicId, u64)>,
+    /// Topics with a backlog of their own, which is there until the window has passed this number.
+    pub(super) behind: BTreeMap<TopicId, u64>,
+}
+
+/// Messages of a tail in order, and the number at which the next page begins.
+pub(super) struct Page {
+    pub(super) rows: Vec<Owed>,
+    pub(super) next: u64,
+}
+
+impl Tail {
+    /// An empty tail for the messages from the number `from` on.
+    pub(super) fn begin(owner: NodeId, from: u64) -> Self {
+        Self::of(OutboxHead { owner: owner.0, from, last: from, ..OutboxHead::default() })
+    }
+
+    pub(super) fn of(head: OutboxHead) -> Self {
+        Self { head, ..Self::default() }
+    }
+
+    pub(super) fn owner(&self) -> NodeId {
+        NodeId(self.head.owner)
+    }
+
+    /// Whether the window has taken all rows.
+    pub(super) fn is_empty(&self) -> bool {
+        self.head.messages == 0 || self.head.from > self.head.last
+    }
+
+    /// Whether the index has all rows.
+    pub(super) fn is_indexed(&self) -> bool {
+        self.head.from >= self.head.indexed_from
+    }
+
+    /// The keys of its rows.
+    pub(super) fn keys(&self) -> Range<Vec<u8>> {
+        outbox_key(self.owner(), self.head.from)..outbox_key(self.owner(), self.head.last + 1)
+    }
+
+    pub(super) fn insert(&mut self, owed: Owed, journal: &mut ShardJournal) {
+        let head = &mut self.head;
+        (head.messages, head.bytes) = (head.messages + 1, head.bytes + u64::from(owed.bytes));
+        head.last = head.last.max(owed.seq);
+        head.has_groups |= owed.has_target && !owed.is_part;
+        if owed.topic == TopicId::UNKNOWN {
+            head.indexed_from = head.indexed_from.max(owed.seq + 1);
+        }
+        journal.put(Space::Queues, self.index_key(owed.topic, owed.seq), bytes::Bytes::new());
+        self.replace(owed, journal);
+    }
+
+    /// Writes the row of a message that is counted already.
+    pub(super) fn replace(&mut self, owed: Owed, journal: &mut ShardJournal) {
+        journal.put(Space::Outbox, outbox_key(self.owner(), owed.seq), owed.row());
+        self.unsynced_topics.insert((owed.topic, owed.seq));
+        self.note_change(owed.seq, Some(owed), journal);
+    }
+
+    /// Deletes a message that [`Tail::get`] has returned.
+    pub(super) fn remove(&mut self, owed: &Owed, journal: &mut ShardJournal) {
+        self.uncount(owed, journal);
+        journal.delete(Space::Outbox, outbox_key(self.owner(), owed.seq));
+        self.note_change(owed.seq, None, journal);
+    }
+
+    /// Takes the first messages out of the tail. Their rows stay.
+    pub(super) fn take(
+        &mut self,
+        count: usize,
+        journal: &mut ShardJournal,
+    ) -> Result<Vec<Owed>, ReadError> {
+        let Page { rows, next } = self.page(self.head.from, count, journal)?;
+        rows.iter().for_each(|owed| self.uncount(owed, journal));
+        self.head.from = next;
+        Ok(rows)
+    }
+
+    pub(super) fn note_durable(&mut self, seq: u64, journal: &ShardJournal) -> Option<TopicId> {
+        let owed = self.unsynced.get_mut(&seq).and_then(|(_, owed)| owed.as_mut());
+        let topic = owed.map(|owed| {
+            owed.durable = true;
+            owed.topic
+        });
+        self.forget_synced(journal);
+        topic
+    }
+
+    pub(super) fn get(&self, seq: u64, journal: &ShardJournal) -> Result<Option<Owed>, ReadError> {
+        if !(self.head.from..=self.head.last).contains(&seq) {
+            return Ok(None);
+        }
+        if let Some((_, owed)) = self.unsynced.get(&seq) {
+            return Ok(owed.clone());
+        }
+        let row = journal.store().get(Space::Outbox, &outbox_key(self.owner(), seq))?;
+        Ok(row.map(|row| Owed::of_row(seq, &row)))
+    }
+
+    /// About `count` messages from the number `from` on. There may be none although more follow.
+    pub(super) fn page(
+        &self,
+        from: u64,
+        count: usize,
+        journal: &ShardJournal,
+    ) -> Result<Page, ReadError> {
+        let (from, end) = (from.max(self.head.from), self.head.last + 1);
+        let start = outbox_key(self.owner(), from);
+        let stored = journal.store().scan(Space::Outbox, &start[..8], &start, count)?;
+        let seq_of = |key: &[u8]| key.get(8..)?.first_chunk().copied().map(u64::from_be_bytes);
+        let last = stored.last().filter(|_| stored.len() == count).and_then(|(key, _)| seq_of(key));
+        let next = last.map_or(end, |last| end.min(last.saturating_add(1))).max(from);
+        // The key of a held message is longer.
+        let stored = stored.iter().filter(|(key, _)| key.len() == start.len());
+        let stored = stored.filter_map(|(key, row)| Some((seq_of(key)?, row)));
+        let stored = stored.filter(|(seq, _)| *seq < next && !self.unsynced.contains_key(seq));
+        let mut rows: Vec<Owed> = stored.map(|(seq, row)| Owed::of_row(seq, row)).collect();
+        rows.extend(self.unsynced.range(from..next).filter_map(|(_, (_, owed))| owed.clone()));
+        rows.sort_unstable_by_key(|owed| owed.seq);
+        let next = rows.get(count).map_or(next, |owed| owed.seq);
+        rows.truncate(count);
+        Ok(Page { rows, next })
+    }
+
+    /// The numbers of the first `count` messages of a topic above `after`. Complete only if [`Tail::is_indexed`].
+    pub(super) fn of_topic(
+        &self,
+        topic: TopicId,
+        after: u64,
+        count: usize,
+        journal: &ShardJournal,
+    ) -> Result<Vec<u64>, ReadError> {
+        let from = self.head.from.max(after.saturating_add(1));
+        let (mut found, mut start) = (Vec::new(), self.index_key(topic, from));
+        loop {
+            let keys = journal.store().scan_keys(Space::Queues, &start[..17], &start, count)?;
+            let seqs = keys.iter().filter_map(|key| Summary::number(key, 1));
+            found.extend(
+                seqs.filter(|seq| *seq <= self.head.last && !self.unsynced.contains_key(seq)),
+            );
+            match keys.last().filter(|_| keys.len() == count && found.len() < count) {
+                Some(last) => start = [last, &[0][..]].concat(),
+                None => break,
+            }
+        }
+        let unsynced = self.unsynced_topics.range((topic, from)..=(topic, u64::MAX));
+        found.extend(unsynced.take(count).map(|(_, seq)| *seq));
+        found.sort_unstable();
+        found.truncate(count);
+        Ok(found)
+    }
+
+    /// Whether the row of a message is synced.
+    pub(super) fn is_durable(&self, seq: u64) -> bool {
+        self.unsynced.get(&seq).is_none_or(|(_, owed)| owed.as_ref().is_some_and(|it| it.durable))
+    }
+
+    /// The messages that [`Tail::note_durable`] is still to be called for.
+    pub(super) fn awaiting_sync(&self) -> impl Iterator<Item = u64> {
+        self.unsynced.values().flat_map(|(_, owed)| owed).filter(|it| !it.durable).map(|it| it.seq)
+    }
+
+    fn index_key(&self, topic: TopicId, seq: u64) -> Vec<u8> {
+        Summary::Topic.key(&[self.head.owner ^ topic.0, seq])
+    }
+
+    fn uncount(&mut self, owed: &Owed, journal: &mut ShardJournal) {
+        self.head.messages = self.head.messages.saturating_sub(1);
+        self.head.bytes = self.head.bytes.saturating_sub(owed.bytes.into());
+        self.unsynced_topics.remove(&(owed.topic, owed.seq));
+        journal.delete(Space::Queues, self.index_key(owed.topic, owed.seq));
+    }
+
+    fn note_change(&mut self, seq: u64, owed: Option<Owed>, journal: &ShardJournal) {
+        self.forget_synced(journal);
+        self.unsynced.insert(seq, (journal.mark(), owed));
+        self.changes.push_back((journal.mark(), seq));
+    }
+
+    /// Forgets synced changes. A new row stays until [`Tail::note_durable`].
+    fn forget_synced(&mut self, journal: &ShardJournal) {
+        while let Some(&(mark, seq)) = self.changes.front()
+            && has_reached(journal.synced_mark(), mark)
+        {
+            let last = self.unsynced.get(&seq).filter(|(last, _)| *last == mark);
+            if let Some((_, owed)) = last {
+                if owed.as_ref().is_some_and(|it| !it.durable && seq >= self.head.from) {
+                    return;
+                }
+                owed.iter().for_each(|owed| _ = self.unsynced_topics.remove(&(owed.topic, seq)));
+                self.unsynced.remove(&seq);
+            }
+            self.changes.pop_front();
+        }
+    }
+}

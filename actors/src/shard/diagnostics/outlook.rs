@@ -1,0 +1,84 @@
+//! How long the room for backlogs lasts, and when they will have drained, at the present rate.
+
+use outpost_flow::{QuotaLimits, Trend};
+use outpost_model::{Meter, Now, Observe};
+
+use crate::shard::Shard;
+
+/// The labels of the parts: the longest queue, all queues, the longest outbox, the outboxes of all leaves.
+const PARTS: [&str; 4] = ["queue", "node_queue", "outbox", "leaf_outboxes"];
+
+/// A part at its limit.
+const FULL: u64 = 1 << 48;
+
+/// Fewer waiting messages are no backlog.
+const MESSAGES_MIN: u64 = 100;
+
+/// For each of [`PARTS`]: how full it is, and its messages.
+#[derive(Debug, Default)]
+pub(crate) struct Trends([(Trend, Trend); PARTS.len()]);
+
+/// Seconds by part. A part without a backlog, or whose backlog moves the other way, is absent.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Outlook {
+    pub full_in_s: Vec<(&'static str, u64)>,
+    pub drained_in_s: Vec<(&'static str, u64)>,
+}
+
+impl Observe for Outlook {
+    fn observe(&self, meter: &mut dyn Meter) {
+        meter.set_by("backlog.full_in_seconds", "part", self.full_in_s.iter().copied());
+        meter.set_by("backlog.drained_in_seconds", "part", self.drained_in_s.iter().copied());
+    }
+}
+
+impl Shard {
+    /// Brings [`Shard::outlook`] up to date. The driver calls this every few seconds.
+    pub fn sample_backlogs(&mut self, now: Now) {
+        let (config, all) = (&self.config, &self.sessions.watermarks().all);
+        let queues = self.sessions.iter().map(|(_, it)| (it.queued.into(), it.queued_bytes));
+        let outboxes =
+            self.peers.every().map(|(_, it)| (it.quota().messages(), it.quota().bytes()));
+        let leaves = self.peers.leaf_totals();
+        let leaf_limits = QuotaLimits {
+            messages: config.leaf_outboxes_messages_max,
+            bytes: config.leaf_outboxes_bytes_max,
+        };
+        let parts = [
+            fullest(queues, config.queue_limits()),
+            fullest([(all.messages(), all.bytes())], config.node_queue_limits()),
+            fullest(outboxes, config.outbox_limits()),
+            fullest([(leaves.messages, leaves.bytes)], leaf_limits),
+        ];
+        let mut outlook = Outlook::default();
+        let trends = PARTS.into_iter().zip(&mut self.diagnostics.trends.0);
+        for ((part, (fill, length)), (filled, messages)) in trends.zip(parts) {
+            fill.push(now.mono_ms, filled);
+            length.push(now.mono_ms, messages);
+            if messages >= MESSAGES_MIN {
+                let drained_in_s = length.seconds_until(0);
+                let full_in_s = if filled == FULL { Some(0) } else { fill.seconds_until(FULL) };
+                outlook
+                    .full_in_s
+                    .extend(full_in_s.filter(|_| drained_in_s.is_none()).map(|s| (part, s)));
+                outlook.drained_in_s.extend(drained_in_s.map(|seconds| (part, seconds)));
+            }
+        }
+        self.diagnostics.outlook = outlook;
+    }
+
+    pub fn outlook(&self) -> &Outlook {
+        &self.diagnostics.outlook
+    }
+}
+
+/// Of the queue that is closest to a limit: the parts of [`FULL`] that it has reached, and its messages.
+fn fullest(queues: impl IntoIterator<Item = (u64, u64)>, limits: QuotaLimits) -> (u64, u64) {
+    let share = |used: u64, limit: u64| {
+        (u128::from(used.min(limit)) * u128::from(FULL) / u128::from(limit.max(1))) as u64
+    };
+    let filled = |(messages, bytes)| {
+        (share(messages, limits.messages).max(share(bytes, limits.bytes)), messages)
+    };
+    queues.into_iter().map(filled).max().unwrap_or_default()
+}

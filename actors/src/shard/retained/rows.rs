@@ -1,0 +1,90 @@
+//! Writes the rows of retained messages. A reading at QoS 0 is acknowledged to nobody, so it should not wear out a flash card:
+//! its row needs no sync of its own, and a repeated value needs no row while no other node is linked.
+
+use std::sync::Arc;
+
+use outpost_model::{Message, QoS};
+use outpost_store::Space;
+
+use crate::record;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::retained::{shares, to_wire};
+use crate::shard::{Retained, Shard, ShardJournal};
+
+/// How soon the row of an entry is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Now,
+    /// With the next sync.
+    Lazily,
+    /// Only the stamp has changed. Before a link begins, or the node stops.
+    ForPeers,
+}
+
+impl Retained {
+    /// Writes the entries whose rows have an earlier stamp. A peer compares stamps.
+    pub(crate) fn write_repeated(&mut self, journal: &mut ShardJournal) {
+        for topic in std::mem::take(&mut self.repeated) {
+            self.write_row(&topic, Need::Now, journal);
+        }
+    }
+
+    /// Whether a message differs from the retained one of its topic in nothing but its time.
+    fn is_repeated(&self, message: &Message) -> bool {
+        let is_equal = |kept: &Message| {
+            (&kept.payload, kept.qos, &kept.properties)
+                == (&message.payload, message.qos, &message.properties)
+                && kept.expiry_s.or(message.expiry_s).is_none()
+        };
+        self.get(&message.topic).is_some_and(is_equal) && !self.marks.contains_key(&*message.topic)
+    }
+
+    fn write_row(&mut self, topic: &Arc<str>, need: Need, journal: &mut ShardJournal) {
+        if need == Need::ForPeers {
+            self.repeated.insert(Arc::clone(topic));
+            return;
+        }
+        self.repeated.remove(topic);
+        let Some((entry, feed_seq)) = self.map.entry(&**topic).zip(self.map.seq_of(&**topic))
+        else {
+            return;
+        };
+        let mark = self.marks.get(topic).copied();
+        let row = record::encode_marked_retained(&to_wire(topic, entry), feed_seq, mark);
+        match need {
+            Need::Lazily => journal.put_lazily(Space::Retained, topic.as_bytes().to_vec(), row),
+            _ => journal.put(Space::Retained, topic.as_bytes().to_vec(), row),
+        }
+    }
+}
+
+impl Shard {
+    /// For a message of a client, before the message replaces the entry.
+    pub(super) fn need_of(&self, message: &Message) -> Need {
+        if message.qos > QoS::AtMostOnce || message.payload.is_empty() {
+            return Need::Now;
+        }
+        let is_watched =
+            || self.stopping.is_some() || self.peers.every().any(|(_, peer)| peer.is_up());
+        if self.retained.is_repeated(message) && !is_watched() {
+            Need::ForPeers
+        } else {
+            Need::Lazily
+        }
+    }
+
+    /// Writes the entry that has just changed, and sends it to linked peers once it is durable.
+    pub(super) fn write_retained(
+        &mut self,
+        topic: &Arc<str>,
+        (old, feed_seq): (Option<shares::Indexed>, u64),
+        need: Need,
+    ) {
+        self.note_shared_change(topic, old);
+        self.retained.write_row(topic, need, &mut self.journal);
+        // The next link begins with all changes so far.
+        for (peer, _) in self.peers.iter().filter(|(_, peer)| peer.is_up()) {
+            self.journal.hold(AfterSync::Retained { peer, feed_seq });
+        }
+    }
+}
