@@ -11,6 +11,7 @@ use outpost_node::system::clock::utc;
 use super::api::Api;
 use super::failure::Failure;
 use super::output::{self, Paint};
+use super::prune::Prune;
 use super::queue::Queue;
 
 /// Entries in one request.
@@ -28,6 +29,7 @@ enum Verb {
     Ls(Ls),
     Show(Show),
     Kick(Kick),
+    Prune(Prune),
     Queue(Queue),
 }
 
@@ -100,6 +102,7 @@ impl Client {
             Verb::Ls(verb) => verb.run(),
             Verb::Show(verb) => verb.run(),
             Verb::Kick(verb) => verb.run(),
+            Verb::Prune(verb) => verb.run(),
             Verb::Queue(verb) => verb.run(),
         }
     }
@@ -269,7 +272,8 @@ pub(super) fn printable(text: &str) -> String {
 impl Kick {
     fn run(self) -> Result<(), Failure> {
         for id in &self.ids {
-            let query = KickQuery { id: id.clone(), end_session: self.end_session };
+            let query =
+                KickQuery { id: id.clone(), end_session: self.end_session, if_away_s: None };
             let kicked = self.api.call(KickClient::call().query(&query))?;
             let was = if kicked.disconnected { "cut off" } else { "was away" };
             let session =

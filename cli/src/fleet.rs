@@ -221,7 +221,7 @@ pub fn find(api: &Api, name: &str) -> Option<ThingDetail> {
     api.call(GetThing::call().query(&ThingQuery { name: name.to_owned() })).ok()
 }
 
-fn seconds(text: &str) -> Result<u32, String> {
+pub(crate) fn seconds(text: &str) -> Result<u32, String> {
     let seconds = outpost_model::duration::parse_s(text).and_then(|s| s.try_into().ok());
     seconds.ok_or_else(|| "a time looks like 90s, 15m, 2h or 7d".to_owned())
 }

@@ -71,6 +71,7 @@ mod node;
 mod output;
 mod passwd;
 mod proxy;
+mod prune;
 #[cfg(feature = "tools")]
 mod publish;
 mod queue;

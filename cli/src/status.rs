@@ -132,7 +132,10 @@ impl Snapshot {
                 "disk",
                 format!("{} used, {} free", bytes("/store/disk_bytes"), bytes("/store/free_bytes")),
             ),
-            ("memory", format!("{} resident", bytes("/process/resident_bytes"))),
+            (
+                "memory",
+                format!("{} resident{}", bytes("/process/resident_bytes"), self.memory_users()),
+            ),
             ("peers", self.peers()),
             ("certificates", self.joined("/certificate_seconds_left/by_part", time_left)),
         ];
@@ -141,13 +144,46 @@ impl Snapshot {
         let leaves =
             leaves.as_ref().map(|it| ("leaves", format!("{} of {} linked", it.linked, it.all)));
         let modes = self.modes().map(|modes| ("modes", modes));
-        rows.into_iter().chain(share).chain(leaves).chain(modes).fold(
-            String::new(),
-            |mut out, (subject, state)| {
+        rows.into_iter()
+            .chain(self.backlog().map(|it| ("backlog", it)))
+            .chain(share)
+            .chain(leaves)
+            .chain(modes)
+            .fold(String::new(), |mut out, (subject, state)| {
                 let _ = writeln!(out, "{subject:<14}{state}");
                 out
-            },
-        )
+            })
+    }
+
+    /// For example `; retained 12 MB, sessions 3 MB`.
+    fn memory_users(&self) -> String {
+        let mut users: Vec<_> = self.by_label("/memory/used_bytes/by_class").collect();
+        users.retain(|(_, bytes)| *bytes >= 1 << 20);
+        users.sort_by_key(|(_, bytes)| -bytes);
+        let users: Vec<_> =
+            users.iter().take(3).map(|(class, n)| format!("{class} {}", size(*n as u64))).collect();
+        if users.is_empty() { String::new() } else { format!("; {}", users.join(", ")) }
+    }
+
+    /// For example `outbox full in 41 days, queue drained in 5 min`.
+    fn backlog(&self) -> Option<String> {
+        let part = |path, event| {
+            let seconds = self.by_label(path);
+            let (part, seconds) = match event {
+                "full" => seconds.min_by_key(|(_, seconds)| *seconds)?,
+                _ => seconds.max_by_key(|(_, seconds)| *seconds)?,
+            };
+            let when = if seconds == 0 {
+                String::new()
+            } else {
+                format!(" in {}", duration(seconds as u64))
+            };
+            Some(format!("{} {event}{when}", part.replace('_', " ")))
+        };
+        let full = part("/backlog/full_in_seconds/by_part", "full");
+        let drained = part("/backlog/drained_in_seconds/by_part", "drained");
+        let all = full.into_iter().chain(drained).reduce(|one, other| format!("{one}, {other}"))?;
+        Some(format!("{all} at the present rate"))
     }
 
     /// For example `short_of_cpu (spans, history), cut_off (peer cloud)`.

@@ -70,6 +70,8 @@ queries! {
         /// End the session too, with its subscriptions and queue.
         #[serde(default)]
         pub end_session: bool,
+        /// Do nothing unless the client has been away for so many seconds.
+        pub if_away_s: Option<u64>,
     }
 
     pub struct QueuedMessagesQuery {

@@ -72,7 +72,7 @@ pub(crate) fn translate(
     let expiry_s =
         global.take("persistent_client_expiration", notes).and_then(|line| expiry_s(&line, notes));
     if expiry_s.is_none() {
-        limits.comment("As in Mosquitto, persistent sessions never expire. Without session_expiry_s_max they expire after a week.");
+        limits.comment("As in Mosquitto, persistent sessions never expire. Without session_expiry_s_max they expire after five weeks.");
     }
     limits.set("session_expiry_s_max", expiry_s.unwrap_or(NEVER_S));
     let interval_s = take_number(global, "sys_interval", notes);

@@ -8,7 +8,7 @@ use outpost_mqtt::session::SessionLimits;
 use outpost_shadow::HubConfig;
 
 use super::features;
-use super::quotas::Quotas;
+use super::quotas;
 use crate::config::{
     Config, Durability, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule,
 };
@@ -22,7 +22,6 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
     let (limits, cluster) = (&config.limits, config.cluster.as_ref());
     let memory_bytes_max =
         limits.memory_bytes_max.map_or_else(memory::budget_bytes, |bytes| bytes as u64);
-    let quotas = Quotas::new(limits, &config.node.data_dir, memory_bytes_max);
     let mut shard = ShardConfig {
         durable: config.listen.mqtt.durability == Durability::Disk,
         session: SessionLimits {
@@ -37,14 +36,6 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         connections_max: limits.connections_max,
         sessions_max: limits.sessions_max,
         subscriptions_max: limits.subscriptions_max,
-        queue_messages_max: quotas.queue_messages as u32,
-        queue_bytes_max: quotas.queue_bytes,
-        node_queue_messages_max: quotas.node_queue_messages,
-        node_queue_bytes_max: quotas.node_queue_bytes,
-        outbox_messages_max: quotas.outbox_messages,
-        outbox_bytes_max: quotas.outbox_bytes,
-        leaf_outboxes_messages_max: quotas.leaf_outboxes_messages,
-        leaf_outboxes_bytes_max: quotas.leaf_outboxes_bytes,
         queue_full: limits.queue_full.iter().filter_map(queue_full_rule).collect(),
         out_bytes_max: limits.write_buffer_bytes_max,
         connect_timeout_ms: u64::from(limits.connect_timeout_s) * 1000,
@@ -89,6 +80,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         redirect: config.node.moved_to.as_deref().and_then(|to| Redirect::new(to, true).ok()),
         ..ShardConfig::new(node, store_id)
     };
+    quotas::configure(config, &mut shard);
     features::configure_shard(config, &mut shard);
     shard
 }

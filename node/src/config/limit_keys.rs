@@ -27,38 +27,39 @@ section! {
         /// Subscriptions of one session. Above the limit SUBACK has 0x97. Metric:
         /// `outpost_mqtt_subscriptions_refused_total`.
         pub subscriptions_max: usize = 25_000, if Range(1, 1_000_000);
-        /// QoS 1 and 2 messages that wait for one session; `queue_full` applies above the limit. Left out, or 10000:
-        /// one for each kilobyte of `memory_bytes_max`, and at least 10000. Lower: a client that is away for long
-        /// misses messages; higher: one client can fill the disk. Metrics: `outpost_mqtt_queues_full`,
-        /// `outpost_mqtt_queues_high`, `outpost_messages_dropped_total`.
-        pub queue_messages_max: Option<usize> = None, if Range(1, 10_000_000);
-        /// Bytes that wait for one session, in addition to the limit in messages. Left out, or 16777216: an eighth of
-        /// the disk space for the node. Metrics: `outpost_mqtt_queues_full`, `outpost_mqtt_queues_high`,
+        /// QoS 1 and 2 messages that wait for one session; `queue_full` applies above the limit. Left out: only
+        /// `queue_bytes_max` applies. Lower: a client that is away for long misses messages. Metrics:
+        /// `outpost_mqtt_queues_full`, `outpost_mqtt_queues_high`, `outpost_messages_dropped_total`.
+        pub queue_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
+        /// Bytes that wait for one session, in addition to the limit in messages. Left out: nearly all of the default of
+        /// `node_queue_bytes_max`. Metrics: `outpost_mqtt_queues_full`, `outpost_mqtt_queues_high`,
         /// `outpost_messages_dropped_total`.
         pub queue_bytes_max: Option<u64> = None, if Range(1_024, 1 << 40);
         /// QoS 1 and 2 messages that wait for all sessions of this node together. Above the limit the longest queues
-        /// drop their oldest messages. Left out, or 10000000: four for each kilobyte of `memory_bytes_max`. Lower:
-        /// clients that are away miss messages; higher: all queues together can fill the disk. Metrics:
-        /// `outpost_mqtt_queued`, `outpost_mqtt_node_queue_full`, `outpost_mqtt_node_queue_marks_total`.
+        /// drop their oldest messages. Left out: only `node_queue_bytes_max` applies. Lower: clients that are away miss
+        /// messages. Metrics: `outpost_mqtt_queued`, `outpost_mqtt_node_queue_full`,
+        /// `outpost_mqtt_node_queue_marks_total`.
         pub node_queue_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
-        /// Bytes that wait for all sessions together, in addition to the limit in messages. Left out, or 1073741824:
-        /// half of the disk space for the node. Metric: `outpost_mqtt_queued_bytes`.
+        /// Bytes that wait for all sessions together, in addition to the limit in messages. Left out: half of the disk
+        /// space for the node as it is now, less the bytes in outboxes. Higher: queues can fill the disk. Metric:
+        /// `outpost_mqtt_queued_bytes`.
         pub node_queue_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
-        /// Messages that wait for one peer of the cluster; `queue_full` applies above the limit. Left out, or 1000000:
-        /// two for each kilobyte of `memory_bytes_max`. Lower: a cut link loses messages; higher: a peer that never
-        /// returns can fill the disk. Metrics: `outpost_peers_outbox`, `outpost_peers_outboxes_full`,
-        /// `outpost_peers_outbox_marks_total`.
+        /// Messages that wait for one peer of the cluster; `queue_full` applies above the limit. Left out: only
+        /// `outbox_bytes_max` applies, but two messages for each kilobyte of `memory_bytes_max` are held for a peer that
+        /// has lost its disk. Lower: a cut link loses messages; higher: held messages take more memory. Metrics:
+        /// `outpost_peers_outbox`, `outpost_peers_outboxes_full`, `outpost_peers_outbox_marks_total`.
         pub outbox_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
-        /// Bytes that wait for one peer, in addition to the limit in messages. Left out, or 268435456: a quarter of the
-        /// disk space for the node. Metric: `outpost_peers_outbox_bytes`.
+        /// Bytes that wait for one peer, in addition to the limit in messages. Left out: half of the disk space for the
+        /// node as it is now, less the bytes in queues and shorter outboxes. Higher: a peer that never returns can fill
+        /// the disk. Metric: `outpost_peers_outbox_bytes`.
         pub outbox_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Messages that wait for all leaves of this hub together. Above the limit, the longest outbox drops its oldest
-        /// messages. Left out: two for each kilobyte of `memory_bytes_max`. Lower: sites that are away miss messages;
-        /// higher: they take more memory. Metrics: `outpost_peers_leaf_outboxes`,
-        /// `outpost_peers_leaf_outboxes_yielded_total`.
+        /// messages. Left out: only `leaf_outboxes_bytes_max` applies. Lower: sites that are away miss messages. Metrics:
+        /// `outpost_peers_leaf_outboxes`, `outpost_peers_leaf_outboxes_yielded_total`.
         pub leaf_outboxes_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
-        /// Bytes that wait for all leaves together, in addition to the limit in messages. Left out: a quarter of the disk
-        /// space for the node. Metric: `outpost_peers_leaf_outboxes_bytes`.
+        /// Bytes that wait for all leaves together, in addition to the limit in messages. Left out: half of the disk
+        /// space for the node as it is now, less the bytes in queues and other outboxes. Metric:
+        /// `outpost_peers_leaf_outboxes_bytes`.
         pub leaf_outboxes_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Policies for QoS 1 and 2 messages when a client's or peer's queue is full.
         pub queue_full: Vec<QueueFullRule> = Vec::new();
@@ -81,7 +82,7 @@ section! {
         pub keep_alive_s_max: u16 = 0, if Range(0, 65_535), applies NewConnections;
         /// Longest session expiry in seconds. Lower: devices that are off for long lose their session; higher: queues
         /// of devices that never return stay for longer. Metric: `outpost_mqtt_sessions_expired_total`.
-        pub session_expiry_s_max: u32 = 7 * 24 * 3_600, if Range(0, 0xffff_ffff), applies NewConnections;
+        pub session_expiry_s_max: u32 = 35 * 24 * 3_600, if Range(0, 0xffff_ffff), applies NewConnections;
         /// Retained messages. Above the limit a message on a new topic is refused with 0x97. Known topics can still be
         /// updated. In a cluster only the messages of this node's own clients count for that. Messages of other nodes are
         /// left out once the node holds this many in all, so it holds at most twice as many. The node keeps as many
@@ -254,5 +255,31 @@ choice! {
         Refuse = "refuse",
         /// The receiver's session ends.
         EndSession = "end_session",
+    }
+}
+
+impl Limits {
+    /// Whether the six limits of queues and outboxes all have the values that version 0.1.0 wrote into each new file.
+    pub fn has_generated_quotas(&self) -> bool {
+        let messages =
+            [self.queue_messages_max, self.node_queue_messages_max, self.outbox_messages_max];
+        let bytes = [self.queue_bytes_max, self.node_queue_bytes_max, self.outbox_bytes_max];
+        messages == [10_000, 10_000_000, 1_000_000].map(Some)
+            && bytes == [16 << 20, 1 << 30, 256 << 20].map(Some)
+    }
+
+    /// Nobody has chosen generated limits, so they count as left out.
+    pub(crate) fn without_generated_quotas(&self) -> Self {
+        let mut limits = self.clone();
+        if self.has_generated_quotas() {
+            (
+                limits.queue_messages_max,
+                limits.node_queue_messages_max,
+                limits.outbox_messages_max,
+            ) = (None, None, None);
+            (limits.queue_bytes_max, limits.node_queue_bytes_max, limits.outbox_bytes_max) =
+                (None, None, None);
+        }
+        limits
     }
 }

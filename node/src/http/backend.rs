@@ -121,6 +121,8 @@ pub enum AdminRequest {
     Client(String),
     /// Disconnect a client. With `true` end its session too.
     Kick(String, bool),
+    /// The same, only for a client that has been away for so many seconds.
+    KickIfAway(String, bool, u64),
     /// Show whether clients are redirected.
     Redirection,
     /// Redirect all clients from now on. `None` ends that.

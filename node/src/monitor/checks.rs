@@ -1,4 +1,5 @@
-//! Checks at intervals: certificates, bridges, devices, seeds and password files. They update the list of [`Problems`].
+//! Checks at intervals: certificates, bridges, devices, seeds and password files, which update the list of [`Problems`],
+//! and the room for backlogs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,6 +7,7 @@ use std::time::Duration;
 
 use tracing::warn;
 
+use super::disk_room;
 use crate::cluster::ClusterPart;
 use crate::feature::Features;
 use crate::health::certificates::{Certificates, Validity, date, now_s};
@@ -19,6 +21,10 @@ use crate::system::clock::CertificateClock;
 
 /// Interval of the checks. Shorter: needless work; longer: problems are noticed later.
 pub const CHECK_EVERY: Duration = Duration::from_secs(10);
+
+/// The room on the disk is measured at every so many checks, which reads the size of each file. Fewer: more work on a node with a
+/// long backlog; more: limits follow the disk later.
+const DISK_EVERY_CHECKS: u64 = 3;
 
 /// The log warns when a certificate ends within this time. Shorter: less time to renew it.
 const ENDS_SOON_S: i64 = 30 * 24 * 3_600;
@@ -51,10 +57,25 @@ pub(crate) async fn known_ms(data_thread: &DataThreadHandle, shadows: &ShadowHan
 
 impl Checks {
     pub async fn run(mut self) {
-        loop {
+        for round in 1_u64.. {
             tokio::time::sleep(CHECK_EVERY).await;
             self.run_once().await;
+            self.watch_backlogs(round.is_multiple_of(DISK_EVERY_CHECKS)).await;
         }
+    }
+
+    /// Samples the backlogs, and lets their default limits follow the disk. A shard that restarts misses a round.
+    async fn watch_backlogs(&self, looks_at_disk: bool) {
+        let config = Arc::clone(&self.config.borrow());
+        let room = spawn_blocking(move || looks_at_disk.then(|| disk_room::room_bytes(&config)));
+        let room_bytes = room.await.ok().flatten().flatten();
+        let watch = self.data_thread.with(move |shard, now| {
+            if let Some(room_bytes) = room_bytes {
+                shard.set_disk_room(room_bytes, now);
+            }
+            shard.sample_backlogs(now);
+        });
+        _ = watch.await;
     }
 
     pub async fn run_once(&mut self) {

@@ -2,5 +2,6 @@
 
 pub mod checks;
 pub(crate) mod clock_step;
+pub(crate) mod disk_room;
 pub mod modes;
 pub mod watchdog;

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use rustix::process::{Resource, getrlimit};
+
 use super::groups;
 
 /// Default of the memory budget, as a percentage of the memory available to the process. Higher: the process may be
@@ -23,11 +25,14 @@ pub fn budget_bytes() -> u64 {
     }
 }
 
-/// Memory available to this process: the smallest of the machine's memory and the limits of its control groups.
+/// Memory available to this process: the smallest of the machine's memory, the limits of its control groups and `ulimit -d`.
 pub fn available_bytes() -> Option<u64> {
     let limits = group_files(&groups::own()).into_iter().filter_map(|file| number(&file));
     let machine = fs::read_to_string("/proc/meminfo").ok();
-    limits.chain(machine.and_then(|text| total_bytes(&text))).min()
+    limits
+        .chain(machine.and_then(|text| total_bytes(&text)))
+        .chain(getrlimit(Resource::Data).current)
+        .min()
 }
 
 /// Resident memory, bytes.

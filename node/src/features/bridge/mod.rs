@@ -106,7 +106,8 @@ impl Bridges {
             }
             let count = session.queued;
             match local::forget(data_thread, &client_id).await {
-                Ok(()) => info!(
+                Ok(()) if count == 0 => info!("{client_id} is no longer configured"),
+                Ok(()) => warn!(
                     "{client_id} is no longer configured; dropping its queue of {count} messages"
                 ),
                 Err(why) => warn!("{client_id} is no longer configured, its queue stays: {why}"),

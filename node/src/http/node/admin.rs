@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
-use outpost_actors::shard::{LocalPublish, Shard, TRACES_MAX, TraceTarget};
+use outpost_actors::shard::{Kicked, LocalPublish, Shard, TRACES_MAX, TraceTarget};
 use outpost_api::Route;
 use outpost_api::aws_iot::{GetRetainedMessage, RetainedMessage};
 use outpost_api::clients::{
@@ -54,6 +54,16 @@ impl NodeBackend {
                     &of,
                     data_thread.with(move |shard, now| shard.client(&id, now)).await,
                 )
+            }
+            AdminRequest::KickIfAway(id, end_session, away_s) => {
+                let of = id.clone();
+                let kick = move |shard: &mut Shard, now| {
+                    if shard.is_away_for(&id, away_s, now) {
+                        return shard.kick(&id, end_session, now);
+                    }
+                    shard.queue(&id).map(|_| Kicked { disconnected: false, session_ended: false })
+                };
+                of_client::<KickClient>(&of, data_thread.with_durable(kick).await)
             }
             AdminRequest::Kick(id, end_session) => {
                 let of = id.clone();

@@ -51,13 +51,17 @@ pub(super) async fn client(
     answer(&backend, AdminRequest::Client(query.into_inner().id)).await
 }
 
-/// `POST /api/v1/client/kick?id=&end_session=`.
+/// `POST /api/v1/client/kick?id=&end_session=&if_away_s=`.
 pub(super) async fn kick(
     backend: Data<Shared>,
     query: Query<KickQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let KickQuery { id, end_session } = query.into_inner();
-    answer(&backend, AdminRequest::Kick(id, end_session)).await
+    let KickQuery { id, end_session, if_away_s } = query.into_inner();
+    let request = match if_away_s {
+        Some(away_s) => AdminRequest::KickIfAway(id, end_session, away_s),
+        None => AdminRequest::Kick(id, end_session),
+    };
+    answer(&backend, request).await
 }
 
 /// `GET /api/v1/redirect` and `GET /api/v1/drain`.

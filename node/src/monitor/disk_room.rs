@@ -1,0 +1,37 @@
+//! The room for waiting messages on the disk.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use outpost_store::disk::own_bytes;
+
+use crate::config::Config;
+
+/// Waiting messages may take one part in so many of the disk. The rest is for deleted rows and their compaction.
+const DISK_SHARE: u64 = 2;
+
+/// The unit of `st_blocks` on every file system.
+const BLOCK_BYTES: u64 = 512;
+
+/// The room for waiting messages: a share of the free space and the data directory's size, without the store's reserve and
+/// journal. Blocks.
+pub(crate) fn room_bytes(config: &Config) -> Option<u64> {
+    let data_dir = &config.node.data_dir;
+    let existing = data_dir.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    let found = rustix::fs::statvfs(existing).ok()?;
+    let free = found.f_bavail.saturating_mul(found.f_frsize);
+    let all = free.saturating_add(size_of_folder(data_dir));
+    Some(all.saturating_sub(own_bytes(existing, config.limits.disk_reserve_bytes)) / DISK_SHARE)
+}
+
+/// Disk space of a folder's files, as far as it is readable. A new journal is mostly a sparse file.
+fn size_of_folder(folder: &Path) -> u64 {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => size_of_folder(&entry.path()),
+        Ok(found) => found.blocks() * BLOCK_BYTES,
+        Err(_) => 0,
+    };
+    entries.map(size).sum()
+}
