@@ -97,7 +97,7 @@ pub struct Node {
     pub(crate) rules: Option<Rules>,
     /// Its clients are served by I/O threads, and whether such a thread may stall now.
     pub(crate) has_io_threads: bool,
-    pub(crate) is_paged: bool,
+    pub(crate) paging: Option<Paging>,
     pub(crate) may_stall: bool,
     pub(crate) mutant: Option<Mutant>,
     process: Option<Process>,
@@ -124,7 +124,7 @@ impl Node {
             site: None,
             rules: None,
             has_io_threads: false,
-            is_paged: false,
+            paging: None,
             may_stall: false,
             process: None,
             wanted: VecDeque::new(),
@@ -145,9 +145,9 @@ impl Node {
         if !self.has_default_limits {
             tighten(&mut config, random);
         }
-        if self.is_paged {
+        if let Some(paging) = self.paging {
             // Absent sessions are unloaded only under a budget.
-            (config.paging, config.memory_bytes_max) = (Paging::TINY, 1 << 40);
+            (config.paging, config.memory_bytes_max) = (paging, 1 << 40);
         }
         let mut limits = Limits { sweep_every_ms: 1_000, hot_shadows_max: 1, ..Limits::default() };
         if let Some(tune) = self.tune {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use outpost_actors::shard::Paging;
 use outpost_actors::shard::Shard;
 use outpost_mesh::Mesh;
 use outpost_model::Now;
@@ -206,9 +207,12 @@ impl World {
 
     fn prepare(&mut self, seed: u64) {
         self.faults.draw_clocks(&mut self.nodes);
+        // Maintenance has deadlines, which a link with four events in flight misses.
+        let outbox_linked = if self.options.maintain { 64 } else { Paging::TINY.outbox_linked };
+        let paging = self.options.paged.then_some(Paging { outbox_linked, ..Paging::TINY });
         for node in &mut self.nodes {
             node.rules = self.options.rules.then(Rules::default);
-            (node.has_io_threads, node.is_paged) = (self.options.queued, self.options.paged);
+            (node.has_io_threads, node.paging) = (self.options.queued, paging);
         }
         self.prepare_calm();
         self.prepare_clients();

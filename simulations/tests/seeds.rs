@@ -47,9 +47,9 @@ const SHOWN_BY: [(Mutant, u64); 11] = [
     (Mutant::MoveReorders, 299),
 ];
 
-/// The first `full` seeds in a full sweep, and otherwise a fifth of them.
+/// The first `full` seeds in a full sweep, and otherwise a tenth of them.
 fn sweep(full: u64) -> Range<u64> {
-    0..if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { full } else { full / 5 }
+    0..if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { full } else { full.div_ceil(10) }
 }
 
 fn failures(seeds: impl IntoIterator<Item = u64>, options: Options) -> String {

@@ -16,6 +16,7 @@ use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::journal::has_reached;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{
@@ -380,7 +381,7 @@ impl Shard {
         }
         slot.set_loading(Some(from));
         let (number, upto) = (slot.number, slot.next_seq);
-        if self.journal.is_synced(slot.rows_mark) {
+        if has_reached(self.journal.synced_mark(), slot.rows_mark) {
             // All rows of this session can be read, whatever other sessions have written since.
             return self.load(session, number, from, count, upto);
         }
