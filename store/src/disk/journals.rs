@@ -48,7 +48,9 @@ pub(super) fn repair(
         } else if !is_whole {
             if numbers.is_none() {
                 let tail = extent.sound..extent.written;
-                report.cuts.push(kept(&path, &path, &[tail], quarantine)?);
+                let mut cut = kept(&path, &path, &[tail], quarantine)?;
+                cut.was_batch |= !can_be_torn(data, &path, extent.sound);
+                report.cuts.push(cut);
             }
             journal::cut(&path, extent.sound)?;
         }
@@ -59,6 +61,11 @@ pub(super) fn repair(
         bytes += if is_changed { journal::written(&path)? } else { extent.sound };
     }
     Ok(bytes)
+}
+
+/// Whether a crash can have left half a batch at this place: after what the last opening or closing found synced.
+fn can_be_torn(data: &Path, journal: &Path, at: u64) -> bool {
+    end(data).is_some_and(|(newest, synced)| (number(journal), at) >= (Some(newest), synced))
 }
 
 /// Rewrites a journal without compressed rows and damaged ranges.

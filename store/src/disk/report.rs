@@ -51,9 +51,9 @@ pub struct Repaired {
 }
 
 impl OpenReport {
-    /// Whether acknowledged rows may be missing. A cut may also concern a batch that was never synced.
+    /// Whether acknowledged rows may be missing.
     pub fn may_have_lost(&self) -> bool {
-        !self.cuts.is_empty() || !self.losses().is_empty()
+        !self.losses().is_empty()
     }
 
     /// Describes each lost piece. Half a batch at the end of a journal is none: a crash leaves it, and it was never

@@ -9,6 +9,28 @@ use crate::disk::*;
 use crate::{FORMAT, FORMAT_KEY, Op, STORE_ID_KEY};
 
 #[test]
+fn half_a_batch_after_a_crash_leaves_the_id_and_a_damaged_end_does_not() {
+    use std::os::unix::fs::FileExt as _;
+    for (overwritten, is_loss) in [(0, false), (2, true)] {
+        let folder = TempDir::new().expect("a temporary directory");
+        let open =
+            || DiskStore::open(folder.path(), Options::default()).expect("its own directory");
+        let store = open();
+        store.submit(vec![Op::Put(Space::Retained, key(1), key(1))]).expect("room");
+        store.sync_all().expect("synced");
+        let id = store.store_id();
+        drop(store);
+        let path = folder.path().join("data/0.jnl");
+        let end = journal::written(&path).expect("readable");
+        let file = std::fs::File::options().write(true).open(path).expect("writable");
+        file.write_all_at(&[1; 40], end - overwritten).expect("written");
+        let store = open();
+        assert_eq!(store.report().cuts.len(), 1);
+        assert_eq!((store.store_id() != id, store.report().may_have_lost()), (is_loss, is_loss));
+    }
+}
+
+#[test]
 fn the_space_of_delivered_messages_comes_back_and_the_others_stay() {
     let folder = TempDir::new().expect("a temporary directory");
     let store = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");
