@@ -1,5 +1,6 @@
 //! The digest of a configuration. Equal values have the same digest in every build, and after an upgrade.
 
+use super::keys::Limits;
 use super::{Config, sha256};
 
 /// The defaults of the keys that are younger than the digest. They do not count, so an unchanged file keeps its digest
@@ -40,6 +41,10 @@ impl Config {
         // This key had a fixed default when the digest was released.
         let mut config = self.clone();
         config.limits.connect_rate_max = Some(self.limits.fixed_connect_rate());
+        // This key had a default of seven days, so seven days and the present default have the same digest.
+        if config.limits.session_expiry_s_max == Limits::default().session_expiry_s_max {
+            config.limits.session_expiry_s_max = 7 * 24 * 3_600;
+        }
         // An empty list may be the first line, and the only one before the first table.
         let text = format!("\n{}", config.to_whole_toml());
         sha256(YOUNGER_DEFAULTS.iter().fold(text, without).trim_start_matches('\n').as_bytes())
