@@ -183,7 +183,7 @@ impl Snapshot {
         let full = part("/backlog/full_in_seconds/by_part", "full");
         let drained = part("/backlog/drained_in_seconds/by_part", "drained");
         let all = full.into_iter().chain(drained).reduce(|one, other| format!("{one}, {other}"))?;
-        Some(format!("{all} at the present rate"))
+        Some(if all.contains(" in ") { format!("{all} at the present rate") } else { all })
     }
 
     /// For example `short_of_cpu (spans, history), cut_off (peer cloud)`.

@@ -4,6 +4,9 @@ use outpost_model::Now;
 
 use super::{Peers, Sessions, Shard, ShardConfig};
 
+/// No limit is lower, however small the disk is.
+const LIMIT_BYTES_MIN: u64 = 1 << 20;
+
 /// The room for waiting messages, and the limits that have no configured value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskShare {
@@ -17,7 +20,7 @@ pub struct DiskShare {
 impl DiskShare {
     /// The limit for a part that has `own` of all `waiting` bytes: the room that the other parts leave, and at least a quarter.
     fn limit(self, own: u64, waiting: u64) -> u64 {
-        self.room_bytes.saturating_sub(waiting - own).max(self.room_bytes / 4).max(1 << 20)
+        self.room_bytes.saturating_sub(waiting - own).max(self.room_bytes / 4).max(LIMIT_BYTES_MIN)
     }
 }
 
@@ -57,6 +60,15 @@ impl Shard {
         self.set_now(now);
         self.review_limits();
         self.settle();
+    }
+
+    /// Shares the room anew after a sixteenth of it was written. Otherwise two backlogs that grow in a burst would each take all.
+    pub(super) fn follow_disk_share(&mut self) {
+        let Some(share) = self.config.disk_share else { return };
+        if self.journal.added_bytes > (share.room_bytes / 16).max(LIMIT_BYTES_MIN / 4) {
+            self.journal.added_bytes = 0;
+            self.review_limits();
+        }
     }
 }
 

@@ -350,6 +350,7 @@ impl Shard {
     /// Ends the turn: its rows go to the store as one batch.
     pub fn end_turn(&mut self, now: Now) {
         self.set_now(now);
+        self.follow_disk_share();
         self.settle();
         self.end_departure_turn();
         self.end_interest_turn();

@@ -1,7 +1,7 @@
 //! Backlogs that are longer than what a node keeps in memory. The windows are tiny here, so that forty messages are such a backlog.
 
 use outpost_actors::ledger::DropReason;
-use outpost_actors::shard::{LINK_WAIT_MS_MAX, Paging, SHARE_WAIT_MS, ShardConfig};
+use outpost_actors::shard::{DiskShare, LINK_WAIT_MS_MAX, Paging, SHARE_WAIT_MS, ShardConfig};
 use outpost_flow::{Class, Pressure};
 use outpost_mqtt::packet::{Connect, Publish};
 use outpost_store::{MemoryStore, Op, Space, Store};
@@ -189,6 +189,41 @@ fn a_link_stops_waiting_for_a_client_that_acknowledges_nothing_or_leaves() {
 }
 
 #[test]
+fn a_client_that_only_connects_again_does_not_hold_the_link_for_longer() {
+    let (mut world, _) = with_small_queue(v5("remote"));
+    world.pass(LINK_WAIT_MS_MAX - 1_000);
+    world.connect_to(1, v5("remote"));
+    world.pass(1_000);
+    world.sync();
+    assert_eq!(world.shard(0).stats().outbox, 0);
+}
+
+#[test]
+fn two_backlogs_that_grow_in_a_burst_share_the_room_on_the_disk() {
+    const ROOM: u64 = 8 << 20;
+    let mut world = paged(2, |config| {
+        config.disk_share = Some(DiskShare {
+            room_bytes: ROOM,
+            sets_queue: true,
+            sets_node_queue: true,
+            sets_outbox: true,
+            sets_leaf_outboxes: true,
+        });
+    });
+    leave_subscribed(&mut world, 0, "local", "here");
+    leave_subscribed(&mut world, 1, "remote", "there");
+    world.cut_link();
+    let (sender, picture) = (world.connect(fleeting("camera")), "x".repeat(64 << 10));
+    for (id, topic) in (1..=300).zip(["here", "there"].into_iter().cycle()) {
+        world.publish(sender, publish(topic, &picture, 1, id));
+        world.sync();
+    }
+    let stats = world.shard(0).stats();
+    let waiting = stats.queued_bytes + stats.outbox_bytes;
+    assert!((ROOM * 3 / 4..=ROOM * 9 / 8).contains(&waiting), "{waiting}");
+}
+
+#[test]
 fn absent_clients_take_no_memory_from_the_others() {
     let mut world = World::with(1, |config| config.memory_bytes_max = 1 << 20);
     let names: Vec<String> = (0..20).map(|number| format!("phone-{number}")).collect();
@@ -247,6 +282,15 @@ fn the_outlook_follows_a_growing_and_a_shrinking_backlog() {
     let now = world.now();
     world.shard_mut(0).queue_drain("local", 51, now);
     assert_eq!(sample(&mut world), (None, Some(("queue", 40))));
+    send(&mut world, 0, "t", 1, 1_000);
+    assert_eq!(sample(&mut world), (Some(("queue", 0)), None));
+    let now = world.now();
+    world.shard_mut(0).queue_drain("local", 260, now);
+    assert_eq!(
+        sample(&mut world),
+        (Some(("queue", 0)), None),
+        "a few messages fewer, and still full"
+    );
 }
 
 /// A mesh whose nodes keep little in memory.

@@ -5,7 +5,7 @@ use outpost_model::{Meter, Now, Observe};
 
 use crate::shard::Shard;
 
-/// The labels of the parts: the longest queue, all queues, the longest outbox, the outboxes of all leaves.
+/// The labels of the parts, in pairs: the longest queue and all queues, the longest outbox and the outboxes of all leaves.
 const PARTS: [&str; 4] = ["queue", "node_queue", "outbox", "leaf_outboxes"];
 
 /// A part at its limit.
@@ -50,14 +50,18 @@ impl Shard {
             fullest(outboxes, config.outbox_limits()),
             fullest([(leaves.messages, leaves.bytes)], leaf_limits),
         ];
+        // At its limit a queue may shrink as well, because it drops messages, or because the limit follows the disk. Neither
+        // that queue nor the sum of its kind is draining then.
+        let are_full = parts.map(|(filled, _)| filled >= FULL - FULL / 32);
         let mut outlook = Outlook::default();
         let trends = PARTS.into_iter().zip(&mut self.diagnostics.trends.0);
-        for ((part, (fill, length)), (filled, messages)) in trends.zip(parts) {
+        for (at, ((part, (fill, length)), (filled, messages))) in trends.zip(parts).enumerate() {
             fill.push(now.mono_ms, filled);
             length.push(now.mono_ms, messages);
             if messages >= MESSAGES_MIN {
-                let drained_in_s = length.seconds_until(0);
-                let full_in_s = if filled == FULL { Some(0) } else { fill.seconds_until(FULL) };
+                let is_dropping = are_full[at / 2 * 2..][..2].contains(&true);
+                let drained_in_s = length.seconds_until(0).filter(|_| !is_dropping);
+                let full_in_s = if are_full[at] { Some(0) } else { fill.seconds_until(FULL) };
                 outlook
                     .full_in_s
                     .extend(full_in_s.filter(|_| drained_in_s.is_none()).map(|s| (part, s)));

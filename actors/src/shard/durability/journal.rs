@@ -46,6 +46,8 @@ pub struct Journal<H> {
     /// Rows of this turn that no acknowledgement depends on.
     lazy_rows: usize,
     bodies: Bodies,
+    /// Bytes of the messages of all durable deliveries since the limits last followed the disk.
+    pub(crate) added_bytes: u64,
     pub(super) body_sweep: Option<BodySweep>,
 }
 
@@ -79,6 +81,7 @@ impl<H> Journal<H> {
             busy: false,
             lazy_rows: 0,
             bodies: Bodies::new(backlog_from),
+            added_bytes: 0,
             body_sweep: None,
         }
     }
@@ -149,6 +152,7 @@ impl<H> Journal<H> {
 
     /// Counts a durable delivery of this message. The first one writes the message body.
     pub fn need_body(&mut self, message: &Message) {
+        self.added_bytes += message.cost_bytes() as u64;
         if self.bodies.need(message.id, &*self.store.0) {
             let body = if message.cost_bytes() < SMALL_BYTES {
                 self.buffer.encode(|out| record::encode_message_into(message, out))

@@ -42,6 +42,9 @@ pub(crate) enum Trust {
 /// body of another delivery; higher: that start needs more memory.
 const RECOUNTED_DELIVERIES: u64 = 500_000;
 
+/// The key of a summary row, and its value if that can be decoded.
+type KeyedRow<T> = (Vec<u8>, Option<T>);
+
 impl Summary {
     pub(crate) fn key(self, numbers: &[u64]) -> Vec<u8> {
         let mut key = Vec::with_capacity(9 + 8 * numbers.len());
@@ -59,7 +62,7 @@ impl Summary {
     pub(crate) fn read<T: for<'b> Decode<'b, ()>>(
         self,
         store: &dyn Store,
-    ) -> Result<Vec<(Vec<u8>, Option<T>)>, ReadError> {
+    ) -> Result<Vec<KeyedRow<T>>, ReadError> {
         let mut rows = Vec::new();
         store.visit(Space::Queues, &self.key(&[]), &mut |key, row| {
             rows.push((key.to_vec(), record::decode("summary", row).ok()));

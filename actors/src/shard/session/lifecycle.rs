@@ -205,7 +205,7 @@ impl Shard {
             self.sessions[session].set_sent(sent);
             self.sessions.note_loaded(session);
         }
-        self.sessions.end_link_wait(session, &mut self.connections);
+        self.sessions.pause_link_wait(session, &mut self.connections);
         self.send(cell, SessionMsg::LinkLost);
         self.drop_qos0_buffer(session);
         self.retained.suback_sent(session, None);

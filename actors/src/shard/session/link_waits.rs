@@ -72,7 +72,14 @@ impl Sessions {
         }
     }
 
-    /// The client has left, or the session has ended.
+    /// The client has left. Its time keeps running, so that a client cannot hold the link by connecting again and again.
+    pub(crate) fn pause_link_wait(&self, session: u32, connections: &mut Connections) {
+        if self.link_waits.until_ms.contains_key(&session) {
+            connections.retry_held_publishes();
+        }
+    }
+
+    /// The session has ended.
     pub(crate) fn end_link_wait(&mut self, session: u32, connections: &mut Connections) {
         if self.link_waits.until_ms.remove(&session).is_some() {
             connections.retry_held_publishes();

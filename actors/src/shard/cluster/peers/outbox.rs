@@ -200,7 +200,7 @@ impl Peers {
         } else if let Some(tail) = &mut peer.tail
             && let Ok(Some(owed)) = tail.get(seq, journal)
         {
-            tail.replace(Owed { has_target, target, ..owed }, journal);
+            tail.replace(Owed { target, has_target, ..owed }, journal);
         }
     }
 
