@@ -62,7 +62,7 @@ impl Shard {
         self.settle();
     }
 
-    /// Shares the room anew after a sixteenth of it was written. Otherwise two backlogs that grow in a burst would each take all.
+    /// Recomputes the limits after a sixteenth of it was written. Otherwise two backlogs that grow in a burst would each take all.
     pub(super) fn follow_disk_share(&mut self) {
         let Some(share) = self.config.disk_share else { return };
         if self.journal.added_bytes > (share.room_bytes / 16).max(LIMIT_BYTES_MIN / 4) {

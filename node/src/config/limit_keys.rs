@@ -268,7 +268,7 @@ impl Limits {
             && bytes == [16 << 20, 1 << 30, 256 << 20].map(Some)
     }
 
-    /// Nobody has chosen generated limits, so they count as left out.
+    /// Generated limits are not a choice of the user, so they count as left out.
     pub(crate) fn without_generated_quotas(&self) -> Self {
         let mut limits = self.clone();
         if self.has_generated_quotas() {

@@ -1,4 +1,4 @@
-//! Writes the rows of retained messages. A reading at QoS 0 is acknowledged to nobody, so it should not wear out a flash card:
+//! Writes the rows of retained messages. A reading at QoS 0 gets no acknowledgement, so it should not wear out a flash card:
 //! its row needs no sync of its own, and a repeated value needs no row while no other node is linked.
 
 use std::sync::Arc;
