@@ -5,7 +5,7 @@
 //!  other threads ──▶ ThreadWaker ──▶ the wait ends
 //! ```
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
@@ -27,17 +27,25 @@ const EVENTS_MAX: usize = 1_024;
 /// Token of a wake-up by another thread. No socket has this number.
 const WOKEN: Token = Token(usize::MAX);
 
+/// The low bits of a token are the key of a registration, and the high bits are its generation.
+const KEY_BITS: u32 = if usize::BITS > 32 { 32 } else { 20 };
+const KEY_MASK: usize = (1 << KEY_BITS) - 1;
+
 /// The sockets of one thread.
 #[derive(Debug)]
 pub struct Reactor {
     poll: RefCell<mio::Poll>,
     events: RefCell<Events>,
     registrations: RefCell<Slab<Registration>>,
+    next_generation: Cell<u32>,
 }
 
 /// The state of one socket. The system reports each change once.
 #[derive(Debug, Default)]
 struct Registration {
+    /// Tells this socket from earlier ones with the same key. The system goes on reporting a closed socket while a copy
+    /// of the descriptor is open, such as the copy in a child process that has not yet started its program.
+    generation: u32,
     is_readable: bool,
     is_writable: bool,
     /// The other side has closed. The socket stays readable, and no further event comes.
@@ -56,6 +64,7 @@ impl Reactor {
             poll: RefCell::new(mio::Poll::new()?),
             events: RefCell::new(Events::with_capacity(EVENTS_MAX)),
             registrations: RefCell::default(),
+            next_generation: Cell::new(0),
         }))
     }
 
@@ -92,7 +101,10 @@ impl Reactor {
         let mut registrations = self.registrations.borrow_mut();
         for event in &*events {
             // A wake-up by another thread has no registration.
-            if let Some(registration) = registrations.get_mut(event.token().0) {
+            let key = event.token().0 & KEY_MASK;
+            if let Some(registration) = registrations.get_mut(key)
+                && registration.token(key) == event.token()
+            {
                 registration.note(event);
             }
         }
@@ -101,6 +113,10 @@ impl Reactor {
 }
 
 impl Registration {
+    fn token(&self, key: usize) -> Token {
+        Token((self.generation as usize) << KEY_BITS | key)
+    }
+
     /// Wakers on this thread only add to the ready list, so no waker calls this reactor.
     fn note(&mut self, event: &Event) {
         self.has_end |= event.is_read_closed();
@@ -187,22 +203,26 @@ impl Watch {
     fn register(&mut self, socket: &impl AsRawFd, interest: Interest) -> io::Result<()> {
         let (poll, fd) = (self.reactor.poll.borrow(), socket.as_raw_fd());
         let (registry, mut source) = (poll.registry(), SourceFd(&fd));
-        if self.registration != UNREGISTERED {
-            let token = Token(self.registration as usize);
-            return mio::event::Source::reregister(&mut source, registry, token, interest);
-        }
         let mut registrations = self.reactor.registrations.borrow_mut();
-        let registration = registrations.vacant_entry();
-        mio::event::Source::register(&mut source, registry, Token(registration.key()), interest)?;
-        // Registrations are no more than descriptors, so the number fits.
-        self.registration = u32::try_from(registration.key()).unwrap_or(UNREGISTERED);
-        registration.insert(Registration::default());
+        let key = self.registration as usize;
+        if let Some(known) = registrations.get(key) {
+            return registry.reregister(&mut source, known.token(key), interest);
+        }
+        let (place, next) = (registrations.vacant_entry(), &self.reactor.next_generation);
+        if place.key() >= KEY_MASK {
+            return Err(io::Error::other("this thread watches as many sockets as it can number"));
+        }
+        let generation = next.replace(next.get().wrapping_add(1));
+        let registration = Registration { generation, ..Registration::default() };
+        registry.register(&mut source, registration.token(place.key()), interest)?;
+        self.registration = place.key() as u32; // below `KEY_MASK`
+        place.insert(registration);
         Ok(())
     }
 }
 
 impl Drop for Watch {
-    /// The system forgets a descriptor that is closed.
+    /// The system forgets the socket when the last copy of its descriptor is closed.
     fn drop(&mut self) {
         if self.registration != UNREGISTERED {
             self.reactor.registrations.borrow_mut().try_remove(self.registration as usize);
@@ -338,5 +358,23 @@ pub mod tests {
             reactor.wait(Some(Duration::ZERO), &thread_waker).expect("it tells of sockets");
             assert!(reactor.events.borrow().is_empty(), "nobody has rung");
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_end_of_a_closed_socket_is_not_the_end_of_the_next_one() {
+        let reactor = Reactor::new().expect("the system has one");
+        let (thread_waker, cx) = (thread_waker(&reactor), Context::from_waker(Waker::noop()));
+        let (old_client, old) = UnixStream::pair().expect("two more descriptors");
+        let _copy_in_a_child = old.try_clone().expect("one more descriptor");
+        Watch::new(&reactor).drained(&old).expect("it can be watched");
+        drop(old);
+
+        let (_client, socket) = UnixStream::pair().expect("two more descriptors");
+        let mut watch = Watch::new(&reactor);
+        watch.drained(&socket).expect("it can be watched");
+        old_client.shutdown(std::net::Shutdown::Both).expect("open");
+        reactor.wait(None, &thread_waker).expect("it reports the old socket");
+        assert!(watch.poll_readable(&cx).is_pending(), "a read would spin until bytes arrive");
     }
 }
