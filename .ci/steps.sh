@@ -33,6 +33,14 @@ step() {
 # that it has started, and the results so far count.
 tested() { timeout --kill-after=30 3600 "$@" 2>&1 | tee -a "$records/tests"; }
 
+# without_warnings COMMAND...: runs a build, and fails when it prints a warning.
+without_warnings() {
+    local output status=0
+    output=$("$@" 2>&1) || status=$?
+    [ -z "$output" ] || echo "$output"
+    [ "$status" = 0 ] && ! grep -q '^warning' <<<"$output"
+}
+
 # The last line sums up all tests. The exit code is 0 only when every step has passed.
 sum_up() {
     local status=$? job
