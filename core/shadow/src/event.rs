@@ -58,6 +58,8 @@ pub enum Event {
     OutsideShare { leaf: NodeId, what: String },
     /// A new shadow of a leaf was not stored, because its share has `limits.leaf_shadows_max` shadows.
     LeafFull { leaf: NodeId, key: ShadowKey },
+    /// The records of the oldest deleted shadows were forgotten before their time, because `limits.shadows_max` of them were kept.
+    DeletedForgotten,
     /// A shadow differed between a leaf and its hub after all changes had arrived. It is sent whole.
     Repaired { key: ShadowKey, peer: NodeId },
     /// This leaf has dropped a shadow that has left its share.

@@ -95,6 +95,7 @@ impl Hub {
         if self.is_quarantined(peer, now) {
             return Ok(()); // not read: the quarantine has been reported
         }
+        self.forget_oldest_deleted(now);
         let result = self.try_frame(peer, frame, now);
         match result {
             Ok(()) => self.stats.frames_received += 1,

@@ -138,7 +138,7 @@ impl Hub {
     }
 
     /// Every known peer that gets this shadow has stored this node's feed up to here.
-    fn seen_by_all(&self, key: &ShadowKey) -> u64 {
+    pub(crate) fn seen_by_all(&self, key: &ShadowKey) -> u64 {
         let peers = self.peers.values().filter(|_| !self.sites.is_local(key));
         peers.map(|peer| peer.seen).fold(self.seen_within_share(key), u64::min)
     }

@@ -39,6 +39,8 @@ pub struct HubStats {
     pub not_stored: u64,
     /// New shadows of leaves that were not stored because of [`crate::Limits::leaf_shadows_max`].
     pub leaf_not_stored: u64,
+    /// Records of deleted shadows that were forgotten before their time, to make room.
+    pub deleted_forgotten: u64,
     /// Changes and requests that were dropped because they lay outside the share of their link.
     pub outside_share: u64,
     /// Times a backlog waited for its pace.
@@ -50,6 +52,7 @@ pub struct HubStats {
 impl Observe for HubStats {
     fn observe(&self, meter: &mut dyn Meter) {
         meter.set("shadows.stored", self.shadows);
+        meter.set("shadows.deleted_forgotten_total", self.deleted_forgotten);
         meter.set("shadows.hot", self.hot);
         meter.set("shadows.reads_total", self.reads);
         meter.set("shadows.accepted_total", self.accepted);

@@ -238,6 +238,8 @@ pub struct Hub {
     pub(crate) fetches: BTreeMap<ShadowKey, Fetch>,
     pub(crate) sweep_after: Option<ShadowKey>,
     pub(crate) sweep_at_ms: Option<u64>,
+    /// No search for the oldest deleted shadows begins before this time.
+    pub(crate) next_forgetting_ms: u64,
     pub(crate) stats: HubStats,
     pub(crate) history: History,
     dirty: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
@@ -295,6 +297,7 @@ impl Hub {
             fetches: BTreeMap::new(),
             sweep_after: None,
             sweep_at_ms: None,
+            next_forgetting_ms: 0,
             stats: HubStats::default(),
             history: History::default(),
             dirty: BTreeMap::new(),

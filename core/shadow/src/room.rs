@@ -7,14 +7,21 @@ use std::collections::BTreeSet;
 
 use outpost_model::{NodeId, Now};
 
+use crate::event::Event;
 use crate::home::Home;
-use crate::hub::Hub;
+use crate::hub::{Hub, Output};
 use crate::key::{RequestKind, ShadowKey};
 
 /// Room that is reserved for shadows of this node's own clients: a quarter of `limits.shadows_max`, and at most this
 /// many. Lower: peers crowd out more of a site's devices; higher: a node stops storing shadows of peers earlier.
 /// `outpost_shadows_not_stored_total`
 pub const RESERVED_SHADOWS_MAX: usize = 2_500;
+
+/// Records of deleted shadows that one search forgets. Fewer: more searches; more: a larger commit.
+const FORGOTTEN_AT_ONCE: usize = 1_024;
+
+/// Pause after a search that has found too few records which all peers have.
+const SEARCH_EVERY_MS: u64 = 1_000;
 
 /// A shadow that was requested from peers.
 #[derive(Debug)]
@@ -37,12 +44,43 @@ pub(crate) struct Waiting {
 impl Hub {
     /// Whether there is no room even for a shadow of this node's own clients.
     pub(crate) fn is_full(&self) -> bool {
-        self.shadows.len() >= self.config.limits.shadows_max
+        !self.is_below(self.config.limits.shadows_max)
     }
 
     pub(crate) fn has_room_for_peers(&self) -> bool {
         let all = self.config.limits.shadows_max;
-        self.shadows.len() < all - all.div_ceil(4).min(RESERVED_SHADOWS_MAX)
+        self.is_below(all - all.div_ceil(4).min(RESERVED_SHADOWS_MAX))
+    }
+
+    /// The records of deleted shadows have as much room again as the shadows.
+    fn is_below(&self, shadows: usize) -> bool {
+        let records = shadows.saturating_add(self.config.limits.shadows_max);
+        self.shadows.existing() < shadows && self.shadows.len() < records
+    }
+
+    /// When the records of deleted shadows fill their room, forgets the oldest ones before their time. A record stays while a peer
+    /// may lack the delete.
+    pub(crate) fn forget_oldest_deleted(&mut self, now: Now) {
+        let all = self.config.limits.shadows_max;
+        let deleted = self.shadows.len() - self.shadows.existing();
+        if deleted < all || now.mono_ms < self.next_forgetting_ms {
+            return;
+        }
+        let may_go = |(seq, key): &(&u64, &ShadowKey)| {
+            self.shadows.facts(key).is_some_and(|facts| !facts.exists)
+                && **seq <= self.seen_by_all(key)
+        };
+        let oldest =
+            self.feed.seqs.iter().filter(may_go).take(all.div_ceil(8).min(FORGOTTEN_AT_ONCE));
+        let oldest: Vec<ShadowKey> = oldest.map(|(_, key)| key.clone()).collect();
+        if oldest.len() < all.div_ceil(8).min(FORGOTTEN_AT_ONCE) {
+            self.next_forgetting_ms = now.mono_ms + SEARCH_EVERY_MS;
+        }
+        self.stats.deleted_forgotten += oldest.len() as u64;
+        oldest.iter().for_each(|key| self.forget(key));
+        if !oldest.is_empty() {
+            self.then.push(Output::Event(Event::DeletedForgotten));
+        }
     }
 
     /// Whether there is room for a new shadow that a peer has sent.

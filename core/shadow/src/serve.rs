@@ -102,6 +102,7 @@ impl Hub {
                 parse_bare(payload, limits).map(|_| (ForwardedKind::Delete, None))
             }
         };
+        self.forget_oldest_deleted(now);
         match read {
             Err(refused) => self.respond(&key, kind, id, Err(refused), now),
             // The new shadow would have its home here, whichever node decides.
@@ -211,9 +212,7 @@ impl Hub {
             self.check_owner(previous, standing)?;
         }
         let expected = update.version.filter(|_| !is_active(Mutation::VersionNotCompared));
-        let is_alone =
-            (self.peers.is_empty() && !self.sites.is_shared(key)) || self.sites.is_local(key);
-        check_expected(expected, previous, is_alone)?;
+        check_expected(expected, previous, self.is_alone_with(key))?;
         self.check_policies(key, update)?;
         if previous.is_none() && self.is_full() {
             return Err(no_room());
@@ -274,12 +273,19 @@ impl Hub {
                 Class::Owner
             }
         };
+        let class =
+            if class == Class::Owner && self.is_alone_with(key) { Class::Alone } else { class };
         let rebase_at = self.config.limits.rebase_changes;
         (
             shadow,
             WriteContext { stamp, actor: self.actor, seq: self.feed.head + 1, rebase_at },
             class,
         )
+    }
+
+    /// Whether no other node gets this shadow.
+    fn is_alone_with(&self, key: &ShadowKey) -> bool {
+        (self.peers.is_empty() && !self.sites.is_shared(key)) || self.sites.is_local(key)
     }
 
     /// In strict mode `desired` is written only by the owner of the shadow's numbers.

@@ -2,7 +2,7 @@
 //!
 //! Of each block of 1024 numbers the home node assigns 0 to 959 in order; a node with slot `s` assigns only 960 + s.
 //! Numbers assigned on two sides are therefore never equal. Normal operation shows 1, 2, 3, and only a write accepted
-//! without the home node costs a jump of at most 1024.
+//! without the home node costs a jump of at most 1024. A node that shares a shadow with no other node uses all numbers.
 
 use crate::mutations::{Mutation, is_active};
 
@@ -23,6 +23,8 @@ pub enum Class {
     /// Numbers of the home node.
     Owner,
     Slot(u8),
+    /// All numbers. A node that gets the shadow later begins above them.
+    Alone,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +37,7 @@ pub struct Known {
 pub fn next(above: u64, class: Class) -> u64 {
     let wanted = match class {
         Class::Owner if (above + 1) % BLOCK >= SLOT_BASE => (above / BLOCK + 1) * BLOCK,
-        Class::Owner => above + 1,
+        Class::Owner | Class::Alone => above + 1,
         Class::Slot(slot) => {
             let here = above / BLOCK * BLOCK + SLOT_BASE + u64::from(slot % SLOTS);
             if here > above { here } else { here + BLOCK }

@@ -365,6 +365,14 @@ impl HubThread {
                     );
                 }
             }
+            Event::DeletedForgotten => {
+                if self.limit_notices.admit("limits.shadows_max of deleted", now().mono_ms) {
+                    warn!(
+                        "limits.shadows_max is reached by deleted shadows: the oldest ones are forgotten early, and a new shadow of \
+                         such a name starts at version 1"
+                    );
+                }
+            }
             &Event::CaughtUp { peer, number } => {
                 // The shard asks again if its queue has no room.
                 let _ = self

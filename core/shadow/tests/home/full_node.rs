@@ -99,3 +99,29 @@ fn a_device_is_served_when_the_peers_do_not_answer() {
         assert_eq!(net.nodes[SMALL].replies.pop().map(|(_, status, _)| status), Some(404));
     }
 }
+
+#[test]
+fn deleted_shadows_take_no_room_and_the_oldest_are_forgotten() {
+    for nodes in [1, 3] {
+        let mut net = Net::meshed(nodes, &Limits { shadows_max: 12, ..Limits::default() });
+        for n in 0..100 {
+            let (status, body) = report(&mut net, 0, &thing("job", n), &json!({"n": n}));
+            assert_eq!(status, 200, "{n}: {body}");
+            assert!(net.document(nodes - 1, &thing("job", n)).is_some(), "{n}");
+            assert_eq!(answer(&mut net, 0, &thing("job", n), RequestKind::Delete, "").0, 200);
+            assert!(net.nodes[0].hub.stats().records <= 24);
+        }
+        assert_eq!(report(&mut net, 0, &thing("job", 99), &json!({"n": 0})).1["version"], 3);
+        assert_eq!(report(&mut net, 0, &thing("job", 0), &json!({"n": 0})).1["version"], 1);
+        assert!(net.nodes[0].hub.stats().deleted_forgotten >= 88);
+    }
+}
+
+#[test]
+fn a_single_node_counts_versions_without_a_jump() {
+    let mut net = Net::meshed(1, &Limits::default());
+    for version in 1..=1_030 {
+        let (_, body) = report(&mut net, 0, &thing("lamp", 0), &json!({"v": version}));
+        assert_eq!(body["version"], version);
+    }
+}
