@@ -10,6 +10,7 @@ use outpost_node::config::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bridges::brokers::{bridge, node, shown, topic, up};
+use crate::commands::command_line::{at, expect};
 use crate::support::client::{Client, Options};
 use crate::support::mosquitto::{Mosquitto, OPEN};
 use crate::support::node::TestNode;
@@ -367,4 +368,38 @@ async fn a_reader_that_calls_itself_a_bridge_makes_nobody_lose_a_repeated_comman
         assert_eq!(pump.next().await.payload, command);
     }
     near.stop().await;
+}
+
+#[e2e]
+async fn a_renamed_bridge_leaves_its_backlog_until_the_old_name_is_back() {
+    let named = |name, to| vec![bridge(name, to, topic("up/#", BridgeDirection::Out, 1))];
+    let nowhere = crate::support::port::free_port();
+    let send = async |node: &TestNode, text: &str| {
+        let sensor = Client::connect(node.mqtt(), Options::v5("sensor")).await;
+        sensor.publish("up/level", text, 1).await;
+    };
+    let near = node(named("cloud", nowhere)).await;
+    send(&near, "before").await;
+    let near = near.restart_with(|config| config.bridge = named("uplink", nowhere)).await;
+    send(&near, "for the new name").await;
+    let problem = "1 messages wait for it; a bridge with this name sends them";
+    until("the health names the queue", async || {
+        http::get(near.http(), "/healthz").await.1.to_string().contains(problem)
+    })
+    .await;
+
+    let far = TestNode::start().await;
+    let mut there = Client::connect(far.mqtt(), Options::v5("there")).await;
+    there.subscribe("up/#", 1).await;
+    let near = near.restart_with(|config| config.bridge = named("cloud", far.mqtt())).await;
+    send(&near, "after").await;
+    assert_eq!([there.next().await.payload, there.next().await.payload], ["before", "after"]);
+    let kick = ["client", "kick", "--end-session", "$bridge/uplink"];
+    expect(&at(near.http(), &kick).await, 0, &[]);
+    until("no queue is left", async || {
+        http::get(near.http(), "/api/v1/stats").await.1["mqtt"]["queued"] == 0
+    })
+    .await;
+    near.stop().await;
+    far.stop().await;
 }

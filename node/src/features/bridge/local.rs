@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use outpost_actors::broker::{Attached, Broker};
 use outpost_actors::ports::Origin;
+use outpost_actors::shard::SessionView;
 use outpost_actors::wire::WireError;
 use outpost_bridge::subscriptions::REQUEST_ID;
 use outpost_model::QoS;
@@ -47,11 +48,7 @@ pub(super) async fn prepare(
     let filters = settings.rules.local_filters();
     let stale: Vec<ByteString> =
         known.iter().filter(|k| !filters.iter().any(|(f, _)| f == *k)).cloned().collect();
-    if !stale.is_empty() {
-        let request = Unsubscribe { packet_id: REQUEST_ID, filters: stale, user: Vec::new() };
-        put(&mut local, &Packet::Unsubscribe(request));
-        answer(&mut local, |packet| matches!(packet, Packet::Unsuback(_))).await?;
-    }
+    unsubscribe(&mut local, stale).await?;
     if let Some(request) = subscribe(settings, QoS::ExactlyOnce) {
         put(&mut local, &Packet::Subscribe(request));
         answer(&mut local, |packet| matches!(packet, Packet::Suback(_))).await?;
@@ -62,6 +59,26 @@ pub(super) async fn prepare(
         is_new: !connack.session_present,
         receive_max: connack.receive_max.unwrap_or(u16::MAX),
     })
+}
+
+/// Keeps the queue of a session, and lets no new message in.
+///
+/// # Errors
+/// [`LinkError`].
+pub(super) async fn freeze(broker: &dyn Broker, session: &SessionView) -> Result<(), LinkError> {
+    let (mut local, _) = attach(broker, &session.client_id, NOWHERE, false, 1).await?;
+    unsubscribe(&mut local, session.filters.clone()).await?;
+    put(&mut local, &Packet::Disconnect(Box::default()));
+    Ok(local.close().await?)
+}
+
+async fn unsubscribe(local: &mut Attached, filters: Vec<ByteString>) -> Result<(), LinkError> {
+    if filters.is_empty() {
+        return Ok(());
+    }
+    let request = Unsubscribe { packet_id: REQUEST_ID, filters, user: Vec::new() };
+    put(local, &Packet::Unsubscribe(request));
+    answer(local, |packet| matches!(packet, Packet::Unsuback(_))).await
 }
 
 /// Ends a session and drops its queue.

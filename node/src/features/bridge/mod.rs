@@ -19,6 +19,7 @@ mod status;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use actix_web::HttpResponse;
@@ -68,6 +69,8 @@ pub struct Bridges {
     specs: Vec<Spec>,
     data_thread: DataThreadHandle,
     store: Arc<DiskStore>,
+    /// The start has found messages for a bridge that is no longer configured.
+    has_left_queues: Arc<AtomicBool>,
 }
 
 impl Bridges {
@@ -93,27 +96,48 @@ impl Bridges {
         self.specs.iter().map(show).collect()
     }
 
-    /// Ends the sessions of bridges that are no longer configured.
+    /// The sessions of bridges that are no longer configured, by the name of the bridge.
+    async fn removed(&self) -> Vec<(String, SessionView)> {
+        let mut sessions = sessions(&self.data_thread).await;
+        self.specs.iter().for_each(|spec| _ = sessions.remove(&spec.settings.client_id));
+        let named = |(client_id, session): (String, _)| {
+            Some((client_id.strip_prefix(BRIDGE_CLIENTS)?.to_owned(), session))
+        };
+        sessions.into_iter().filter_map(named).collect()
+    }
+
+    /// Ends the sessions of removed bridges. A queue with messages stays, because its bridge may only have another name now.
     async fn forget_removed(&self) {
         let (data_thread, store) = (&self.data_thread, &self.store);
-        for (client_id, session) in sessions(data_thread).await {
-            if self.specs.iter().any(|spec| spec.settings.client_id == client_id) {
-                continue;
-            }
-            if let Some(name) = client_id.strip_prefix(BRIDGE_CLIENTS) {
-                agreed::forget(store, name);
-                remote_id::forget(store, name);
-            }
-            let count = session.queued;
-            match local::forget(data_thread, &client_id).await {
-                Ok(()) if count == 0 => info!("{client_id} is no longer configured"),
-                Ok(()) => warn!(
-                    "{client_id} is no longer configured; dropping its queue of {count} messages"
-                ),
-                Err(why) => warn!("{client_id} is no longer configured, its queue stays: {why}"),
+        for (name, session) in self.removed().await {
+            let done = if let Some(why) = left_behind(&name, &session) {
+                warn!("bridge {name}: {why}");
+                self.has_left_queues.store(true, Ordering::Relaxed);
+                local::freeze(data_thread, &session).await
+            } else {
+                info!("{} is no longer configured", session.client_id);
+                agreed::forget(store, &name);
+                remote_id::forget(store, &name);
+                local::forget(data_thread, &session.client_id).await
+            };
+            if let Err(why) = done {
+                warn!(
+                    "bridge {name} is no longer configured, but its session stays as it is: {why}"
+                );
             }
         }
     }
+}
+
+/// The problem with the session of a removed bridge. The names with a slash are those of exported hardware.
+fn left_behind(name: &str, session: &SessionView) -> Option<String> {
+    let SessionView { client_id, queued, .. } = session;
+    (*queued > 0 && !name.contains('/')).then(|| {
+        format!(
+            "it is no longer configured, and {queued} messages wait for it; a bridge with this name sends them, and \
+             `outpost client kick --end-session '{client_id}'` drops them"
+        )
+    })
 }
 
 impl Configured for Bridges {
@@ -141,6 +165,7 @@ impl Bridges {
             specs: specs.collect::<Result<_, String>>()?,
             data_thread: node.data_thread.clone(),
             store: Arc::clone(node.store),
+            has_left_queues: Arc::default(),
         })
     }
 }
@@ -175,11 +200,19 @@ impl Feature for Bridges {
         Box::pin(async move { status::observe(&self.show().await, meter) })
     }
 
-    /// Bridges whose last attempt failed.
+    /// Bridges whose last attempt failed, and removed bridges whose messages still wait.
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
         let why =
             |spec: &Spec| Some((format!("bridge {}", spec.settings.name), spec.status.failure()?));
-        Box::pin(std::future::ready(self.specs.iter().filter_map(why).collect()))
+        Box::pin(async move {
+            let mut failing: Vec<_> = self.specs.iter().filter_map(why).collect();
+            if self.has_left_queues.load(Ordering::Relaxed) {
+                failing.extend(self.removed().await.iter().filter_map(|(name, session)| {
+                    Some((format!("bridge {name}"), left_behind(name, session)?))
+                }));
+            }
+            failing
+        })
     }
 
     /// The validity of their client certificates.
