@@ -179,8 +179,10 @@ impl Node {
         };
         let features = builder.build(&context, &sources, &hooks).await.map_err(StartError::Part)?;
 
+        let shard = shard_config(&config, id, store.store_id());
+        crate::system::allocator::fit_to(shard.memory_bytes_max);
         let data_thread_spec = DataThreadSpec {
-            shard: shard_config(&config, id, store.store_id()),
+            shard,
             store: Arc::clone(&store),
             gate,
             ports: Arc::new(Ports {

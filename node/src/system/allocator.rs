@@ -1,9 +1,43 @@
 //! Calls to the process's allocator besides allocating.
 
+/// Budgets up to this size belong to a machine with 512 MB or less.
+const SMALL_BUDGET_BYTES: u64 = 128 << 20;
+
+/// `mi_option_purge_delay` in `mimalloc.h`, for which the crate has no name.
+const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+
+/// Milliseconds after which a small machine gets freed pages back. With the allocator's own second, a burst of messages keeps 20 MB
+/// more.
+const SMALL_PURGE_DELAY_MS: std::ffi::c_long = 10;
+
+/// With a small memory budget, returns freed memory sooner, at the cost of more system calls. `MIMALLOC_PURGE_DELAY` has precedence.
+#[allow(unsafe_code, reason = "the allocator's C interface has no safe form")]
+pub fn fit_to(budget_bytes: u64) {
+    if (1..=SMALL_BUDGET_BYTES).contains(&budget_bytes) {
+        // SAFETY: the function stores one word. Another thread reads the earlier delay or this one, and both are valid.
+        unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, SMALL_PURGE_DELAY_MS) }
+    }
+}
+
 /// Returns memory that this thread has freed to the system. The allocator itself does that only while memory is
 /// allocated, which an idle node rarely does. With another allocator (in tests) this has no effect.
 #[allow(unsafe_code, reason = "the allocator's C interface has no safe form")]
 pub fn give_back() {
     // SAFETY: the function takes no pointers, may be called at any time on any thread, and leaves used memory alone.
     unsafe { libmimalloc_sys::mi_collect(true) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[allow(unsafe_code, reason = "the allocator's C interface has no safe form")]
+    fn the_option_is_the_purge_delay_of_this_version_of_the_allocator() {
+        // SAFETY: the function reads one word.
+        let delay_ms = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
+        assert!([1_000, SMALL_PURGE_DELAY_MS].contains(&delay_ms()), "{}", delay_ms());
+        fit_to(64 << 20);
+        assert_eq!(delay_ms(), SMALL_PURGE_DELAY_MS);
+    }
 }
