@@ -6,6 +6,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use outpost_api::Route;
+use outpost_api::clients::{Client, ClientsQuery, ListClients};
 use outpost_api::cluster::ClusterStatus;
 use outpost_api::features::rules::{ListRules, RuleStatus};
 use outpost_api::features::things::{ListThings, ThingPage, ThingsQuery};
@@ -64,6 +65,8 @@ pub struct Snapshot {
     rules: Vec<RuleStatus>,
     /// The worst devices. Empty for a node of an older release.
     fleet: ThingPage,
+    /// The first clients with queued messages.
+    queues: Vec<Client>,
     /// The health and the cluster for `--json`.
     as_sent: [Value; 2],
 }
@@ -77,6 +80,8 @@ impl Snapshot {
         let worst =
             ThingsQuery { fold: Some(true), limit: Some(DEVICES_SHOWN), ..ThingsQuery::default() };
         let fleet = api.call(ListThings::call().query(&worst)).unwrap_or_default();
+        let queued = ClientsQuery { queued: true, limit: Some(1_000), ..ClientsQuery::default() };
+        let queues = api.call(ListClients::call().query(&queued)).unwrap_or_default().clients;
         let (cluster, cluster_json) = cluster::fetch(api)?;
         Ok(Self {
             health: read(&health)?,
@@ -84,6 +89,7 @@ impl Snapshot {
             cluster,
             rules,
             fleet,
+            queues,
             as_sent: [health, cluster_json],
         })
     }
@@ -130,7 +136,12 @@ impl Snapshot {
             ),
             (
                 "disk",
-                format!("{} used, {} free", bytes("/store/disk_bytes"), bytes("/store/free_bytes")),
+                format!(
+                    "{} used, {} free{}",
+                    bytes("/store/disk_bytes"),
+                    bytes("/store/free_bytes"),
+                    self.disk_users()
+                ),
             ),
             (
                 "memory",
@@ -155,14 +166,30 @@ impl Snapshot {
             })
     }
 
-    /// For example `; retained 12 MB, sessions 3 MB`.
     fn memory_users(&self) -> String {
-        let mut users: Vec<_> = self.by_label("/memory/used_bytes/by_class").collect();
-        users.retain(|(_, bytes)| *bytes >= 1 << 20);
-        users.sort_by_key(|(_, bytes)| -bytes);
-        let users: Vec<_> =
-            users.iter().take(3).map(|(class, n)| format!("{class} {}", size(*n as u64))).collect();
-        if users.is_empty() { String::new() } else { format!("; {}", users.join(", ")) }
+        let classes = self.by_label("/memory/used_bytes/by_class");
+        largest(classes.map(|(class, bytes)| (class.to_owned(), bytes as u64)).collect())
+    }
+
+    fn disk_users(&self) -> String {
+        let parts = [
+            ("history", "/history/bytes"),
+            ("firmware", "/firmware/stored_bytes"),
+            ("held messages", "/peers/held_bytes"),
+            ("outboxes for leaves", "/peers/leaf_outboxes_bytes"),
+        ];
+        let mut users = Vec::from(parts.map(|(name, path)| (name.to_owned(), self.count(path))));
+        users.extend(self.cluster.members.iter().filter_map(|member| {
+            Some((format!("outbox for {}", member.name), member.owed.as_ref()?.bytes))
+        }));
+        let mut queued = self.count("/mqtt/queued_bytes");
+        let mut rest = "queues";
+        if let Some(client) = self.queues.iter().max_by_key(|client| client.queued_bytes) {
+            users.push((format!("queue of {:?}", client.client_id), client.queued_bytes));
+            (queued, rest) = (queued.saturating_sub(client.queued_bytes), "other queues");
+        }
+        users.push((rest.to_owned(), queued));
+        largest(users)
     }
 
     /// For example `outbox full in 41 days, queue drained in 5 min`.
@@ -225,6 +252,15 @@ impl Snapshot {
         let figures = self.stats.pointer(path).and_then(Value::as_object).into_iter().flatten();
         figures.filter_map(|(label, n)| Some((label.as_str(), n.as_i64()?)))
     }
+}
+
+/// The three largest users of a megabyte or more, for example `; retained 12 MB, sessions 3 MB`.
+fn largest(mut users: Vec<(String, u64)>) -> String {
+    users.retain(|(_, bytes)| *bytes >= 1 << 20);
+    users.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    let users: Vec<_> =
+        users.iter().take(3).map(|(name, bytes)| format!("{name} {}", size(*bytes))).collect();
+    if users.is_empty() { String::new() } else { format!("; {}", users.join(", ")) }
 }
 
 fn time_left(seconds: i64) -> String {

@@ -19,6 +19,7 @@ export function render() {
     totals(cluster.nodes.filter((node) => node.state === "up" || node.from_lab)),
     columns("wide-left", card("Map", map(cluster), hint(caption(cluster))), charts(cluster)),
     card("Nodes", nodeTable(cluster.nodes)),
+    card("Room", room(cluster.nodes), hint("Times are at the rate of the last ten minutes.")),
     columns("even", card("Alarms", alarms(cluster)), card("Links", linkChanges(cluster))),
   ];
 }
@@ -71,6 +72,31 @@ function nodeTable(nodes) {
     Uptime: numeric((node) => seconds(node.figures?.uptime_s)),
     Version: (node) => node.figures?.version,
   });
+}
+
+function room(nodes) {
+  const backlogs = ({ figures }) => [
+    ...Object.entries(figures?.largest_queue ?? {}).map(([id, size]) => [`client ${id}`, size]),
+    ...Object.entries(figures?.owed ?? {}).map(([peer, owed]) => [`peer ${peer}`, owed.bytes]),
+  ];
+  return table("room", nodes, {
+    Node: (node) => node.name,
+    "Backlog full in": numeric(({ figures }) =>
+      figures?.full_in_s === 0 ? badge("full", "bad") : seconds(figures?.full_in_s),
+    ),
+    "Drained in": numeric((node) => seconds(node.figures?.drained_in_s)),
+    "Largest backlogs": (node) => largest(backlogs(node)),
+    "Most memory": (node) => largest(Object.entries(node.figures?.memory ?? {})),
+  });
+}
+
+/** For example `retained 12 MB, sessions 3 MB`. */
+function largest(sizes) {
+  const first = sizes
+    .filter(([, size]) => size > 0)
+    .sort(([, one], [, other]) => other - one)
+    .slice(0, 3);
+  return first.map(([name, size]) => `${name} ${bytes(size)}`).join(", ") || "–";
 }
 
 function path(node) {

@@ -162,3 +162,25 @@ async fn doctor(pki: &Pki, config: &Config, more: &[&str]) -> Finished {
     std::fs::write(&file, config.to_toml()).expect("written");
     outpost(&[&["doctor", "-c", &file], more].concat()).await
 }
+
+#[e2e]
+async fn the_status_names_the_largest_queue_among_the_users_of_the_disk() {
+    let node = TestNode::start().await;
+    for (name, filter) in [("phone", "pictures"), ("logger", "t")] {
+        let client = Client::connect(node.mqtt(), Options::v5(name).kept(3_600)).await;
+        client.subscribe(filter, 1).await;
+        client.disconnect().await;
+    }
+    let camera = Client::connect(node.mqtt(), Options::v5("camera")).await;
+    camera.publish("t", "x", 1).await;
+    for _ in 0..30 {
+        camera.publish("pictures", &"x".repeat(100_000), 1).await;
+    }
+    expect(&at(node.http(), &["status"]).await, 0, &["free; queue of \"phone\" "]);
+    until("the console has it too", async || {
+        let nodes = http::get(node.http(), "/api/v1/cluster/nodes").await.1;
+        nodes["nodes"][0]["figures"]["largest_queue"]["phone"].as_u64() > Some(3_000_000)
+    })
+    .await;
+    node.stop().await;
+}

@@ -14,8 +14,9 @@ use crate::console::streams::Stream;
 use crate::support::api::add_key;
 use crate::support::client::{Client, Options};
 use crate::support::flood::{Seen, flooder};
-use crate::support::node::TestNode;
+use crate::support::node::{TestNode, refusing_at};
 use crate::support::outpost::{Dev, outpost_in};
+use crate::support::wire::{Wire, framed};
 use crate::support::{http, until};
 
 const STEPS: [&str; 5] = ["spans", "history", "console", "metrics", "downloads"];
@@ -120,18 +121,21 @@ async fn a_node_is_cut_off_while_its_peer_is_away() {
 
 #[e2e]
 async fn a_node_is_short_of_memory_until_its_messages_are_gone() {
-    let change = |config: &mut Config| config.limits.memory_bytes_max = Some(1 << 20);
+    let change = |config: &mut Config| {
+        config.limits.memory_bytes_max = Some(1 << 20);
+        refusing_at(config, 10_000);
+    };
     let node = TestNode::start_with(change, Hooks::default()).await;
+    // It subscribes to `t` with QoS 1, and acknowledges nothing.
+    let mut stuck = Wire::connected(node.mqtt(), "stuck").await;
+    stuck.send(&framed(0x82, &[0, 1, 0, 0, 1, b't', 1])).await;
+    assert_eq!(stuck.packet().await.map(|suback| suback[0]), Some(0x90));
     let client = Client::connect(node.mqtt(), Options::v5("pump")).await;
-    let mut count = 0;
     while stats(node.http()).await["memory"]["pressure"] == 0 {
-        client.retain(&format!("t/{count}"), &"x".repeat(8_000), 1).await;
-        count += 1;
+        client.publish("t", &"x".repeat(8_000), 1).await;
     }
     until("the mode begins", async || parts(node.http()).await == ["memory"]).await;
-    for number in 0..count {
-        client.retain(&format!("t/{number}"), "", 1).await;
-    }
+    drop(stuck);
     until("the mode ends", async || parts(node.http()).await.is_empty()).await;
     node.stop().await;
 }

@@ -87,6 +87,8 @@ pub struct ShardConfig {
     pub overload: Vec<(TopicFilter, Overload)>,
     /// QoS 1 and 2 policy for full queues; the first matching filter decides.
     pub queue_full: Vec<(TopicFilter, QueueFull)>,
+    /// Quiet topics overtake the backlog in the queue of a client.
+    pub queue_overtaking: bool,
     /// Refuse payloads wrongly declared as UTF-8 with 0x99 (MQTT 5, §3.3.2.3.2).
     pub payload_format_check: bool,
     /// The topics whose messages are copied for the history.
@@ -190,6 +192,7 @@ impl ShardConfig {
             admission: AdmissionLimits::default(),
             overload: Vec::new(),
             queue_full: Vec::new(),
+            queue_overtaking: true,
             payload_format_check: false,
             recorded: Vec::new(),
             device_topics: DeviceTopics::default(),

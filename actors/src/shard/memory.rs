@@ -1,9 +1,9 @@
 //! The memory budget: charges of this shard, and measures under pressure.
 //!
-//! Charges are rough: owned bytes, without the allocator's overhead. A message queued for several
-//! clients counts for each.
+//! `tests/shard/heap.rs` compares the charges with the heap. A message that is queued for several clients counts for each.
 
 use outpost_flow::{Budget, Class, Pressure};
+use outpost_model::Now;
 use outpost_mqtt::window::{HOT_BYTES_MAX, HOT_MAX};
 
 #[cfg(debug_assertions)]
@@ -20,14 +20,23 @@ use crate::shard::session::slot::SessionSlot;
 /// An idle connection, including the driver's part.
 const CONNECTION_BYTES: u64 = 2_048;
 
-/// A cell with the shard's entry for its session, channel or subscription.
-const CELL_BYTES: u64 = 512;
+/// A session with its cell, without its deliveries.
+pub(crate) const SESSION_BYTES: u64 = 700;
+
+/// A subscription with its cell and its route.
+pub(crate) const SUBSCRIPTION_BYTES: u64 = 256;
+
+/// A channel with its cell, without its topic.
+pub(crate) const CHANNEL_BYTES: u64 = 300;
+
+/// Channels may take one part in so many of the budget. Those that were unused for longest make room.
+const CHANNELS_SHARE: u64 = 8;
 
 /// Overhead of a retained message.
-pub(crate) const RETAINED_BYTES: u64 = 256;
+pub(crate) const RETAINED_BYTES: u64 = 232;
 
 /// A delivery in memory, and the allocations of its message.
-const DELIVERY_BYTES: u64 = 128;
+const DELIVERY_BYTES: u64 = 144;
 
 /// The reference count of a message body on disk.
 const BODY_BYTES: u64 = 48;
@@ -57,6 +66,7 @@ impl SessionSlot {
             self.queued_bytes / u64::from(self.queued) * HOT_MAX as u64
         };
         first.min(2 * HOT_BYTES_MAX as u64)
+            + u64::from(self.queued.min(HOT_MAX as u32)) * DELIVERY_BYTES
     }
 }
 
@@ -155,6 +165,12 @@ impl Shard {
         self.events.shrink_to_fit();
     }
 
+    /// Stops the channels of topics that have had no message for a while. The driver calls this every few seconds.
+    pub fn retire_unused_channels(&mut self, now: Now) {
+        self.set_now(now);
+        self.router.retire_unused_channels(&mut self.scheduler, now);
+    }
+
     pub fn pressure(&self) -> Pressure {
         self.budget.pressure()
     }
@@ -167,12 +183,24 @@ impl Shard {
     /// Totals sessions and retained messages. Logs a new level, and retries held publishes when
     /// there is room.
     pub(crate) fn update_memory_use(&mut self) {
-        let sessions = self.connections.len() as u64 * CONNECTION_BYTES
-            + self.scheduler.len() as u64 * CELL_BYTES
-            + self.journal.counted_bodies() as u64 * BODY_BYTES;
-        self.budget.set(Class::Sessions, sessions);
+        let limit_bytes = self.budget.limit_bytes();
+        while limit_bytes > 0 && self.router.channel_bytes() > limit_bytes / CHANNELS_SHARE {
+            self.router.retire_channels(&mut self.scheduler);
+        }
+        let (sessions, connections) = (self.sessions.len() as u64, self.connections.len() as u64);
+        let others = sessions + self.router.channel_count() as u64;
+        let subscriptions = (self.scheduler.len() as u64).saturating_sub(others);
+        let of_sessions = sessions * SESSION_BYTES + subscriptions * SUBSCRIPTION_BYTES;
+        let of_topics = self.router.channel_bytes() + self.sessions.overtaking.memory_bytes();
+        let of_bodies = self.journal.counted_bodies() as u64 * BODY_BYTES;
+        let all = connections * CONNECTION_BYTES + of_sessions + of_topics + of_bodies;
+        self.budget.set(Class::Sessions, all);
         let retained = self.retained.bytes() + self.retained.len() as u64 * RETAINED_BYTES;
         self.budget.set(Class::Retained, retained);
+        // An absent client counts with the average number of subscriptions.
+        let absent = sessions.saturating_sub(connections);
+        let of_absent = if absent == 0 { 0 } else { of_sessions / sessions * absent };
+        self.budget.idle.set(retained + of_absent + of_topics, limit_bytes);
         self.shorten_in_memory();
         let Some(level) = self.budget.poll() else { return };
         self.ledger.pressure_changes += 1;

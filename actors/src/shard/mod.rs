@@ -369,6 +369,8 @@ impl Shard {
             &mut self.budget,
             &self.config,
         );
+        let (takeover, journal) = (&self.takeover, &mut self.journal);
+        self.sessions.overtake(takeover, &mut self.scheduler, journal, &self.budget, now);
         self.update_memory_use();
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         if !self.journal.is_idle() {
@@ -430,6 +432,7 @@ impl Shard {
                 &mut self.journal,
                 &self.config,
             );
+            self.sessions.write_topics(&mut self.journal);
             self.peers.write_heads(&mut self.journal);
             let free = self.journal.commit();
             self.release(free);

@@ -140,6 +140,14 @@ answers! {
         /// As in the ledger.
         pub missing: i64,
         pub resident_bytes: Option<u64>,
+        /// Use of the memory budget by class, bytes.
+        pub memory: BTreeMap<String, u64>,
+        /// Seconds until the first growing backlog reaches its limit, at the present rate.
+        pub full_in_s: Option<u64>,
+        /// Seconds until all shrinking backlogs are delivered, at the present rate.
+        pub drained_in_s: Option<u64>,
+        /// The bytes of the largest queue, by client id.
+        pub largest_queue: BTreeMap<String, u64>,
         /// The outboxes by peer.
         pub owed: BTreeMap<String, Owed>,
         /// Peers that leave the node's pings unanswered.

@@ -10,6 +10,8 @@
 //! Each level includes the measures of the levels before it. A level ends only [`HYSTERESIS_PERCENT`] below its
 //! threshold, so that a node at a threshold does not switch with every message.
 
+use crate::idle_memory::IdleMemory;
+
 /// A level ends this far below its threshold. Lower: levels flutter; higher: publishers are slowed for longer than
 /// needed.
 pub const HYSTERESIS_PERCENT: u64 = 10;
@@ -108,6 +110,8 @@ pub struct Budget {
     /// Use below this needs no division: the level is checked with every packet.
     slow_from: u64,
     pressure: Pressure,
+    /// A part of the classes `Sessions` and `Retained`.
+    pub idle: IdleMemory,
 }
 
 impl Budget {
@@ -115,7 +119,8 @@ impl Budget {
     pub fn new(limit_bytes: u64) -> Self {
         let slow_from = limit_bytes / 100 * Pressure::Slow.begins_percent();
         let used = [0; Class::ALL.len()];
-        Self { limit_bytes, used, total: 0, slow_from, pressure: Pressure::Calm }
+        let (pressure, idle) = (Pressure::Calm, IdleMemory::default());
+        Self { limit_bytes, used, total: 0, slow_from, pressure, idle }
     }
 
     /// The level follows at the next [`Budget::poll`].

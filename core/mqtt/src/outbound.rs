@@ -204,6 +204,17 @@ impl Outbound {
         self.0.as_mut()?.give_up_unsent(may_go)
     }
 
+    /// The first `count` sequence numbers in memory from `from` on.
+    pub fn seqs_from(&self, from: u64, count: usize) -> Vec<u64> {
+        self.0.as_ref().map_or_else(Vec::new, |queue| queue.seqs_from(from, count))
+    }
+
+    /// Gives an unsent delivery of a session that is not durable a lower sequence number. That number must be above
+    /// [`Outbound::first_unsent`], and never used before. Returns `false` when the delivery cannot move now.
+    pub fn renumber(&mut self, seq: u64, to: u64) -> bool {
+        self.0.as_mut().is_some_and(|queue| queue.renumber(seq, to))
+    }
+
     pub fn free_unused(&mut self) {
         if self.is_empty() {
             self.0 = None;

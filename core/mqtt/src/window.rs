@@ -18,6 +18,8 @@ use crate::packet::PacketId;
 pub use crate::sent_mark::{SendProgress, SentMark};
 use crate::session::End;
 
+mod renumber;
+
 /// Deliveries a durable session keeps in memory. Lower: more reads from disk while catching up; higher: more memory
 /// for each offline session with a long queue.
 pub const HOT_MAX: usize = 128;

@@ -37,6 +37,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         sessions_max: limits.sessions_max,
         subscriptions_max: limits.subscriptions_max,
         queue_full: limits.queue_full.iter().filter_map(queue_full_rule).collect(),
+        queue_overtaking: limits.queue_overtaking,
         out_bytes_max: limits.write_buffer_bytes_max,
         connect_timeout_ms: u64::from(limits.connect_timeout_s) * 1000,
         retained_max: limits.retained_max,

@@ -17,6 +17,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "leaf_syncs_max = 32",
     "replicated_disk = false",
     "handover = true",
+    "queue_overtaking = true",
     "priority = 0",
     "watch = []",
     "source = []",

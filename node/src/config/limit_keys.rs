@@ -63,6 +63,9 @@ section! {
         pub leaf_outboxes_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Policies for QoS 1 and 2 messages when a client's or peer's queue is full.
         pub queue_full: Vec<QueueFullRule> = Vec::new();
+        /// A new message on a quiet topic overtakes the backlog in the queue of its subscriber. Each topic keeps its order.
+        /// `false`: a queue keeps the order across topics too. Metric: `outpost_mqtt_queued_ahead_total`.
+        pub queue_overtaking: bool = true;
         /// Unacknowledged QoS 1 and 2 messages to one client, even if its receive maximum is higher. Lower: each
         /// message waits for a round trip; higher: more messages are sent again after a reconnect.
         pub inflight_max: u16 = 64, if Range(1, 65_535), applies Restart;
@@ -163,7 +166,8 @@ section! {
         /// others are refused (0x8A). Metric: `outpost_mqtt_duplicate_id_bans_total`.
         pub duplicate_id_ban_s: u32 = 60, if Range(0, 86_400);
         /// Shadows on this node. Above the limit an update that would create one is rejected with 429. The last quarter,
-        /// at most 2,500, is reserved for this node's own clients. Metrics: `outpost_shadows_stored`,
+        /// at most 2,500, is reserved for this node's own clients. Deleted shadows do not count: the node remembers the versions
+        /// of as many again, and forgets the oldest. Metrics: `outpost_shadows_stored`,
         /// `outpost_shadows_rejected_total`, `outpost_shadows_not_stored_total`.
         pub shadows_max: usize = 100_000, if Range(1, 10_000_000);
         /// Shadows in the share of one leaf, above which its hub stores no new shadow from that leaf. The leaf keeps such

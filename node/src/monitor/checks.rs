@@ -64,12 +64,15 @@ impl Checks {
         }
     }
 
-    /// Samples the backlogs, and lets their default limits follow the disk. A shard that restarts misses a round.
+    /// Samples the backlogs, lets their default limits follow the disk, and frees idle channels. A shard that restarts misses a round.
     async fn watch_backlogs(&self, looks_at_disk: bool) {
         let config = Arc::clone(&self.config.borrow());
         let room = spawn_blocking(move || looks_at_disk.then(|| disk_room::room_bytes(&config)));
         let room_bytes = room.await.ok().flatten().flatten();
         let watch = self.data_thread.with(move |shard, now| {
+            if looks_at_disk {
+                shard.retire_unused_channels(now);
+            }
             if let Some(room_bytes) = room_bytes {
                 shard.set_disk_room(room_bytes, now);
             }

@@ -19,6 +19,8 @@ pub(crate) enum Cause<'a> {
     WillFormat,
     Disk,
     Full,
+    /// See [`outpost_flow::idle_memory`].
+    IdleMemory,
     SessionDown,
     Other(ReasonCode, &'a str),
 }
@@ -42,6 +44,10 @@ impl<'a> Cause<'a> {
             }
             Self::Disk => (ReasonCode::ServerUnavailable, "the disk is full or has failed"),
             Self::Full => (ReasonCode::QuotaExceeded, "the node has no room for another session"),
+            Self::IdleMemory => (
+                ReasonCode::QuotaExceeded,
+                "retained messages and absent clients leave no memory for another persistent session",
+            ),
             Self::SessionDown => (ReasonCode::ServerBusy, "its session restarts after a failure"),
             Self::Other(reason, text) => (reason, text),
         }
@@ -72,6 +78,7 @@ impl Connections {
             Cause::Full if budget.pressure() >= Pressure::Closed => {
                 incident.limit = Some("limits.memory_bytes_max")
             }
+            Cause::IdleMemory => incident.limit = Some("limits.memory_bytes_max"),
             Cause::Full => incident.limit = Some("limits.sessions_max"),
             _ => {}
         }

@@ -48,6 +48,8 @@ impl ShardStats {
         meter.set("mqtt.moves_unordered_total", self.moves_unordered);
         meter.set("mqtt.sessions_left_total", self.sessions_left);
         meter.set("mqtt.queued", self.queued);
+        meter.set("mqtt.queued_ahead_total", self.queued_ahead);
+        meter.set("mqtt.queue_indexes_dropped_total", self.queue_indexes_dropped);
         meter.set("mqtt.queues_full", self.queues_full);
         meter.set("mqtt.queues_high", self.queues_high);
         meter.set("mqtt.queue_marks_total", self.queue_marks);
@@ -59,6 +61,7 @@ impl ShardStats {
     fn observe_memory(&self, meter: &mut dyn Meter) {
         let used = Class::ALL.iter().map(|class| (class.name(), self.memory[*class as usize]));
         meter.set_by("memory.used_bytes", "class", used);
+        meter.set("memory.idle_bytes", self.idle_memory);
         meter.set("memory.limit_bytes", self.memory_limit);
         meter.set("memory.pressure", self.pressure as u64);
     }

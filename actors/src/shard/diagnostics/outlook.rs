@@ -23,12 +23,15 @@ pub(crate) struct Trends([(Trend, Trend); PARTS.len()]);
 pub struct Outlook {
     pub full_in_s: Vec<(&'static str, u64)>,
     pub drained_in_s: Vec<(&'static str, u64)>,
+    /// The client id and the bytes of the largest queue.
+    pub largest_queue: Option<(String, u64)>,
 }
 
 impl Observe for Outlook {
     fn observe(&self, meter: &mut dyn Meter) {
         meter.set_by("backlog.full_in_seconds", "part", self.full_in_s.iter().copied());
         meter.set_by("backlog.drained_in_seconds", "part", self.drained_in_s.iter().copied());
+        meter.set("mqtt.largest_queue_bytes", self.largest_queue.as_ref().map_or(0, |it| it.1));
     }
 }
 
@@ -53,7 +56,10 @@ impl Shard {
         // At its limit a queue may shrink as well, because it drops messages, or because the limit follows the disk. Neither
         // that queue nor the sum of its kind is draining then.
         let are_full = parts.map(|(filled, _)| filled >= FULL - FULL / 32);
-        let mut outlook = Outlook::default();
+        let largest = self.sessions.iter().map(|(_, it)| it).max_by_key(|it| it.queued_bytes);
+        let largest = largest.filter(|it| it.queued > 0);
+        let largest_queue = largest.map(|it| (it.client_id.to_string(), it.queued_bytes));
+        let mut outlook = Outlook { largest_queue, ..Outlook::default() };
         let trends = PARTS.into_iter().zip(&mut self.diagnostics.trends.0);
         for (at, ((part, (fill, length)), (filled, messages))) in trends.zip(parts).enumerate() {
             fill.push(now.mono_ms, filled);

@@ -159,6 +159,8 @@ impl Shard {
         let slot = self.sessions.get(session)?;
         let (cell, number) = (slot.cell, slot.number);
         let upto = if upto == 0 { slot.next_seq } else { upto.min(slot.next_seq) };
+        // A later message must not move in among those that are drained.
+        self.sessions.overtaking.forget(session, &mut self.journal);
         if !self.load_possibly_sent(session) {
             return Some(Drained { drained: 0, again_upto: Some(upto) });
         }

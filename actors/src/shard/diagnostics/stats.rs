@@ -115,6 +115,11 @@ pub struct ShardStats {
     pub outbox_marks: u64,
     /// Times that a link began to wait for a receiver without room.
     pub link_waits: u64,
+    /// Deliveries that have overtaken the backlog of their queue.
+    pub queued_ahead: u64,
+    pub queue_indexes_dropped: u64,
+    /// See [`outpost_flow::idle_memory`].
+    pub idle_memory: u64,
     pub outlook: crate::shard::Outlook,
     /// The outbox of each peer, linked or not.
     pub backlogs: Vec<PeerBacklog>,
@@ -259,6 +264,9 @@ impl Shard {
             outbox_marks: self.sessions.watermarks().outbox_marks,
             link_waits: self.sessions.link_waits(),
             backlogs: self.backlogs(),
+            queued_ahead: self.sessions.overtaking.moved,
+            queue_indexes_dropped: self.sessions.overtaking.dropped,
+            idle_memory: self.budget.idle.bytes(),
             outlook: self.outlook().clone(),
             interest: self.peers.interest_stats(),
             custody: self.peers.custody_stats(&self.takeover),

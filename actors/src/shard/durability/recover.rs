@@ -293,7 +293,7 @@ impl Shard {
                 from: Vec::new(),
             }));
         }
-        Ok(())
+        self.sessions.read_topics(|number| numbers.get(&number).copied(), trust, &mut self.journal)
     }
 
     /// Counts the body of a delivery, and describes the delivery as a queue of one.

@@ -11,6 +11,7 @@
 //! | 4, session number | [`QueueHead`](crate::record::QueueHead) |
 //! | 5, peer | [`OutboxHead`](crate::record::OutboxHead) |
 //! | 6, peer, last message number | the same, of an outbox that is being deleted |
+//! | 7, session number, topic | the waiting deliveries of a quiet topic, or none for a busy one; topic 0 has the front of this index |
 
 use std::ops::Range;
 
@@ -27,6 +28,7 @@ pub(crate) enum Summary {
     Queue,
     Outbox,
     Dropped,
+    QueueTopic,
 }
 
 /// What a start may take from the summary rows.

@@ -271,7 +271,7 @@ impl Retained {
         if self.map.len() + self.map.tombstones() <= COUNTED {
             let entries = self.map.range::<str, _>(..);
             let messages = entries.filter_map(|(_, entry)| entry.value.as_ref());
-            let bytes: u64 = messages.map(|kept| kept.0.cost_bytes() as u64).sum();
+            let bytes: u64 = messages.map(|kept| room::bytes_of(&kept.0)).sum();
             assert_eq!(self.usage.bytes, bytes, "bytes of retained messages");
         }
         for (due_ms, topic) in self.expiring.iter().take(COUNTED) {

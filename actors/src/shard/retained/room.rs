@@ -1,8 +1,8 @@
 //! Room for retained messages. A node's own clients and its peers have separate accounts, so that peers cannot use up the room
 //! of the node's own devices.
 
-use outpost_flow::{Budget, Pressure};
-use outpost_model::{LwwEntry, NodeId};
+use outpost_flow::{Budget, Owner, Pressure};
+use outpost_model::{LwwEntry, Message, NodeId};
 
 use crate::shard::memory::RETAINED_BYTES;
 use crate::shard::retained::{Kept, Retained};
@@ -27,11 +27,16 @@ pub(super) struct Usage {
     peers_bytes: u64,
 }
 
+/// The topic is in the message, and in the key of the map.
+pub(super) fn bytes_of(message: &Message) -> u64 {
+    (message.cost_bytes() + message.topic.len()) as u64
+}
+
 impl Usage {
     /// The room of one entry at the node `own`.
     pub(super) fn of(own: NodeId, entry: &LwwEntry<Kept>) -> Self {
         let Some(kept) = &entry.value else { return Self::default() };
-        let bytes = kept.0.cost_bytes() as u64;
+        let bytes = bytes_of(&kept.0);
         // A hub stamps the messages of its leaves, but they use the room of peers.
         let is_passed_on = kept.0.origin() != kept.0.id;
         if entry.stamp.node == own && !is_passed_on {
@@ -59,13 +64,26 @@ impl Retained {
     pub(crate) fn room<'a>(&'a self, config: &'a ShardConfig, budget: &'a Budget) -> Room<'a> {
         Room { retained: self, config, budget }
     }
+
+    /// Counts a message that a client is about to retain in the client's ration.
+    pub(crate) fn charge_ration(&self, session: u32, message: &Message, budget: &mut Budget) {
+        if budget.idle.is_rationed() && !message.payload.is_empty() {
+            let before = self.get(&message.topic).map(|old| old.payload.len().max(GROWTH_BYTES));
+            let added = match before {
+                Some(before) => message.payload.len().saturating_sub(before) as u64,
+                None => bytes_of(message) + RETAINED_BYTES,
+            };
+            budget.idle.charge(Owner::Session(session), added);
+        }
+    }
 }
 
 impl Room<'_> {
-    /// Whether a client of this node may retain a message of this size. A new topic needs room below the limits. A topic that
-    /// has a message can always replace it, but not with a larger one while memory is short.
-    pub(crate) fn takes_own(&self, topic: &str, payload_bytes: usize) -> bool {
-        self.fits(topic, payload_bytes, self.is_full(), self.lacks_memory())
+    /// Whether a client of this node, or the node itself, may retain a message of this size. A new topic needs room below the
+    /// limits. A topic that has a message can always replace it, but not with a larger one while memory is short.
+    pub(crate) fn takes_own(&self, from: Option<u32>, topic: &str, payload_bytes: usize) -> bool {
+        let has_room = self.budget.idle.has_room_for(from.map(Owner::Session).as_ref());
+        self.fits(topic, payload_bytes, self.is_full(), !has_room || self.lacks_memory())
     }
 
     /// Whether this node's clients have reached `limits.retained_max`. The total has a limit too, because a topic leaves their
@@ -78,13 +96,14 @@ impl Room<'_> {
     /// Like [`Room::takes_own`], for a message that comes from a peer and was written by `writer`.
     pub(super) fn takes_write(&self, writer: NodeId, topic: &str, payload_bytes: usize) -> bool {
         if writer == self.config.node {
-            return self.takes_own(topic, payload_bytes);
+            return self.takes_own(None, topic, payload_bytes);
         }
         let bytes = self.retained.usage.peers_bytes + payload_bytes as u64;
         let share = self.bytes_of_peers();
         let is_share_used = share > 0 && bytes > share; // 0 is no limit
         let is_full = self.retained.len() >= self.config.retained_max;
-        self.fits(topic, payload_bytes, is_full, is_share_used || self.lacks_memory())
+        let is_short = is_share_used || self.budget.idle.is_rationed() || self.lacks_memory();
+        self.fits(topic, payload_bytes, is_full, is_short)
     }
 
     /// Bytes for the retained messages of other nodes. 0 is no limit.

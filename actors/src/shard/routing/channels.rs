@@ -13,6 +13,7 @@ use crate::channel::{
 };
 use crate::ledger::DropReason;
 use crate::reserved::is_control;
+use crate::shard::memory::CHANNEL_BYTES;
 use crate::shard::routing::Route;
 use crate::shard::scheduler::Cell;
 use crate::shard::signs::SIGN_EVERY_MS;
@@ -22,10 +23,15 @@ use crate::shard::{Feeds, Router, Scheduler, Shard, ShardConfig};
 /// its channel; higher: unused topics cost memory.
 const CHANNEL_IDLE_MS_MAX: u64 = 10 * 60_000;
 
+/// Fewer recipients of a channel count as one, which spares most messages a second look-up.
+const CHARGED_RECIPIENTS: usize = 3;
+
 #[derive(Debug)]
 pub(super) struct ChannelEntry {
     pub(super) cell: CellId,
     pub(super) used_ms: u64,
+    /// The channel's charge in the memory budget.
+    bytes: u32,
 }
 
 /// A channel, and the recipients that it has named for a message from `source`.
@@ -111,8 +117,26 @@ impl Router {
         // Copied: the channel must not keep the buffer of its first packet in memory.
         let topic = ByteString::from(topic);
         let cell = scheduler.spawn(Cell::Channel(Box::new(Channel::new(topic.clone()))));
-        self.channels.insert(topic, ChannelEntry { cell, used_ms });
+        let bytes = bytes_of(&topic, 1);
+        self.channel_bytes += u64::from(bytes);
+        self.channels.insert(topic, ChannelEntry { cell, used_ms, bytes });
         cell
+    }
+
+    #[cold]
+    fn charge_recipients(&mut self, topic: &str, recipients: usize) {
+        let Some(entry) = self.channels.get_mut(topic) else { return };
+        let before = std::mem::replace(&mut entry.bytes, bytes_of(topic, recipients));
+        self.channel_bytes = self.channel_bytes + u64::from(entry.bytes) - u64::from(before);
+    }
+
+    /// The order of the cells makes runs repeatable.
+    fn stop_channels(&mut self, mut entries: Vec<ChannelEntry>, scheduler: &mut Scheduler) {
+        entries.sort_unstable_by_key(|entry| entry.cell);
+        for entry in entries {
+            self.channel_bytes -= u64::from(entry.bytes);
+            scheduler.stop(entry.cell);
+        }
     }
 
     /// Whether a message on this topic is a sensor's first one for a while.
@@ -131,25 +155,25 @@ impl Router {
     pub(crate) fn retire_unused_channels(&mut self, scheduler: &mut Scheduler, now: Now) {
         let before_ms = now.mono_ms.saturating_sub(CHANNEL_IDLE_MS_MAX);
         let unused = self.channels.extract_if(|_, entry| entry.used_ms < before_ms);
-        let mut cells: Vec<CellId> = unused.map(|(_, entry)| entry.cell).collect();
-        cells.sort_unstable();
-        for cell in cells {
-            scheduler.stop(cell);
-        }
+        let unused = unused.map(|(_, entry)| entry).collect();
+        self.stop_channels(unused, scheduler);
     }
 
     /// Makes room for new channels: stops the eighth that was unused for longest.
-    fn retire_channels(&mut self, scheduler: &mut Scheduler) {
+    pub(crate) fn retire_channels(&mut self, scheduler: &mut Scheduler) {
         let mut ages: Vec<(u64, ByteString)> =
             self.channels.iter().map(|(t, e)| (e.used_ms, t.clone())).collect();
         let count = (ages.len() / 8).max(1);
         ages.select_nth_unstable(count - 1);
-        for (_, topic) in ages.into_iter().take(count) {
-            if let Some(entry) = self.channels.remove(&topic) {
-                scheduler.stop(entry.cell);
-            }
-        }
+        let oldest = ages[..count].iter().filter_map(|(_, topic)| self.channels.remove(topic));
+        let oldest = oldest.collect();
+        self.stop_channels(oldest, scheduler);
     }
+}
+
+fn bytes_of(topic: &str, recipients: usize) -> u32 {
+    let bytes = CHANNEL_BYTES as usize + topic.len() + recipients * size_of::<Recipient>();
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 impl Feeds {
@@ -195,6 +219,9 @@ impl Shard {
     ) -> Result<Addressed, DropReason> {
         let channel = self.router.channel(topic, &mut self.scheduler, &self.config, self.now);
         let recipients = self.channel_turn(channel, |it, shard| it.handle_source(source, shard))?;
+        if recipients.len() >= CHARGED_RECIPIENTS {
+            self.router.charge_recipients(topic, recipients.len());
+        }
         Ok(Addressed { channel, source, recipients })
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct Router {
     /// Counts changes of receivers. A channel finds its recipients again after each.
     epoch: u64,
     channels: HashMap<ByteString, ChannelEntry>,
+    /// The sum of [`ChannelEntry::bytes`].
+    channel_bytes: u64,
     groups: LocalGroups,
     /// Subscriptions of the node itself.
     node_filters: Vec<Arc<str>>,
@@ -69,6 +71,10 @@ impl Router {
 
     pub(crate) fn channel_count(&self) -> usize {
         self.channels.len()
+    }
+
+    pub(crate) fn channel_bytes(&self) -> u64 {
+        self.channel_bytes
     }
 
     pub(crate) fn end_turn(&mut self) {

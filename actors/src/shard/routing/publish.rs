@@ -120,13 +120,14 @@ impl Retained {
 
     fn lacks_retained_room(
         &self,
+        from: Option<u32>,
         publish: &Publish,
         budget: &Budget,
         config: &ShardConfig,
     ) -> bool {
         publish.retain
             && !publish.payload.is_empty()
-            && !self.room(config, budget).takes_own(&publish.topic, publish.payload.len())
+            && !self.room(config, budget).takes_own(from, &publish.topic, publish.payload.len())
     }
 }
 
@@ -285,7 +286,12 @@ impl Shard {
             Err((publish, mut reason)) => {
                 // This node's bridges recognize the limit by the other code, and publish again without the retain flag.
                 if !own_bridge
-                    && self.retained.lacks_retained_room(&publish, &self.budget, &self.config)
+                    && self.retained.lacks_retained_room(
+                        Some(session),
+                        &publish,
+                        &self.budget,
+                        &self.config,
+                    )
                 {
                     reason = ReasonCode::QuotaExceeded;
                 }
@@ -354,15 +360,18 @@ impl Shard {
         };
         let recipients = &*to.recipients;
         let is_will = matches!(audience, Audience::Subscribers | Audience::Will { .. });
+        if self.retained.lacks_retained_room(from, &publish, &self.budget, &self.config) {
+            let is_full = self.retained.room(&self.config, &self.budget).is_full();
+            self.events.log_limit(
+                if is_full { "limits.retained_max" } else { "limits.memory_bytes_max" },
+                from.and_then(|session| self.sessions.client_id(session)),
+                "retained messages on new topics are refused",
+                self.now,
+            );
+            // Not QuotaExceeded yet, which would hold a 3.1.1 client's publishes: this limit does not free itself.
+            return Err((Box::new(publish), ReasonCode::ImplementationSpecificError));
+        }
         if let Some(reason) = self.cannot_take((&publish, is_will), ack_to, recipients) {
-            if publish.retain && self.retained.room(&self.config, &self.budget).is_full() {
-                self.events.log_limit(
-                    "limits.retained_max",
-                    from.and_then(|session| self.sessions.client_id(session)),
-                    "retained messages on new topics are refused",
-                    self.now,
-                );
-            }
             return Err((Box::new(publish), reason));
         }
         let service = if is_will { None } else { self.config.service_of(&publish.topic) };
@@ -424,6 +433,9 @@ impl Shard {
                 Audience::Will { connected } => Some(connected),
                 _ => None,
             };
+            if let Some(session) = from {
+                self.retained.charge_ration(session, &message, &mut self.budget);
+            }
             self.retain(&message, connected);
         }
         if let Some(service) = service {
@@ -470,10 +482,6 @@ impl Shard {
         ack_to: AckTo,
         recipients: &[Recipient],
     ) -> Option<ReasonCode> {
-        if self.retained.lacks_retained_room(publish, &self.budget, &self.config) {
-            // Not QuotaExceeded yet, which would hold a 3.1.1 client's publishes: this limit does not free itself.
-            return Some(ReasonCode::ImplementationSpecificError);
-        }
         if publish.qos == QoS::AtMostOnce || self.feeds.is_routing_result() {
             return None;
         }

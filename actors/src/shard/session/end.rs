@@ -1,6 +1,7 @@
 //! Ends sessions. The will is published, and subscriptions and deliveries are deleted. Deliveries of shared
 //! subscriptions go to other members of the share group.
 
+use outpost_flow::Owner;
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::window::{Delivery, SendProgress};
 use outpost_store::Space;
@@ -35,6 +36,8 @@ impl Shard {
         self.takeover.drop_parked(session, &self.sessions, &mut self.journal, &mut self.ledger);
         self.sessions.wheel.cancel(session);
         self.sessions.end_link_wait(session, &mut self.connections);
+        self.sessions.overtaking.forget(session, &mut self.journal);
+        self.budget.idle.forget(&Owner::Session(session));
         self.retained.cancel_replays(session);
         let slot = self.sessions.slots.remove(session as usize);
         self.sessions.remove_from_index(&slot.client_id, session);

@@ -9,6 +9,7 @@ pub(crate) mod heads;
 pub(crate) mod index;
 pub(crate) mod lifecycle;
 pub(crate) mod link_waits;
+pub(crate) mod overtaking;
 pub(crate) mod ownership;
 pub(crate) mod qos0_buffer;
 pub(crate) mod queue;
@@ -32,6 +33,7 @@ use crate::shard::durability::journal::has_reached;
 use crate::shard::session::full_queue::FullQueues;
 use crate::shard::session::index::SessionIndex;
 use crate::shard::session::link_waits::LinkWaits;
+use crate::shard::session::overtaking::Overtaking;
 use crate::shard::session::queue_expiry::QueueExpiry;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::session::watermarks::Watermarks;
@@ -63,6 +65,7 @@ pub(crate) struct Sessions {
     /// Sessions of absent clients that may have deliveries in memory.
     loaded: BTreeSet<u32>,
     link_waits: LinkWaits,
+    pub(crate) overtaking: Overtaking,
 }
 
 impl Index<u32> for Sessions {
@@ -203,6 +206,7 @@ impl Sessions {
             heads_due: BTreeSet::new(),
             loaded: BTreeSet::new(),
             link_waits: LinkWaits::default(),
+            overtaking: Overtaking::default(),
         }
     }
 }

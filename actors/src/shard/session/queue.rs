@@ -19,6 +19,8 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::journal::has_reached;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::deliver::Outgoing;
+use crate::shard::session::overtaking::SHORT_QUEUE;
+use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
     Clocks, Events, LogLevel, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
 };
@@ -262,7 +264,17 @@ impl Shard {
             &mut self.budget,
             &self.config,
         );
-        let durable = self.sessions[session].durable;
+        let SessionSlot { durable, queued, .. } = self.sessions[session];
+        if queued > SHORT_QUEUE {
+            self.sessions.index_delivery(
+                session,
+                (seq, &delivery.message.topic),
+                &self.takeover,
+                (&mut self.journal, &mut self.events),
+                &self.config,
+                self.now,
+            );
+        }
         if durable {
             self.write_delivery(session, &delivery, SendProgress::Unsent);
             self.journal.need_body(&delivery.message);
@@ -321,6 +333,7 @@ impl Shard {
     pub(crate) fn delivery_done(&mut self, session: u32, delivery: &Delivery, end: End) {
         self.delivery_ended(session, delivery, end);
         self.sessions.note_reading(session, &mut self.connections, self.now);
+        self.sessions.overtaking.note_done(session, delivery.seq);
         let cost_bytes = delivery.message.cost_bytes() as u64;
         self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
     }
@@ -339,6 +352,8 @@ impl Shard {
         slot.queued_bytes = slot.queued_bytes.saturating_sub(cost_bytes);
         if slot.queued == 0 {
             slot.set_unloaded(false);
+        } else if slot.queued == SHORT_QUEUE {
+            self.sessions.overtaking.forget(session, &mut self.journal);
         }
         // An eighth must be free first, so that publishers are not woken for each message.
         if slot.full

@@ -6,6 +6,17 @@ use outpost_mqtt::packet::Packet;
 use super::{Client, World};
 
 impl World {
+    /// Answers the packets that have come, and no later ones. Returns the payloads of the new messages among them.
+    pub fn read_once(&mut self, client: Client) -> Vec<String> {
+        self.sync();
+        let (mut got, mut answers) = (Vec::new(), Vec::new());
+        for packet in self.take(client) {
+            self.answer(client, packet, &mut got, &mut answers);
+        }
+        self.send_all(client, answers);
+        got
+    }
+
     /// Sends packets of which the shard may read `packets_max`, and drops those that it leaves. Returns what they count for.
     pub fn send_at_most(
         &mut self,

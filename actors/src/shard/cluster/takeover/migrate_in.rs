@@ -360,6 +360,7 @@ impl Shard {
         self.journal.need_body(message);
         self.sessions.note_queue_grew(session, &self.config);
         self.sessions.note_queue_changed(session);
+        self.sessions.overtaking.forget(session, &mut self.journal);
         // Later rows may be on disk earlier, so the client waits until all can be read.
         let step = self.takeover.migrations.next_step();
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session).filter(|_| !is_here) {

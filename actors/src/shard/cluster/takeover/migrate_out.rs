@@ -306,6 +306,7 @@ impl Shard {
 
     /// Sends one delivery to the new owner. False when the message cannot be read now.
     fn send_delivery(&mut self, session: u32, to: NodeId, key: &[u8], row: &[u8]) -> bool {
+        self.sessions.overtaking.forget(session, &mut self.journal);
         let Some(seq) = seq_of(key) else {
             self.journal.delete(Space::Queues, key.to_vec()); // no delivery has such a key
             return true;

@@ -189,9 +189,13 @@ impl Takeover {
         journal: &mut ShardJournal,
     ) -> bool {
         let sent = sessions.sent_mark(session, self, scheduler);
-        self.migrations.unsorted.remove(&session)
+        let has_changed = self.migrations.unsorted.remove(&session)
             && journal.is_synced(sessions.last_deletion())
-            && sorting::sort(journal, &mut sessions[session], sent)
+            && sorting::sort(journal, &mut sessions[session], sent);
+        if has_changed {
+            sessions.overtaking.forget(session, journal);
+        }
+        has_changed
     }
 
     /// Reserves the next sequence number of a session whose earlier deliveries are still coming in.

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use outpost_actors::shard::Shard;
 use outpost_api::views::{ClusterNode, NodeList, NodeMetrics, NodeRates, Owed};
 use outpost_cluster::MemberStatus;
+use outpost_flow::Class;
 use outpost_model::NodeId;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -165,7 +166,7 @@ impl Seen {
 }
 
 fn shard_metrics(shard: &Shard, mono_ms: u64) -> NodeMetrics {
-    let stats = shard.stats();
+    let (stats, outlook) = (shard.stats(), shard.outlook());
     let backlogs = stats.backlogs.iter().filter(|backlog| backlog.messages > 0);
     let owed = backlogs
         .map(|to| (shard.peer_name(to.peer), Owed { messages: to.messages, bytes: to.bytes }));
@@ -179,6 +180,10 @@ fn shard_metrics(shard: &Shard, mono_ms: u64) -> NodeMetrics {
         queued: stats.queued,
         outbox: stats.outbox,
         missing: stats.missing(),
+        memory: Class::ALL.map(|it| (it.name().to_owned(), stats.memory[it as usize])).into(),
+        full_in_s: outlook.full_in_s.iter().map(|(_, seconds)| *seconds).min(),
+        drained_in_s: outlook.drained_in_s.iter().map(|(_, seconds)| *seconds).max(),
+        largest_queue: outlook.largest_queue.clone().into_iter().collect(),
         owed: owed.collect(),
         ..NodeMetrics::default()
     }
