@@ -71,8 +71,10 @@ pub(crate) struct ShadowCache {
     hot: BTreeMap<ShadowKey, Hot>,
     rows: Option<Box<dyn ShadowRows>>,
     hot_max: usize,
-    /// Cache size above which eviction is tried.
-    trim_at: usize,
+    hot_bytes: usize,
+    hot_bytes_max: usize,
+    /// Count and bytes above which eviction is tried.
+    trim_at: (usize, usize),
     /// Counts uses.
     turn: u64,
     /// Commits up to this number are durable.
@@ -89,6 +91,7 @@ struct Hot {
     turn: u64,
     /// The commit with its row; 0 when it was read from disk.
     commit: u64,
+    bytes: usize,
 }
 
 impl fmt::Debug for ShadowCache {
@@ -132,9 +135,10 @@ impl Loaded {
 }
 
 impl ShadowCache {
-    /// Enables reading from disk; at most `hot_max` idle shadows stay in memory.
-    pub fn read_from(&mut self, rows: Box<dyn ShadowRows>, hot_max: usize) {
-        (self.rows, self.hot_max, self.trim_at) = (Some(rows), hot_max, hot_max);
+    /// Enables reading from disk; at most `hot_max` idle shadows stay in memory, with at most `bytes_max`.
+    pub fn read_from(&mut self, rows: Box<dyn ShadowRows>, hot_max: usize, bytes_max: usize) {
+        (self.rows, self.hot_max, self.hot_bytes_max) = (Some(rows), hot_max, bytes_max);
+        self.trim_at = (hot_max, bytes_max);
     }
 
     /// Number of shadows, deleted ones included.
@@ -219,8 +223,7 @@ impl ShadowCache {
         }
         let shadow = self.get(key)?;
         self.trim();
-        let hot = Hot { shadow: Arc::clone(&shadow), turn: self.turn, commit: 0 };
-        self.hot.insert(key.clone(), hot);
+        self.keep(key.clone(), Arc::clone(&shadow), 0);
         Some(shadow)
     }
 
@@ -232,12 +235,12 @@ impl ShadowCache {
         row.fixed(&shadow.to_row());
         self.note(key.clone(), loaded.facts);
         self.turn += 1;
-        self.hot.insert(key, Hot { shadow: Arc::new(shadow), turn: self.turn, commit });
+        self.keep(key, Arc::new(shadow), commit);
         row.0
     }
 
     pub fn remove(&mut self, key: &ShadowKey) -> Option<Facts> {
-        self.hot.remove(key);
+        self.evict(key);
         let facts = self.index.remove(key)?;
         self.existing -= usize::from(facts.exists);
         self.name_bytes -= bytes_of(key);
@@ -253,8 +256,7 @@ impl ShadowCache {
             let shadow = read_row(row)?;
             let loaded = Loaded::of(&shadow);
             if self.rows.is_none() {
-                let hot = Hot { shadow: Arc::new(shadow), turn: 0, commit: 0 };
-                self.hot.insert(key.clone(), hot);
+                self.keep(key.clone(), Arc::new(shadow), 0);
             }
             loaded
         };
@@ -265,39 +267,57 @@ impl ShadowCache {
     /// Commits up to this number are durable: their shadows may leave memory.
     pub fn synced(&mut self, commit: u64) {
         self.synced = self.synced.max(commit);
-        self.trim_at = self.hot_max;
+        self.trim_at = (self.hot_max, self.hot_bytes_max);
         self.trim();
     }
 
     /// Evicts every durable shadow.
     pub fn evict_idle(&mut self) {
         let hot_max = std::mem::take(&mut self.hot_max);
-        self.trim_at = 0;
+        self.trim_at.0 = 0;
         self.trim();
-        (self.hot_max, self.trim_at) = (hot_max, hot_max);
+        (self.hot_max, self.trim_at.0) = (hot_max, hot_max);
     }
 
     /// Evicts the least recently used durable shadows when there are too many.
     fn trim(&mut self) {
-        if self.rows.is_none() || self.hot.len() <= self.trim_at {
+        if self.rows.is_none()
+            || (self.hot.len() <= self.trim_at.0 && self.hot_bytes <= self.trim_at.1)
+        {
             return;
         }
         let is_durable =
             |hot: &Hot| hot.commit <= self.synced || is_active(Mutation::ForgetsUnsynced);
         let idle = self.hot.iter().filter(|(_, hot)| is_durable(hot));
-        let mut idle: Vec<(u64, &ShadowKey)> = idle.map(|(key, hot)| (hot.turn, key)).collect();
+        let mut idle: Vec<_> = idle.map(|(key, hot)| (hot.turn, key, hot.bytes)).collect();
         idle.sort_unstable();
-        let too_many = self.hot.len() - (self.hot_max - self.hot_max / LET_GO);
-        let gone: Vec<ShadowKey> =
-            idle.into_iter().take(too_many).map(|(_, key)| key.clone()).collect();
-        gone.iter().for_each(|key| _ = self.hot.remove(key));
+        let (spare, spare_bytes) = (self.hot_max / LET_GO, self.hot_bytes_max / LET_GO);
+        let (mut count, mut bytes, mut gone) = (self.hot.len(), self.hot_bytes, Vec::new());
+        for (_, key, freed) in idle {
+            if count <= self.hot_max - spare && bytes <= self.hot_bytes_max - spare_bytes {
+                break;
+            }
+            (count, bytes) = (count - 1, bytes - freed);
+            gone.push(key.clone());
+        }
+        gone.iter().for_each(|key| self.evict(key));
         // While most of them wait for the disk, eviction is not tried at each use.
-        self.trim_at = self.hot_max.max(self.hot.len() + self.hot_max / LET_GO);
+        self.trim_at =
+            (self.hot_max.max(count + spare), self.hot_bytes_max.max(bytes + spare_bytes));
+    }
+
+    fn keep(&mut self, key: ShadowKey, shadow: Arc<Shadow>, commit: u64) {
+        let bytes = shadow.memory_bytes();
+        let old = self.hot.insert(key, Hot { shadow, turn: self.turn, commit, bytes });
+        self.hot_bytes = self.hot_bytes + bytes - old.map_or(0, |old| old.bytes);
+    }
+
+    fn evict(&mut self, key: &ShadowKey) {
+        self.hot_bytes -= self.hot.remove(key).map_or(0, |hot| hot.bytes);
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let hot: usize = self.hot.values().map(|hot| hot.shadow.memory_bytes()).sum();
-        self.index.len() * ENTRY_BYTES + 2 * self.name_bytes + hot
+        self.index.len() * ENTRY_BYTES + 2 * self.name_bytes + self.hot_bytes
     }
 
     fn note(&mut self, key: ShadowKey, facts: Facts) {

@@ -91,6 +91,8 @@ pub(crate) struct History {
     entries: BTreeMap<u64, Entry>,
     of: BTreeMap<ShadowKey, VecDeque<u64>>,
     next: u64,
+    /// The memory of the entries.
+    bytes: usize,
     /// The client whose request is being decided.
     pub asking: Option<String>,
 }
@@ -99,6 +101,10 @@ pub(crate) struct History {
 type Row = (u64, Option<Vec<u8>>);
 
 impl History {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub fn load(&mut self, seq: &[u8], row: &[u8]) -> Result<(), WireError> {
         let seq = seq.try_into().map_err(|_| WireError::Range("place in the history"))?;
         let seq = u64::from_be_bytes(seq);
@@ -106,6 +112,7 @@ impl History {
             serde_json::from_slice(row).map_err(|_| WireError::Range("entry of the history"))?;
         self.next = self.next.max(seq + 1);
         self.of.entry(entry.key()).or_default().push_back(seq);
+        self.bytes += entry.memory_bytes();
         self.entries.insert(seq, entry);
         Ok(())
     }
@@ -115,6 +122,7 @@ impl History {
         let (seq, key) = (self.next, entry.key());
         self.next += 1;
         let mut rows = vec![(seq, Some(to_row(&entry)))];
+        self.bytes += entry.memory_bytes();
         self.entries.insert(seq, entry);
         let seqs = self.of.entry(key).or_default();
         seqs.push_back(seq);
@@ -138,6 +146,7 @@ impl History {
 
     fn remove(&mut self, seq: u64) {
         let Some(entry) = self.entries.remove(&seq) else { return };
+        self.bytes -= entry.memory_bytes();
         let key = entry.key();
         if let Some(seqs) = self.of.get_mut(&key) {
             seqs.retain(|other| *other != seq);
@@ -294,6 +303,7 @@ impl Hub {
         }
         let left_out = changes.len().saturating_sub(CHANGES_SHOWN_MAX);
         changes.truncate(CHANGES_SHOWN_MAX);
+        changes.shrink_to_fit();
         let entry = Entry {
             thing: key.thing.clone(),
             name: key.name.clone(),
@@ -320,13 +330,16 @@ impl Hub {
     /// Deletes all entries of a shadow.
     pub(crate) fn forget_history(&mut self, key: &ShadowKey) {
         let gone = self.history.of.remove(key).unwrap_or_default();
-        gone.iter().for_each(|seq| _ = self.history.entries.remove(seq));
+        gone.iter().for_each(|seq| self.history.remove(*seq));
         self.save_history(gone.into_iter().map(|seq| (seq, None)).collect());
     }
 
-    /// Number of entries above the limit.
+    /// Number of entries above the limits.
     pub(crate) fn too_much_history(&self) -> usize {
-        self.history.entries.len().saturating_sub(self.config.limits.history_max)
+        let (count, limits) = (self.history.entries.len(), &self.config.limits);
+        let for_memory =
+            if self.history.bytes > limits.cache_bytes { count.div_ceil(16) } else { 0 };
+        count.saturating_sub(limits.history_max).max(for_memory)
     }
 
     fn save_history(&mut self, rows: Vec<Row>) {
@@ -337,6 +350,15 @@ impl Hub {
 }
 
 impl Entry {
+    /// Without the name of the client, which may be added later.
+    fn memory_bytes(&self) -> usize {
+        let change = |it: &Change| {
+            let texts = it.path.iter().chain(&it.value).chain(&it.replaced).chain([&it.node]);
+            size_of::<Change>() + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
+        };
+        2 * (size_of::<Self>() + self.thing.len()) + self.changes.iter().map(change).sum::<usize>()
+    }
+
     fn key(&self) -> ShadowKey {
         ShadowKey { thing: self.thing.clone(), name: self.name.clone() }
     }

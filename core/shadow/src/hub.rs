@@ -57,6 +57,8 @@ pub struct Limits {
     /// [`Hub::read_rows_from`]. Lower: busy shadows are read from disk repeatedly; higher: some two kilobytes each,
     /// 40 for a large one.
     pub hot_shadows_max: usize,
+    /// Memory of those idle shadows. The history may take as much again.
+    pub cache_bytes: usize,
     /// Requests waiting for their home node; further ones are refused with 429.
     pub forwards_max: usize,
     /// Time a request waits for its home node before it is accepted here. Lower: a slow link costs version jumps;
@@ -92,6 +94,7 @@ impl Default for Limits {
             shadows_max: 200_000,
             leaf_shadows_max: 20_000,
             hot_shadows_max: 2_048,
+            cache_bytes: usize::MAX,
             forwards_max: 1024,
             forward_timeout_ms: 2_000,
             rebase_changes: 64,
@@ -316,7 +319,8 @@ impl Hub {
     /// Keeps only an index and the recently used shadows in memory, and reads others on use. Call this before rows
     /// are loaded. The driver reports durable commits with [`Hub::synced`].
     pub fn read_rows_from(&mut self, rows: Box<dyn ShadowRows>) {
-        self.shadows.read_from(rows, self.config.limits.hot_shadows_max);
+        let Limits { hot_shadows_max, cache_bytes, .. } = self.config.limits;
+        self.shadows.read_from(rows, hot_shadows_max, cache_bytes);
     }
 
     /// Commits up to this number are durable: their shadows may leave memory.
@@ -453,14 +457,13 @@ impl Hub {
         hash.finalize().into()
     }
 
-    /// Visits the shadows in memory.
     pub fn stats(&self) -> HubStats {
         HubStats {
             shadows: self.shadows.existing(),
             records: self.shadows.len(),
             hot: self.shadows.hot(),
             reads: self.shadows.reads(),
-            bytes: self.shadows.memory_bytes(),
+            bytes: self.shadows.memory_bytes() + self.history.bytes(),
             pace_bytes_s: self.slowest_pace(),
             ..self.stats
         }

@@ -189,3 +189,23 @@ fn a_row_that_turns_out_to_be_damaged_is_told_of_and_can_be_written_over() {
     assert_eq!(net.state(0, &device(1)).0, json!({"desired": {"level": 5}}));
     assert_eq!(net.state(0, &device(0)).0["desired"]["level"], 0, "the other is not touched");
 }
+
+#[test]
+fn large_shadows_and_their_history_stay_within_their_memory() {
+    const BYTES: usize = 200_000;
+    let limits = Limits { cache_bytes: BYTES, history_max: 4_096, ..limits(1_000) };
+    let mut net = Net::new(1, &limits);
+    let keys: serde_json::Map<_, _> = (0..500).map(|n| (format!("k{n}"), json!(n))).collect();
+    for n in 0..100 {
+        net.update(0, &device(n), &json!({"state": {"reported": keys}}));
+        net.settle();
+        let now = net.now(0);
+        net.nodes[0].hub.handle_tick(now);
+        let stats = net.nodes[0].hub.stats();
+        assert!(stats.bytes < 2 * BYTES + 100_000, "{n}: {stats:?}");
+    }
+    assert!((3..7).contains(&hot(&net)), "{}", hot(&net));
+    let history = |n| net.nodes[0].hub.history(&device(n), 1).len();
+    assert_eq!([history(0), history(99)], [0, 1]);
+    assert_eq!(net.state(0, &device(0)).0["reported"]["k499"], 499);
+}

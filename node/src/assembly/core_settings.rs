@@ -18,10 +18,11 @@ use crate::this_build::Optional;
 /// A peer's shadow stamp is refused when it is further in the future.
 const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 
+/// The shadows in memory may take one part in so many of the memory budget, and so may their history.
+const SHADOW_CACHE_SHARE: u64 = 8;
+
 pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> ShardConfig {
     let (limits, cluster) = (&config.limits, config.cluster.as_ref());
-    let memory_bytes_max =
-        limits.memory_bytes_max.map_or_else(memory::budget_bytes, |bytes| bytes as u64);
     let mut shard = ShardConfig {
         durable: config.listen.mqtt.durability == Durability::Disk,
         session: SessionLimits {
@@ -51,7 +52,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         local_clients: cluster.map(|it| it.local_clients.clone()).unwrap_or_default(),
         hands_sessions_over: cluster.is_some_and(|it| it.handover),
         is_site: cluster.is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified()),
-        memory_bytes_max,
+        memory_bytes_max: memory_budget(config),
         overload: limits.overload.iter().filter_map(overload_rule).collect(),
         spans: SpanConfig {
             sample_one_in: config.telemetry.sample_one_in,
@@ -86,6 +87,11 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
     shard
 }
 
+/// 0 is no limit.
+fn memory_budget(config: &Config) -> u64 {
+    config.limits.memory_bytes_max.map_or_else(memory::budget_bytes, |bytes| bytes as u64)
+}
+
 /// `None` for a filter that is not valid, which a checked configuration does not have.
 fn overload_rule(rule: &OverloadRule) -> Option<(TopicFilter, Overload)> {
     let policy = match rule.policy {
@@ -117,6 +123,10 @@ pub(crate) fn hub_config(config: &Config, node: NodeId) -> HubConfig {
             shadows_max: config.limits.shadows_max,
             leaf_shadows_max: config.limits.leaf_shadows_max,
             hot_shadows_max: config.limits.shadows_hot_max,
+            cache_bytes: match memory_budget(config) {
+                0 => usize::MAX,
+                bytes => usize::try_from(bytes / SHADOW_CACHE_SHARE).unwrap_or(usize::MAX),
+            },
             depth_max: config.limits.shadow_depth_max,
             history_max: config.limits.shadow_history_max,
             history_each_max: config.limits.shadow_history_each_max,

@@ -174,7 +174,8 @@ section! {
         /// shadows. Higher: a stolen leaf can take more of `shadows_max`. Metric: `outpost_shadows_not_stored_total`.
         pub leaf_shadows_max: usize = 20_000, if Range(1, 10_000_000);
         /// Shadows kept in memory, the most recently used. The others are on disk. Lower: busy shadows are read again
-        /// and again; higher: about two kilobytes each, and 40 for a large one. Metrics: `outpost_shadows_hot`,
+        /// and again; higher: about two kilobytes each, and 40 for a large one. Together they take at most an eighth of
+        /// `memory_bytes_max`. Metrics: `outpost_shadows_hot`,
         /// `outpost_shadows_reads_total`.
         pub shadows_hot_max: usize = 2_048, if Range(1, 10_000_000), applies Restart;
         /// Largest state of a shadow in bytes, `desired` and `reported` together (AWS: 8 KiB). Larger updates are
@@ -189,7 +190,7 @@ section! {
         /// `outpost_shadows_rejected_total`.
         pub shadow_in_flight_max: usize = 10, if Range(1, 10_000);
         /// Entries in the history of all shadows together; 0 keeps none. Lower: `outpost shadow why` can explain less;
-        /// higher: about 300 bytes each, in memory and on disk.
+        /// higher: about 600 bytes each, in memory and on disk, and at most an eighth of `memory_bytes_max` together.
         pub shadow_history_max: usize = 4_096, if Range(0, 1_000_000);
         /// Entries in the history of one shadow. Lower: older entries are lost sooner; higher: one busy shadow can
         /// displace the history of others.

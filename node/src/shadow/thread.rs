@@ -34,8 +34,8 @@ pub const REQUESTS_MAX: usize = 1_024;
 /// Interval between measurements of a link that carries a backlog.
 const MEASURE_LINKS_EVERY: Duration = Duration::from_millis(250);
 
-/// Interval between measurements of the shadows' memory, while there are requests. Shorter: each measurement visits every
-/// shadow; longer: the memory budget lags behind.
+/// Interval between measurements of the shadows' memory, while there are requests. Shorter: needless wake-ups; longer: the
+/// memory budget lags behind.
 const MEASURE_MEMORY_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs the hub until the node stops. Sends `ready` when requests are served.
