@@ -184,6 +184,10 @@ impl Snapshot {
         }));
         let mut queued = self.count("/mqtt/queued_bytes");
         let mut rest = "queues";
+        for (sink, bytes) in self.by_label("/sink/queued_bytes/by_sink") {
+            users.push((format!("queue of sink {sink}"), bytes as u64));
+            (queued, rest) = (queued.saturating_sub(bytes as u64), "other queues");
+        }
         if let Some(client) = self.queues.iter().max_by_key(|client| client.queued_bytes) {
             users.push((format!("queue of {:?}", client.client_id), client.queued_bytes));
             (queued, rest) = (queued.saturating_sub(client.queued_bytes), "other queues");

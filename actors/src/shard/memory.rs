@@ -23,8 +23,14 @@ const CONNECTION_BYTES: u64 = 2_048;
 /// A session with its cell, without its deliveries.
 pub(crate) const SESSION_BYTES: u64 = 700;
 
-/// A subscription with its cell and its route.
-pub(crate) const SUBSCRIPTION_BYTES: u64 = 256;
+/// A subscription with its cell and its route, without its filter.
+const SUBSCRIPTION_BYTES: u64 = 232;
+
+/// A level of a filter with wildcards, which is a node in the tree of routes. The first level is mostly shared.
+const LEVEL_BYTES: u64 = 104;
+
+/// A longer filter counts three times, because the store keeps such keys in the index of its tables too.
+const LONG_FILTER_BYTES: usize = 1_024;
 
 /// A channel with its cell, without its topic.
 pub(crate) const CHANNEL_BYTES: u64 = 300;
@@ -50,6 +56,14 @@ const SLOTS_AT_ONCE: usize = 1 << 16;
 
 /// From [`Pressure::Shed`] on QoS 0 to a client is dropped when this part of its write buffer is full.
 pub(crate) const SHED_DIVISOR: usize = 16;
+
+pub(crate) fn subscription_bytes(filter: &str) -> u64 {
+    let text = filter.len() as u64 * if filter.len() > LONG_FILTER_BYTES { 3 } else { 1 };
+    let levels = (filter.matches('/').count().max(2) - 1) as u64;
+    let tree =
+        if filter.contains(['+', '#']) { filter.len() as u64 + levels * LEVEL_BYTES } else { 0 };
+    SUBSCRIPTION_BYTES + text + tree
+}
 
 impl SessionSlot {
     /// Memory of the deliveries; a durable session holds only the first ones.
@@ -188,19 +202,16 @@ impl Shard {
             self.router.retire_channels(&mut self.scheduler);
         }
         let (sessions, connections) = (self.sessions.len() as u64, self.connections.len() as u64);
-        let others = sessions + self.router.channel_count() as u64;
-        let subscriptions = (self.scheduler.len() as u64).saturating_sub(others);
-        let of_sessions = sessions * SESSION_BYTES + subscriptions * SUBSCRIPTION_BYTES;
+        let of_sessions = sessions * SESSION_BYTES + self.router.subscription_bytes;
         let of_topics = self.router.channel_bytes() + self.sessions.overtaking.memory_bytes();
         let of_bodies = self.journal.counted_bodies() as u64 * BODY_BYTES;
         let all = connections * CONNECTION_BYTES + of_sessions + of_topics + of_bodies;
         self.budget.set(Class::Sessions, all);
         let retained = self.retained.bytes() + self.retained.len() as u64 * RETAINED_BYTES;
         self.budget.set(Class::Retained, retained);
-        // An absent client counts with the average number of subscriptions.
-        let absent = sessions.saturating_sub(connections);
-        let of_absent = if absent == 0 { 0 } else { of_sessions / sessions * absent };
-        self.budget.idle.set(retained + of_absent + of_topics, limit_bytes);
+        let of_absent = sessions.saturating_sub(connections) * SESSION_BYTES;
+        let idle = retained + of_absent + self.router.subscription_bytes + of_topics;
+        self.budget.idle.set(idle, limit_bytes);
         self.shorten_in_memory();
         let Some(level) = self.budget.poll() else { return };
         self.ledger.pressure_changes += 1;

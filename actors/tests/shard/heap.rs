@@ -19,13 +19,18 @@ const COUNTS: [usize; 2] = [850, 1_150];
 #[test]
 #[allow(clippy::print_stdout, reason = "the figures are for the calibration of the charges")]
 fn the_budget_is_within_a_quarter_of_the_heap() {
-    let things: [(&str, Add); 12] = [
+    let things: [(&str, Add); 15] = [
         ("retained readings", |world, count| retained(world, count, 20, 20)),
         ("retained documents", |world, count| retained(world, count, 20, 2_000)),
         ("retained long topics", |world, count| retained(world, count, 1_000, 20)),
         ("absent sessions", |world, count| absent(world, count, 0)),
         ("absent subscribers", |world, count| absent(world, count, 1)),
         ("subscriptions", |world, count| absent(world, count / 50, 50)),
+        ("long filters", |world, count| filters(world, count, |n| topic(n, 1_000))),
+        ("filters with a wildcard", |world, count| filters(world, count, |n| topic(n, 20) + "/#")),
+        ("deep filters", |world, count| {
+            filters(world, count, |n| format!("{n}{}/#", "/a".repeat(100)))
+        }),
         ("channels", |world, count| channels(world, count, 20, 0)),
         ("channels of long topics", |world, count| channels(world, count, 1_000, 0)),
         ("channels with subscribers", |world, count| channels(world, count, 20, 20)),
@@ -87,6 +92,11 @@ fn absent(world: &mut World, count: usize, filters: usize) {
         }
         world.disconnect(client);
     }
+}
+
+fn filters(world: &mut World, count: usize, filter: fn(usize) -> String) {
+    let clients = ["one", "other"].map(|name| world.connect(v5(name)));
+    (0..count).for_each(|number| world.subscribe(clients[number % 2], &filter(number), 1));
 }
 
 fn channels(world: &mut World, count: usize, topic_bytes: usize, subscribers: usize) {

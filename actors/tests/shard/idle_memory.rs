@@ -1,10 +1,10 @@
-//! A client that fills the memory with retained messages, topics or sessions is refused before any other client feels it.
+//! A client that fills the memory with retained messages, subscriptions, topics or sessions is refused before others feel it.
 
 use outpost_flow::{Class, Pressure};
-use outpost_mqtt::packet::{Packet, Publish, ReasonCode};
+use outpost_mqtt::packet::{Packet, Publish, ReasonCode, Subscribe, SubscribeOptions};
 
 use crate::takeover::numbers;
-use crate::world::{Client, World, fleeting, publish, v5};
+use crate::world::{Client, World, fleeting, id, publish, v5};
 
 const BUDGET: u64 = 4 << 20;
 
@@ -50,6 +50,26 @@ fn a_flood_of_sessions_is_refused_for_its_address_only() {
     assert_others_are_served(&mut world);
     world.remote = [10, 0, 0, 7];
     world.connect(v5("new device"));
+}
+
+#[test]
+fn a_flood_of_subscriptions_is_refused_and_other_clients_still_subscribe() {
+    for (length, is_kept) in [(200, true), (60_000, true), (200, false), (60_000, false)] {
+        let mut world = small();
+        world.limit(0, |config| config.subscriptions_max = 100_000);
+        let flooder = world.connect(if is_kept { v5("flooder") } else { fleeting("flooder") });
+        let is_granted = |n: &usize| {
+            let filters = vec![(format!("{n:0length$}").into(), SubscribeOptions::default())];
+            let request =
+                Subscribe { packet_id: id(1), subscription_id: None, filters, user: Vec::new() };
+            world.send(flooder, Packet::Subscribe(request));
+            world.sync();
+            matches!(&world.take(flooder)[..], [Packet::Suback(it)] if !it.reasons[0].is_error())
+        };
+        let granted = (0..100_000).take_while(is_granted).count();
+        assert!(granted > 10 && (granted * length) < BUDGET as usize / 2, "{granted} of {length}");
+        assert_others_are_served(&mut world);
+    }
 }
 
 #[test]

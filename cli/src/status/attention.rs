@@ -203,6 +203,9 @@ fn problem(part: &str, cause: &str) -> Finding {
             ("peers", "check cluster.seeds, and that the node there runs with its UDP port open")
         }
         "name" | "eviction" => ("peers", CLUSTER),
+        "bridge" if cause.contains("no longer configured") => {
+            ("bridges", "configure the bridge again, or drop its messages")
+        }
         "bridge" => ("bridges", &*format!("outpost bridge show {name}")),
         "rule" => ("rules", &*format!("outpost rule show {name}")),
         "actor" | "device" => ("node", "outpost actors"),

@@ -1,4 +1,4 @@
-//! Memory that no traffic gives back: retained messages, the sessions of absent clients, and the channels of topics.
+//! Memory that no traffic gives back: retained messages, subscriptions, the sessions of absent clients, and the channels of topics.
 //!
 //! Idle memory stops growing before the budget slows down or drops any message, so that only those who add more are refused. From
 //! 60 % of the budget on, each owner may add one more ration. From 68 % on, no owner may.
@@ -10,11 +10,12 @@ use std::net::IpAddr;
 /// `outpost_memory_idle_bytes`
 pub const RATIONED_PERCENT: u64 = 60;
 
-/// Idle memory from which no retained message and no persistent session is added, in percent of `limits.memory_bytes_max`. Higher:
+/// Idle memory from which nothing is added that outlives its connection, in percent of `limits.memory_bytes_max`. Higher:
 /// idle memory slows down all publishers. `outpost_memory_idle_bytes`
 pub const IDLE_PERCENT_MAX: u64 = 68;
 
-/// Retained messages that one client may add while idle memory is rationed, or persistent sessions that one login or address may.
+/// Retained messages that one client may add while idle memory is rationed, or persistent sessions and subscriptions that one login or
+/// address may.
 /// Lower: healthy clients are refused; higher: a few clients use up the rest. `outpost_memory_idle_bytes`
 pub const RATION_BYTES_MAX: u64 = 64 * 1024;
 
@@ -62,9 +63,24 @@ impl IdleMemory {
 
     /// `None` stands for the node itself, which has no ration.
     pub fn has_room_for(&self, owner: Option<&Owner>) -> bool {
-        let added = owner.and_then(|owner| self.added.get(owner));
-        !self.is_rationed()
-            || (self.percent < IDLE_PERCENT_MAX && added.is_none_or(|it| *it < RATION_BYTES_MAX))
+        self.percent < IDLE_PERCENT_MAX && owner.is_none_or(|owner| self.has_ration(owner))
+    }
+
+    /// Counts these bytes if the owner has room.
+    pub fn take(&mut self, owner: Owner, bytes: u64) -> bool {
+        self.percent < IDLE_PERCENT_MAX && self.borrow(owner, bytes)
+    }
+
+    /// Like [`IdleMemory::take`], for memory that is freed with a connection. Only the ration limits it.
+    pub fn borrow(&mut self, owner: Owner, bytes: u64) -> bool {
+        self.has_ration(&owner) && {
+            self.charge(owner, bytes);
+            true
+        }
+    }
+
+    fn has_ration(&self, owner: &Owner) -> bool {
+        !self.is_rationed() || self.added.get(owner).is_none_or(|added| *added < RATION_BYTES_MAX)
     }
 
     /// Counts what an owner has added.

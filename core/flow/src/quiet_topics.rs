@@ -16,8 +16,11 @@ pub const QUIET_DELIVERIES_MAX: usize = 32;
 /// A delivery moves only after it has waited this long. Shorter: a client that is about to catch up gets topics in another order.
 pub const PATIENCE_MS: u64 = 250;
 
+/// When so many topics of one family want to move, further ones go behind all other topics. See [`family_of`].
+const CROWD: usize = 8;
+
 /// Memory of a topic, and of the number of a delivery.
-const TOPIC_BYTES: usize = 136;
+const TOPIC_BYTES: usize = 152;
 const NUMBER_BYTES: usize = 12;
 
 #[derive(Debug, Default)]
@@ -26,18 +29,27 @@ struct Topic {
     waiting: Vec<u64>,
     /// The last delivery of a busy topic. 0 for a quiet one.
     busy_until: u64,
-    /// From this time on, the topic may move.
-    due_ms: Option<u64>,
+    wish: Option<Wish>,
+}
+
+/// A topic wants to move.
+#[derive(Debug, Clone, Copy)]
+struct Wish {
+    due_ms: u64,
+    family: u32,
+    is_in_crowd: bool,
 }
 
 /// The topics of one queue. Topics are known by their hashes; two topics with one hash move together.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct QuietTopics {
     /// Deliveries below this number stay where they are. All later ones were noted.
     front: u64,
     topics: BTreeMap<u64, Topic>,
-    /// The topics that want to move: their waiting deliveries, their time, and their hash.
+    /// The topics that want to move: their waiting deliveries, which count more in a crowd, their time, and their hash.
     ranking: BTreeSet<(usize, u64, u64)>,
+    /// The number of those topics, by family.
+    families: BTreeMap<u32, usize>,
     numbers: usize,
     /// Topics that have changed since [`QuietTopics::take_changes`]. `None` before the first call.
     changed: Option<BTreeSet<u64>>,
@@ -55,7 +67,7 @@ pub enum TopicState {
 impl QuietTopics {
     /// For the deliveries from the number `front` on.
     pub fn new(front: u64) -> Self {
-        Self { front, topics: BTreeMap::new(), ranking: BTreeSet::new(), numbers: 0, changed: None }
+        Self { front, ..Self::default() }
     }
 
     /// From the stored topics of a queue whose numbers are below `end`.
@@ -102,15 +114,20 @@ impl QuietTopics {
 
     /// Notes a delivery at the end of the queue. `read_at_ms` is the present time if a client reads the queue, and makes a quiet
     /// topic move.
-    pub fn push(&mut self, hash: u64, seq: u64, read_at_ms: Option<u64>) {
+    pub fn push(&mut self, (hash, name): (u64, &str), seq: u64, read_at_ms: Option<u64>) {
         let front = self.front.max(1);
         if let Some(topic) = self.topics.get_mut(&hash).filter(|it| it.busy_until >= front) {
             topic.busy_until = seq;
             return;
         }
+        let wish = read_at_ms.map(|now_ms| {
+            let family = family_of(name);
+            let is_in_crowd = self.families.get(&family).is_some_and(|count| *count >= CROWD);
+            Wish { due_ms: now_ms + PATIENCE_MS, family, is_in_crowd }
+        });
         self.change(hash, |topic| {
             topic.waiting.push(seq);
-            topic.due_ms = topic.due_ms.or(read_at_ms.map(|now_ms| now_ms + PATIENCE_MS));
+            topic.wish = topic.wish.or(wish);
             if topic.waiting.len() > QUIET_DELIVERIES_MAX {
                 *topic = Topic { busy_until: seq, ..Topic::default() };
             }
@@ -146,7 +163,7 @@ impl QuietTopics {
                         return;
                     }
                 }
-                topic.due_ms = None;
+                topic.wish = None;
             });
             self.front = front;
         }
@@ -196,9 +213,16 @@ impl QuietTopics {
 
     /// Changes a topic, without its deliveries before the front.
     fn change(&mut self, hash: u64, change: impl FnOnce(&mut Topic)) {
-        let rank = |topic: &Topic| topic.due_ms.map(|due_ms| (topic.waiting.len(), due_ms, hash));
+        let rank = |topic: &Topic, wish: Wish| {
+            let behind = usize::from(wish.is_in_crowd) * QUIET_DELIVERIES_MAX;
+            (topic.waiting.len() + behind, wish.due_ms, hash)
+        };
         let mut topic = self.topics.remove(&hash).unwrap_or_default();
-        rank(&topic).inspect(|rank| _ = self.ranking.remove(rank));
+        if let Some(wish) = topic.wish {
+            self.ranking.remove(&rank(&topic, wish));
+            let others = self.families.remove(&wish.family).filter(|count| *count > 1);
+            self.families.extend(others.map(|count| (wish.family, count - 1)));
+        }
         self.numbers -= topic.waiting.len();
         topic.waiting.retain(|seq| *seq >= self.front);
         if topic.waiting.is_empty() && topic.busy_until < self.front {
@@ -208,19 +232,28 @@ impl QuietTopics {
         self.changed.iter_mut().for_each(|changed| _ = changed.insert(hash));
         if !topic.waiting.is_empty() || topic.busy_until > 0 {
             self.numbers += topic.waiting.len();
-            self.ranking.extend(rank(&topic));
+            if let Some(wish) = topic.wish {
+                self.ranking.insert(rank(&topic, wish));
+                *self.families.entry(wish.family).or_default() += 1;
+            }
             self.topics.insert(hash, topic);
         }
     }
+}
+
+/// A hash of the levels without a digit. For example, `meter/7/power` and `meter/a8/power` are of one family.
+fn family_of(topic: &str) -> u32 {
+    let names = topic.split('/').filter(|level| !level.bytes().any(|byte| byte.is_ascii_digit()));
+    names.flat_map(str::bytes).fold(0, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const ALARM: u64 = 1;
-    const READINGS: u64 = 2;
-    const DOOR: u64 = 3;
+    const ALARM: (u64, &str) = (1, "alarm");
+    const READINGS: (u64, &str) = (2, "readings");
+    const DOOR: (u64, &str) = (3, "door");
 
     fn moves(topics: &mut QuietTopics, free: &[u64], now_ms: u64) -> Vec<(u64, u64)> {
         let mut moved = Vec::new();
@@ -247,8 +280,8 @@ mod tests {
     #[test]
     fn the_quietest_topic_goes_first_and_the_others_continue_later() {
         let mut topics = QuietTopics::new(10);
-        for (hash, seq) in [(DOOR, 100), (DOOR, 101), (DOOR, 102), (ALARM, 103)] {
-            topics.push(hash, seq, Some(0));
+        for (topic, seq) in [(DOOR, 100), (DOOR, 101), (DOOR, 102), (ALARM, 103)] {
+            topics.push(topic, seq, Some(0));
         }
         assert_eq!(moves(&mut topics, &[12, 13], 1_000), [(103, 12), (100, 13)]);
         assert_eq!(moves(&mut topics, &[20, 21, 22], 1_000), [(101, 20), (102, 21)]);
@@ -256,10 +289,19 @@ mod tests {
     }
 
     #[test]
+    fn an_alarm_goes_before_a_burst_on_new_topics() {
+        let mut topics = QuietTopics::new(10);
+        (100..3_000).for_each(|n| topics.push((n, &format!("site/meter{n}/power")), n, Some(0)));
+        topics.push((1, "site/pump7/alarm"), 3_000, Some(1));
+        let moved = moves(&mut topics, &(20..40).collect::<Vec<_>>(), 1_000);
+        assert_eq!(moved[CROWD], (3_000, 28));
+    }
+
+    #[test]
     fn no_delivery_passes_one_of_its_topic_that_cannot_move() {
         let mut topics = QuietTopics::new(10);
-        for (hash, seq) in [(DOOR, 100), (DOOR, 101), (ALARM, 102), (ALARM, 103)] {
-            topics.push(hash, seq, Some(0));
+        for (topic, seq) in [(DOOR, 100), (DOOR, 101), (ALARM, 102), (ALARM, 103)] {
+            topics.push(topic, seq, Some(0));
         }
         let mut asked = Vec::new();
         topics.move_ahead(&[12, 13, 14], 1_000, |from, _| {
@@ -275,16 +317,16 @@ mod tests {
         let mut topics = QuietTopics::new(1);
         (1..=100).for_each(|seq| topics.push(READINGS, seq, None));
         let stored = topics.take_changes();
-        assert_eq!(stored, [(READINGS, TopicState::Busy)]);
+        assert_eq!(stored, [(READINGS.0, TopicState::Busy)]);
         let mut topics = QuietTopics::restore(1, 200, stored);
         topics.advance(150);
         topics.push(READINGS, 200, Some(0));
         assert!(!topics.wants_moves() && !topics.has_changes());
         topics.advance(201);
         topics.push(READINGS, 900, Some(0));
-        assert_eq!(topics.take_changes(), [(READINGS, TopicState::Quiet(vec![900]))]);
+        assert_eq!(topics.take_changes(), [(READINGS.0, TopicState::Quiet(vec![900]))]);
         topics.advance(901);
         topics.prune();
-        assert_eq!(topics.take_changes(), [(READINGS, TopicState::Gone)]);
+        assert_eq!(topics.take_changes(), [(READINGS.0, TopicState::Gone)]);
     }
 }

@@ -1,7 +1,7 @@
 //! CONNECT: who is it, may it come in, is there a session already (MQTT 5, §3.1.4, §4.9 of 3.1.1 alike).
 
 use bytestring::ByteString;
-use outpost_flow::{Budget, Owner, Pressure};
+use outpost_flow::{Budget, Pressure};
 use outpost_mqtt::alias::SentAliases;
 use outpost_mqtt::packet::{Connack, Connect, ReasonCode, Version};
 use outpost_mqtt::session::keep_alive_override;
@@ -16,7 +16,6 @@ use crate::shard::bridge::Kind;
 use crate::shard::connection::reject::Cause;
 use crate::shard::connection::slot::Phase;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::memory::{SESSION_BYTES, SUBSCRIPTION_BYTES};
 use crate::shard::session::ownership::SessionAccess;
 use crate::shard::session::slot::Deadline;
 use crate::shard::{
@@ -28,17 +27,6 @@ impl Connections {
     pub(crate) fn take_checked_connect(&mut self, conn: ConnId) -> Option<Box<Connect>> {
         let connection = self.get_mut(conn).filter(|c| c.phase == Phase::Authenticating)?;
         connection.extras.take_connect()
-    }
-
-    /// Whether a login, or the address of an anonymous client, may add a persistent session. Counts that session.
-    fn take_ration(&self, conn: ConnId, identity: &Identity, budget: &mut Budget) -> bool {
-        let address = || self.get(conn).map(|connection| Owner::Address(connection.remote().ip()));
-        let Some(owner) = identity.user.clone().map(Owner::Login).or_else(address) else {
-            return true;
-        };
-        let has_room = budget.idle.has_room_for(Some(&owner));
-        budget.idle.charge(owner, SESSION_BYTES + SUBSCRIPTION_BYTES);
-        has_room
     }
 }
 
@@ -287,7 +275,7 @@ impl Shard {
             // Before the session is taken from another node.
             return self.reject(conn, &connect, Cause::Full);
         }
-        if is_new && stays && !self.connections.take_ration(conn, &identity, &mut self.budget) {
+        if is_new && stays && !self.connections.may_add_session(conn, &identity, &mut self.budget) {
             return self.reject(conn, &connect, Cause::IdleMemory);
         }
         if self.must_defer(conn, &identity.client_id, clean) {

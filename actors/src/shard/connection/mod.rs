@@ -11,6 +11,7 @@ mod held_publishes;
 pub(crate) mod io;
 mod pacing;
 mod protection;
+mod rations;
 pub(crate) mod redirect;
 pub(crate) mod reject;
 mod remedy;

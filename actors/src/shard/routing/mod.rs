@@ -45,6 +45,8 @@ pub(crate) struct Router {
     channels: HashMap<ByteString, ChannelEntry>,
     /// The sum of [`ChannelEntry::bytes`].
     channel_bytes: u64,
+    /// The charge of all subscriptions in the memory budget.
+    pub(crate) subscription_bytes: u64,
     groups: LocalGroups,
     /// Subscriptions of the node itself.
     node_filters: Vec<Arc<str>>,

@@ -18,6 +18,7 @@ use crate::shard::access::Coverage;
 use crate::shard::access::service::WaitingPacket;
 use crate::shard::cluster::peers::interest::UNWIDENED_LIMIT;
 use crate::shard::diagnostics::sys_topics::is_sys;
+use crate::shard::memory::subscription_bytes;
 use crate::shard::retained::replay::Replay;
 use crate::shard::routing::Route;
 use crate::shard::routing::local_groups::Member;
@@ -189,7 +190,8 @@ impl Shard {
             return Err(ReasonCode::NotAuthorized);
         }
         let is_new = slot.subscriptions.get(filter.as_str()).is_none();
-        let closed = self.budget.pressure() >= Pressure::Closed;
+        let closed = self.budget.pressure() >= Pressure::Closed
+            || (is_new && !self.connections.may_subscribe((session, slot), text, &mut self.budget));
         if is_new && (closed || slot.subscriptions.len() >= self.config.subscriptions_max) {
             let key = if closed { "limits.memory_bytes_max" } else { "limits.subscriptions_max" };
             self.events.log_limit(
@@ -238,6 +240,7 @@ impl Shard {
     ) {
         self.diagnostics.send_subscription_change(session, filter.as_str(), true, &self.sessions);
         let name: Arc<str> = filter.as_str().into();
+        self.router.subscription_bytes += subscription_bytes(&name);
         let subscriber = Subscriber::new(session, Arc::clone(&name), Change { options, id });
         let cell = self.scheduler.spawn(Cell::Subscriber(subscriber));
         if !self.access.is_open() && !self.feeds.contains(session) {
@@ -337,6 +340,7 @@ impl Shard {
         let Some(slot) = self.sessions.get_mut(session) else { return false };
         let Some((_, cell)) = slot.subscriptions.remove(filter) else { return false };
         let durable = slot.durable;
+        self.router.subscription_bytes -= subscription_bytes(filter);
         self.diagnostics.send_subscription_change(session, filter, false, &self.sessions);
         let qos = self
             .scheduler

@@ -178,10 +178,6 @@ impl Scheduler {
         })
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.cells.len()
-    }
-
     pub(crate) fn iter(&self) -> impl Iterator<Item = CellId> + '_ {
         self.cells.iter()
     }

@@ -73,10 +73,8 @@ impl Overtaking {
     /// The client has acknowledged a delivery. A look at every sixteenth one keeps the front close enough.
     #[inline]
     pub(crate) fn note_done(&mut self, session: u32, seq: u64) {
-        if seq.is_multiple_of(16)
-            && let Some(Some(index)) = self.indexes.get_mut(&session)
-        {
-            index.topics.advance(seq + 1);
+        if seq.is_multiple_of(16) && !self.indexes.is_empty() {
+            self.change(session, |index| index.topics.advance(seq + 1));
         }
     }
 
@@ -173,7 +171,7 @@ impl Sessions {
         }
         let is_backlog = slot.conn.is_some() && slot.queued >= OVERTAKEN_FROM;
         let noted = overtaking.change(session, |index| {
-            index.topics.push(hash_of(topic), seq, is_backlog.then_some(now.mono_ms));
+            index.topics.push((hash_of(topic), topic), seq, is_backlog.then_some(now.mono_ms));
             index.since_gap = (index.since_gap + 1) % GAP;
             (index.since_gap == 0, index.topics.hashes().len(), index.topics.is_stored())
         });
@@ -209,7 +207,7 @@ impl Sessions {
         }
         self.overtaking.next_move_ms = now.mono_ms + MOVE_EVERY_MS;
         // Until then, the store may show rows that are deleted, and lack rows that have moved.
-        let is_readable = journal.is_synced(self.last_deletion());
+        let is_readable = journal.is_synced(self.last_deletion()) && journal.stalled().is_none();
         // A queue that drops its oldest messages would drop those that have moved.
         let drops_in_memory =
             budget.limit_bytes() > 0 && budget.used(Class::Queues) > budget.limit_bytes() / 8 * 3;
