@@ -15,8 +15,8 @@ pub const RATIONED_PERCENT: u64 = 60;
 pub const IDLE_PERCENT_MAX: u64 = 68;
 
 /// Retained messages that one client may add while idle memory is rationed, or persistent sessions and subscriptions that one login or
-/// address may.
-/// Lower: healthy clients are refused; higher: a few clients use up the rest. `outpost_memory_idle_bytes`
+/// address may. Lower: healthy clients are refused; higher: a few clients use up the rest.
+/// `outpost_memory_idle_bytes`
 pub const RATION_BYTES_MAX: u64 = 64 * 1024;
 
 /// Owners whose rations are remembered. With one more, all rations begin again.
