@@ -28,11 +28,8 @@ async fn a_link_detects_random_loss_and_compresses_its_frames() {
     let (site, on_site) = start(config("site", &[line])).await;
     until("the site is linked", || on_site.linked("cloud")).await;
     let link = on_site.link("cloud").expect("linked");
-    let arrived = || {
-        let frames = on_cloud.frames_of("site").into_iter();
-        frames.filter(|frame| frame.lane() == Lane::Sync).collect::<Vec<_>>()
-    };
     let (mut sent, mut bytes) = (Vec::new(), 0);
+    // Both nodes and the line share this thread. While the thread is busy, round trips get longer, as behind a queue.
     while sent.len() < 2_000 || !site.status().members[0].lossy {
         assert!(sent.len() < 200_000, "the loss is not detected");
         for _ in 0..2_000 {
@@ -41,9 +38,10 @@ async fn a_link_detects_random_loss_and_compresses_its_frames() {
             sent.push(PeerFrame::Shadow(text.into()));
             link.try_send(sent[sent.len() - 1].clone()).expect("room");
         }
-        until("all arrived", || arrived().len() == sent.len()).await;
+        until("all arrived", || on_cloud.last_frame(Lane::Sync).as_ref() == sent.last()).await;
     }
-    assert!(arrived() == sent, "frames were changed");
+    let arrived = on_cloud.frames_of("site").into_iter();
+    assert!(arrived.filter(|frame| frame.lane() == Lane::Sync).eq(sent), "frames were changed");
     assert!(carried.load(Ordering::Relaxed) < bytes / 3, "{carried:?} bytes for {bytes}");
     assert!(!cloud.status().members[0].lossy, "the other direction loses nothing");
 }

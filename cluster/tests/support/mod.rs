@@ -53,6 +53,12 @@ impl Notes {
         self.link(peer).is_some()
     }
 
+    /// Unlike `frames_of`, this copies one frame, so polling does not hold up the thread that the links share with the test.
+    pub fn last_frame(&self, lane: Lane) -> Option<PeerFrame> {
+        let frames = self.frames.lock().unwrap();
+        frames.iter().map(|(_, frame)| frame).rfind(|frame| frame.lane() == lane).cloned()
+    }
+
     pub fn frames_of(&self, peer: &str) -> Vec<PeerFrame> {
         let id = NodeId::from_name(peer);
         self.frames
