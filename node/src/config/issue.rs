@@ -21,20 +21,26 @@ pub enum Origin {
     Default,
 }
 
-impl Origin {
-    /// The place of byte `at` in `text`, the content of the file `path`.
-    pub fn in_file(path: &std::path::Path, text: &str, at: usize) -> Self {
-        let mut at = at.min(text.len());
-        while !text.is_char_boundary(at) {
-            at -= 1;
-        }
-        let before = &text[..at];
-        let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        Self::File {
-            path: path.to_owned(),
-            line: before.matches('\n').count() + 1,
-            column: before[line_start..].chars().count() + 1,
-        }
+/// Finds line and column of the bytes of a file.
+pub struct Places<'a> {
+    path: &'a std::path::Path,
+    text: &'a str,
+    line_starts: Vec<usize>,
+}
+
+impl<'a> Places<'a> {
+    /// `text` is the content of the file `path`.
+    pub fn new(path: &'a std::path::Path, text: &'a str) -> Self {
+        let after_newlines = text.match_indices('\n').map(|(newline, _)| newline + 1);
+        Self { path, text, line_starts: std::iter::once(0).chain(after_newlines).collect() }
+    }
+
+    /// The place of byte `at`.
+    pub fn origin(&self, at: usize) -> Origin {
+        let at = self.text.floor_char_boundary(at);
+        let line = self.line_starts.partition_point(|start| *start <= at);
+        let column = self.text[self.line_starts[line - 1]..at].chars().count() + 1;
+        Origin::File { path: self.path.to_owned(), line, column }
     }
 }
 
@@ -146,10 +152,8 @@ mod tests {
     #[test]
     fn columns_count_characters_and_lines_count_from_one() {
         let text = "a = 1\n# über\nb = \"é\" x";
-        let Origin::File { line, column, .. } = Origin::in_file("f".as_ref(), text, text.len() - 1)
-        else {
-            panic!()
-        };
-        assert_eq!((line, column), (3, 9));
+        let places = Places::new("f".as_ref(), text);
+        let found = [0, 5, 6, 9, text.len() - 1, 99].map(|at| places.origin(at).to_string());
+        assert_eq!(found, ["f:1:1", "f:1:6", "f:2:1", "f:2:3", "f:3:9", "f:3:10"]);
     }
 }

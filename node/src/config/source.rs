@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 
 use super::files::File;
-use super::issue::{Issue, Origin, closest};
+use super::issue::{Issue, Origin, Places, closest};
 use super::schema::{Field, Kind};
 use super::{Config, PUSHED_SECTIONS, Sources, foreign};
 
@@ -85,23 +85,19 @@ impl Tree {
 
     fn read_text(&mut self, path: &Path, text: &str, fields: &[Field]) {
         let (table, errors) = DeTable::parse_recoverable(text);
+        let places = Places::new(path, text);
         if !errors.is_empty()
             && let Some(kind) = foreign::of_mosquitto(text)
         {
             let help = Some(foreign::HELP.into());
-            return self.issue(Origin::in_file(path, text, 0), "", kind.into(), help);
+            return self.issue(places.origin(0), "", kind.into(), help);
         }
         for error in &errors {
             let at = error.span().map_or(0, |span| span.start);
-            self.issue(
-                Origin::in_file(path, text, at),
-                "",
-                error.message().replace('\n', ", "),
-                None,
-            );
+            self.issue(places.origin(at), "", error.message().replace('\n', ", "), None);
         }
         let mut values = std::mem::take(&mut self.values);
-        Walk { tree: self, path, text }.section(table.get_ref(), fields, "", &mut values);
+        Walk { tree: self, places }.section(table.get_ref(), fields, "", &mut values);
         self.values = values;
     }
 
@@ -192,8 +188,7 @@ pub(super) fn drop_ins(file: &Path) -> std::io::Result<Vec<PathBuf>> {
 /// Compares a parsed file with the schema.
 struct Walk<'a> {
     tree: &'a mut Tree,
-    path: &'a Path,
-    text: &'a str,
+    places: Places<'a>,
 }
 
 impl Walk<'_> {
@@ -202,12 +197,12 @@ impl Walk<'_> {
             let name = key.get_ref().as_ref();
             let dotted = join(prefix, name);
             let Some(field) = fields.iter().find(|field| field.key == name) else {
-                let origin = Origin::in_file(self.path, self.text, key.span().start);
+                let origin = self.places.origin(key.span().start);
                 let help = suggestion(name, fields);
                 self.tree.issue(origin, &dotted, "unknown key".into(), Some(help));
                 continue;
             };
-            let origin = Origin::in_file(self.path, self.text, value.span().start);
+            let origin = self.places.origin(value.span().start);
             self.tree.origins.insert(dotted.clone(), origin);
             self.value(value, field, &dotted, into);
         }
@@ -244,7 +239,7 @@ impl Walk<'_> {
                     into.insert(field.key.to_owned(), value);
                 }
                 Err(message) => {
-                    let origin = Origin::in_file(self.path, self.text, value.span().start);
+                    let origin = self.places.origin(value.span().start);
                     self.tree.issue(origin, dotted, message, None);
                 }
             },
@@ -253,7 +248,7 @@ impl Walk<'_> {
 
     fn entry(&mut self, entry: &Spanned<DeValue<'_>>, fields: &[Field], dotted: &str) -> Table {
         let mut values = Table::new();
-        let origin = Origin::in_file(self.path, self.text, entry.span().start);
+        let origin = self.places.origin(entry.span().start);
         self.tree.origins.insert(dotted.to_owned(), origin.clone());
         let DeValue::Table(table) = entry.get_ref() else {
             let message = format!("expected a table, found {}", entry.get_ref().type_str());
