@@ -235,7 +235,7 @@ fn fitting(last: Option<u64>, number: u64, next: Option<u64>) -> u64 {
 fn written_end(file: &mut File) -> io::Result<u64> {
     let zeros = vec![0; READ_BYTES];
     let mut chunk = vec![0; READ_BYTES];
-    let mut end = file.metadata()?.len();
+    let mut end = data_end(file)?;
     while end > 0 {
         let start = end.saturating_sub(READ_BYTES as u64);
         let chunk = &mut chunk[..(end - start) as usize];
@@ -249,6 +249,20 @@ fn written_end(file: &mut File) -> io::Result<u64> {
         return Ok(start + last as u64 + 1);
     }
     Ok(0)
+}
+
+/// Where the hole at the end of a file begins. Reading the hole would put up to 64 MB of zeros into the page cache.
+fn data_end(file: &File) -> io::Result<u64> {
+    use rustix::fs::{SeekFrom, seek};
+    let mut end = 0;
+    loop {
+        match seek(file, SeekFrom::Data(end)).and_then(|data| seek(file, SeekFrom::Hole(data))) {
+            Ok(hole) if hole > end => end = hole,
+            Err(rustix::io::Errno::NXIO) => return Ok(end),
+            // The file system does not report holes.
+            _ => return Ok(file.metadata()?.len()),
+        }
+    }
 }
 
 /// A batch that was read to its end.

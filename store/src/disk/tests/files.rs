@@ -31,6 +31,20 @@ fn half_a_batch_after_a_crash_leaves_the_id_and_a_damaged_end_does_not() {
 }
 
 #[test]
+fn the_written_part_of_a_journal_ends_behind_its_holes_and_before_its_zeros() {
+    use std::os::unix::fs::FileExt as _;
+    let folder = TempDir::new().expect("a temporary directory");
+    let path = folder.path().join("0.jnl");
+    let file = std::fs::File::create(&path).expect("writable");
+    file.set_len(64 << 20).expect("reserved");
+    assert_eq!(journal::written(&path).expect("readable"), 0);
+    for at in [10, 5 << 20, (64 << 20) - 3] {
+        file.write_all_at(&[1, 0, 0], at).expect("written");
+        assert_eq!(journal::written(&path).expect("readable"), at + 1);
+    }
+}
+
+#[test]
 fn the_space_of_delivered_messages_comes_back_and_the_others_stay() {
     let folder = TempDir::new().expect("a temporary directory");
     let store = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");
