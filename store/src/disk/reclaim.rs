@@ -28,18 +28,27 @@ const MARGIN_BYTES: u64 = 1 << 20;
 /// and a slow card compacts 20 MB a second.
 const BYTES_PER_QUIET_SECOND: u64 = 19 * 20_000_000;
 
+/// Tables count as freed when they have shrunk to one part in this many of their peak.
+const FREED_SHARE: u64 = 8;
+
+/// The journal is not worth a renewal for tables that never were this large.
+const PEAK_BYTES_MIN: u64 = 16 << 20;
+
 /// Dropping it waits for a running compaction.
 pub(super) struct Reclaim {
     running: Option<JoinHandle<()>>,
     look_at: Instant,
     /// For each space: the number of the newest row in its tables, and since when that is so.
     flushed: [(Option<u64>, Instant); Space::ALL.len()],
+    /// The largest size of all tables since space was last freed.
+    peak_bytes: u64,
 }
 
 impl Reclaim {
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self { running: None, look_at: now + LOOK_EVERY, flushed: [(None, now); Space::ALL.len()] }
+        let flushed = [(None, now); Space::ALL.len()];
+        Self { running: None, look_at: now + LOOK_EVERY, flushed, peak_bytes: 0 }
     }
 
     /// The engine cannot be closed meanwhile.
@@ -47,8 +56,8 @@ impl Reclaim {
         self.running.is_some()
     }
 
-    /// Starts a compaction when one is due and its result fits into `free` bytes. Returns whether a compaction has just ended.
-    /// The engine deletes the old tables when it is reopened.
+    /// Starts a compaction when one is due and its result fits into `free` bytes. Returns whether tables were just freed,
+    /// by such a compaction or by those of the engine. The old tables and the journal go when the engine is reopened.
     pub(super) fn tend(&mut self, slot: &Arc<Slot>, free: impl Fn() -> u64) -> bool {
         if let Some(running) = &self.running {
             return running.is_finished() && self.wait();
@@ -58,8 +67,8 @@ impl Reclaim {
             return false;
         }
         self.look_at = now + LOOK_EVERY;
-        let due =
-            slot.read().as_ref().map(|engine| self.due(engine, now, free)).unwrap_or_default();
+        let look = |engine: &Engine| (self.has_shrunk(engine), self.due(engine, now, free));
+        let (has_shrunk, due) = slot.read().as_ref().map(look).unwrap_or_default();
         if !due.is_empty() {
             let slot = Arc::clone(slot);
             let thread = std::thread::Builder::new().name("store-reclaim".into());
@@ -68,7 +77,7 @@ impl Reclaim {
                 .inspect_err(|error| tracing::warn!(%error, "cannot start to free the space of deleted rows"))
                 .ok();
         }
-        false
+        has_shrunk
     }
 
     /// Waits for a running compaction. Returns whether there was one.
@@ -77,8 +86,16 @@ impl Reclaim {
         if running.join().is_err() {
             tracing::error!("the engine panicked in a compaction");
         }
-        self.look_at = Instant::now() + PAUSE;
+        (self.look_at, self.peak_bytes) = (Instant::now() + PAUSE, 0);
         true
+    }
+
+    fn has_shrunk(&mut self, engine: &Engine) -> bool {
+        let bytes = engine.spaces.0.iter().map(|space| space.tree.disk_space()).sum();
+        let has_shrunk =
+            self.peak_bytes >= PEAK_BYTES_MIN && bytes <= self.peak_bytes / FREED_SHARE;
+        self.peak_bytes = if has_shrunk { bytes } else { self.peak_bytes.max(bytes) };
+        has_shrunk
     }
 
     fn due(&mut self, engine: &Engine, now: Instant, free: impl Fn() -> u64) -> Vec<Space> {
@@ -131,5 +148,37 @@ fn compact(slot: &Slot, spaces: &[Space]) {
         Err(error) => {
             tracing::warn!(%error, "cannot free the space of deleted rows; the store tries again")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::{DiskStore, Options};
+
+    #[test]
+    fn tables_that_the_engine_has_freed_by_itself_are_reported_once() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let store = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");
+        // The store's own thread waits, as it does for a backup.
+        let _no_tending = store.writer.copying.tending.lock();
+        let change = |row: &dyn Fn(&Keyspace, [u8; 8]) -> fjall::Result<()>| {
+            let engine = store.engine.read();
+            let engine = engine.as_ref().expect("it is open");
+            let space = engine.space(Space::Messages);
+            (0..200_u64).try_for_each(|key| row(space, key.to_be_bytes())).expect("written");
+            engine.flush().and_then(|_| space.major_compact()).expect("compacted");
+        };
+        let mut reclaim = Reclaim::new();
+        let mut look = || {
+            reclaim.look_at = Instant::now();
+            (reclaim.tend(&store.engine, || u64::MAX), reclaim.is_running())
+        };
+        let word = |at: u64| xxhash_rust::xxh3::xxh3_64(&at.to_le_bytes()).to_le_bytes();
+        let noise: Vec<u8> = (0..12_500).flat_map(word).collect();
+        change(&|space, key| space.insert(key, &noise[..]));
+        assert_eq!(look(), (false, false));
+        change(&|space, key| space.remove(key));
+        assert_eq!([look(), look()], [(true, false), (false, false)]);
     }
 }
