@@ -6,3 +6,4 @@ pub mod durability;
 pub mod file_modes;
 pub mod full_disk;
 pub mod kills;
+pub mod wear;

@@ -354,6 +354,7 @@ impl Shard {
         self.settle();
         self.end_departure_turn();
         self.end_interest_turn();
+        self.pass_due_readings_on();
         self.retained.end_retained_turn(
             &mut self.peers,
             &self.clocks,

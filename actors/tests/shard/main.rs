@@ -49,6 +49,7 @@ mod retained;
 mod retained_clocks;
 mod retained_healing;
 mod retained_peers;
+mod retained_readings;
 mod retained_room;
 mod retained_wills;
 mod rng;

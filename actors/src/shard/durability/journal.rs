@@ -236,6 +236,11 @@ impl<H> Journal<H> {
         self.reads.push(what);
     }
 
+    /// Whether any work waits for a sync, or was dropped because the store has failed.
+    pub(crate) fn holds_work(&self) -> bool {
+        !self.held.is_empty() || !self.waiting.is_empty() || self.failed.is_some()
+    }
+
     /// Whether work held now would be released at once.
     pub fn is_settled(&self) -> bool {
         let idle = self.batch.is_empty() && self.held.is_empty();

@@ -6,6 +6,7 @@ mod healing;
 mod late_deliveries;
 mod late_wills;
 pub(crate) mod questions;
+mod readings;
 pub(crate) mod replay;
 pub(crate) mod replication;
 mod room;
@@ -28,6 +29,7 @@ use crate::record::{self, RetainedFloor};
 use crate::shard::cluster::peers::peer_clocks::stamps_of;
 use crate::shard::retained::expiry::own_due_ms;
 use crate::shard::retained::late_wills::LateWills;
+use crate::shard::retained::readings::Readings;
 use crate::shard::retained::replay::Replays;
 use crate::shard::retained::room::Usage;
 use crate::shard::retained::rows::Need;
@@ -62,6 +64,7 @@ pub(crate) struct Retained {
     written: Vec<MessageId>,
     /// Topics whose row has the present value with an earlier stamp.
     repeated: BTreeSet<Arc<str>>,
+    readings: Readings,
     /// Peers whose changes came in this turn.
     unconfirmed: BTreeSet<NodeId>,
     forgotten: u64,
@@ -314,7 +317,8 @@ impl Retained {
 
     /// When [`Shard::retained_timeout`] has work, milliseconds of the monotonic clock.
     pub(crate) fn retained_due_ms(&self, clocks: &Clocks, now: Now) -> Option<u64> {
-        self.retained_expiry_due_ms(clocks, now).into_iter().chain(self.healing_due_ms()).min()
+        let expiry_ms = self.retained_expiry_due_ms(clocks, now);
+        [expiry_ms, self.healing_due_ms(), self.readings.due_ms()].into_iter().flatten().min()
     }
 }
 

@@ -163,8 +163,13 @@ impl Shard {
         let busy: Vec<u32> = busy.map(|(position, _)| position).collect();
         for is_express in [false, true] {
             let answer = RetainedNote::Answer { number, busy: busy.clone(), is_express };
-            // Held, to stay behind the QoS 2 events that wait for the disk.
-            self.journal.hold(AfterSync::Peer(id, PeerFrame::RetainedNote(answer)));
+            let answer = PeerFrame::RetainedNote(answer);
+            // The answer stays behind the QoS 2 events that wait for the disk. Alone, it needs no sync.
+            if self.journal.holds_work() {
+                self.journal.hold(AfterSync::Peer(id, answer));
+            } else {
+                self.peers.send_to_peer(id, answer, &mut self.events);
+            }
         }
     }
 

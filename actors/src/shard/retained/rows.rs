@@ -7,7 +7,6 @@ use outpost_model::{Message, QoS};
 use outpost_store::Space;
 
 use crate::record;
-use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::{shares, to_wire};
 use crate::shard::{Retained, Shard, ShardJournal};
 
@@ -80,11 +79,16 @@ impl Shard {
         (old, feed_seq): (Option<shares::Indexed>, u64),
         need: Need,
     ) {
-        self.note_shared_change(topic, old);
+        // A hub has no flash card to spare, and its leaves would get old values.
+        let is_hub = self.peers.has_leaf_links() && self.peers.hub().is_none();
+        let waits = need != Need::Now && !is_hub && self.stopping.is_none();
+        self.note_shared_change(topic, old, waits);
         self.retained.write_row(topic, need, &mut self.journal);
-        // The next link begins with all changes so far.
-        for (peer, _) in self.peers.iter().filter(|(_, peer)| peer.is_up()) {
-            self.journal.hold(AfterSync::Retained { peer, feed_seq });
+        if !waits {
+            self.send_retained_when_durable(feed_seq);
+        } else if self.retained.shares.has_waiting() || self.peers.iter().any(|(_, it)| it.is_up())
+        {
+            self.retained.readings.note_waiting();
         }
     }
 }

@@ -168,12 +168,13 @@ impl Shard {
         match sync {
             InterestSync::Check { number, sent_ms, version } => {
                 self.peers.store_version(id, version, &mut self.journal);
-                self.peers.answer_check(
-                    id,
-                    InterestSync::Stored { number, sent_ms },
-                    &mut self.journal,
-                    &mut self.events,
-                );
+                let stored = InterestSync::Stored { number, sent_ms };
+                // The peer has a new subscriber, which should find the newest retained values.
+                if self.pass_readings_on() {
+                    self.journal.hold(AfterSync::Peer(id, PeerFrame::InterestSync(stored)));
+                } else {
+                    self.peers.answer_check(id, stored, &mut self.journal, &mut self.events);
+                }
             }
             InterestSync::Stored { number, sent_ms } => {
                 let took_ms = self.now.mono_ms.saturating_sub(sent_ms);

@@ -36,6 +36,8 @@ pub(super) struct Shares {
     unindexed: Vec<Arc<str>>,
     /// Links that have something to send or to confirm once this turn is durable.
     due: BTreeSet<NodeId>,
+    /// Links whose only news are [readings](super::readings) that wait for their sync.
+    waiting: BTreeSet<NodeId>,
     /// Removals up to this sequence number were dropped, or are held for a link.
     examined: u64,
     /// Removals whose link has confirmed them. Another link may still need them.
@@ -138,6 +140,14 @@ impl Retained {
 }
 
 impl Shares {
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub(super) fn end_waiting(&mut self) {
+        self.due.append(&mut self.waiting);
+    }
+
     /// Replaces the sequence number of a topic. `each` gets the links of each matching filter.
     fn reindex(
         &mut self,
@@ -266,20 +276,20 @@ impl Peers {
 }
 
 impl Shard {
-    /// The entry of a topic has a new sequence number.
-    pub(super) fn note_shared_change(&mut self, topic: &str, old: Option<Indexed>) {
+    /// The entry of a topic has a new sequence number. `waits`: the entry is a reading, which needs no sync of its own.
+    pub(super) fn note_shared_change(&mut self, topic: &str, old: Option<Indexed>, waits: bool) {
         let new = self.retained.indexed(topic);
         let shares = &mut self.retained.shares;
         if shares.links.is_empty() {
             return;
         }
         shares.removed_by.remove(topic);
-        let (peers, mut due) = (&self.peers, std::mem::take(&mut shares.due));
-        let is_linked = |id: &&NodeId| peers.all.get(id).is_some_and(Peer::takes_retained);
+        let mut changed = Vec::new();
+        let is_linked = |id: &&NodeId| self.peers.all.get(id).is_some_and(Peer::takes_retained);
         shares.reindex(topic, (old, new), &mut |links| {
-            due.extend(links.iter().filter(is_linked));
+            changed.extend(links.iter().filter(is_linked).copied());
         });
-        shares.due = due;
+        if waits { &mut shares.waiting } else { &mut shares.due }.extend(changed);
     }
 
     /// A leaf or the hub has stored this node's changes up to `feed_seq`.

@@ -1,0 +1,38 @@
+//! Retained readings at QoS 0 cost a linked gateway few syncs.
+
+use std::time::{Duration, Instant};
+
+use crate::support::client::{Client, Options};
+use crate::support::http;
+use crate::support::leaves::{Fleet, Station};
+
+async fn syncs(at: &Station) -> u64 {
+    let (_, stats) = http::get(at.http(), "/api/v1/stats").await;
+    stats["store"]["sync_seconds"]["count"].as_u64().expect("a count")
+}
+
+#[e2e]
+async fn retained_readings_share_their_syncs_at_a_member_and_at_a_leaf() {
+    let fleet = Fleet::start().await;
+    for (gateway, name) in
+        [(fleet.member("shed").await, "shed"), (fleet.leaf("barn").await, "barn")]
+    {
+        let mut cloud = Client::connect(fleet.hub.mqtt(), Options::v5(name)).await;
+        cloud.subscribe(&format!("{name}/#"), 1).await;
+        let sensors = Client::connect(gateway.mqtt(), Options::v5("sensors")).await;
+        sensors.retain(&format!("{name}/ready"), "yes", 1).await;
+        assert_eq!(cloud.next().await.payload, "yes");
+
+        let (before, began) = (syncs(&gateway).await, Instant::now());
+        for number in 0..100 {
+            sensors.retain(&format!("{name}/{}", number % 20), &number.to_string(), 0).await;
+            assert_eq!(cloud.next().await.payload, number.to_string());
+            // Long enough for the cloud to ask for the entries that it lacks.
+            tokio::time::sleep(Duration::from_millis(15)).await;
+        }
+        let synced = syncs(&gateway).await - before;
+        // The start of the link may still be writing, and each further second may bring a timer's write.
+        assert!(synced <= 15 + began.elapsed().as_secs(), "{synced} syncs at {name}");
+        sensors.disconnect().await;
+    }
+}
