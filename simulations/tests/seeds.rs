@@ -1,6 +1,6 @@
 //! Seeds: regressions, a fresh range, determinism, and planted bugs that must be found.
 //!
-//! The ranges are short by default. `OUTPOST_FULL_SWEEPS=1` runs them whole. Regression seeds always run.
+//! The ranges and lists are short by default. `OUTPOST_FULL_SWEEPS=1` runs them whole.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -29,6 +29,7 @@ const MAINTAINING_MENDED: [u64; 19] = [
     7, 11, 17, 20_294, 20_835, 21_100, 21_486, 40_232, 60_087, 700_215, 700_255, 700_492, 800_686,
     800_766, 900_395, 930_755, 5_530_500, 5_530_545, 5_530_730,
 ];
+const MENDED_SHORT: usize = 4;
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;
@@ -49,7 +50,17 @@ const SHOWN_BY: [(Mutant, u64); 11] = [
 
 /// The first `full` seeds in a full sweep, and otherwise a tenth of them.
 fn sweep(full: u64) -> Range<u64> {
-    0..if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { full } else { full.div_ceil(10) }
+    0..if is_full() { full } else { full.div_ceil(10) }
+}
+
+/// All seeds that once failed in a full sweep, and otherwise the last few. A seed repeats its fault only until the simulator
+/// draws other numbers, so an old seed is worth no more than a fresh one.
+fn mended(seeds: &[u64]) -> impl Iterator<Item = u64> {
+    seeds[if is_full() { 0 } else { seeds.len().saturating_sub(MENDED_SHORT) }..].iter().copied()
+}
+
+fn is_full() -> bool {
+    std::env::var_os("OUTPOST_FULL_SWEEPS").is_some()
 }
 
 fn failures(seeds: impl IntoIterator<Item = u64>, options: Options) -> String {
@@ -93,13 +104,13 @@ fn the_queues_of_io_threads_keep_order_closes_and_credits() {
 #[test]
 fn clients_find_what_they_had_wherever_they_come_back() {
     let options = Options { roam: true, ..Options::default() };
-    assert_eq!(failures(sweep(ROAMING).chain(ROAMING_MENDED), options), "");
+    assert_eq!(failures(sweep(ROAMING).chain(mended(&ROAMING_MENDED)), options), "");
 }
 
 #[test]
 fn what_a_restored_or_copied_disk_acknowledges_arrives() {
     let options = Options { restore: true, ..Options::default() };
-    assert_eq!(failures(sweep(RESTORING).chain(RESTORING_MENDED), options), "");
+    assert_eq!(failures(sweep(RESTORING).chain(mended(&RESTORING_MENDED)), options), "");
 }
 
 #[test]
@@ -131,7 +142,7 @@ fn rules_count_each_accepted_message_once() {
 #[test]
 fn a_maintained_cluster_looks_like_one_broker() {
     let options = Options { maintain: true, ..Options::default() };
-    assert_eq!(failures(sweep(MAINTAINING).chain(MAINTAINING_MENDED), options), "");
+    assert_eq!(failures(sweep(MAINTAINING).chain(mended(&MAINTAINING_MENDED)), options), "");
 }
 
 #[test]

@@ -456,6 +456,8 @@ fn options5(server: SocketAddr, given: &Options) -> rumqttc_v5::MqttOptions {
     options
         .set_broker_session_resume_policy(rumqttc_v5::BrokerSessionResumePolicy::AllowBrokerOnly);
     options.set_connect_timeout(LIBRARY_WAITS);
+    // The library fills a table of this length for each client. Its default has 65,535 entries.
+    options.set_outgoing_inflight_upper_limit(1_024);
     let mut connect = packets5::ConnectProperties::new();
     connect.session_expiry_interval = given.kept_s;
     connect.max_packet_size = Some(1 << 24);

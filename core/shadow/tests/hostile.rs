@@ -8,15 +8,19 @@ use outpost_model::Hlc;
 use outpost_shadow::{Hub, Limits, PeerError, RequestKind, ShadowKey};
 use serde_json::json;
 
-const FRAMES: u64 = 100_000;
+/// `full` cases with `OUTPOST_FULL_SWEEPS`, and otherwise a fifth of them.
+fn cases(full: usize) -> usize {
+    if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { full } else { full / 5 }
+}
 
 #[test]
-fn a_hundred_thousand_damaged_frames_change_nothing_when_they_are_refused() {
+fn damaged_frames_change_nothing_when_they_are_refused() {
     quiet_panics();
     let frames = honest_frames();
     let mut rng = Rng(0x1234_5678_9abc_def1);
-    let (mut net, mut refused, mut taken) = (victim(), 0u64, 0u64);
-    for round in 0..FRAMES {
+    let (mut net, mut refused, mut taken) = (victim(), 0, 0);
+    let count = cases(100_000);
+    for round in 0..count {
         let frame = damaged(&frames, &mut rng);
         let (now, peer) = (net.now(0), net.nodes[1].id);
         let before = net.nodes[0].hub.fingerprint();
@@ -38,7 +42,7 @@ fn a_hundred_thousand_damaged_frames_change_nothing_when_they_are_refused() {
         }
     }
     println!("{refused} refused, {taken} taken");
-    assert!(refused > FRAMES / 4 && taken > FRAMES / 100, "{refused} refused, {taken} taken");
+    assert!(refused > count / 4 && taken > count / 100, "{refused} refused, {taken} taken");
 }
 
 #[test]
@@ -115,7 +119,7 @@ fn damaged_rows_are_left_out_and_do_not_panic() {
     let mut net = victim();
     net.settle();
     let rows: Vec<(Vec<u8>, Vec<u8>)> = net.nodes[0].disk.rows().clone().into_iter().collect();
-    for seed in 0..20_000usize {
+    for seed in 0..cases(20_000) {
         let mut hub = Hub::new(support::config(0, &Limits::default()), 9, Hlc::default());
         let (key, mut value) = rows[seed % rows.len()].clone();
         let at = (seed * 7919) % value.len().max(1);

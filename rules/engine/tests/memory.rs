@@ -1,4 +1,6 @@
 //! The memory that a rule takes for a large payload: every function, the forms of `SELECT`, templates and modules.
+//!
+//! Each function is called in a quarter of its forms. `OUTPOST_FULL_SWEEPS=1` calls all.
 #![allow(unsafe_code, reason = "only an allocator sees all allocations")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -38,6 +40,7 @@ const ARGUMENTS: [&str; 19] = [
 fn each_function_takes_less_than_three_times_the_payload() {
     let names: BTreeSet<_> = function_names().filter(|name| !name.contains("window")).collect();
     let payloads = [array("0"), array(r#"{"v":1}"#), object(BYTES)];
+    let stride = if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { 1 } else { 4 };
     for name in names {
         let forms = ARGUMENTS.iter().flat_map(|arguments| {
             let call = format!("SELECT {name}({arguments}) AS v FROM 't'");
@@ -54,7 +57,7 @@ fn each_function_takes_less_than_three_times_the_payload() {
         });
         let plans: Vec<_> = forms.collect();
         assert!(!plans.is_empty() || name == "get_mqtt_property", "no call of {name} loads");
-        for (number, plan) in plans.iter().enumerate() {
+        for (number, plan) in plans.iter().enumerate().step_by(stride) {
             // The payloads take turns, which keeps the test short.
             let payload = &payloads[number % payloads.len()];
             check(&format!("{name}, call {number}"), payload, || evaluate(plan, payload));

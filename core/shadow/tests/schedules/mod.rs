@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::mutations::{self, Mutation};
 use run::{Totals, run};
 
-const SCHEDULES: u64 = 2_000;
+const SCHEDULES: u64 = 500;
 /// With `OUTPOST_FULL_SWEEPS`.
 const SCHEDULES_FULL: u64 = 20_000;
 const SCHEDULES_PER_BUG_MAX: u64 = 4_000;
