@@ -81,8 +81,8 @@ pub(crate) struct Channel {
     epoch: Option<u64>,
     /// There are recipients, all of them are sessions, and the node does not read the topic.
     is_plain: bool,
-    /// The next message from this time on is a sign of a sensor. `u64::MAX` on other topics.
-    sign_due_ms: u64,
+    /// A watch reads the messages for the health of a device.
+    pub(crate) is_of_sensor: bool,
     /// Messages since the last restart.
     pub(crate) published: u64,
 }
@@ -94,7 +94,7 @@ impl Channel {
             recipients: Arc::default(),
             epoch: None,
             is_plain: false,
-            sign_due_ms: u64::MAX,
+            is_of_sensor: false,
             published: 0,
         }
     }
@@ -158,23 +158,14 @@ impl Channel {
 
     /// The recipients, if the fast path may serve them now.
     #[inline]
-    pub(crate) fn plain_recipients(&self, epoch: u64, now_ms: u64) -> Option<&Arc<[Recipient]>> {
-        self.recipients_at(epoch).filter(|_| self.is_plain && now_ms < self.sign_due_ms)
+    pub(crate) fn plain_recipients(&self, epoch: u64) -> Option<&Arc<[Recipient]>> {
+        self.recipients_at(epoch).filter(|_| self.is_plain)
     }
 
     /// `None`: they are out of date.
     #[inline]
     pub(crate) fn recipients_at(&self, epoch: u64) -> Option<&Arc<[Recipient]>> {
         (self.epoch == Some(epoch)).then_some(&self.recipients)
-    }
-
-    /// Whether a message is the first one of a sensor for `pause_ms`.
-    pub(crate) fn take_sign(&mut self, now_ms: u64, pause_ms: u64) -> bool {
-        let is_due = self.sign_due_ms <= now_ms;
-        if is_due {
-            self.sign_due_ms = now_ms + pause_ms;
-        }
-        is_due
     }
 
     pub(crate) fn restart(&mut self) {
@@ -187,10 +178,11 @@ impl Channel {
 
     fn look_up(&mut self, node: &impl Receivers) {
         self.recipients = node.find(&self.topic).into();
+        self.is_of_sensor = node.is_of_sensor(&self.topic);
         self.is_plain = !self.recipients.is_empty()
+            && !self.is_of_sensor
             && self.recipients.iter().all(|it| matches!(it, Recipient::Session { .. }))
             && !node.is_read_by_node(&self.topic);
-        self.sign_due_ms = if node.is_of_sensor(&self.topic) { 0 } else { u64::MAX };
         self.epoch = Some(node.epoch());
     }
 }

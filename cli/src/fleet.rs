@@ -28,7 +28,7 @@ pub use show::{quoted, tally, verdict};
   outpost fleet pause --where \"labels.room = 'yard'\" --for 2h
 
 A condition is rule SQL with the fields name, health, cause, kind, protocol, node, parent, connected,
-silent_s, since_s, roles, labels.KEY, firmware, reported.PATH and desired.PATH."
+supervised, silent_s, since_s, roles, labels.KEY, firmware, reported.PATH and desired.PATH."
 )]
 pub struct Fleet {
     #[command(subcommand)]

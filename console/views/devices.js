@@ -84,11 +84,11 @@ async function withMistake(error) {
   };
 }
 
-/** One word is a part of a name. Anything else is a condition in rule SQL, and the menus add to it. */
+/** Plain words are a part of a name. Anything else is a condition in rule SQL, and the menus add to it. */
 function selection({ q = "", health = "", node = "", label = "", firmware = "", parent = "" }) {
-  const isName = !/[<>=]|\s(and|or|in|is|like|between|not)\s|^not\s|^(reported|desired)\./i.test(
-    q.trim(),
-  );
+  const condition =
+    /[<>=]|'\s+in\s|\s(in\s*\(|like\s+'|between\s+\S+\s+and\s|is\s+(not\s+)?null)|\b(reported|desired)\.|^(not\s+)?(connected|supervised)(\s+(and|or)\s|$)/i;
+  const isName = !condition.test(q.trim());
   const quoted = (text) => `'${text.replaceAll("'", "''")}'`;
   const [key, ...value] = label.split("=");
   const menus = [
@@ -155,14 +155,19 @@ function narrowed(params, changes) {
   return { ...params, rows: null, after: null, ...changes };
 }
 
-function tiles({ counts, new_this_hour: fresh, total, unreachable, things }, params) {
+function tiles(fleet, params) {
+  const { counts, new_this_hour: fresh, total, unreachable, things, unsupervised } = fleet;
   const lately = (health) => fresh[health] > 0 && `${number(fresh[health])} new this hour`;
   const endsMs = things.flatMap(({ paused_until_ms }) => paused_until_ms ?? []);
   const remarks = {
+    down: fleet.parents_down > 0 ? `and ${counted(fleet.parents_down, "parent")}` : null,
     unknown:
       unreachable.length > 0 &&
       `${number(unreachable.length)} unreachable parent${unreachable.length > 1 ? "s" : ""}`,
-    ok: `${Math.floor((1_000 * counts.ok) / total) / 10} %`,
+    ok:
+      unsupervised > 0
+        ? `${number(unsupervised)} not supervised`
+        : `${Math.floor((1_000 * counts.ok) / total) / 10} %`,
     paused:
       endsMs.length > 0 && endsMs.length === counts.paused && `until ${brief(Math.max(...endsMs))}`,
   };
@@ -277,13 +282,14 @@ function row(thing, { units }) {
     ui.link(name, "device", { name }),
     h("small", {}, behind || about.filter(Boolean).join(" · ")),
   ];
+  const cause = thing.text || thing.blind_spots.join(". ");
   const lasting = since_ms > 0 && ui.muted(` for ${span(now() - since_ms)}`);
   return h(
     "tr",
     { key: `${thing.kind} ${name}`, class: folded > 0 && "folded" },
     hasRole("operator") && h("td.pick", {}, !folded && picker(`Select ${name}`, [name])),
     h("td.name", {}, title),
-    h("td.verdict", {}, h("p", {}, stateLabel(health), lasting), h("p.cause", {}, thing.text)),
+    h("td.verdict", {}, h("p", {}, stateLabel(health), lasting), h("p.cause", {}, cause)),
     h("td.wide", {}, dayStrip(thing.day)),
     h("td.large.recency", {}, !(folded && !last_message_ms) && ago(last_message_ms, now())),
     h("td.large.numeric", {}, value(thing, units.get(name))),

@@ -263,11 +263,19 @@ impl Plant {
             let id = site.health.add(&device.name, Source::Profile).expect("there is room");
             site.health.handle_opened(
                 id,
-                Opened { connection, client_id: &device.name, protocol: Protocol::Mqtt, at_ms },
+                Opened {
+                    connection,
+                    client_id: &device.name,
+                    user: None,
+                    protocol: Protocol::Mqtt,
+                    has_keep_alive: true,
+                    is_bridge: false,
+                    at_ms,
+                },
             );
         }
         if !self.dice.permille(50) {
-            site.health.handle_data(connection, at_ms);
+            site.health.handle_data(connection, 1, at_ms);
             (device.heard_ms, device.has_shown_up) = (sent_ms, true);
         }
         if matches!(device.habit, Habit::Sleeper(_)) {

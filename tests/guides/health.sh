@@ -15,6 +15,7 @@ chat=$JOB_OUT
 run 'outpost pub -i gateway'
 retry 'outpost fleet' '^door +degraded +check .*reported.battery is 11'
 run 'fleet show door' 'door fails the check battery'
+run 'NOT supervised' '^watching no device$'
 run 'reported.battery < 20' '^1 of 2 devices'
 run 'fleet pause' '^paused door$'
 run 'rule add tell' running

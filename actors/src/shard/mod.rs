@@ -116,7 +116,10 @@ pub use routing::recording::{
 pub use routing::service::Service;
 pub use routing::share_groups::PASSING_MAX;
 pub use session::link_waits::LINK_WAIT_MS_MAX;
-pub use signs::{Attendee, Parting, SIGNS_BYTES_MAX, SIGNS_SIGNAL, SensorMessage, Sign, Signs};
+pub use signs::{
+    Attendee, Parting, SIGN_PAYLOAD_BYTES_MAX, SIGNS_BYTES_MAX, SIGNS_SIGNAL, SensorMessage, Sign,
+    Signs, SignsWanted,
+};
 
 use access::Access;
 use bridge::Bridges;

@@ -1,11 +1,14 @@
 //! Signs of life, for the one reader in the process that judges the health of devices.
 //!
-//! A connection and a sensor's topic each give about one sign a second, however many messages they carry. All other messages
-//! cost one comparison. The shard does not know which clients are devices.
+//! A connection gives about one sign a second, however many messages it carries. The messages on watched topics, and those of
+//! followed clients, are passed on with their payloads. The shard does not know which clients are devices.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use bytestring::ByteString;
+use hashbrown::HashMap;
+use outpost_membership::TopicId;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, Now};
 
@@ -22,8 +25,12 @@ pub const SIGNS_BYTES_MAX: usize = 32 << 20;
 /// Below a second, so that each message of a device that sends once a second counts.
 pub(crate) const SIGN_EVERY_MS: u64 = 800;
 
-/// A longer message of a sensor is a sign without its payload.
-const PAYLOAD_BYTES: usize = 4_096;
+/// Bytes of a payload that checks and queries read. A longer message is only a sign of life
+/// (`outpost_fleet_values_left_out_total`).
+pub const SIGN_PAYLOAD_BYTES_MAX: usize = 64 << 10;
+
+/// Messages of one topic that wait for the reader, which comes five times a second. A further one replaces the last of them.
+const TOPIC_SIGNS: u8 = 4;
 
 /// The cost of a sign with names, beside their length.
 const NAMED_SIGN_BYTES: usize = 160;
@@ -35,6 +42,7 @@ pub enum Sign {
     /// A PUBLISH. Pings and wills are no data.
     Data {
         connection: u32,
+        topic_id: u32,
         at_ms: u64,
     },
     Closed {
@@ -58,13 +66,18 @@ pub struct Attendee {
     pub gateway: Option<&'static str>,
     /// A certificate has named the user.
     pub is_certified: bool,
+    pub has_keep_alive: bool,
     pub opened_ms: u64,
 }
 
 #[derive(Debug)]
 pub struct SensorMessage {
-    pub topic: String,
-    pub payload: Vec<u8>,
+    pub topic: ByteString,
+    /// As in [`Sign::Data`].
+    pub topic_id: u32,
+    /// `None`: the payload exceeds [`SIGN_PAYLOAD_BYTES_MAX`].
+    pub payload: Option<Bytes>,
+    pub is_retained: bool,
     /// `None`: the message came by HTTP, from a driver or from a rule.
     pub publisher: Option<Attendee>,
     pub at_ms: u64,
@@ -91,24 +104,43 @@ pub struct Signs {
     pub is_deaf: bool,
 }
 
-#[derive(Debug, Default)]
+/// Picks the clients all of whose messages the reader wants.
+type Follows = Arc<dyn Fn(&Identity) -> bool + Send + Sync>;
+
+/// The messages that the reader wants with their payloads.
+#[derive(Clone, Default)]
+pub struct SignsWanted {
+    pub filters: Vec<String>,
+    pub clients: Option<Follows>,
+}
+
+#[derive(Default)]
 pub(crate) struct Collector {
     /// `None` without a reader, and after an overflow.
     waiting: Option<Vec<Sign>>,
     bytes: usize,
-    sensor_filters: Vec<String>,
+    wanted: SignsWanted,
+    /// By the index of a connection: whether its client is wanted.
+    followed: Vec<bool>,
+    /// For each topic: the number of its waiting messages, and the place of the last one.
+    topics: HashMap<ByteString, (u8, usize)>,
     /// Of the connection that ends next.
     parting: Parting,
 }
 
 impl Collector {
     #[inline]
-    pub(crate) fn has_sensors(&self) -> bool {
-        !self.sensor_filters.is_empty()
+    pub(crate) fn wants_messages(&self) -> bool {
+        !self.wanted.filters.is_empty() || self.wanted.clients.is_some()
+    }
+
+    #[inline]
+    pub(crate) fn follows(&self, conn: ConnId) -> bool {
+        self.followed.get(conn.index() as usize) == Some(&true)
     }
 
     pub(crate) fn is_of_sensor(&self, topic: &str) -> bool {
-        self.sensor_filters.iter().any(|filter| pattern_matches(filter, topic))
+        self.wanted.filters.iter().any(|filter| pattern_matches(filter, topic))
     }
 
     /// `reason` is the name of a reason code.
@@ -140,14 +172,16 @@ impl Collector {
         if self.waiting.is_some()
             && let Some(attendee) = sessions.attendee(session, conn, connections)
         {
+            self.follow_if_wanted(&attendee);
             let bytes = NAMED_SIGN_BYTES + attendee.identity.client_id.len();
             self.sign(Sign::Opened(attendee.into()), bytes, events);
         }
     }
 
     #[inline(never)]
-    pub(crate) fn sign_data(&mut self, conn: ConnId, events: &mut Events, now: Now) {
-        self.sign(Sign::Data { connection: conn.index(), at_ms: now.mono_ms }, 0, events);
+    pub(crate) fn sign_data(&mut self, conn: ConnId, topic: &[u8], events: &mut Events, now: Now) {
+        let topic_id = id_of(str::from_utf8(topic).unwrap_or_default());
+        self.sign(Sign::Data { connection: conn.index(), topic_id, at_ms: now.mono_ms }, 0, events);
     }
 
     pub(crate) fn sign_quarantined(
@@ -162,6 +196,22 @@ impl Collector {
                 Sign::Quarantined { connection: conn.index(), cause: cause.to_owned().into() };
             self.sign(sign, cause.len(), events);
         }
+    }
+
+    fn follow_if_wanted(&mut self, client: &Attendee) {
+        if self.wanted.clients.as_ref().is_some_and(|wants| wants(&client.identity)) {
+            let index = client.connection as usize;
+            self.followed.resize(self.followed.len().max(index + 1), false);
+            self.followed[index] = true;
+        }
+    }
+
+    /// The waiting message that a further one of this topic and connection replaces.
+    fn replaceable(&mut self, topic: &str, conn: Option<ConnId>) -> Option<&mut SensorMessage> {
+        let (_, place) = self.topics.get(topic).filter(|(count, _)| *count >= TOPIC_SIGNS)?;
+        let Sign::Sensor(last) = self.waiting.as_mut()?.get_mut(*place)? else { return None };
+        let sender = last.publisher.as_ref().map(|publisher| publisher.connection);
+        (sender == conn.map(ConnId::index)).then_some(last)
     }
 
     fn sign(&mut self, sign: Sign, bytes: usize, events: &mut Events) {
@@ -186,25 +236,27 @@ impl Sessions {
             identity: self.get(session)?.identity(),
             gateway,
             is_certified,
+            has_keep_alive: connection.keep_alive_s() > 0,
             opened_ms: connection.traffic().moments_ms().0,
         })
     }
 }
 
 impl Shard {
-    /// Collects signs from now on, beginning with the connected clients. Messages on the topics of these filters are signs of
-    /// sensors. Earlier signs stay, and a connection may be reported twice.
-    pub fn collect_signs(&mut self, sensor_filters: Vec<String>, now: Now) {
+    /// Collects signs from now on, beginning with the connected clients. Earlier signs stay, and a connection may be reported
+    /// twice.
+    pub fn collect_signs(&mut self, wanted: SignsWanted, now: Now) {
         self.set_now(now);
-        if sensor_filters != self.signs.sensor_filters {
-            self.signs.sensor_filters = sensor_filters;
+        if wanted.filters != self.signs.wanted.filters {
             self.router.receivers_changed();
         }
+        (self.signs.wanted, self.signs.followed) = (wanted, Vec::new());
         let connected =
             self.sessions.iter().filter_map(|(session, slot)| Some((session, slot.conn?)));
         let attendees = connected
             .filter_map(|(session, conn)| self.sessions.attendee(session, conn, &self.connections));
         // They are as many as the sessions, which have their own limit.
+        let attendees = attendees.inspect(|attendee| self.signs.follow_if_wanted(attendee));
         let opened: Vec<Sign> = attendees.map(|attendee| Sign::Opened(attendee.into())).collect();
         self.signs.waiting.get_or_insert_default().extend(opened);
         self.events.push_back(Event::Feed(Arc::from(SIGNS_SIGNAL)));
@@ -229,12 +281,15 @@ impl Shard {
 
     /// The signs since the last call. `None`: signs are lost, so call [`Shard::collect_signs`] again.
     pub fn take_signs(&mut self) -> Option<Signs> {
-        self.signs.bytes = 0;
+        (self.signs.bytes, self.signs.topics) = (0, HashMap::new());
         let signs = std::mem::take(self.signs.waiting.as_mut()?);
         Some(Signs { signs, is_deaf: self.journal.is_busy() })
     }
 
     pub(crate) fn sign_closed(&mut self, session: u32, conn: ConnId) {
+        if let Some(is_followed) = self.signs.followed.get_mut(conn.index() as usize) {
+            *is_followed = false;
+        }
         let mut parting = std::mem::take(&mut self.signs.parting);
         if parting == Parting::Replaced {
             let place = self.node_of(&self.sessions[session].client_id);
@@ -249,24 +304,39 @@ impl Shard {
         );
     }
 
-    /// This node has accepted a message. An empty one only clears a retained message.
+    /// This node has accepted a message.
     pub(crate) fn sign_sensor(&mut self, message: &Message, from: Option<u32>) {
-        if message.payload.is_empty()
-            || !self.router.take_sensor_turn(&message.topic, &mut self.scheduler, self.now)
-        {
+        let conn = from.and_then(|from| self.sessions.get(from)?.conn);
+        let is_followed = conn.is_some_and(|conn| self.signs.follows(conn));
+        // The requests of a client to the node, for example to its shadow, are no readings.
+        let is_wanted = (is_followed && !message.topic.starts_with('$'))
+            || self.router.is_of_sensor(&message.topic, &self.scheduler);
+        let Some(place) = self.signs.waiting.as_ref().filter(|_| is_wanted).map(Vec::len) else {
+            return;
+        };
+        // Copies, because a part of a packet keeps the whole buffer of its connection in memory.
+        let fits = message.payload.len() <= SIGN_PAYLOAD_BYTES_MAX;
+        let payload = fits.then(|| Bytes::copy_from_slice(&message.payload));
+        let length = |payload: &Option<Bytes>| payload.as_ref().map_or(0, Bytes::len);
+        let (bytes, is_retained, at_ms) = (length(&payload), message.retain, self.now.mono_ms);
+        if let Some(last) = self.signs.replaceable(&message.topic, conn) {
+            let freed = length(&last.payload);
+            (last.payload, last.is_retained, last.at_ms) = (payload, is_retained, at_ms);
+            self.signs.bytes = (self.signs.bytes + bytes).saturating_sub(freed);
             return;
         }
-        let publisher = from.and_then(|from| {
-            self.sessions.attendee(from, self.sessions.get(from)?.conn?, &self.connections)
-        });
-        let fits = message.payload.len() <= PAYLOAD_BYTES;
-        let payload = if fits { message.payload.to_vec() } else { Vec::new() };
-        let bytes = NAMED_SIGN_BYTES + message.topic.len() + payload.len();
-        let (topic, at_ms) = (message.topic.to_string(), self.now.mono_ms);
-        self.signs.sign(
-            Sign::Sensor(SensorMessage { topic, payload, publisher, at_ms }.into()),
-            bytes,
-            &mut self.events,
-        );
+        let publisher = from
+            .zip(conn)
+            .and_then(|(from, conn)| self.sessions.attendee(from, conn, &self.connections));
+        let (topic, topic_id) = (ByteString::from(&*message.topic), id_of(&message.topic));
+        let waiting = self.signs.topics.entry(topic.clone()).or_default();
+        *waiting = (waiting.0.saturating_add(1), place);
+        let bytes = NAMED_SIGN_BYTES + topic.len() + bytes;
+        let message = SensorMessage { topic, topic_id, payload, is_retained, publisher, at_ms };
+        self.signs.sign(Sign::Sensor(message.into()), bytes, &mut self.events);
     }
+}
+
+fn id_of(topic: &str) -> u32 {
+    TopicId::of(topic).0 as u32
 }

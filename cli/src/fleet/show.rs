@@ -23,7 +23,14 @@ pub fn tally(page: &ThingPage) -> String {
         .filter(|(count, _)| *count > 0)
         .map(|(count, word)| format!("{count} {word}"))
         .collect();
-    if parts.is_empty() { "none".to_owned() } else { parts.join(", ") }
+    let mut text = if parts.is_empty() { "none".to_owned() } else { parts.join(", ") };
+    if page.unsupervised > 0 {
+        let _ = write!(text, "; {} not supervised", page.unsupervised);
+    }
+    if page.parents_down > 0 {
+        let _ = write!(text, "; sites, buses or gateways down: {}", page.parents_down);
+    }
+    text
 }
 
 /// A name as one word of a shell command. Devices choose their names, and people paste the command.
@@ -42,6 +49,16 @@ pub fn verdict(device: &ThingDetail, paint: Paint) -> String {
     let mut out = format!("{}\n", paint.strong(&format!("health: {}", one_line(&device.verdict))));
     if !device.remedy.is_empty() {
         let _ = writeln!(out, "→ {}", one_line(&device.remedy));
+    }
+    for spot in &device.thing.blind_spots {
+        let _ = writeln!(out, "note: {}", one_line(spot));
+    }
+    if device.thing.unsupervised {
+        let name = quoted(&device.thing.name);
+        let _ = writeln!(
+            out,
+            "→ to supervise it, set its longest silence: outpost fleet watch --silent-after 25h {name}"
+        );
     }
     if let Some(node) = &device.thing.node {
         let last = device.thing.last_message_ms.map_or("none known".to_owned(), ago);
@@ -65,7 +82,11 @@ pub(super) fn table(things: &[Thing], page: &ThingPage, paint: Paint) -> String 
             since(thing.since_ms),
             or_dash(thing.last_message_ms.map(ago).as_deref()),
             or_dash(thing.node.as_deref()),
-            one_line(&thing.text),
+            one_line(
+                Some(&thing.text)
+                    .filter(|text| !text.is_empty())
+                    .unwrap_or(&thing.blind_spots.join(". ")),
+            ),
         ]
     };
     let rows: Vec<_> = std::iter::once(heading).chain(things.iter().map(row)).collect();
@@ -121,10 +142,7 @@ pub(super) fn detail(device: &ThingDetail, paint: Paint) -> String {
     );
     let limit = match (device.silent_after_s, device.limit.as_str()) {
         (Some(limit_s), origin) => format!("{}, {origin}", duration(limit_s)),
-        (None, "irregular") => {
-            "no limit, because its messages are irregular; `outpost fleet watch` sets one"
-                .to_owned()
-        }
+        (None, "irregular") => "no limit, because its messages are irregular".to_owned(),
         (None, "learning") => "no limit yet; 17 messages show its pace".to_owned(),
         (None, _) => "no limit".to_owned(),
     };

@@ -76,12 +76,14 @@ function withoutSeries(error) {
 
 function verdict(thing, shadow, unit) {
   const { health, verdict, remedy, next_attempt_ms: nextMs } = thing;
+  const step = thing.unsupervised ? ["A limit of silence makes it supervised"] : [];
+  const spots = [...thing.blind_spots, ...step].map((text) => h("p", {}, `${text}.`));
   const repeat = nextMs > now() && ` The alarm repeats at ${minute(nextMs)}.`;
   return h(
     "section.banner.judgement",
     { class: STATE_TONES[health] ?? "neutral", "aria-label": "Verdict" },
     shape(health),
-    h("div", {}, h("b", {}, verdict), h("p", {}, remedy, repeat)),
+    h("div", {}, h("b", {}, verdict), h("p", {}, remedy, repeat), spots),
     hasRole("operator") && ui.row(remedies(thing, shadow, unit)),
   );
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::entry::{DIRTY, HAS_ROW};
+use crate::entry::{DIRTY, HAS_ROW, HUSHED};
 use crate::table::NONE;
 use crate::{Cause, Health, Id, Kind, Ms, Second, State, Verdict};
 
@@ -27,6 +27,8 @@ pub struct Alarm {
     /// The devices that this event stands for.
     pub children: u32,
     pub client_id: Option<String>,
+    /// The names of the checks that fail.
+    pub checks: Vec<String>,
 }
 
 /// Rows and events, which must become durable together.
@@ -105,10 +107,25 @@ impl Health {
         let (verdict, now) = (self.to_announce(id)?, self.now);
         let is_repeat = self.repeat_at(id).is_some_and(|at| at <= now);
         let (repeats, reset_ms) = (self.settings.repeats, self.settings.give_up_after_ms);
+        let news = self.take_check_news(id);
         let entry = self.at_mut(id);
+        let news = news.filter(|_| entry.is_own() && verdict.is_failure());
         let was = std::mem::replace(&mut entry.announced, verdict);
-        if was == verdict && !is_repeat {
+        let is_hushed =
+            entry.is(HUSHED) && was == Verdict::OK && verdict.cause == Some(Cause::Check);
+        entry.set(HUSHED, false);
+        if is_hushed {
+            entry.attempt = repeats + 1;
+            self.hushed += 1;
             return None;
+        }
+        let is_repeat = is_repeat && news.is_none();
+        if was == verdict && !is_repeat && news.is_none() {
+            return None;
+        }
+        // A further failing check is a new alarm, with repeats of its own.
+        if was.is_failure() && news.as_ref().is_some_and(|(_, has_begun)| *has_begun) {
+            entry.attempt = 0;
         }
         if was == Verdict::OK && now - entry.announced_at.ms() >= reset_ms {
             entry.attempt = 0;
@@ -121,18 +138,27 @@ impl Health {
         }
         self.schedule_repeat(id);
         let thing = self.view(id);
+        let text = if verdict == Verdict::OK { thing.recovery() } else { thing.text() };
+        let (cause, text) = match news {
+            Some((news, _)) if was == verdict => (Some(Cause::Check), news),
+            Some((news, _)) if verdict.cause != Some(Cause::Check) => {
+                (verdict.cause, format!("{text}. {news}"))
+            }
+            _ => (verdict.cause, text),
+        };
         Some(Alarm {
             device: thing.name().to_owned(),
             kind: thing.kind(),
-            verdict,
+            verdict: Verdict { cause, ..verdict },
             was: was.state,
-            text: if verdict == Verdict::OK { thing.recovery() } else { thing.text() },
+            text,
             since_ms: if thing.verdict() == verdict { thing.since_ms() } else { self.wall(now) },
             parent: thing.parent().map(|parent| parent.name().to_owned()),
             attempt,
             gave_up: attempt > repeats,
             children: thing.affected(),
             client_id: thing.client_ids().into_iter().next(),
+            checks: thing.failing_checks().map(str::to_owned).collect(),
         })
     }
 }

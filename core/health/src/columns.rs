@@ -71,7 +71,8 @@ impl Health {
 
     /// The `state` of a device's shadow. A state that `is_partial` leaves the values alone that it lacks.
     pub fn handle_values(&mut self, id: Id, state: &Value, is_partial: bool) {
-        let is_partial = is_partial || self.payloads.contains_key(&id);
+        let is_partial =
+            is_partial || self.sensors.get(&id).is_some_and(|it| !it.values.is_empty());
         for column in &mut self.columns {
             let value = column.find(state);
             if value.is_some() || !is_partial {
@@ -86,24 +87,11 @@ impl Health {
         self.set_version(id, version.as_deref(), false);
     }
 
-    /// The last message of a sensor. A JSON object counts as `reported`, and is returned as the state of a shadow.
-    pub fn handle_payload(&mut self, id: Id, payload: &[u8]) -> Option<Value> {
-        let state = state_of(payload)?;
-        self.payloads.insert(id, payload.into());
-        self.handle_values(id, &state, true);
-        Some(state)
-    }
-
-    /// The last message of a sensor, as the state of a shadow.
-    pub fn payload_state(&self, id: Id) -> Option<Value> {
-        state_of(self.payloads.get(&id)?)
-    }
-
     /// Adds a column with the values of the sensors, and returns its position.
     fn new_column(&mut self, path: &[String]) -> usize {
         let mut column = Column { path: path.to_vec(), values: Vec::new(), is_filled: false };
-        for (id, payload) in &self.payloads {
-            if let Some(state) = state_of(payload) {
+        for id in self.sensors.keys() {
+            if let Some(state) = self.payload_state(*id) {
                 let value = column.find(&state);
                 column.set(*id, value);
             }
@@ -111,9 +99,4 @@ impl Health {
         self.columns.push(column);
         self.columns.len() - 1
     }
-}
-
-fn state_of(payload: &[u8]) -> Option<Value> {
-    let reported = serde_json::from_slice(payload).ok().filter(Value::is_object)?;
-    Some(Value::Object([("reported".to_owned(), reported)].into_iter().collect()))
 }

@@ -27,36 +27,58 @@ pub enum Source {
 }
 
 /// Has once held a connection for long.
-pub(crate) const STEADY: u16 = 1;
+pub(crate) const STEADY: u32 = 1;
 /// The device is lost if it stays without a connection.
-pub(crate) const EXPECTED: u16 = 1 << 1;
+pub(crate) const EXPECTED: u32 = 1 << 1;
 /// Its last connection was short, so only the first message of a connection shows its pace.
-pub(crate) const SLEEPER: u16 = 1 << 2;
+pub(crate) const SLEEPER: u32 = 1 << 2;
 /// Went missing together with most of its siblings.
-pub(crate) const FOLDED: u16 = 1 << 3;
+pub(crate) const FOLDED: u32 = 1 << 3;
 /// Has not shown up since an outage of its parent.
-pub(crate) const AWAITED: u16 = 1 << 4;
+pub(crate) const AWAITED: u32 = 1 << 4;
 /// The flags that a row keeps.
-pub(crate) const STORED_FLAGS: u16 = STEADY | EXPECTED | SLEEPER | FOLDED | AWAITED | HIDES;
+pub(crate) const STORED_FLAGS: u32 = STEADY | EXPECTED | SLEEPER | FOLDED | AWAITED | HIDES;
 /// No message since an outage that was not the device's. The next gap says nothing about its pace.
-pub(crate) const UNHEARD: u16 = 1 << 5;
+pub(crate) const UNHEARD: u32 = 1 << 5;
 /// Its row has a time of silence, which the next message makes wrong.
-pub(crate) const ROW_HAS_SILENCE: u16 = 1 << 6;
+pub(crate) const ROW_HAS_SILENCE: u32 = 1 << 6;
 /// Another node has heard the device later, while a connection here is still open.
-pub(crate) const CONTESTED: u16 = 1 << 7;
+pub(crate) const CONTESTED: u32 = 1 << 7;
 /// Its shadow has a delta.
-pub(crate) const WISHED: u16 = 1 << 8;
+pub(crate) const WISHED: u32 = 1 << 8;
 /// Waits for the next batch.
-pub(crate) const DIRTY: u16 = 1 << 9;
+pub(crate) const DIRTY: u32 = 1 << 9;
 /// Its times have changed since its row was written.
-pub(crate) const UNSAVED: u16 = 1 << 10;
-pub(crate) const HAS_ROW: u16 = 1 << 11;
+pub(crate) const UNSAVED: u32 = 1 << 10;
+pub(crate) const HAS_ROW: u32 = 1 << 11;
 /// Its node sends all reports again, and this one has not come yet.
-pub(crate) const UNCONFIRMED: u16 = 1 << 12;
+pub(crate) const UNCONFIRMED: u32 = 1 << 12;
 /// The version comes from an update protocol, which knows better than the shadow.
-pub(crate) const STATED_VERSION: u16 = 1 << 13;
+pub(crate) const STATED_VERSION: u32 = 1 << 13;
 /// The entry is unreachable, so its children are unknown.
-pub(crate) const HIDES: u16 = 1 << 14;
+pub(crate) const HIDES: u32 = 1 << 14;
+/// The device has published on several topics.
+pub(crate) const HAS_CHANNELS: u32 = 1 << 15;
+/// The last word on a topic of presence.
+pub(crate) const ONLINE: u32 = 1 << 16;
+pub(crate) const OFFLINE: u32 = 1 << 17;
+/// That word came from the device itself, or was its will.
+pub(crate) const OWN_WORD: u32 = 1 << 18;
+/// Its connection has no keep-alive, so the connection may outlast the device.
+pub(crate) const NO_KEEP_ALIVE: u32 = 1 << 19;
+/// Its last connection has ended with a goodbye.
+pub(crate) const SIGNED_OFF: u32 = 1 << 20;
+/// Its node would not notice its death.
+pub(crate) const UNSUPERVISED: u32 = 1 << 21;
+/// Its last message was too long to be read.
+pub(crate) const TOO_LONG: u32 = 1 << 22;
+/// An earlier release has written its row, and its checks have had no result since.
+pub(crate) const MIGRATED: u32 = 1 << 23;
+/// The first result of these checks is a failure, which raises no event.
+pub(crate) const HUSHED: u32 = 1 << 24;
+/// The flags that a row keeps in a field that earlier releases skip.
+pub(crate) const YOUNGER_FLAGS: u32 =
+    ONLINE | OFFLINE | OWN_WORD | NO_KEEP_ALIVE | SIGNED_OFF | UNSUPERVISED | TOO_LONG | MIGRATED;
 
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -92,8 +114,10 @@ pub(crate) struct Entry {
     pub seq: u32,
     /// The key of the watch that has named the device, or 0.
     pub watch: u32,
-    pub flags: u16,
+    pub flags: u32,
     pub sessions: u16,
+    /// The short id of its first topic, or 0.
+    pub topic: u16,
     /// The verdict that users see.
     pub verdict: Verdict,
     /// The last verdict of its node, which a pause or an outage of a parent may hide.
@@ -142,6 +166,7 @@ impl Entry {
             watch: 0,
             flags: UNHEARD,
             sessions: 0,
+            topic: 0,
             verdict: Verdict::NEVER_SEEN,
             known: Verdict::NEVER_SEEN,
             announced: Verdict::OK,
@@ -161,6 +186,7 @@ impl Entry {
     /// Forgets what a node has learned while it judged the device.
     pub fn reset(&mut self) {
         self.set(STEADY | EXPECTED | SLEEPER | AWAITED | CONTESTED | UNCONFIRMED, false);
+        self.set(YOUNGER_FLAGS, false);
         self.set(UNHEARD, true);
         self.sources &= !(1 << Source::Peer as u8 | 1 << Source::Lease as u8);
         (self.site, self.lease_s, self.naps, self.attempt) = (NONE, 0, 0, 0);
@@ -169,11 +195,11 @@ impl Entry {
     }
 
     /// Whether any of the flags is set.
-    pub fn is(&self, flags: u16) -> bool {
+    pub fn is(&self, flags: u32) -> bool {
         self.flags & flags != 0
     }
 
-    pub fn set(&mut self, flags: u16, is_on: bool) {
+    pub fn set(&mut self, flags: u32, is_on: bool) {
         self.flags = if is_on { self.flags | flags } else { self.flags & !flags };
     }
 

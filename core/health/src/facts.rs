@@ -67,14 +67,6 @@ impl Health {
         }
     }
 
-    /// The result of the checks of a device: the first one that fails.
-    pub fn handle_checks(&mut self, id: Id, failure: Option<&str>) {
-        match failure {
-            Some(failure) => self.set_fault(id, Cause::Check, failure),
-            None => self.clear_fault(id, Cause::Check),
-        }
-    }
-
     pub(crate) fn unwire(&mut self, id: Id) {
         self.release(id);
         self.set_source(id, Source::Hardware, false);

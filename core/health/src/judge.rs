@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::entry::{AWAITED, EXPECTED, FOLDED, HIDES, STEADY};
+use crate::entry::{
+    AWAITED, EXPECTED, FOLDED, HIDES, NO_KEEP_ALIVE, ONLINE, OWN_WORD, STEADY, UNSUPERVISED,
+};
 use crate::table::{NONE, OWN, TICK_MS};
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict, Wire};
 
@@ -56,7 +58,7 @@ impl Health {
             _ if entry.kind != Kind::Device || entry.protocol == Some(Protocol::Hardware) => None,
             Some(0) => None,
             Some(limit_s) => Some(Ms::from(limit_s) * 1_000),
-            None => Some(entry.pace.beat()?.limit_ms.max(self.settings.silent_after_ms_min)),
+            None => Some(self.beat(id)?.limit_ms.max(self.settings.silent_after_ms_min)),
         }
     }
 
@@ -87,11 +89,16 @@ impl Health {
             let cause = if entry.is_missed() { Cause::Lost } else { Cause::Silent };
             deadline(at, at - (limit_ms * 2 / 3).min(TOGETHER_MS), cause)
         });
-        let all =
-            [wire, connection.filter(|_| entry.is_missed()), lease.filter(|_| has_lease), silence];
+        let offline = self.offline_at(id).and_then(|at| deadline(at, at, Cause::Lost));
+        let (connection, lease) =
+            (connection.filter(|_| entry.is_missed()), lease.filter(|_| has_lease));
+        let all = [wire, connection, lease, offline, silence];
         let late_from = all.iter().flatten().map(|one| one.late_from).min()?;
         let first = all.into_iter().flatten().min_by_key(|one| one.at)?;
-        deadline(first.at.max(entry.hold_until.ms()), late_from, first.cause)
+        let held = deadline(first.at.max(entry.hold_until.ms()), late_from, first.cause);
+        // The word of a gateway needs no time for a return.
+        let judged = offline.filter(|_| !entry.is(OWN_WORD));
+        judged.into_iter().chain(held).min_by_key(|one| one.at)
     }
 
     fn take_due(&mut self, tick: u32) -> Vec<Id> {
@@ -154,6 +161,10 @@ impl Health {
         let entry = self.at(id);
         if id != OWN && entry.children == 0 && entry.kind != Kind::Device {
             if entry.kind == Kind::Node {
+                // The gateway of one of its devices may have moved to another node.
+                if self.entries.iter().any(|it| it.site == id && it.kind != Kind::Node) {
+                    return self.wake_by(id, self.now + TOGETHER_MS);
+                }
                 self.end_site(id);
             }
             self.set_source(id, Source::Parent, false);
@@ -169,7 +180,20 @@ impl Health {
     /// Notes that a connection has held for long, and that flapping has ended.
     fn watch_connection(&mut self, id: Id) {
         let (entry, now) = (self.at(id), self.now);
-        let is_stream = matches!(entry.protocol, Some(Protocol::Mqtt | Protocol::MqttSn));
+        let is_stream =
+            matches!(entry.protocol, Some(Protocol::Mqtt | Protocol::MqttSn | Protocol::Topic));
+        // The wills of a device at another broker show its connection there.
+        let is_elsewhere = entry.sessions == 0 && entry.is(ONLINE) && entry.is(OWN_WORD);
+        if let Some(sensor) = self.sensors.get(&id).filter(|_| is_elsewhere && !entry.is(STEADY)) {
+            let steady_at = sensor.presence_at + self.settings.steady_after_ms;
+            if now >= steady_at {
+                self.at_mut(id).set(STEADY, true);
+                self.mark_dirty(id);
+            } else {
+                self.wake_by(id, steady_at);
+            }
+        }
+        let entry = self.at(id);
         if entry.sessions > 0 && is_stream && !(entry.is(STEADY) && entry.is(EXPECTED)) {
             let steady_at = entry.changed + self.settings.steady_after_ms;
             if entry.is(STEADY) || now >= steady_at {
@@ -228,10 +252,29 @@ impl Health {
             }
             self.publish(id);
         }
+        if self.at(id).is_own() && self.at(id).is(UNSUPERVISED) == self.is_supervised(id) {
+            self.at_mut(id).flags ^= UNSUPERVISED;
+            // A row for this alone is not needed, because each start judges the device again.
+            self.number_change(id);
+        }
         self.schedule_repeat(id);
         let hides = self.is_out(id);
         self.at_mut(id).set(HIDES, hides);
         self.at(id).children > 0 && hides != hid_children
+    }
+
+    /// Whether the death of a device would become a fault.
+    fn is_supervised(&self, id: Id) -> bool {
+        let entry = self.at(id);
+        let has_connection = entry.is(EXPECTED) && !entry.is(NO_KEEP_ALIVE);
+        let has_presence =
+            entry.is(ONLINE) && (!entry.is(OWN_WORD) || (entry.sessions == 0 && entry.is(STEADY)));
+        entry.kind != Kind::Device
+            || entry.protocol == Some(Protocol::Hardware)
+            || entry.lease_s > 0
+            || has_connection
+            || has_presence
+            || self.limit_ms(id).is_some()
     }
 
     /// The verdict from the device's own faults.

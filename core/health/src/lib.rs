@@ -1,13 +1,15 @@
 //! The health of devices: a state and a cause for each name, from facts and time.
 //!
 //! ```text
-//!  sessions, facts, shadows ─▶ Health ─ handle_timeout ─▶ faults ─▶ verdicts ─┬─ take_batch ─▶ rows and events, written together
+//!  messages, facts, shadows ─▶ Health ─ handle_timeout ─▶ faults ─▶ verdicts ─┬─ take_batch ─▶ rows and events, written together
 //!  frames of other nodes ────▶                                                └─ poll_frame ─▶ nodes with an overview
 //! ```
 //! A driver sets the time, reports what has happened, calls [`Health::handle_timeout`], and takes the outputs. The node and
 //! the simulator are such drivers.
 
 mod alarms;
+mod channels;
+mod checks;
 mod columns;
 mod day;
 mod entries;
@@ -17,11 +19,15 @@ mod judge;
 mod leaves;
 mod mirror;
 mod pace;
+mod publishers;
+pub mod readings;
 mod rows;
+mod sensors;
 mod sessions;
 mod settings;
 mod table;
 mod tree;
+mod values;
 mod verdict;
 mod view;
 mod watch;
@@ -29,15 +35,19 @@ mod wishes;
 mod words;
 
 pub use alarms::{Alarm, Batch};
+pub use channels::DEVICE_TOPICS_MAX;
+pub use checks::{CheckResult, Outcome};
 pub use columns::{COLUMN_VALUE_BYTES_MAX, COLUMNS_MAX, Column};
 pub use entry::Source;
 pub use facts::{Fact, Wire};
 pub use leaves::{LEAF_DEVICES_MAX, LeafShare};
 pub use mirror::FrameError;
 pub use rows::{CHANGES_KEPT_MAX, Change, STATE_ROWS, change_rows};
+pub use sensors::Published;
 pub use sessions::{Ending, Opened};
 pub use settings::{Pause, Profile, Settings};
 pub use table::{Health, Id, THING_NAME_BYTES_MAX};
+pub use values::DEVICE_VALUES_BYTES_MAX;
 pub use verdict::{Cause, Kind, Protocol, State, Verdict};
 pub use view::{Limit, Thing};
 pub use watch::{TopicPattern, glob_matches, watch_key};

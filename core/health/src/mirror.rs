@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use minicbor::{Decode, Encode};
 
-use crate::entry::{CONTESTED, UNCONFIRMED};
+use crate::entry::{CONTESTED, UNCONFIRMED, UNSUPERVISED};
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
@@ -78,6 +78,9 @@ pub(crate) struct Report {
     ages: [Option<u64>; 3],
     #[n(7)]
     attempt: u8,
+    /// Earlier releases do not say.
+    #[n(8)]
+    is_unsupervised: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -345,6 +348,7 @@ impl Health {
             parent: parent.map(|parent| (parent.name.to_string(), parent.kind)),
             ages: [entry.since, entry.heard, entry.contact()].map(|at| age(at, self.now)),
             attempt: entry.attempt,
+            is_unsupervised: entry.is(UNSUPERVISED).then_some(true),
         }
     }
 
@@ -412,6 +416,7 @@ impl Health {
             entry.attempt = report.attempt;
         }
         entry.set(UNCONFIRMED, false);
+        entry.set(UNSUPERVISED, report.is_unsupervised == Some(true));
         self.set_note(id, None, &report.text);
         self.touch(id);
         self.mark_dirty(id);

@@ -53,7 +53,10 @@ impl Pace {
             (1..=LIMIT_TENTHS / 10).contains(&periods)
                 && (**gap - periods * period_ms).abs() * 10 <= period_ms
         };
-        let is_regular = is_even || gaps.iter().filter(is_on_beat).count() >= GAPS - 1;
+        // Events between the reports make some gaps shorter, and none longer.
+        let has_ceiling = gaps[GAPS - 3] * 10 <= period_ms * 11;
+        let is_regular =
+            is_even || has_ceiling || gaps.iter().filter(is_on_beat).count() >= GAPS - 1;
         // One long gap was an outage. Two show a habit.
         let limit_ms = (period_ms * LIMIT_TENTHS / 10).max(gaps[GAPS - 2] * 3 / 2);
         is_regular.then_some(Beat { period_ms, limit_ms })
@@ -106,6 +109,7 @@ mod tests {
     fn a_regular_sender_has_a_limit_also_with_losses() {
         assert_eq!(limit_s(&[10.0]), Some(61.0));
         assert_eq!(limit_s(&[10.0, 20.0, 10.0, 10.0]), Some(61.0));
+        assert_eq!(limit_s(&[10.0, 10.0, 3.0, 7.0, 10.0, 10.0]), Some(61.0));
         assert_eq!(limit_s(&[0.8, 1.2]), Some(4.88));
         assert_eq!(limit_s(&[3.0, 17.0, 41.0, 8.0, 29.0]), None);
     }

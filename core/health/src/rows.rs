@@ -1,9 +1,13 @@
 //! The rows of the store: the state of each judged entry, and a ring of its last changes.
 
+use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
+use crate::checks::Check;
 use crate::day::Day;
-use crate::entry::{FOLDED, HAS_ROW, ROW_HAS_SILENCE, STORED_FLAGS, UNHEARD, UNSAVED};
+use crate::entry::{
+    FOLDED, HAS_ROW, MIGRATED, ROW_HAS_SILENCE, STORED_FLAGS, UNHEARD, UNSAVED, YOUNGER_FLAGS,
+};
 use crate::pace::Pace;
 use crate::table::{NONE, OWN};
 use crate::{
@@ -73,6 +77,38 @@ struct Row {
     notes: Vec<(Option<Cause>, String)>,
     #[n(14)]
     is_judged: bool,
+    /// Missing in the rows of earlier releases.
+    #[n(15)]
+    messages: Option<Messages>,
+}
+
+/// What the messages of a device have shown.
+#[derive(Debug, Encode, Decode)]
+struct Messages {
+    #[n(0)]
+    flags: u32,
+    #[n(1)]
+    first_topic: u16,
+    /// The gaps of each topic.
+    #[n(2)]
+    channels: Vec<(u16, Vec<u16>)>,
+    #[n(3)]
+    checks: Vec<Check>,
+    #[n(4)]
+    sensor: Option<SensorRow>,
+}
+
+/// See [`crate::sensors::Sensor`].
+#[derive(Debug, Encode, Decode)]
+struct SensorRow {
+    #[n(0)]
+    values: ByteVec,
+    #[n(1)]
+    payloads: Vec<(u16, u32)>,
+    #[n(2)]
+    watches: Vec<u32>,
+    #[n(3)]
+    client: u64,
 }
 
 impl Change {
@@ -125,13 +161,19 @@ impl Health {
             (Second::of(known_since), Second::of(announced_at));
         (entry.faults, entry.attempt, entry.naps, entry.log_at) = (faults, attempt, naps, log_at);
         entry.sources = if id == OWN { entry.sources } else { sources };
-        entry.flags |= row.flags & STORED_FLAGS & !FOLDED | HAS_ROW;
+        entry.flags |= u32::from(row.flags) & STORED_FLAGS & !FOLDED | HAS_ROW;
         (entry.site, entry.protocol, entry.changed) = (site, row.protocol, now);
         (entry.lease_s, entry.watch, entry.pace) =
             (row.lease_s, row.watch, Pace::restored(&row.gaps));
         entry.day = Day { bits: row.day.0, slot: row.day.1 };
         entry.flaps.calm_from = kept;
         row.notes.iter().for_each(|(cause, note)| self.set_note(id, *cause, note));
+        if let Some(messages) = &row.messages {
+            self.restore_messages(id, messages);
+        } else {
+            self.at_mut(id).set(MIGRATED, true);
+            self.restore_noted_check(id);
+        }
         if row.protocol != Some(Protocol::Hardware) {
             self.excuse(id);
         }
@@ -139,12 +181,45 @@ impl Health {
         let entry = self.at_mut(id);
         entry.silence_from -= row.silent_ms.min(1 << 40) as Ms;
         entry.set(ROW_HAS_SILENCE, row.silent_ms > 0);
-        if row.flags & FOLDED != 0 && entry.parent != NONE {
+        if u32::from(row.flags) & FOLDED != 0 && entry.parent != NONE {
             self.fold(id);
         }
         self.number_change(id);
         self.touch(id);
         Some(())
+    }
+
+    fn restore_messages(&mut self, id: Id, messages: &Messages) {
+        let entry = self.at_mut(id);
+        entry.flags |= messages.flags & YOUNGER_FLAGS;
+        entry.topic = messages.first_topic;
+        self.restore_channels(id, &messages.channels);
+        self.keep_checks(id, messages.checks.clone());
+        let Some(row) = &messages.sensor else { return };
+        self.keep_values(id, row.values.to_vec());
+        self.remember_client(id, row.client);
+        let sensor = self.sensors.entry(id).or_default();
+        (sensor.payloads, sensor.watches) = (row.payloads.clone(), row.watches.clone());
+        sensor.presence_at = self.now;
+        if let Some(state) = self.payload_state(id) {
+            self.handle_values(id, &state, true);
+        }
+    }
+
+    fn messages_of(&self, id: Id) -> Messages {
+        let sensor = self.sensors.get(&id).map(|sensor| SensorRow {
+            values: sensor.values.to_vec().into(),
+            payloads: sensor.payloads.clone(),
+            watches: sensor.watches.clone(),
+            client: sensor.client,
+        });
+        Messages {
+            flags: self.at(id).flags & YOUNGER_FLAGS,
+            first_topic: self.at(id).topic,
+            channels: self.stored_channels(id),
+            checks: self.checks.get(&id).cloned().unwrap_or_default(),
+            sensor,
+        }
     }
 
     /// All rows are loaded. They need not be written again.
@@ -164,7 +239,10 @@ impl Health {
     }
 
     pub(crate) fn write_rows(&mut self, id: Id, alarm: Option<&Alarm>, batch: &mut Batch) {
-        self.write_change(id, alarm.filter(|alarm| alarm.attempt > 0), batch);
+        // The event of a repeat, or of a further check, leaves the verdict as it is.
+        let is_unchanged = self.at(id).verdict == self.at(id).logged;
+        let is_of_check = |alarm: &Alarm| is_unchanged && alarm.verdict.cause == Some(Cause::Check);
+        self.write_change(id, alarm.filter(|it| it.attempt > 0 || is_of_check(it)), batch);
         let entry = self.at(id);
         let name_of = |id: Id| self.at(id).name.to_string();
         let is_unheard = entry.is_own() && entry.is(UNHEARD) && entry.heard > NEVER;
@@ -187,7 +265,7 @@ impl Health {
             verdicts: [entry.verdict, entry.known, entry.announced, entry.logged],
             times: times.map(|at| self.wall_if_ever(at)),
             counts: [entry.sources, entry.faults, entry.attempt, entry.naps, entry.log_at],
-            flags: entry.flags & STORED_FLAGS,
+            flags: (entry.flags & STORED_FLAGS) as u16,
             gaps: entry.pace.stored(),
             silent_ms,
             lease_s: entry.lease_s,
@@ -195,6 +273,7 @@ impl Health {
             day: (entry.day.bits, entry.day.slot),
             notes: notes.map(|((_, cause), note)| (*cause, note.to_string())).collect(),
             is_judged: entry.site != NONE,
+            messages: Some(self.messages_of(id)),
         };
         batch.rows.push((key(STATE_ROWS, &entry.name, entry.kind), Some(encoded(&row))));
         let entry = self.at_mut(id);
@@ -221,7 +300,7 @@ impl Health {
             at_ms: if repeat.is_some() { self.wall(self.now) } else { thing.since_ms() },
             verdict: entry.verdict,
             was: entry.logged.state,
-            text: thing.text(),
+            text: repeat.map_or_else(|| thing.text(), |alarm| alarm.text.clone()),
             attempt: repeat.map_or(0, |alarm| alarm.attempt),
             gave_up: repeat.is_some_and(|alarm| alarm.gave_up),
         };

@@ -1,14 +1,14 @@
 //! Connections and messages: steady devices, sleepers and flapping.
 
 use crate::entry::{
-    AWAITED, CONTESTED, EXPECTED, FOLDED, ROW_HAS_SILENCE, SLEEPER, STEADY, UNHEARD, UNSAVED,
-    WISHED,
+    AWAITED, CONTESTED, EXPECTED, FOLDED, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD,
+    ROW_HAS_SILENCE, SIGNED_OFF, SLEEPER, STEADY, UNHEARD, UNSAVED, WISHED,
 };
-use crate::table::{NONE, OWN};
-use crate::{Cause, Health, Id, Kind, Ms, Protocol, Second, Source};
+use crate::table::NONE;
+use crate::{Cause, Health, Id, Kind, Ms, Protocol, Second};
 
 /// Messages closer together are one report, for example on several topics.
-const SAME_REPORT_MS: Ms = 500;
+pub(crate) const SAME_REPORT_MS: Ms = 500;
 
 /// A connection that breaks or brings no message scores 4, and one that delivers and says goodbye scores 1.
 const FLAPPING_SCORE: u8 = 40;
@@ -22,7 +22,7 @@ const BREAKS_WINDOW_MS: Ms = 600_000;
 const BURST: u8 = 8;
 
 /// A device that was lost so often after a short connection, and came back each time, has become a sleeper.
-const NAPS: u8 = 3;
+pub(crate) const NAPS: u8 = 3;
 
 /// A connection of a device.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,11 @@ pub struct Opened<'a> {
     /// The index of the connection in the shard.
     pub connection: u32,
     pub client_id: &'a str,
+    pub user: Option<&'a str>,
     pub protocol: Protocol,
+    pub has_keep_alive: bool,
+    /// A bridge of this node, which brings the messages of another broker.
+    pub is_bridge: bool,
     /// Milliseconds of the monotonic clock.
     pub at_ms: u64,
 }
@@ -93,7 +97,7 @@ impl Health {
 
     /// A repeated report of a connection changes nothing.
     pub fn handle_opened(&mut self, id: Id, opened: Opened<'_>) {
-        let Opened { connection, client_id, protocol, at_ms } = opened;
+        let Opened { connection, client_id, protocol, at_ms, .. } = opened;
         if self.device_at(connection).is_some() {
             return;
         }
@@ -110,7 +114,8 @@ impl Health {
         self.count_waiting(id);
         let is_lwm2m = protocol == Protocol::Coap && self.at(id).protocol == Some(Protocol::Lwm2m);
         if !is_lwm2m {
-            self.set_protocol(id, protocol);
+            let is_adopted = self.adopted.contains(&connection);
+            self.set_protocol(id, if is_adopted { Protocol::Topic } else { protocol });
             self.come_back(id);
         }
         let entry = self.at_mut(id);
@@ -118,6 +123,7 @@ impl Health {
             (entry.changed, entry.burst) = (at_ms as Ms, 0);
         }
         entry.sessions = entry.sessions.saturating_add(1);
+        entry.set(NO_KEEP_ALIVE, !opened.has_keep_alive && !opened.is_bridge);
         self.clear_fault(id, Cause::Quarantined);
         self.touch(id);
     }
@@ -127,6 +133,7 @@ impl Health {
         self.count_waiting(id);
         self.connections[connection as usize] = NONE;
         self.aliases.remove(&(id, connection));
+        let is_adopted = self.adopted.remove(&connection);
         self.touch(id);
         let (at, settings) = (at_ms as Ms, &self.settings);
         let entry = self.entries.at_mut(id);
@@ -145,31 +152,53 @@ impl Health {
         let flags_before = entry.flags;
         entry.set(STEADY, entry.is(STEADY) || held_ms >= settings.steady_after_ms);
         let is_short = held_ms < settings.silent_after_ms_min && !entry.is(STEADY);
-        if is_short && !entry.is(SLEEPER) && entry.burst >= BURST {
+        let has_burst = is_short && !entry.is(SLEEPER) && entry.burst >= BURST;
+        if has_burst {
             entry.pace = crate::pace::Pace::default();
         }
         entry.set(SLEEPER, is_short);
-        if held_ms >= settings.steady_after_ms {
+        // From here on, the end of the connection decides.
+        if entry.is(OWN_WORD) && !entry.has_fault(Cause::Lost) {
+            entry.set(ONLINE | OFFLINE | OWN_WORD, false);
+        }
+        let is_long = held_ms >= settings.steady_after_ms;
+        let signs_off = ending == Ending::Clean && is_long && entry.children == 0;
+        if is_long && !signs_off {
             entry.naps = 0;
         }
         let is_needed = entry.children > 0 && entry.naps < NAPS;
         let is_expected = match ending {
+            // A configured limit says how long the device may rest.
+            _ if signs_off => entry.naps < NAPS && entry.profile.silent_after_s.is_none(),
             Ending::Clean => is_needed && !is_short,
             _ => is_needed || entry.is(STEADY),
         };
         entry.set(EXPECTED, is_expected);
+        entry.set(SIGNED_OFF, ending == Ending::Clean);
+        // A script that connects for each message is no flapping device.
+        let is_visit = !entry.is(STEADY) && (is_adopted || entry.kind == Kind::Gateway);
         if (entry.flags ^ flags_before) & (STEADY | EXPECTED) != 0 {
             self.mark_dirty(id);
         }
-        if ending != Ending::ByNode {
+        if has_burst {
+            self.forget_channels(id);
+        }
+        if ending != Ending::ByNode && !is_visit {
             self.count_end(id, ending == Ending::Broken);
         }
     }
 
-    /// A connection has brought a message with data.
+    /// A connection has brought a message with data. Each topic has one `topic_id`, also over restarts.
     #[inline]
-    pub fn handle_data(&mut self, connection: u32, at_ms: u64) {
-        if let Some(id) = self.device_at(connection) {
+    pub fn handle_data(&mut self, connection: u32, topic_id: u32, at_ms: u64) {
+        // The connection of a sensor may be a gateway with a single sensor, whose other messages prove nothing.
+        let Some(id) = self.device_at(connection).filter(|_| !self.adopted.contains(&connection))
+        else {
+            return;
+        };
+        if self.at(id).kind == Kind::Device {
+            self.handle_on_topic(id, topic_id, at_ms);
+        } else {
             self.handle_message(id, at_ms);
         }
     }
@@ -181,29 +210,11 @@ impl Health {
         }
     }
 
-    /// A message of a sensor. `publisher` has sent it, unless it came by HTTP or from a rule.
-    pub fn handle_sensor(&mut self, id: Id, publisher: Option<Opened<'_>>, at_ms: u64) {
-        let known = publisher.and_then(|publisher| self.device_at(publisher.connection));
-        // A device with a credential is kept alive only by its own login.
-        if known == Some(id) || self.at(id).profile.has_credential {
-            return;
-        }
-        self.handle_message(id, at_ms);
-        if self.at(id).sessions > 0 {
-            return;
-        }
-        self.set_protocol(id, Protocol::Topic);
-        let gateway = known.or_else(|| self.add_gateway(id, publisher?));
-        // The tree has no loops, because a gateway has no gateway.
-        let fits = |gateway: &Id| self.at(*gateway).parent == OWN && self.at(id).children == 0;
-        let parent = gateway.filter(fits).unwrap_or(OWN);
-        self.set_parent(id, parent);
-    }
-
     /// This node has missed connections or messages. The driver reports the open connections again.
     pub fn handle_lost_track(&mut self) {
         self.connections.clear();
         self.aliases.clear();
+        self.adopted.clear();
         for id in 0..self.slots() {
             if self.at(id).kind != Kind::Node && self.at(id).sessions > 0 {
                 self.count_waiting(id);
@@ -240,9 +251,15 @@ impl Health {
             entry.hold_until = Second::NEVER;
         }
         if has_learned {
-            self.mark_dirty(id);
+            self.note_learned(id);
         }
         self.wake_by(id, if was_held { at } else { at + floor_ms });
+    }
+
+    /// A pace has enough gaps to be judged.
+    pub(crate) fn note_learned(&mut self, id: Id) {
+        self.touch(id);
+        self.mark_dirty(id);
     }
 
     pub(crate) fn set_protocol(&mut self, id: Id, protocol: Protocol) {
@@ -272,12 +289,16 @@ impl Health {
         if !entry.has_fault(Cause::Lost) && !entry.is(FOLDED | AWAITED) {
             return;
         }
+        // Only its own login outweighs the word that a device is offline.
+        if entry.is(OFFLINE) && entry.protocol == Some(Protocol::Topic) {
+            return;
+        }
         let (now, is_nap) = (self.now, entry.has_fault(Cause::Lost) && entry.is_missed());
         let hold_until = Second::of(now + self.settings.silent_after_ms_min);
         self.unfold(id);
         self.clear_fault(id, Cause::Lost);
         let entry = self.at_mut(id);
-        entry.set(AWAITED, false);
+        entry.set(AWAITED | OFFLINE, false);
         (entry.hold_until, entry.lease_s) = (hold_until, 0);
         entry.naps = entry.naps.saturating_add(is_nap.into());
         // Without a connection there is none to miss.
@@ -291,10 +312,6 @@ impl Health {
     fn count_end(&mut self, id: Id, is_broken: bool) {
         let now = self.now;
         let entry = self.at_mut(id);
-        // A gateway that connects for each message does so for many sensors.
-        if entry.kind == Kind::Gateway && !entry.is(STEADY) {
-            return;
-        }
         let score = if is_broken || entry.burst == 0 { 4 } else { 1 };
         let (is_break, is_flapping) =
             (is_broken && entry.is(STEADY), entry.has_fault(Cause::Flapping));
@@ -302,23 +319,5 @@ impl Health {
             entry.flaps.calm_from = Second::of(now);
             self.set_fault(id, Cause::Flapping, "");
         }
-    }
-
-    /// Many gateways choose a new client id at each start. Such a client takes the place of the sensor's absent gateway.
-    fn add_gateway(&mut self, sensor: Id, publisher: Opened<'_>) -> Option<Id> {
-        let former = self.at(sensor).parent;
-        let is_vacant = self.at(former).kind == Kind::Gateway && self.at(former).sessions == 0;
-        let id = if is_vacant {
-            former
-        } else {
-            let name = format!("{}:{}", self.at(OWN).name, publisher.client_id);
-            self.add_as(&name, Kind::Gateway, Source::Parent)?
-        };
-        if self.at(id).kind != Kind::Gateway {
-            self.set_source(id, Source::Parent, false);
-            return None;
-        }
-        self.handle_opened(id, publisher);
-        Some(id)
     }
 }

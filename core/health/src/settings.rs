@@ -17,6 +17,8 @@ pub struct Settings {
     pub give_up_after_ms: i64,
     /// Entries of the table. Lower: further devices have no health; higher: more memory.
     pub watched_max: usize,
+    /// Memory of the values and the topics of all devices.
+    pub values_bytes_max: usize,
 }
 
 impl Default for Settings {
@@ -31,6 +33,7 @@ impl Default for Settings {
             repeats: 3,
             give_up_after_ms: 3_600_000,
             watched_max: 250_000,
+            values_bytes_max: 32 << 20,
         }
     }
 }

@@ -7,10 +7,13 @@ use hashbrown::HashTable;
 use outpost_model::Now;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::channels::Channel;
+use crate::checks::Check;
 use crate::columns::Column;
 use crate::entries::Entries;
 use crate::entry::{CONTESTED, DIRTY, Entry, STATED_VERSION, UNHEARD, UNSAVED};
 use crate::mirror::Mirror;
+use crate::sensors::Sensor;
 use crate::tree::{Bus, Outage};
 use crate::wishes::Wishes;
 use crate::{Cause, Kind, Ms, NEVER, Profile, Settings, Source, Verdict};
@@ -23,6 +26,9 @@ const NOTE_BYTES: usize = 240;
 
 /// A smaller difference between the two clocks is jitter, and a larger one is a step of the wall clock.
 const CLOCK_STEP_MS: Ms = 2_000;
+
+/// Keys of further watches that a device remembers. Those of edited watches stay until newer keys displace them.
+const WATCHES_KEPT: usize = 64;
 
 /// The resolution of deadlines.
 pub(crate) const TICK_MS: Ms = 100;
@@ -65,8 +71,17 @@ pub struct Health {
     pub(crate) buses: BTreeMap<Id, Bus>,
     pub(crate) mirror: Mirror,
     pub(crate) columns: Vec<Column>,
-    /// The last JSON object of each sensor behind a gateway, which stands in for `reported`.
-    pub(crate) payloads: BTreeMap<Id, Box<[u8]>>,
+    /// Connections that count as a sensor's own, because they have served only its name.
+    pub(crate) adopted: BTreeSet<u32>,
+    /// The sensor or gateway of each such client, by [`Sensor::client`].
+    pub(crate) clients: BTreeMap<u64, Id>,
+    pub(crate) sensors: BTreeMap<Id, Sensor>,
+    pub(crate) channels: BTreeMap<Id, Vec<Channel>>,
+    pub(crate) checks: BTreeMap<Id, Vec<Check>>,
+    /// Memory of all values and channels.
+    pub(crate) kept_bytes: usize,
+    pub(crate) left_out: u64,
+    pub(crate) hushed: u64,
     profiles: BTreeSet<Arc<Profile>>,
     versions: BTreeSet<Arc<String>>,
 }
@@ -97,7 +112,14 @@ impl Health {
             buses: BTreeMap::new(),
             mirror: Mirror::new(seed),
             columns: Vec::new(),
-            payloads: BTreeMap::new(),
+            adopted: BTreeSet::new(),
+            clients: BTreeMap::new(),
+            sensors: BTreeMap::new(),
+            channels: BTreeMap::new(),
+            checks: BTreeMap::new(),
+            kept_bytes: 0,
+            left_out: 0,
+            hushed: 0,
             profiles: BTreeSet::new(),
             versions: BTreeSet::new(),
         };
@@ -137,7 +159,13 @@ impl Health {
     /// Adds a device that the watch with this key names.
     pub fn add_watched(&mut self, name: &str, key: u32) -> Option<Id> {
         let id = self.add(name, Source::Profile)?;
-        if std::mem::replace(&mut self.at_mut(id).watch, key) != key {
+        if !self.view(id).has_watch(key) {
+            let before = std::mem::replace(&mut self.at_mut(id).watch, key);
+            if before != 0 {
+                let watches = &mut self.sensors.entry(id).or_default().watches;
+                watches.insert(0, before);
+                watches.truncate(WATCHES_KEPT);
+            }
             self.added.push(id);
             self.mark_dirty(id);
         }
@@ -158,7 +186,7 @@ impl Health {
         let old = Arc::clone(&self.at(id).profile);
         let has_other_checks = old.checks != profile.checks;
         if profile.checks.is_empty() {
-            self.clear_fault(id, Cause::Check);
+            self.handle_checks(id, Vec::new(), false);
         }
         if old.is_disabled && !profile.is_disabled {
             self.excuse(id);
@@ -177,11 +205,19 @@ impl Health {
 
     /// Drops all that was learned about a device. A device without a credential, a shadow or a wire leaves the table.
     pub fn forget(&mut self, id: Id) {
-        if self.at(id).kind != Kind::Device {
+        if matches!(self.at(id).kind, Kind::Node | Kind::Bus) {
             return;
         }
         self.ask_to_forget(id);
+        if self.at(id).kind == Kind::Gateway {
+            return self.forget_gateway(id);
+        }
         self.release(id);
+        if self.sensors.contains_key(&id) && !self.at(id).has_source(Source::Shadow) {
+            self.handle_checks(id, Vec::new(), false);
+            self.keep_values(id, Vec::new());
+            self.columns.iter_mut().for_each(|column| column.set(id, None));
+        }
         self.at_mut(id).heard = NEVER;
         if self.at(id).sessions > 0 || self.at(id).wire.is_some() {
             return self.claim(id);
@@ -302,6 +338,7 @@ impl Health {
             self.clear_fault(id, cause);
         }
         self.restart_wishes(id);
+        self.forget_channels(id);
         self.at_mut(id).reset();
         self.touch(id);
         self.mark_dirty(id);
@@ -419,6 +456,7 @@ impl Health {
         if ids.iter().any(|id| self.at(*id).sessions > 0) {
             self.connections.iter_mut().filter(|id| ids.contains(&**id)).for_each(|id| *id = NONE);
             self.aliases.retain(|(id, _), _| !ids.contains(id));
+            self.adopted.retain(|connection| self.connections[*connection as usize] != NONE);
         }
         if ids.iter().any(|id| self.at(*id).children > 0) {
             for id in 0..self.slots() {
@@ -439,7 +477,8 @@ impl Health {
             self.columns.iter_mut().for_each(|column| column.set(id, None));
             self.wishes.remove(&id);
             self.buses.remove(&id);
-            self.payloads.remove(&id);
+            self.forget_sensor(id);
+            self.forget_channels(id);
             self.free.push(id);
         }
     }

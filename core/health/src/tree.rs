@@ -225,7 +225,7 @@ impl Health {
     }
 
     /// The parent is back. The child stays unknown until it shows up, or until a full limit has passed.
-    fn await_return(&mut self, id: Id) {
+    pub(crate) fn await_return(&mut self, id: Id) {
         self.unfold(id);
         let entry = self.at(id);
         // The message that has brought the gateway back may be the child's.

@@ -1,6 +1,6 @@
 //! An entry as lists, queries and pages see it.
 
-use crate::entry::{Entry, FOLDED, HIDES, STEADY};
+use crate::entry::{Entry, FOLDED, HIDES, STEADY, UNSUPERVISED};
 use crate::table::{NONE, OWN};
 use crate::{Cause, Health, Id, Kind, Profile, Protocol, Source, State, Verdict, Wire};
 
@@ -73,9 +73,18 @@ impl<'a> Thing<'a> {
         self.entry.has_source(source)
     }
 
-    /// The key of the watch that has named the device, or 0.
-    pub fn watch_key(self) -> u32 {
-        self.entry.watch
+    /// Whether the watch with this key has named the device.
+    pub fn has_watch(self, key: u32) -> bool {
+        let further = || self.health.sensors.get(&self.id).map(|sensor| &sensor.watches);
+        self.entry.watch == key || further().is_some_and(|keys| keys.contains(&key))
+    }
+
+    /// Whether the device counts as alive, although its node would not notice its death.
+    pub fn is_unsupervised(self) -> bool {
+        let Verdict { state, cause } = self.entry.verdict;
+        self.entry.is(UNSUPERVISED)
+            && matches!(state, State::Ok | State::Degraded)
+            && cause != Some(Cause::Silent)
     }
 
     pub fn verdict(self) -> Verdict {
@@ -184,7 +193,7 @@ impl<'a> Thing<'a> {
 
     /// The usual time between two messages.
     pub fn period_ms(self) -> Option<u64> {
-        self.entry.pace.beat().map(|beat| beat.period_ms as u64)
+        self.health.beat(self.id).map(|beat| beat.period_ms as u64)
     }
 
     pub fn limit(self) -> (Limit, Option<u64>) {

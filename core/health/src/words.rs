@@ -1,6 +1,7 @@
 //! The sentences about a device: its cause, and the remedy.
 
-use crate::{Cause, Kind, NEVER, Protocol, State, Thing, Verdict};
+use crate::entry::{NO_KEEP_ALIVE, OFFLINE, SIGNED_OFF, TOO_LONG};
+use crate::{Cause, Kind, Limit, NEVER, Protocol, State, Thing, Verdict};
 
 impl Thing<'_> {
     /// The cause as a sentence without its subject, such as "Has not applied speed 1200; reports 900". Empty for `ok`.
@@ -21,6 +22,25 @@ impl Thing<'_> {
         }
     }
 
+    /// Sentences about failures that the node could not notice.
+    pub fn blind_spots(self) -> Vec<String> {
+        let why = match self.limit().0 {
+            _ if self.entry.is_remote() => "its node has no limit of silence for it",
+            Limit::Configured => "its limit of silence is turned off",
+            Limit::Irregular if self.entry.is(NO_KEEP_ALIVE) && self.entry.sessions > 0 => {
+                "its messages are irregular, and its connection has no keep-alive"
+            }
+            Limit::Irregular => "its messages are irregular",
+            Limit::Learning | Limit::Learned => "its pace is not known yet",
+        };
+        let unsupervised = self.is_unsupervised().then(|| format!("Is not supervised: {why}"));
+        let too_long = "Sends messages that are too long to be read (SIGN_PAYLOAD_BYTES_MAX)";
+        unsupervised
+            .into_iter()
+            .chain(self.entry.is(TOO_LONG).then(|| too_long.to_owned()))
+            .collect()
+    }
+
     /// The next step for an operator. Empty for `ok`.
     pub fn remedy(self) -> &'static str {
         let Some(cause) = self.entry.verdict.cause else { return "" };
@@ -30,6 +50,12 @@ impl Thing<'_> {
                 "Check the power and the network of the site. A site that runs goes on serving and judging its devices."
             }
             Cause::Lost if is_wired => "Check the adapter and the cable of its port.",
+            Cause::Lost if self.entry.is(OFFLINE) => {
+                "Check its power or battery, and its way to the gateway. The alarm ends when it is reported online."
+            }
+            Cause::Lost if self.has_signed_off() => {
+                "Start its program again. If it rests on purpose, set a limit of silence."
+            }
             Cause::Lost => "Check its power and its network, and whether its login is refused.",
             Cause::Quarantined if is_wired => {
                 "Check its power, its wiring and its address. The node tries again by itself."
@@ -91,6 +117,8 @@ impl Thing<'_> {
                 let text = match entry.protocol {
                     Some(Protocol::Hardware) => "Has lost its port",
                     Some(Protocol::Lwm2m) => "Has let its LwM2M registration expire",
+                    _ if entry.is(OFFLINE) => "Is reported offline",
+                    _ if self.has_signed_off() => "Has signed off and not come back",
                     _ if entry.lease_s > 0 && !entry.is_missed() => "Has stopped its heartbeats",
                     _ => "Has lost its connection",
                 };
@@ -137,6 +165,10 @@ impl Thing<'_> {
             }
             Some(_) => "Is ok again".to_owned(),
         }
+    }
+
+    fn has_signed_off(self) -> bool {
+        self.entry.is(SIGNED_OFF) && self.entry.is_missed()
     }
 
     fn silence(self, state: State) -> String {

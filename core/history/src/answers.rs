@@ -7,6 +7,7 @@ use outpost_api::features::history::{
     DevicePlot, HistoryCoverage, HistoryFields, HistoryGap, HistoryOverview, HistoryPlot,
     LastValues, RecordedMessages, Series,
 };
+use outpost_health::readings::{self, SINGLE, name_in};
 
 use crate::plot::Plot;
 use crate::query::{Cursor, Part, Query, Question, Selection};
@@ -117,12 +118,16 @@ impl Parts {
         })
     }
 
-    /// For each device, the first of its series that moves.
+    /// For each device, the series that says most about it: a measurement, and among equals one that moves.
     pub fn overview(mut self) -> HistoryOverview {
         let (coverage, step_ms) = (self.coverage(None), self.step_ms());
         let mut devices = Vec::new();
         for (place, device) in self.query.selection.devices.clone().into_iter().enumerate() {
-            let dullness = |one: &Series| (one.about.min >= one.about.max, one.about.held);
+            let dullness = |Series { about, .. }: &Series| {
+                let name =
+                    if about.field == SINGLE { name_in(&about.topic) } else { about.field.clone() };
+                (readings::rank(&name), about.min >= about.max, about.held)
+            };
             let series = self
                 .merged(place)
                 .series(coverage.since_ms, step_ms)
@@ -184,6 +189,12 @@ impl Parts {
             format!("no message was found, and {} did not answer", self.unanswered.join(", "))
         } else if chosen.any(|filter| topic.is_none_or(|topic| overlap(filter, topic))) {
             "no message was recorded in this time".to_owned()
+        } else if let Some(topic) =
+            topic.filter(|it| EVENT_ROOTS.iter().any(|root| it.starts_with(root)))
+        {
+            format!(
+                "{topic:?} has events, which are not recorded; a rule can publish them to a recorded topic"
+            )
         } else if let Some(topic) = topic {
             format!("{topic:?} is not recorded; add it to history.topics in the configuration")
         } else {
@@ -191,6 +202,9 @@ impl Parts {
         }
     }
 }
+
+/// Only rules read these topics, and `history.topics` refuses them.
+const EVENT_ROOTS: [&str; 3] = ["$events/", "$aws/events/", "$timer/"];
 
 /// Whether a topic can match both filters.
 fn overlap(a: &str, b: &str) -> bool {

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use outpost_api::features::history::{LastValue, RecordedMessage};
+use outpost_health::readings::Meaning;
 use outpost_model::topic::pattern_matches;
 
 use crate::bytes::{self, BLOCK_BYTES, MAGIC};
@@ -356,9 +357,33 @@ impl Visitor for Page<'_> {
 }
 
 impl Plotter<'_> {
+    /// Commands and discovery messages are no readings of a device. A query for their topic still plots them.
+    fn places_of(&self, source: &Source) -> Vec<usize> {
+        let Selection { devices, topic, .. } = &self.of.query.selection;
+        let is_open = |at| {
+            source
+                .topic
+                .split('/')
+                .nth(at)
+                .is_some_and(|level| !self.of.devices.contains_key(level))
+        };
+        let is_no_reading = || {
+            !source.topic.starts_with('$')
+                && matches!(
+                    Meaning::of(&source.topic, b"", &is_open),
+                    Meaning::Command | Meaning::Description
+                )
+        };
+        if topic.is_none() && !devices.is_empty() && is_no_reading() {
+            Vec::new()
+        } else {
+            self.of.places_of(source)
+        }
+    }
+
     fn add_row(&mut self, source: &Source, field: &str, row: &Summary) {
         let key = key_of(&source.topic);
-        for place in self.of.places_of(source) {
+        for place in self.places_of(source) {
             self.add(place, &key, field, row, true);
         }
     }
@@ -383,7 +408,7 @@ impl Visitor for Plotter<'_> {
         if self.is_looking_back && !values::is_shadow(&source.topic) {
             return false;
         }
-        let places = self.of.places_of(source);
+        let places = self.places_of(source);
         let key = if places.is_empty() { String::new() } else { key_of(&source.topic) };
         places.into_iter().any(|place| self.plots[place].has_room_for(&key, self.series_max))
     }
@@ -391,7 +416,7 @@ impl Visitor for Plotter<'_> {
     fn visit(&mut self, source: &Source, entries: Vec<Entry>) {
         let Selection { since_ms, until_ms, .. } = self.of.query.selection;
         let first_ms = if values::is_shadow(&source.topic) { 0 } else { since_ms };
-        let (key, places) = (key_of(&source.topic), self.of.places_of(source));
+        let (key, places) = (key_of(&source.topic), self.places_of(source));
         for entry in entries.iter().filter(|entry| (first_ms..=until_ms).contains(&entry.wall_ms()))
         {
             for &place in &places {

@@ -2,16 +2,14 @@
 
 use std::fmt::Write as _;
 
-use outpost_json::{Text, tokens, without_bom};
+use outpost_health::readings::{Reading, SINGLE};
+use outpost_json::{Text, tokens};
 
 /// Values of one message that count as fields, for plots, summaries and CSV columns. The payload keeps all of them.
 pub const MESSAGE_FIELDS_MAX: usize = 256;
 
 /// Longer paths are no fields.
 const PATH_BYTES: usize = 200;
-
-/// The field of a payload that is a single value.
-const SINGLE: &str = "value";
 
 /// Whether a topic has the accepted updates of a shadow. Only their `state` has fields, such as `reported.speed`.
 pub(crate) fn is_shadow(topic: &str) -> bool {
@@ -20,10 +18,13 @@ pub(crate) fn is_shadow(topic: &str) -> bool {
 
 /// Visits each field with its JSON text.
 pub(crate) fn fields(topic: &str, payload: &[u8], visit: &mut dyn FnMut(&str, &str)) {
-    let whole = Text::new(without_bom(payload)).ok();
-    let Some(text) =
-        (if is_shadow(topic) { whole.and_then(|all| all.get("state")) } else { whole })
-    else {
+    if let Some(Reading::Json(whole)) = Reading::of(payload) {
+        fields_of(topic, whole, visit);
+    }
+}
+
+fn fields_of(topic: &str, whole: Text<'_>, visit: &mut dyn FnMut(&str, &str)) {
+    let Some(text) = (if is_shadow(topic) { whole.get("state") } else { Some(whole) }) else {
         return;
     };
     // For each open bracket: the length of its path, and the next index of an array.
@@ -65,7 +66,7 @@ pub(crate) fn fields(topic: &str, payload: &[u8], visit: &mut dyn FnMut(&str, &s
 
 /// Visits each field that can be plotted, with its value and whether that is a flag. Many devices put numbers in quotes.
 pub(crate) fn numbers(topic: &str, payload: &[u8], visit: &mut dyn FnMut(&str, f64, bool)) {
-    fields(topic, payload, &mut |field, json| match json.trim_matches('"') {
+    let mut take = |field: &str, json: &str| match json.trim_matches('"') {
         "true" | "on" | "ON" | "On" => visit(field, 1.0, true),
         "false" | "off" | "OFF" | "Off" => visit(field, 0.0, true),
         // A leading zero marks a code, such as a serial number.
@@ -75,7 +76,12 @@ pub(crate) fn numbers(topic: &str, payload: &[u8], visit: &mut dyn FnMut(&str, f
                 visit(field, value, false);
             }
         }
-    });
+    };
+    match Reading::of(payload) {
+        Some(Reading::Json(whole)) => fields_of(topic, whole, &mut take),
+        Some(Reading::Word(word)) => take(SINGLE, word),
+        None => {}
+    }
 }
 
 /// The content of a JSON string.
@@ -102,13 +108,14 @@ mod tests {
         let json =
             r#"{"a":{"b":-1.5e1,"c":{}},"l":[1,[],{"x":true}],"s":"2.5","é\u0021":"OFF","n":null}"#;
         check("t", json, "a.b=-15 l.0=1 l.2.x=1 s=2.5 é!=0 ");
+        check("t", "ON", "value=1 ");
         check("t", "\u{feff} 21.5\r\n", "value=21.5 ");
         check("t", r#"{"serial":"007","t":"NaN","u":"inf","v":"unavailable"}"#, "");
     }
 
     #[test]
     fn a_payload_that_is_no_json_has_no_fields() {
-        for payload in ["", "21,5", "t=21", "{\"t\":21", "ON", "{\"t\":nan}"] {
+        for payload in ["", "21,5", "t=21", "{\"t\":21", "open", "NaN", "{\"t\":nan}"] {
             check("t", payload, "");
         }
     }

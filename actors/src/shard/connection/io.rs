@@ -262,21 +262,30 @@ impl Shard {
     /// Counts a packet, and pushes its client's deadline back.
     fn count_received(&mut self, conn: ConnId, packet: &Packet) {
         if let Packet::Publish(publish) = packet {
-            self.count_publish(conn, publish.qos, 1, publish.payload.len());
+            self.count_publish(
+                conn,
+                publish.topic.as_bytes(),
+                (publish.qos, 1, publish.payload.len()),
+            );
         } else {
             self.connections.count_packet(conn, self.now);
         }
     }
 
     /// Counts PUBLISH packets with so many bytes of payload together, and pushes their client's deadline back.
-    pub(crate) fn count_publish(&mut self, conn: ConnId, qos: QoS, count: u64, bytes: usize) {
+    pub(crate) fn count_publish(
+        &mut self,
+        conn: ConnId,
+        topic: &[u8],
+        (qos, count, bytes): (QoS, u64, usize),
+    ) {
         self.connections.totals.packets_received += count;
         self.connections.totals.messages.count_received(qos, count, bytes);
         let now_ms = self.now.mono_ms;
         if let Some(connection) = self.connections.note_activity(conn, self.now)
             && connection.traffic.count_received((qos, count, bytes), now_ms)
         {
-            self.signs.sign_data(conn, &mut self.events, self.now);
+            self.signs.sign_data(conn, topic, &mut self.events, self.now);
         }
     }
 

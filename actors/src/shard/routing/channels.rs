@@ -16,7 +16,6 @@ use crate::reserved::is_control;
 use crate::shard::memory::CHANNEL_BYTES;
 use crate::shard::routing::Route;
 use crate::shard::scheduler::Cell;
-use crate::shard::signs::SIGN_EVERY_MS;
 use crate::shard::{Feeds, Router, Scheduler, Shard, ShardConfig};
 
 /// Idle milliseconds after which a channel is stopped when memory is reclaimed. Lower: each infrequent message restarts
@@ -139,16 +138,10 @@ impl Router {
         }
     }
 
-    /// Whether a message on this topic is a sensor's first one for a while.
-    pub(crate) fn take_sensor_turn(
-        &self,
-        topic: &str,
-        scheduler: &mut Scheduler,
-        now: Now,
-    ) -> bool {
-        let entry = self.channels.get(topic);
-        let channel = entry.and_then(|entry| scheduler.channel_mut(entry.cell));
-        channel.is_some_and(|channel| channel.take_sign(now.mono_ms, SIGN_EVERY_MS))
+    /// Whether a watch reads a topic whose channel has just routed a message.
+    pub(crate) fn is_of_sensor(&self, topic: &str, scheduler: &Scheduler) -> bool {
+        let channel = self.channels.get(topic).and_then(|entry| scheduler.channel(entry.cell));
+        channel.is_some_and(|channel| channel.is_of_sensor)
     }
 
     /// Stops channels without a message for [`CHANNEL_IDLE_MS_MAX`].

@@ -65,7 +65,7 @@ impl Router {
     ) -> Option<(CellId, Arc<[Recipient]>)> {
         let entry = self.channels.get_mut(&NameBytes(topic))?;
         let channel = scheduler.channel(entry.cell)?;
-        let recipients = channel.plain_recipients(self.epoch, now.mono_ms)?;
+        let recipients = channel.plain_recipients(self.epoch)?;
         entry.used_ms = now.mono_ms;
         Some((entry.cell, Arc::clone(recipients)))
     }
@@ -181,7 +181,10 @@ impl Shard {
         let count_max = if is_paced { 1 } else { count_max };
         let bytes_max = RUN_BYTES_MAX.min(self.config.session.packet_bytes_max as usize);
         let run = PlainRun::read(version, input, bytes_max)?;
-        if run.topic.first() == Some(&b'$') || !self.is_fast_path_open(from) {
+        if run.topic.first() == Some(&b'$')
+            || self.signs.follows(conn)
+            || !self.is_fast_path_open(from)
+        {
             return None;
         }
         let (channel, recipients) =
@@ -203,7 +206,7 @@ impl Shard {
         }
         let PlainRun { frames, count, payload_bytes, .. } = incoming.run;
         self.count_run(channel, count as u64).then_some(())?;
-        self.count_publish(conn, QoS::AtMostOnce, count as u64, payload_bytes);
+        self.count_publish(conn, run.topic, (QoS::AtMostOnce, count as u64, payload_bytes));
         self.ledger.accept_wanted(count as u64);
         self.pass_run(&recipients, incoming);
         Some((frames.len(), count))

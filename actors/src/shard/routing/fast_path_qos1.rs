@@ -149,7 +149,11 @@ impl Shard {
         let bytes_max = RUN_BYTES_MAX.min(self.config.session.packet_bytes_max as usize);
         let is_ordinary = plain.frame.len() > bytes_max || plain.topic.first() == Some(&b'$');
         let takes_answer = connection.takes_packet(PLAIN_ACK_BYTES);
-        if is_ordinary || !takes_answer || connection.held_publishes() > 0 {
+        if is_ordinary
+            || self.signs.follows(conn)
+            || !takes_answer
+            || connection.held_publishes() > 0
+        {
             return None;
         }
         if !self.retained.has_room_everywhere(&self.sessions, &self.journal, &self.budget)
@@ -174,7 +178,7 @@ impl Shard {
             &mut self.journal,
             self.now,
         )?;
-        self.count_publish(conn, QoS::AtLeastOnce, 1, plain.payload.len());
+        self.count_publish(conn, plain.topic, (QoS::AtLeastOnce, 1, plain.payload.len()));
         self.ledger.accept_wanted(1);
         self.deliver_qos1(&recipients, &message, incoming);
         self.connections.send_plain_ack(conn, plain.id);

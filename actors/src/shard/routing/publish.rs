@@ -395,7 +395,7 @@ impl Shard {
         self.span_accept(&mut message, from);
         let message = Arc::new(message);
         self.record(&message, from);
-        if self.signs.has_sensors() && audience == Audience::All {
+        if self.signs.wants_messages() && audience == Audience::All {
             self.sign_sensor(&message, from);
         }
         let requester = self.access.unsubscribed_requester(

@@ -118,6 +118,7 @@ mod tests {
     use crate::cell::CellId;
     use crate::channel::Recipient;
     use crate::ports::{OpenGate, Origin};
+    use crate::shard::scheduler::Cell;
     use crate::shard::{ConnId, Event, Shard, ShardConfig};
 
     const NOW: Now = Now { mono_ms: 1_000, wall_ms: 1_000 };
@@ -169,7 +170,10 @@ mod tests {
                 .fast_path_channel(b"t", &shard.scheduler, shard.now)
                 .expect("a current channel");
             let [(subscriber, _), _] = recipients(&mut shard);
-            shard.scheduler.channel_mut(channel).expect("it runs").published = u64::MAX;
+            let Some(Cell::Channel(channel)) = shard.scheduler.cells.body_mut(channel) else {
+                panic!("the channel runs");
+            };
+            channel.published = u64::MAX;
             shard.scheduler.subscriber_mut(subscriber).expect("it runs").forwarded = u64::MAX;
             let turn = exchange(&mut shard, sender, publish);
             assert!(turn.written.contains(&first) && turn.written.contains(&second));

@@ -141,13 +141,6 @@ impl Scheduler {
         }
     }
 
-    pub(crate) fn channel_mut(&mut self, cell: CellId) -> Option<&mut Channel> {
-        match self.cells.body_mut(cell)? {
-            Cell::Channel(channel) => Some(channel),
-            Cell::Session(_) | Cell::Subscriber(_) => None,
-        }
-    }
-
     /// Also while its cell is down.
     pub(crate) fn subscriber(&self, cell: CellId) -> Option<&Subscriber> {
         match self.cells.state(cell)? {

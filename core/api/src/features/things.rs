@@ -129,6 +129,10 @@ answers! {
         pub matched: u64,
         /// All devices by their health.
         pub counts: HealthCounts,
+        /// The devices that count as `ok` or `degraded`, although their death would not be noticed.
+        pub unsupervised: u64,
+        /// The nodes, buses and gateways that are `down`. They are not among `counts`.
+        pub parents_down: u64,
         /// The devices whose health has changed in the last hour.
         pub new_this_hour: HealthCounts,
         /// The nodes that judge devices.
@@ -178,9 +182,15 @@ answers! {
         pub roles: Vec<String>,
         pub labels: BTreeMap<String, String>,
         pub firmware: Option<String>,
+        /// Its death would not be noticed. A limit of silence changes that.
+        pub unsupervised: bool,
+        /// A sentence for each kind of failure that would not be noticed, such as that of a check without values.
+        pub blind_spots: Vec<String>,
+        /// The names of the checks that fail, as far as the answering node has the values.
+        pub checks: Vec<String>,
         /// The worst health in each of the last 48 half hours: `o` ok, `d` degraded, `x` down, `u` none of these.
         pub day: String,
-        /// The first number or flag that the device reports.
+        /// The number or flag that says most about the device.
         pub value: Option<ThingValue>,
     }
 

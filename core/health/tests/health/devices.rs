@@ -1,8 +1,8 @@
 //! Each cause with one device, and the devices that must raise no alarm.
 
 use outpost_health::{
-    Change, Ending, Fact, Kind, Pause, Profile, Protocol, Settings, Source, change_rows,
-    differences,
+    Change, CheckResult, Ending, Fact, Kind, Outcome, Pause, Profile, Protocol, Settings, Source,
+    change_rows, differences,
 };
 use serde_json::{Value, json};
 
@@ -40,7 +40,7 @@ fn a_ten_second_sender_is_silent_within_62_seconds_and_recovers_by_data_only() {
 }
 
 #[test]
-fn a_steady_device_is_lost_a_minute_after_a_break_but_not_after_a_goodbye() {
+fn a_steady_device_is_lost_a_minute_after_a_break_but_not_after_a_short_visit() {
     let mut node = steady("pump");
     node.close("pump", Ending::Broken);
     node.wait(50);
@@ -198,7 +198,8 @@ fn a_lease_that_expires_is_lost_and_one_that_is_ended_is_not() {
 fn the_worst_cause_leads() {
     let mut node = steady("valve");
     let id = node.id("valve");
-    node.health.handle_checks(id, Some("battery: reported.battery is 11"));
+    let outcome = Outcome::Fails("reported.battery is 11".to_owned());
+    node.health.handle_checks(id, vec![CheckResult { key: 1, name: "battery", outcome }], false);
     assert_eq!(node.events_in(1), ["valve degraded check"]);
     let update = |failure: Option<&str>| Fact::Update {
         version: Some("2.0".into()),
@@ -211,7 +212,7 @@ fn the_worst_cause_leads() {
     assert_eq!(node.events_in(100), ["valve down quarantined"]);
     node.connect("valve");
     node.health.handle_fact("valve", update(None), 0);
-    node.health.handle_checks(id, None);
+    node.health.handle_checks(id, Vec::new(), false);
     assert_eq!(node.events_in(1), ["valve ok"]);
     assert_eq!(node.health.named("valve").unwrap().firmware(), Some("2.0"));
 }
@@ -299,7 +300,7 @@ fn a_column_follows_shadows_and_sensors() {
     let mut node = Node::new("hall");
     let (pump, door, path) =
         (node.id("pump"), node.id("door"), ["reported".to_owned(), "battery".to_owned()]);
-    node.health.handle_payload(door, br#"{"battery": 92}"#);
+    node.publish("gateway", "door", r#"{"battery": 92}"#);
     assert!(!node.health.use_columns(&[&path]));
     node.health.handle_values(
         pump,
@@ -313,6 +314,6 @@ fn a_column_follows_shadows_and_sensors() {
     assert_eq!(values(&node), [Some("11".into()), Some("92".into())]);
     assert_eq!(node.health.named("pump").unwrap().firmware(), Some("1.8"));
     node.health.handle_values(pump, &Value::Null, false);
-    node.health.handle_payload(door, b"offline");
+    node.publish("gateway", "door", "open");
     assert_eq!(values(&node), [None, Some("92".into())]);
 }

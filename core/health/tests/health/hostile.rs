@@ -25,7 +25,7 @@ impl Dice {
 
 #[test]
 fn any_order_of_facts_with_damaged_frames_and_rows_leaves_a_table_that_can_be_shown() {
-    for seed in 0..150 {
+    for seed in 0..400 {
         let (mut dice, mut nodes) = (Dice(seed), ["hall", "cloud"].map(Node::new));
         for _ in 0..300 {
             let [first, second] = &mut nodes;
@@ -61,15 +61,23 @@ fn any_order_of_facts_with_damaged_frames_and_rows_leaves_a_table_that_can_be_sh
 
 fn act(node: &mut Node, other: &mut Node, dice: &mut Dice) {
     let (name, second) = (NAMES[dice.below(NAMES.len())], NAMES[dice.below(NAMES.len())]);
-    let (opened, now_ms) = (node.opened(second), node.now.mono_ms);
-    match dice.below(13) {
+    let now_ms = node.now.mono_ms;
+    node.opened(second);
+    match dice.below(17) {
         0 => node.connect(name),
         1 => node.close(second, [Ending::Clean, Ending::Broken, Ending::Moved][dice.below(3)]),
         2 => node.send(second),
-        3 => {
-            let id = node.id(name);
-            node.health.handle_sensor(id, Some(opened), now_ms);
+        3 | 13..16 => {
+            let topic =
+                [name, &format!("{name}/availability"), &format!("{name}/LWT")].map(str::to_owned);
+            let payload = ["", "1", "online", "offline", r#"{"a":{"b":null}}"#][dice.below(5)];
+            node.publish(
+                [second, second, "$bridge"][dice.below(3)],
+                &topic[dice.below(3)],
+                payload,
+            );
         }
+        16 => node.join(second),
         4 => {
             let wire = [Wire::Up, Wire::Doubtful, Wire::Paused, Wire::Unplugged][dice.below(4)];
             node.health.handle_fact(

@@ -1,6 +1,8 @@
 //! Stories of devices under a virtual clock.
 
+mod checks;
 mod devices;
+mod habits;
 mod hostile;
 mod leaves;
 mod node;

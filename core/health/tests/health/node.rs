@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use outpost_health::{
-    Alarm, Cause, Ending, Health, Id, Opened, Profile, Protocol, STATE_ROWS, Settings, Source,
+    Alarm, Cause, Ending, Health, Id, Opened, Profile, Protocol, Published, STATE_ROWS, Settings,
+    Source, TopicPattern, watch_key,
 };
 use outpost_model::Now;
+use serde_json::Value;
 
 pub const STEP_MS: u64 = 200;
 
@@ -17,6 +19,8 @@ pub struct Node {
     pub alarms: Vec<Alarm>,
     pub profiles: BTreeMap<String, Profile>,
     connections: BTreeMap<String, u32>,
+    /// When each publisher has connected.
+    joined: BTreeMap<String, u64>,
     starts: u64,
 }
 
@@ -31,6 +35,7 @@ impl Node {
             alarms: Vec::new(),
             profiles: BTreeMap::new(),
             connections: BTreeMap::new(),
+            joined: BTreeMap::new(),
             starts: 0,
         }
     }
@@ -42,7 +47,17 @@ impl Node {
     pub fn opened<'a>(&mut self, client_id: &'a str) -> Opened<'a> {
         let next = self.connections.len() as u32;
         let connection = *self.connections.entry(client_id.to_owned()).or_insert(next);
-        Opened { connection, client_id, protocol: Protocol::Mqtt, at_ms: self.now.mono_ms }
+        let (protocol, at_ms) = (Protocol::Mqtt, self.now.mono_ms);
+        let is_bridge = client_id.starts_with('$');
+        Opened {
+            connection,
+            client_id,
+            user: None,
+            protocol,
+            has_keep_alive: true,
+            is_bridge,
+            at_ms,
+        }
     }
 
     pub fn connect(&mut self, name: &str) {
@@ -51,11 +66,39 @@ impl Node {
     }
 
     pub fn close(&mut self, name: &str, ending: Ending) {
+        self.joined.remove(name);
         self.health.handle_closed(self.connections[name], ending, self.now.mono_ms);
     }
 
     pub fn send(&mut self, name: &str) {
-        self.health.handle_data(self.connections[name], self.now.mono_ms);
+        self.send_on(name, 1);
+    }
+
+    pub fn send_on(&mut self, name: &str, topic_id: u32) {
+        self.health.handle_data(self.connections[name], topic_id, self.now.mono_ms);
+    }
+
+    /// A client that is no device by its name connects.
+    pub fn join(&mut self, client_id: &str) {
+        self.joined.insert(client_id.to_owned(), self.now.mono_ms);
+        let opened = self.opened(client_id);
+        self.health.handle_publisher(opened);
+    }
+
+    /// A retained message under the watch `home/{name}/#`. Returns the values of the device.
+    pub fn publish(&mut self, client_id: &str, topic: &str, payload: &str) -> Option<Value> {
+        let (topic, payload) = (&format!("home/{topic}"), payload.as_bytes());
+        let (name, meaning) = TopicPattern::new("home/{name}/#").unwrap().read(topic, payload)?;
+        let (id, at_ms) = (self.id(name), self.now.mono_ms);
+        let joined_ms = *self.joined.entry(client_id.to_owned()).or_insert(at_ms);
+        let publisher = Some(Opened { at_ms: joined_ms, ..self.opened(client_id) });
+        let (topic_id, payload) = (watch_key(topic), Some(payload));
+        if publisher.is_some_and(|it| it.client_id == name) {
+            self.health.handle_data(self.connections[client_id], topic_id, at_ms);
+        }
+        let message =
+            Published { topic, topic_id, payload, meaning, is_retained: true, publisher, at_ms };
+        self.health.handle_published(id, message)
     }
 
     /// Each of the devices sends so often, and the last messages come at the end.
@@ -106,6 +149,7 @@ impl Node {
             assert!(self.health.restore(key, value));
         }
         self.health.handle_restored();
+        self.joined.clear();
         self.profiles
             .clone()
             .into_iter()

@@ -25,8 +25,7 @@ fn bus(count: usize) -> (Node, Vec<String>) {
 }
 
 fn sense(node: &mut Node, sensor: &str, gateway: &str) {
-    let (id, publisher) = (node.id(sensor), node.opened(gateway));
-    node.health.handle_sensor(id, Some(publisher), node.now.mono_ms);
+    node.publish(gateway, sensor, &node.now.wall_ms.to_string());
 }
 
 #[test]

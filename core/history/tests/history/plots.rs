@@ -69,6 +69,7 @@ fn an_empty_plot_says_why_and_an_unknown_field_is_named() {
     assert_eq!(note("plant/text"), "1 message is kept, but it is no JSON with a number to plot");
     assert_eq!(note("plant/b"), "no message was recorded in this time");
     assert!(note("other/+").contains("add it to history.topics"));
+    assert!(note("$events/device_health").contains("a rule can publish them"));
     let why = bench.ask(bench.select("plant/a"), plots(&["tmep"], 10)).plot().unwrap_err();
     assert!(why.starts_with("unknown field `tmep`") && why.ends_with("have temp"), "{why}");
 }

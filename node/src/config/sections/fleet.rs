@@ -28,6 +28,9 @@ section! {
         /// Devices whose health this node keeps, in about 330 bytes each. Further ones are served without a health
         /// (`outpost_fleet_refused_total`).
         pub watched_max: usize = 250_000, if Range(0, 10_000_000);
+        /// Memory for the newest values of all devices, and for the paces of their topics. Above it, checks read only the
+        /// newest message, and a device has one pace for all topics (`outpost_fleet_values_left_out_total`).
+        pub values_bytes_max: usize = 33_554_432, if Range(0, 4_000_000_000);
         /// Whether this node gets the health of other nodes' devices. `auto`: if the node has no seeds, or another node has
         /// dialled it.
         pub overview: Overview = Overview::Auto;
@@ -46,7 +49,7 @@ section! {
         /// The device is down after so many seconds without a message. 0: never. Left out: the limit is learned.
         pub silent_after_s: Option<u32> = None;
         /// Conditions in rule SQL on `reported` and `desired`, such as `{ battery = "reported.battery >= 15" }`. The device is
-        /// degraded while one is false. The last JSON message of a sensor counts as its `reported`.
+        /// degraded while one is false. The newest values of its messages count as its `reported`.
         pub checks: Map<String, Value> = Map::new();
     }
 }

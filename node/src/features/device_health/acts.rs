@@ -93,7 +93,17 @@ impl Supervisor {
         ThingWatch { names, condition, silent_after_s }: ThingWatch,
     ) -> Outcome {
         let names = self.selected(names, condition, true).await?;
-        self.write_rows(names, &|name| vec![row(WATCH, name, Some(&json!(silent_after_s)))]).await
+        let is_unheard =
+            |name: &&String| self.health().named(name).is_none_or(|it| it.node().is_none());
+        let unheard: Vec<_> =
+            names.iter().filter(is_unheard).map(|name| name.as_str().into()).collect();
+        let changed = self
+            .write_rows(names, &|name| vec![row(WATCH, name, Some(&json!(silent_after_s)))])
+            .await?;
+        if !unheard.is_empty() {
+            self.find_clients(unheard).await;
+        }
+        Ok(changed)
     }
 
     pub(super) async fn forget(

@@ -92,9 +92,9 @@ impl Supervisor {
         let children =
             children.filter(|child| child.parent().is_some_and(|parent| parent.id == thing.id));
         let given_up = children.filter(|child| child.has_given_up()).take(NAMES_SHOWN);
-        let pattern = watches.patterns().find(|(key, _)| *key == thing.watch_key());
+        let pattern = watches.patterns().find(|(key, _)| thing.has_watch(*key));
         let detail = ThingDetail {
-            thing: describe(&health, thing),
+            thing: describe(&health, thing, &watches),
             verdict: thing.sentence(),
             remedy: thing.remedy().to_owned(),
             next_attempt_ms: thing.next_attempt_ms(),

@@ -9,6 +9,7 @@ use outpost_api::Paging;
 use outpost_api::features::things::{
     self as api, HealthCounts, ThingPage, ThingValue, ThingsQuery,
 };
+use outpost_health::readings::{SINGLE, rank};
 use outpost_health::{Cause, Health, Id, Kind, Protocol, Source, State, Thing};
 use outpost_shadow::ShadowKey;
 use serde_json::{Value, json};
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use super::Supervisor;
 use super::links::{Question, SUBJECT};
 use super::query::Query;
+use super::watches::Watches;
 use crate::http::error::ApiError;
 use crate::http::typed::read;
 use crate::shadow::Look;
@@ -39,6 +41,32 @@ struct Draft {
     page: ThingPage,
     shadowed: Vec<usize>,
     remote: BTreeMap<String, Vec<usize>>,
+}
+
+#[derive(Default)]
+pub(super) struct Census {
+    /// By [`State`].
+    pub devices: [u64; 5],
+    pub unsupervised: u64,
+    /// Nodes, buses and gateways.
+    pub parents_down: u64,
+}
+
+impl Census {
+    pub fn of(health: &Health) -> Self {
+        let mut census = Self::default();
+        health.things().for_each(|thing| census.count(thing));
+        census
+    }
+
+    fn count(&mut self, thing: Thing<'_>) {
+        if thing.kind() == Kind::Device {
+            self.devices[thing.verdict().state as usize] += 1;
+            self.unsupervised += u64::from(thing.is_unsupervised());
+        } else {
+            self.parents_down += u64::from(thing.verdict().state == State::Down);
+        }
+    }
 }
 
 impl Supervisor {
@@ -136,7 +164,7 @@ impl Supervisor {
 
     /// `ids` meet the condition, if there is one.
     fn draft(&self, query: &ThingsQuery, ids: Option<Vec<Id>>, paging: &Paging) -> Draft {
-        let health = self.health();
+        let (watches, health) = (self.watches(), self.health());
         let mut page = self.summary(&health);
         let ids = ids.unwrap_or_else(|| {
             health.things().filter(|thing| is_listed(*thing)).map(|thing| thing.id).collect()
@@ -185,22 +213,21 @@ impl Supervisor {
                 draft.remote.entry(node.name().to_owned()).or_default().push(at);
             }
             let folded = folded.get(&thing.id).copied().unwrap_or_default();
-            draft.page.things.push(api::Thing { folded, ..describe(&health, thing) });
+            draft.page.things.push(api::Thing { folded, ..describe(&health, thing, &watches) });
         }
         draft
     }
 
     /// The parts of a page that no query changes.
     fn summary(&self, health: &Health) -> ThingPage {
-        let (mut all, mut new) = ([0; 5], [0; 5]);
+        let (mut census, mut new) = (Census::default(), [0; 5]);
         let (mut nodes, mut unreachable) = (BTreeSet::new(), BTreeSet::new());
         for thing in health.things() {
+            census.count(thing);
             if thing.kind() == Kind::Node {
                 nodes.insert(thing.name());
             } else if thing.kind() == Kind::Device {
-                let state = thing.verdict().state as usize;
-                all[state] += 1;
-                new[state] += u64::from(thing.since_s() < 3_600);
+                new[thing.verdict().state as usize] += u64::from(thing.since_s() < 3_600);
                 unreachable.extend(thing.hidden_by().map(|parent| parent.id));
             }
         }
@@ -213,8 +240,10 @@ impl Supervisor {
         };
         ThingPage {
             node: self.name.clone(),
-            total: all.iter().sum(),
-            counts: counts(all),
+            total: census.devices.iter().sum(),
+            counts: counts(census.devices),
+            unsupervised: census.unsupervised,
+            parents_down: census.parents_down,
             new_this_hour: counts(new),
             nodes: nodes.into_iter().map(str::to_owned).collect(),
             unreachable: unreachable
@@ -251,7 +280,11 @@ impl Supervisor {
     }
 }
 
-pub(super) fn describe(health: &Health, thing: Thing<'_>) -> api::Thing {
+pub(super) fn describe(health: &Health, thing: Thing<'_>, watches: &Watches) -> api::Thing {
+    let mut blind_spots = thing.blind_spots();
+    if thing.node().is_some() && !thing.is_remote() {
+        blind_spots.extend(watches.blind_spots(thing));
+    }
     let (verdict, profile) = (thing.verdict(), thing.profile());
     let name_of = |thing: Option<Thing<'_>>| thing.map(|thing| thing.name().to_owned());
     let pause = profile.pause.as_ref().filter(|_| verdict.cause == Some(Cause::Paused));
@@ -275,16 +308,39 @@ pub(super) fn describe(health: &Health, thing: Thing<'_>) -> api::Thing {
         roles: profile.roles.clone(),
         labels: profile.labels.clone(),
         firmware: thing.firmware().map(str::to_owned),
+        unsupervised: thing.is_unsupervised(),
+        blind_spots,
+        checks: thing.failing_checks().map(str::to_owned).collect(),
         day: thing.day(),
         value: health.payload_state(thing.id).as_ref().and_then(first_value),
     }
 }
 
+/// The number or flag that says most about a device, by its dotted path.
 pub(super) fn first_value(state: &Value) -> Option<ThingValue> {
-    let reported = state.get("reported")?.as_object()?;
-    let number = reported.iter().find(|(_, value)| value.is_number());
-    let (name, value) = number.or_else(|| reported.iter().find(|(_, value)| value.is_boolean()))?;
-    Some(ThingValue { name: name.clone(), value: value.clone() })
+    let mut open: Vec<(String, &Value)> = state
+        .get("reported")?
+        .as_object()?
+        .iter()
+        .map(|(name, value)| (name.clone(), value))
+        .collect();
+    let mut found = Vec::new();
+    while let Some((name, value)) = open.pop() {
+        match value {
+            Value::Object(parts) => {
+                open.extend(parts.iter().map(|(part, value)| (format!("{name}.{part}"), value)))
+            }
+            Value::Number(_) | Value::Bool(_) => found.push((name, value)),
+            _ => {}
+        }
+    }
+    let place = |(name, value): &(String, &Value)| {
+        (name == SINGLE, rank(name), value.is_boolean(), name.contains('.'), name.clone())
+    };
+    found
+        .into_iter()
+        .min_by_key(place)
+        .map(|(name, value)| ThingValue { name, value: value.clone() })
 }
 
 /// A parent that is ok would only crowd the list.

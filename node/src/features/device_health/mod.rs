@@ -11,6 +11,7 @@ mod acts;
 mod detail;
 mod links;
 mod list;
+mod messages;
 mod profiles;
 #[cfg_attr(not(feature = "rules"), path = "no_query.rs")]
 mod query;
@@ -28,10 +29,11 @@ use std::sync::{Arc, Weak};
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_cluster::LinkHandle;
-use outpost_health::{Health, Kind, State};
+use outpost_health::{Health, State};
 use outpost_model::{Meter, NodeId, Observe};
 use outpost_store::disk::DiskStore;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use crate::auth::devices::Devices;
 use crate::cluster::links::LinkPart;
@@ -75,6 +77,7 @@ struct Supervisor {
     profiles: profiles::Progress,
     reading: shadows::Reading,
     writer: writer::Writer,
+    round_ended: Notify,
     signs_lost: AtomicU64,
     frames_sent: AtomicU64,
 }
@@ -106,6 +109,7 @@ impl DeviceHealthFeature {
             profiles: profiles::Progress::following(node.registry),
             reading: shadows::Reading::default(),
             writer: writer::Writer::default(),
+            round_ended: Notify::new(),
             signs_lost: AtomicU64::new(0),
             frames_sent: AtomicU64::new(0),
         });
@@ -126,12 +130,12 @@ impl Feature for DeviceHealthFeature {
     fn prepare(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.supervisor.restore();
-            let filters = self.supervisor.watches().filters();
+            let wanted = self.supervisor.signs_wanted();
             // After a failure the first round asks again.
             _ = self
                 .supervisor
                 .shard
-                .with(move |shard, now| shard.collect_signs(filters, now))
+                .with(move |shard, now| shard.collect_signs(wanted, now))
                 .await;
         })
     }
@@ -205,10 +209,12 @@ impl Judge for Supervisor {
 
 impl Observe for Supervisor {
     fn observe(&self, meter: &mut dyn Meter) {
-        let (health, mut counts) = (self.health(), [0_u64; 5]);
-        let devices = health.things().filter(|thing| thing.kind() == Kind::Device);
-        devices.for_each(|thing| counts[thing.verdict().state as usize] += 1);
-        meter.set_by("fleet.devices", "health", State::WORDS.iter().copied().zip(counts));
+        let health = self.health();
+        let census = list::Census::of(&health);
+        meter.set_by("fleet.devices", "health", State::WORDS.iter().copied().zip(census.devices));
+        meter.set("fleet.unsupervised", census.unsupervised);
+        meter.set("fleet.parents_down", census.parents_down);
+        meter.set("fleet.values_left_out_total", health.left_out());
         meter.set("fleet.refused_total", health.refused());
         meter.set("fleet.events_total", self.writer.events.load(Relaxed));
         meter.set("fleet.signs_lost_total", self.signs_lost.load(Relaxed) + self.things.dropped());

@@ -1,6 +1,6 @@
 //! Conditions in a build without rule SQL: each is refused.
 
-use outpost_health::{Column, Thing};
+use outpost_health::{Column, Outcome, Thing};
 use serde_json::Value;
 
 use crate::http::error::ApiError;
@@ -26,7 +26,7 @@ impl Query {
         match self.0 {}
     }
 
-    pub fn failure(&self, _: &Value) -> Option<String> {
+    pub fn outcome(&self, _: &Value) -> Outcome {
         match self.0 {}
     }
 }

@@ -180,7 +180,7 @@ impl Supervisor {
             let own: Option<Option<u32>> = self.row(WATCH, name);
             (profile.is_watched, profile.silent_after_s) = (own.is_some(), own.flatten());
             let applies = |watch: &Watch| match &watch.selector {
-                _ if watch.key == thing.watch_key() => true,
+                _ if thing.has_watch(watch.key) => true,
                 Selector::Topic(_) => false,
                 Selector::Role(role) => profile.roles.contains(role),
                 Selector::Client(pattern) => glob_matches(pattern, name),
@@ -188,7 +188,7 @@ impl Supervisor {
             let watches: Vec<_> =
                 watches.all.iter().enumerate().filter(|(_, watch)| applies(watch)).collect();
             for (at, watch) in watches {
-                profile.is_watched |= watch.key == thing.watch_key();
+                profile.is_watched |= thing.has_watch(watch.key);
                 profile.silent_after_s = profile.silent_after_s.or(watch.silent_after_s);
                 profile.checks.extend(watch.has_checks().then_some(at));
             }

@@ -1,7 +1,7 @@
 //! A condition in rule SQL over devices, and its fields.
 
 use outpost_health::{
-    COLUMN_VALUE_BYTES_MAX, COLUMNS_MAX, Cause, Column, Kind, Protocol, State, Thing,
+    COLUMN_VALUE_BYTES_MAX, COLUMNS_MAX, Cause, Column, Kind, Outcome, Protocol, State, Thing,
 };
 use outpost_rule_sql::{Condition, Value};
 use serde_json::json;
@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::config::closest;
 use crate::http::error::ApiError;
 
-const FIELDS: [(&str, Field); 15] = [
+const FIELDS: [(&str, Field); 16] = [
     ("name", Field::Name),
     ("health", Field::Health),
     ("cause", Field::Cause),
@@ -18,6 +18,7 @@ const FIELDS: [(&str, Field); 15] = [
     ("node", Field::Node),
     ("parent", Field::Parent),
     ("connected", Field::Connected),
+    ("supervised", Field::Supervised),
     ("silent_s", Field::SilentS),
     ("since_s", Field::SinceS),
     ("roles", Field::Roles),
@@ -37,6 +38,7 @@ enum Field {
     Node,
     Parent,
     Connected,
+    Supervised,
     SilentS,
     SinceS,
     Roles,
@@ -57,7 +59,7 @@ impl Query {
             .map_err(|why| ApiError::bad_request(format!("the condition is wrong at {why}")))
     }
 
-    /// A check reads only the shadow, because only a change of the shadow runs it again.
+    /// A check reads only values, because only a change of the values runs it again.
     pub fn of_check(text: &str) -> Result<Self, String> {
         let query = Self::compile(text)?;
         match query.fields.iter().position(|field| *field != Field::Shadow) {
@@ -99,24 +101,29 @@ impl Query {
             .map_err(|why| format!("for {:?}, {why}", thing.name()))
     }
 
-    /// The values for which a check is false. A check on a missing value does not fail.
-    pub fn failure(&self, state: &serde_json::Value) -> Option<String> {
+    /// The outcome of a check. A missing reported value decides nothing, and a withdrawn desired value is no failure.
+    pub fn outcome(&self, state: &serde_json::Value) -> Outcome {
         let find = |path: &[String]| {
-            path.iter().try_fold(state, |value, key| value.get(key)).map(ToString::to_string)
+            let value = path.iter().try_fold(state, |value, key| value.get(key));
+            value.filter(|value| !value.is_null()).map(ToString::to_string)
         };
         let found: Vec<Option<String>> = self.condition.paths().map(find).collect();
         let values = found
             .iter()
             .map(|json| json.as_ref().and_then(|json| Value::parse(json.as_bytes())).into());
+        let is_withdrawn =
+            |(path, json): (&[String], &Option<String>)| path[0] == "desired" && json.is_none();
         match self.condition.truth(values.collect()) {
-            Ok(Some(true) | None) => None,
+            Ok(Some(true)) => Outcome::Passes,
+            Ok(None) if self.condition.paths().zip(&found).any(is_withdrawn) => Outcome::Passes,
+            Ok(None) => Outcome::Unread,
             Ok(Some(false)) => {
                 let shown = self.condition.paths().zip(&found).map(|(path, json)| {
                     format!("{} is {}", path.join("."), json.as_deref().unwrap_or("missing"))
                 });
-                Some(shown.collect::<Vec<_>>().join(", "))
+                Outcome::Fails(shown.collect::<Vec<_>>().join(", "))
             }
-            Err(why) => Some(why.to_string()),
+            Err(why) => Outcome::Fails(why.to_string()),
         }
     }
 
@@ -194,6 +201,7 @@ fn value<'a>(thing: Thing<'a>, field: Field, path: &[String]) -> Value<'a> {
         Field::Parent => or_null(thing.parent().map(Thing::name)),
         Field::Firmware => or_null(thing.firmware()),
         Field::Connected => thing.is_connected().into(),
+        Field::Supervised => Some(!thing.is_unsupervised()).into(),
         Field::SilentS => thing.silent_s().map(seconds).into(),
         Field::SinceS => seconds(thing.since_s()),
         Field::Roles => {

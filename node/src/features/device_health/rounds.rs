@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use outpost_actors::ports::is_bound_to_node;
-use outpost_actors::shard::{Attendee, Parting, SIGNS_SIGNAL, SensorMessage, Sign, Signs};
+use outpost_actors::shard::{Attendee, Parting, SIGNS_SIGNAL, Sign, Signs};
 use outpost_flow::log_limit::LimitNotices;
 use outpost_health::{Ending, Health, Id, Kind, Opened, Protocol, Source};
 use outpost_model::NodeId;
@@ -39,7 +39,36 @@ pub(super) struct Rounds {
     deaf_since_ms: Option<u64>,
     save_ms: u64,
     refused: u64,
+    left_out: u64,
+    hushed: u64,
     notices: LimitNotices,
+}
+
+impl Rounds {
+    fn log_limits(&mut self, health: &Health, now_ms: u64) {
+        let has_grown = |last: &mut u64, now: u64| std::mem::replace(last, now) < now;
+        if has_grown(&mut self.refused, health.refused())
+            && self.notices.admit("fleet.watched_max", now_ms)
+        {
+            warn!(
+                "fleet.watched_max is reached, or a name exceeds THING_NAME_BYTES_MAX: a device is served without a health"
+            );
+        }
+        if has_grown(&mut self.left_out, health.left_out())
+            && self.notices.admit("fleet.values_bytes_max", now_ms)
+        {
+            warn!(
+                "fleet.values_bytes_max, DEVICE_VALUES_BYTES_MAX or SIGN_PAYLOAD_BYTES_MAX is reached: values of a device are not kept"
+            );
+        }
+        if self.hushed < health.hushed() && self.notices.admit("checks after an upgrade", now_ms) {
+            self.hushed = health.hushed();
+            warn!(
+                "devices that fail a check whose values were unreadable before the upgrade: {} so far; they raise no event, and `outpost fleet` lists them",
+                self.hushed
+            );
+        }
+    }
 }
 
 impl Supervisor {
@@ -72,11 +101,11 @@ impl Supervisor {
             *self.watches.lock() = Arc::new(Watches::new(&config));
             self.profiles.start_over();
         }
-        let (watches, filters) = (self.watches(), self.watches().filters());
+        let (watches, wanted) = (self.watches(), self.signs_wanted());
         let taken = self.shard.with(move |shard, now| {
             let signs = shard.take_signs();
             if signs.is_none() || has_other_watches {
-                shard.collect_signs(filters, now);
+                shard.collect_signs(wanted, now);
             }
             signs
         });
@@ -86,7 +115,22 @@ impl Supervisor {
         if !newcomers.is_empty() {
             _ = self.shard.with(move |shard, _| shard.repeat_signs(&newcomers)).await;
         }
+        self.round_ended.notify_waiters();
         *rounds.due_ms.insert(due_ms.max(clock::now().mono_ms))
+    }
+
+    /// Returns when the table has the connections of these client ids, which have just become devices.
+    pub(super) async fn find_clients(&self, client_ids: Vec<bytestring::ByteString>) {
+        let found = async {
+            _ = self.shard.with(move |shard, _| shard.repeat_signs(&client_ids)).await;
+            // The first round may have taken its signs before.
+            for _ in 0..2 {
+                let ended = self.round_ended.notified();
+                self.things.wake();
+                ended.await;
+            }
+        };
+        _ = tokio::time::timeout(10 * GATHER, found).await;
     }
 
     fn judge(
@@ -138,13 +182,7 @@ impl Supervisor {
         }
         self.writer.take_batch(health);
         self.send_frames(health);
-        let is_refusing =
-            std::mem::replace(&mut rounds.refused, health.refused()) < health.refused();
-        if is_refusing && rounds.notices.admit("fleet.watched_max", now_ms) {
-            warn!(
-                "fleet.watched_max is reached, or a name exceeds THING_NAME_BYTES_MAX: a device is served without a health"
-            );
-        }
+        rounds.log_limits(health, now_ms);
         let recheck_ms = if is_deaf { now_ms + 1_000 } else { rounds.save_ms };
         (health.poll_timeout().unwrap_or(u64::MAX).min(recheck_ms), self.profiles.take_newcomers())
     }
@@ -161,12 +199,13 @@ impl Supervisor {
 
     fn handle_sign(&self, health: &mut Health, sign: Sign, watches: &Watches, config: &Config) {
         match sign {
-            Sign::Data { connection, at_ms } => health.handle_data(connection, at_ms),
-            Sign::Opened(client) => {
-                if let Some(id) = self.device_of(health, &client, watches, config) {
-                    health.handle_opened(id, opened(&client));
-                }
+            Sign::Data { connection, topic_id, at_ms } => {
+                health.handle_data(connection, topic_id, at_ms)
             }
+            Sign::Opened(client) => match self.device_of(health, &client, watches, config) {
+                Some(id) => health.handle_opened(id, opened(&client)),
+                None => health.handle_publisher(opened(&client)),
+            },
             Sign::Closed { connection, at_ms, parting } => {
                 let ending = match parting {
                     Parting::Goodbye => Ending::Clean,
@@ -177,7 +216,11 @@ impl Supervisor {
                 health.handle_closed(connection, ending, at_ms);
             }
             Sign::Quarantined { connection, cause } => health.handle_quarantine(connection, &cause),
-            Sign::Sensor(message) => self.handle_sensor(health, &message, watches),
+            Sign::Sensor(message) => {
+                // The client may have become a device in this round, and needs its checks.
+                self.profile_added(health, watches);
+                self.handle_message(health, &message, watches);
+            }
         }
     }
 
@@ -217,29 +260,9 @@ impl Supervisor {
         let known = known.map(|thing| thing.id);
         watch.map_or(known, |key| health.add_watched(client_id, key))
     }
-
-    fn handle_sensor(&self, health: &mut Health, message: &SensorMessage, watches: &Watches) {
-        let mut names = watches
-            .patterns()
-            .filter_map(|(key, pattern)| Some((key, pattern.name_in(&message.topic)?)));
-        let Some(id) = names.next().and_then(|(key, name)| health.add_watched(name, key)) else {
-            return;
-        };
-        self.profile_added(health, watches);
-        let publisher = message.publisher.as_ref().map(opened);
-        let is_own_login =
-            publisher.and_then(|publisher| health.device_at(publisher.connection)) == Some(id);
-        if !is_own_login && health.thing(id).is_none_or(|thing| thing.profile().has_credential) {
-            return;
-        }
-        health.handle_sensor(id, publisher, message.at_ms);
-        if let Some(state) = health.handle_payload(id, &message.payload) {
-            super::shadows::run_checks(health, id, &state, watches);
-        }
-    }
 }
 
-fn opened(client: &Attendee) -> Opened<'_> {
+pub(super) fn opened(client: &Attendee) -> Opened<'_> {
     let protocol = match client.gateway {
         None => Protocol::Mqtt,
         Some("mqtt-sn") => Protocol::MqttSn,
@@ -248,7 +271,10 @@ fn opened(client: &Attendee) -> Opened<'_> {
     Opened {
         connection: client.connection,
         client_id: &client.identity.client_id,
+        user: client.identity.user.as_deref(),
         protocol,
+        has_keep_alive: client.has_keep_alive,
+        is_bridge: is_bound_to_node(&client.identity.client_id),
         at_ms: client.opened_ms,
     }
 }

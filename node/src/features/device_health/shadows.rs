@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use outpost_health::{Health, Id, Source, differences};
+use outpost_health::{Source, differences};
 use outpost_shadow::ShadowKey;
-use serde_json::Value;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::sleep;
 
 use super::Supervisor;
 use super::query::Query;
-use super::watches::Watches;
+use super::watches::Occasion;
 use crate::shadow::{Glance, Look, ShadowCommand};
 
 /// Shadows in one look. The hub serves devices between two looks.
@@ -96,8 +95,9 @@ impl Supervisor {
             let is_done = self.scan().await;
             drop(scanning);
             if is_done {
-                self.reading.again.notified().await;
+                self.catch_up_profiles().await;
                 self.check_sensors();
+                self.reading.again.notified().await;
             } else {
                 sleep(RETRY).await;
             }
@@ -139,10 +139,22 @@ impl Supervisor {
             health.handle_delta(id, name, &differences(delta, &state["reported"]));
             if name.is_none() || (name == Some(LWM2M_SHADOW) && !state.is_null()) {
                 health.handle_values(id, state, name.is_some());
-                // The last message of a sensor counts unless its shadow reports something.
-                let payload =
+                // The values of its messages count unless its shadow reports something.
+                let mut values =
                     state.get("reported").is_none().then(|| health.payload_state(id)).flatten();
-                run_checks(&mut health, id, payload.as_ref().unwrap_or(state), &watches);
+                if let Some((values, desired)) = values.as_mut().zip(state.get("desired")) {
+                    values["desired"] = desired.clone();
+                }
+                if values.is_none() && state.is_null() {
+                    health.handle_checks(id, Vec::new(), false); // the shadow was deleted
+                } else {
+                    watches.run_checks(
+                        &mut health,
+                        id,
+                        values.as_ref().unwrap_or(state),
+                        Occasion::Shadow,
+                    );
+                }
             }
             if let Some(at_ms) = reported_ms.filter(|_| !state.is_null()) {
                 health.handle_report(id, at_ms);
@@ -157,15 +169,10 @@ impl Supervisor {
     fn check_sensors(&self) {
         let (watches, mut health) = (self.watches(), self.health());
         for id in 0..health.slots() {
-            if let Some(state) = health.payload_state(id) {
-                run_checks(&mut health, id, &state, &watches);
+            let has_checks = health.thing(id).is_some_and(|it| !it.profile().checks.is_empty());
+            if let Some(state) = has_checks.then(|| health.payload_state(id)).flatten() {
+                watches.run_checks(&mut health, id, &state, Occasion::Edit);
             }
         }
     }
-}
-
-pub(super) fn run_checks(health: &mut Health, id: Id, state: &Value, watches: &Watches) {
-    let checks = health.thing(id).map_or(&[][..], |thing| &thing.profile().checks[..]);
-    let failure = watches.failed_check(checks, state);
-    health.handle_checks(id, failure.as_deref());
 }

@@ -1,7 +1,9 @@
 //! The sections `[fleet]` and `[[watch]]`, checked and ready for use.
 
 use outpost_actors::ports::Identity;
-use outpost_health::{Settings, TopicPattern, glob_matches, watch_key};
+use outpost_health::{
+    CheckResult, Health, Id, Outcome, Settings, Thing, TopicPattern, glob_matches, watch_key,
+};
 use serde_json::Value;
 
 use super::query::Query;
@@ -21,7 +23,24 @@ pub(super) struct Watch {
     pub key: u32,
     pub selector: Selector,
     pub silent_after_s: Option<u32>,
-    checks: Vec<(String, Query)>,
+    checks: Vec<Check>,
+}
+
+struct Check {
+    key: u32,
+    name: String,
+    query: Query,
+}
+
+/// Why the checks of a device run.
+#[derive(Clone, Copy)]
+pub(super) enum Occasion<'a> {
+    /// Its shadow has changed.
+    Shadow,
+    /// `keys` are those of the watches whose topic matches. `is_new_kind`: earlier releases did not read such a message.
+    Message { keys: &'a [u32], is_new_kind: bool },
+    /// The watches have changed.
+    Edit,
 }
 
 pub(super) enum Selector {
@@ -42,6 +61,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         repeats: keys.repeats,
         give_up_after_ms: ms(keys.give_up_after_s),
         watched_max: keys.watched_max,
+        values_bytes_max: keys.values_bytes_max,
     }
 }
 
@@ -65,7 +85,7 @@ impl Watches {
 
     /// The topic filters of sensors.
     pub fn filters(&self) -> Vec<String> {
-        self.patterns().map(|(_, pattern)| pattern.filter().to_owned()).collect()
+        self.patterns().flat_map(|(_, pattern)| pattern.filters()).collect()
     }
 
     pub fn patterns(&self) -> impl Iterator<Item = (u32, &TopicPattern)> {
@@ -77,31 +97,89 @@ impl Watches {
 
     /// The key of the first watch that makes this client a device.
     pub fn naming(&self, client: &Identity, config: &Config) -> Option<u32> {
-        let has_role = |role: &str| {
-            let users = config.security.user.iter();
-            let mut own = users.filter(|user| Some(&*user.name) == client.user.as_deref());
-            client.roles.iter().any(|own| **own == *role)
-                || own.any(|user| user.roles.iter().any(|own| own == role))
-        };
-        let names = |watch: &&Watch| match &watch.selector {
-            Selector::Topic(_) => false,
-            Selector::Role(role) => has_role(role),
-            Selector::Client(pattern) => glob_matches(pattern, &client.client_id),
-        };
-        self.all.iter().find(names).map(|watch| watch.key)
+        self.all.iter().find(|watch| watch.names(client, config)).map(|watch| watch.key)
     }
 
-    /// The first check that is false for this state of a shadow, with the values that it has read.
-    pub fn failed_check(&self, watches: &[usize], state: &Value) -> Option<String> {
-        let mut checks =
-            watches.iter().filter_map(|at| self.all.get(*at)).flat_map(|watch| &watch.checks);
-        checks.find_map(|(name, query)| Some(format!("{name}: {}", query.failure(state)?)))
+    /// Whether any check reads the messages of clients.
+    pub fn checks_clients(&self) -> bool {
+        self.all.iter().any(|it| it.has_checks() && !matches!(it.selector, Selector::Topic(_)))
+    }
+
+    /// Whether a check reads the messages of this client. `roles` are those of its credential.
+    pub fn checks_client(&self, client: &Identity, roles: &[String], config: &Config) -> bool {
+        let names_login = |watch: &Watch| match &watch.selector {
+            Selector::Topic(_) => false,
+            Selector::Role(role) => roles.contains(role),
+            Selector::Client(pattern) => {
+                client.user.as_deref().is_some_and(|user| glob_matches(pattern, user))
+            }
+        };
+        self.all.iter().any(|it| it.has_checks() && (it.names(client, config) || names_login(it)))
+    }
+
+    /// Runs the checks of a device on its values, which have the form of a shadow's state.
+    pub fn run_checks(&self, health: &mut Health, id: Id, state: &Value, occasion: Occasion<'_>) {
+        let Some(thing) = health.thing(id) else { return };
+        let result = |(watch, check): (&Watch, &'_ Check)| {
+            // Each topic of a device may have a single value, and all of them are called `value`.
+            let has_value = match occasion {
+                Occasion::Shadow => true,
+                Occasion::Message { keys, .. } => {
+                    keys.contains(&watch.key) || !matches!(watch.selector, Selector::Topic(_))
+                }
+                Occasion::Edit => !health.has_several_topics(id),
+            };
+            let paths = check.query.shadow_paths();
+            let is_blind = |path: &&[String]| match path {
+                [section, ..] if section == "desired" => !matches!(occasion, Occasion::Shadow),
+                [_, name] => name == outpost_health::readings::SINGLE && !has_value,
+                _ => false,
+            };
+            if paths.iter().any(is_blind) { Outcome::Unread } else { check.query.outcome(state) }
+        };
+        let results = self.checks_of(thing).map(|(watch, check)| CheckResult {
+            key: check.key,
+            name: &check.name,
+            outcome: result((watch, check)),
+        });
+        let is_new_kind = matches!(occasion, Occasion::Message { is_new_kind: true, .. });
+        let results = results.collect();
+        health.handle_checks(id, results, is_new_kind);
+    }
+
+    /// A sentence for each check that has never found its values.
+    pub fn blind_spots(&self, thing: Thing<'_>) -> Vec<String> {
+        let unread = self.checks_of(thing).filter(|(_, check)| !thing.has_result(check.key));
+        let sentence = |(_, check): (_, &Check)| {
+            let paths: Vec<String> =
+                check.query.shadow_paths().iter().map(|path| path.join(".")).collect();
+            format!("The check {} has read nothing: it needs {}", check.name, paths.join(" and "))
+        };
+        unread.map(sentence).collect()
+    }
+
+    fn checks_of<'a>(&'a self, thing: Thing<'_>) -> impl Iterator<Item = (&'a Watch, &'a Check)> {
+        let watches = thing.profile().checks.iter().filter_map(|at| self.all.get(*at));
+        watches.flat_map(|watch| watch.checks.iter().map(move |check| (watch, check)))
     }
 }
 
 impl Watch {
     pub fn has_checks(&self) -> bool {
         !self.checks.is_empty()
+    }
+
+    fn names(&self, client: &Identity, config: &Config) -> bool {
+        match &self.selector {
+            Selector::Topic(_) => false,
+            Selector::Role(role) => {
+                let users = config.security.user.iter();
+                let mut own = users.filter(|user| Some(&*user.name) == client.user.as_deref());
+                client.roles.iter().any(|own| **own == **role)
+                    || own.any(|user| user.roles.contains(role))
+            }
+            Selector::Client(pattern) => glob_matches(pattern, &client.client_id),
+        }
     }
 
     fn new(keys: &fleet::Watch) -> Result<Self, Mistake> {
@@ -124,6 +202,7 @@ impl Watch {
             }
         };
         let check = |(name, condition): (&String, &Value)| {
+            let key = watch_key(&format!("{text} {name} {condition}"));
             let text = condition.as_str().ok_or_else(|| "a check is a text".to_owned());
             let query = text.and_then(Query::of_check).map_err(|why| {
                 (
@@ -132,7 +211,7 @@ impl Watch {
                     "write it like \"reported.battery >= 15\"",
                 )
             });
-            Ok((name.clone(), query?))
+            Ok(Check { key, name: name.clone(), query: query? })
         };
         let checks = keys.checks.iter().map(check).collect::<Result<_, Mistake>>()?;
         Ok(Self { key: watch_key(&text), selector, silent_after_s: keys.silent_after_s, checks })

@@ -161,6 +161,7 @@ fn event(alarm: &Alarm) -> Value {
         "gave_up": alarm.gave_up,
         "children": alarm.children,
         "clientid": alarm.client_id,
+        "checks": alarm.checks,
     })
 }
 

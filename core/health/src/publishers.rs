@@ -1,0 +1,147 @@
+//! The clients that publish on watched topics. A connection that serves one name is that device, and one that serves several
+//! names is their gateway.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::entry::{EXPECTED, FOLDED, SLEEPER, STEADY};
+use crate::table::OWN;
+use crate::{Cause, Health, Id, Kind, Opened, Protocol, Source};
+
+impl Health {
+    /// A client that is no device by its name has connected. It may be a gateway or a sensor from before.
+    pub fn handle_publisher(&mut self, publisher: Opened<'_>) {
+        let Some(&id) = self.clients.get(&login_of(publisher)) else { return };
+        if self.at(id).kind == Kind::Gateway {
+            self.handle_opened(id, publisher);
+        } else if !self.at(id).profile.has_credential {
+            self.adopt(id, publisher);
+        }
+    }
+
+    /// Makes the publisher of a message the sensor itself, or its parent. `may_be_it`: the message shows that the sensor lives.
+    pub(crate) fn attach(&mut self, id: Id, publisher: Opened<'_>, may_be_it: bool) {
+        let parent = self.at(id).parent;
+        let former = Some(self.at(parent)).filter(|parent| parent.kind == Kind::Gateway);
+        let is_stream = matches!(publisher.protocol, Protocol::Mqtt | Protocol::MqttSn);
+        let serves_many = publisher.is_bridge || !is_stream;
+        let gateway = match (self.device_at(publisher.connection), former) {
+            (Some(known), _) if known == id => return,
+            (Some(known), _) if self.adopted.contains(&publisher.connection) => {
+                self.promote(known, publisher)
+            }
+            (Some(known), _) => Some(known),
+            // Many gateways choose a new client id at each start.
+            (None, Some(former))
+                if former.sessions == 0 && (former.children > 1 || serves_many) =>
+            {
+                self.open_gateway(parent, publisher);
+                Some(parent)
+            }
+            (None, _) if serves_many => self.add_gateway(publisher),
+            // A guest, such as a person who tries a topic.
+            (None, Some(former)) if former.sessions > 0 => return,
+            (None, _) if may_be_it => return self.adopt(id, publisher),
+            (None, _) => return,
+        };
+        if self.at(id).sessions == 0 {
+            self.set_gateway(id, gateway);
+        }
+    }
+
+    /// Ends a connection without any judgement.
+    pub(crate) fn detach(&mut self, id: Id, connection: u32) {
+        self.connections[connection as usize] = crate::table::NONE;
+        self.aliases.remove(&(id, connection));
+        self.adopted.remove(&connection);
+        self.remember_client(id, 0);
+        let entry = self.at_mut(id);
+        entry.sessions = entry.sessions.saturating_sub(1);
+        entry.set(STEADY | EXPECTED | SLEEPER, false);
+        self.touch(id);
+        self.mark_dirty(id);
+    }
+
+    /// The sensors of the gateway get a full limit to show up by another way.
+    pub(crate) fn forget_gateway(&mut self, id: Id) {
+        let was_out = self.is_out(id);
+        for child in 1..self.slots() {
+            if self.at(child).parent == id && self.at(child).is_own() {
+                let was_hidden = was_out || self.at(child).is(FOLDED);
+                self.set_parent(child, OWN);
+                if was_hidden {
+                    self.await_return(child);
+                }
+            }
+        }
+        self.touch(id);
+    }
+
+    /// 0 forgets the client.
+    pub(crate) fn remember_client(&mut self, id: Id, login: u64) {
+        if login == 0 && !self.sensors.contains_key(&id) {
+            return;
+        }
+        let old = std::mem::replace(&mut self.sensors.entry(id).or_default().client, login);
+        if self.clients.get(&old) == Some(&id) {
+            self.clients.remove(&old);
+        }
+        self.clients.extend((login != 0).then_some((login, id)));
+    }
+
+    fn adopt(&mut self, id: Id, publisher: Opened<'_>) {
+        if self.device_at(publisher.connection).is_some() {
+            return;
+        }
+        // A client with the device's name is that device, whatever else it publishes.
+        if *self.at(id).name != *publisher.client_id {
+            self.adopted.insert(publisher.connection);
+            self.remember_client(id, login_of(publisher));
+        }
+        self.handle_opened(id, publisher);
+        self.set_parent(id, OWN);
+    }
+
+    /// The connection of a sensor has served a second name.
+    fn promote(&mut self, sensor: Id, publisher: Opened<'_>) -> Option<Id> {
+        self.detach(sensor, publisher.connection);
+        self.clear_fault(sensor, Cause::Flapping);
+        let gateway = self.add_gateway(publisher);
+        if self.at(sensor).is_own() && self.at(sensor).sessions == 0 {
+            self.set_gateway(sensor, gateway);
+        }
+        gateway
+    }
+
+    fn set_gateway(&mut self, id: Id, gateway: Option<Id>) {
+        // The tree has no loops, because a gateway has no gateway.
+        let fits = |gateway: &Id| self.at(*gateway).parent == OWN && self.at(id).children == 0;
+        let parent = gateway.filter(|gateway| *gateway != id).filter(fits).unwrap_or(OWN);
+        self.set_parent(id, parent);
+        if parent != OWN && self.at(id).is_missed() {
+            // The sensor has no connection of its own any more.
+            self.at_mut(id).set(STEADY | EXPECTED, false);
+        }
+    }
+
+    fn add_gateway(&mut self, publisher: Opened<'_>) -> Option<Id> {
+        let name = format!("{}:{}", self.at(OWN).name, publisher.client_id);
+        let id = self.add_as(&name, Kind::Gateway, Source::Parent)?;
+        if self.at(id).kind != Kind::Gateway {
+            self.set_source(id, Source::Parent, false);
+            return None;
+        }
+        self.open_gateway(id, publisher);
+        Some(id)
+    }
+
+    fn open_gateway(&mut self, id: Id, publisher: Opened<'_>) {
+        self.remember_client(id, login_of(publisher));
+        self.handle_opened(id, publisher);
+    }
+}
+
+/// Another login with the same client id is another client.
+fn login_of(publisher: Opened<'_>) -> u64 {
+    let login = [publisher.user.unwrap_or_default(), publisher.client_id].join("\0");
+    xxh3_64(login.as_bytes()).max(1)
+}

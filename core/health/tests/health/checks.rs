@@ -1,0 +1,115 @@
+//! Values over several messages, and checks with an alarm each.
+
+use outpost_health::{CheckResult, Outcome, Profile, STATE_ROWS, Settings};
+use serde_json::json;
+
+use crate::node::{NONE, Node};
+
+const CHECKS: [&str; 2] = ["charge", "dry"];
+
+fn watched() -> Node {
+    let mut node = Node::new("hall");
+    node.set_profile("sink", Profile { checks: vec![0], ..Profile::default() });
+    node.publish("gateway", "sink", "{}");
+    node
+}
+
+/// One letter for each check: `+` passes, `-` fails, `?` has nothing to read. Returns the events.
+fn check(node: &mut Node, outcomes: &str) -> Vec<String> {
+    let result = |((key, name), letter)| {
+        let outcome = match letter {
+            '+' => Outcome::Passes,
+            '-' => Outcome::Fails("bad".to_owned()),
+            _ => Outcome::Unread,
+        };
+        CheckResult { key, name, outcome }
+    };
+    let id = node.id("sink");
+    let results = (1..).zip(CHECKS).zip(outcomes.chars()).map(result).collect();
+    node.health.handle_checks(id, results, true);
+    node.wait(1);
+    node.alarms.drain(..).map(|alarm| format!("{} {:?}", alarm.text, alarm.checks)).collect()
+}
+
+#[test]
+fn each_check_raises_and_ends_its_own_alarm_also_over_a_crash() {
+    let mut node = watched();
+    assert_eq!(check(&mut node, "-?"), [r#"Fails the check charge: bad ["charge"]"#]);
+    assert_eq!(check(&mut node, "?+"), NONE);
+    assert_eq!(check(&mut node, "?-"), [r#"Fails the check dry: bad ["dry", "charge"]"#]);
+    assert_eq!(node.text("sink"), "Fails the check dry: bad; and the check charge: bad");
+    node.crash(5);
+    assert_eq!([check(&mut node, "??"), check(&mut node, "--")], [NONE, NONE]);
+    assert_eq!(check(&mut node, "?+"), [r#"No longer fails the check dry ["charge"]"#]);
+    assert_eq!(check(&mut node, "+?"), ["Is ok again []"]);
+}
+
+#[test]
+fn a_check_has_no_result_until_it_reads_a_value_and_a_removed_one_ends_its_alarm() {
+    let mut node = watched();
+    check(&mut node, "?-");
+    let sink = node.health.named("sink").unwrap();
+    assert_eq!([sink.has_result(1), sink.has_result(2)], [false, true]);
+    assert_eq!(check(&mut node, "?"), ["Is ok again []"]);
+}
+
+/// Cuts the field off each row that earlier releases do not write.
+fn from_earlier_release(node: &mut Node) {
+    node.wait(1);
+    for (_, row) in node.disk.iter_mut().filter(|(key, _)| key.starts_with(STATE_ROWS)) {
+        let mut decoder = minicbor::Decoder::new(row);
+        assert_eq!(decoder.array().unwrap(), Some(16));
+        (0..15).for_each(|_| decoder.skip().unwrap());
+        let end = decoder.position();
+        row.truncate(end);
+        row[0] -= 1;
+    }
+    node.crash(5);
+}
+
+#[test]
+fn an_upgrade_repeats_no_alarm_and_raises_none_for_values_that_were_unreadable() {
+    let mut node = watched();
+    check(&mut node, "-?");
+    from_earlier_release(&mut node);
+    assert_eq!([check(&mut node, "??"), check(&mut node, "-?")], [NONE, NONE]);
+    assert_eq!(node.verdict("sink"), "degraded check");
+
+    let mut node = watched();
+    from_earlier_release(&mut node);
+    assert_eq!((check(&mut node, "-+"), node.health.hushed()), (Vec::new(), 1));
+    assert_eq!((node.events_in(400).len(), &*node.verdict("sink")), (0, "degraded check"));
+    assert_eq!(check(&mut node, "--").len(), 1, "the next failure is an alarm");
+}
+
+#[test]
+fn values_of_several_topics_overlay_each_other_and_survive_a_restart() {
+    let mut node = Node::new("hall");
+    node.publish("plug", "plug/SENSOR", "\u{feff}{\"probe\": {\"t\": -4.5, \"id\": 7}}");
+    node.publish("plug", "plug/sensor/battery/state", "5");
+    node.publish("plug", "plug/SENSOR", r#"{"probe": {"t": null, "id": 8}}"#);
+    assert_eq!(node.publish("dashboard", "plug/set", r#"{"battery": 99}"#), None);
+    let state = node.publish("plug", "plug/relay/0", "on");
+    let all =
+        json!({ "probe": { "t": -4.5, "id": 8 }, "battery": 5, "relay_0": "on", "value": "on" });
+    assert_eq!(state, Some(json!({ "reported": all })));
+    node.restart(5);
+    let id = node.id("plug");
+    assert_eq!(node.health.payload_state(id), state);
+}
+
+#[test]
+fn values_stay_within_their_limits_and_a_check_still_gets_the_newest() {
+    let mut node = Node::new("hall");
+    for number in 0..200 {
+        node.publish("gateway", "chatty", &json!({ format!("{number:0100}"): 1 }).to_string());
+    }
+    let id = node.id("chatty");
+    assert!(node.health.payload_state(id).unwrap().to_string().len() < 16_500);
+    assert_eq!(node.health.left_out(), 1);
+    node.health.set_settings(Settings { values_bytes_max: 10, ..Settings::default() });
+    let state = node.publish("gateway", "late", r#"{"leak": true}"#);
+    assert_eq!(state, Some(json!({ "reported": { "leak": true } })));
+    let id = node.id("late");
+    assert_eq!((node.health.payload_state(id), node.health.left_out()), (None, 2));
+}
