@@ -236,7 +236,9 @@ impl World {
             if self.mutant(Mutant::ShareNamesLost) {
                 *target = None;
             }
-            if self.mutant(Mutant::SharesEverywhere) {
+            // An event that was passed on keeps its count of hops, or it would go round for ever.
+            let is_first_hop = target.as_ref().is_none_or(|target| target.hops == 0);
+            if self.mutant(Mutant::SharesEverywhere) && is_first_hop {
                 let groups = shared_filters_of(&message.topic);
                 *target =
                     Some(std::sync::Arc::new(EventTarget { groups, ..EventTarget::default() }));

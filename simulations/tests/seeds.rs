@@ -34,14 +34,16 @@ const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;
 /// The search for these bugs begins with the seed that showed them last. The test prints the seed of each bug.
-const SHOWN_BY: [(Mutant, u64); 11] = [
+const SHOWN_BY: [(Mutant, u64); 13] = [
     (Mutant::AcksBeforeSync, 8),
     (Mutant::ShadowBeforeSync, 4),
     (Mutant::ReceivedIdsLost, 36),
     (Mutant::ShadowFramesVanish, 8),
     (Mutant::RetainedVanishes, 6),
+    (Mutant::RuleStateLost, 8),
+    (Mutant::StopIsSilent, 11),
     (Mutant::WillsLost, 75),
-    (Mutant::LeavesEarly, 21),
+    (Mutant::LeavesEarly, 25),
     (Mutant::CloseOvertakes, 45),
     (Mutant::MoveLoses, 0),
     (Mutant::MoveRepeats, 0),
