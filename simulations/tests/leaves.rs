@@ -60,15 +60,18 @@ fn equal_seeds_give_equal_runs() {
 fn every_planted_bug_is_found() {
     let mut sound = BTreeMap::new();
     for (name, mutant) in Mutant::OF_HUBS {
-        let expected = match mutant {
-            Mutant::AcksBeforeSync | Mutant::OutboxLost => "LOST",
-            Mutant::CursorsLost | Mutant::HubEchoes => "TWICE",
-            Mutant::HubTakesEverything => "STOLEN",
-            Mutant::ExpiryLost => "EXPIRED",
-            Mutant::RemovalsVanish => "RETAINED",
-            _ => "LEAK",
+        // The search begins with the seed that showed the bug last.
+        let (expected, known) = match mutant {
+            Mutant::AcksBeforeSync => ("LOST", 3),
+            Mutant::OutboxLost => ("LOST", 1),
+            Mutant::CursorsLost => ("TWICE", 1),
+            Mutant::HubEchoes => ("TWICE", 0),
+            Mutant::HubTakesEverything => ("STOLEN", 1),
+            Mutant::ExpiryLost => ("EXPIRED", 6),
+            Mutant::RemovalsVanish => ("RETAINED", 0),
+            _ => ("LEAK", 1),
         };
-        let found = (0..MUTANT_SEEDS).find_map(|seed| {
+        let found = std::iter::once(known).chain(0..MUTANT_SEEDS).find_map(|seed| {
             let violations =
                 run(seed, Options { mutant: Some(mutant), ..with_leaves() }).violations;
             let first = violations.into_iter().find(|text| text.starts_with(expected))?;

@@ -5,7 +5,7 @@ use outpost_node::config::Config;
 use outpost_node::config::sections::fleet::Watch;
 use serde_json::json;
 
-use super::{act, alarms, becomes, thing};
+use super::{act, alarms, becomes, thing, update_shadow};
 use crate::commands::command_line::{at, expect};
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
@@ -93,6 +93,15 @@ async fn a_device_says_what_the_node_could_not_notice_and_the_advice_works() {
     zigbee.publish("zigbee2mqtt/door", &json!({ "pad": "x".repeat(70_000) }).to_string(), 1).await;
     let says_so = async || thing(api, "door").await["blind_spots"].to_string().contains("too long");
     until("the long message is named", says_so).await;
+
+    zigbee.publish("zigbee2mqtt/door", r#"{"battery":"5 %"}"#, 1).await;
+    let says_so =
+        async || thing(api, "door").await["blind_spots"].to_string().contains("cannot use");
+    until("the text in place of a number is named", says_so).await;
+    update_shadow(api, "door", &json!({ "reported": { "battery": 5 } })).await;
+    becomes(api, "door", "degraded check").await;
+    zigbee.publish("zigbee2mqtt/door", r#"{"battery":80}"#, 1).await;
+    becomes(api, "door", "ok").await;
 
     let _pump = Client::connect(node.mqtt(), Options::v5("pump")).await;
     act(api, "watch", &json!({ "names": ["pump"] })).await;

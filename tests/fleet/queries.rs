@@ -41,7 +41,7 @@ async fn devices_of_each_kind_are_joined_by_name_and_asked_in_rule_sql() {
     gateway.publish("zigbee2mqtt/=door", r#"{"battery": 11}"#, 1).await;
     gateway.publish("zigbee2mqtt/window/set", r#"{"battery": 1}"#, 1).await;
     let door = becomes(api, "=door", "degraded check").await;
-    assert_eq!((&door["parent"], &door["protocol"]), (&json!("outpost"), &json!("topic")));
+    assert_eq!((&door["parent"], &door["protocol"]), (&json!("outpost:z2m"), &json!("topic")));
     becomes(api, "outpost:lamp", "ok").await;
     becomes(api, "pump", "ok").await;
 

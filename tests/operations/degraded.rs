@@ -141,6 +141,22 @@ async fn a_node_is_short_of_memory_until_its_messages_are_gone() {
 }
 
 #[e2e]
+async fn status_says_that_retained_messages_are_rationed() {
+    let change = |config: &mut Config| config.limits.memory_bytes_max = Some(1 << 20);
+    let node = TestNode::start_with(change, Hooks::default()).await;
+    let status = async || crate::commands::command_line::at(node.http(), &["status"]).await.stdout;
+    assert!(!status().await.contains("rationed"));
+    let client = Client::connect(node.mqtt(), Options::v5("camera")).await;
+    let mut number = 0;
+    while stats(node.http()).await["memory"]["idle_bytes"].as_u64() < Some(630_000) {
+        number += 1;
+        client.retain(&format!("t/{number}"), &"x".repeat(8_000), 1).await;
+    }
+    assert!(status().await.contains("new ones are rationed"));
+    node.stop().await;
+}
+
+#[e2e]
 async fn the_audit_log_cannot_be_shed() {
     let folder = tempfile::tempdir().expect("a folder");
     std::fs::write(folder.path().join("o.toml"), "cpu.shed = ['audit']").expect("written");

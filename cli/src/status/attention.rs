@@ -1,6 +1,7 @@
 //! The states of a running node that need attention, each with the command that helps.
 
 use outpost_api::features::things::Thing;
+use outpost_flow::idle_memory::RATIONED_PERCENT;
 
 use super::Snapshot;
 use crate::cluster::path::{path, waiting};
@@ -13,10 +14,16 @@ const QUEUED: &str = "outpost client ls --queued";
 const CLUSTER: &str = "outpost cluster status";
 
 /// Figures that should be 0: path, subject, meaning and remedy.
-const FIGURES: [[&str; 4]; 13] = [
+const FIGURES: [[&str; 4]; 14] = [
     ["/mqtt/queues_full", "queues", "full queues of clients", QUEUED],
     ["/mqtt/queues_high", "queues", "queues of clients above 70 %", QUEUED],
     ["/mqtt/node_queue_full", "queues", "limit of all queues together reached", QUEUED],
+    [
+        "/mqtt/queue_indexes_dropped_total",
+        "queues",
+        "backlogs with too many topics for an alarm to overtake, since the start",
+        QUEUED,
+    ],
     ["/peers/outboxes_full", "queues", "full outboxes of peers", CLUSTER],
     ["/peers/outboxes_high", "queues", "outboxes of peers above 70 %", CLUSTER],
     ["/peers/held_awaited", "queues", "messages wait for the clients of a lost store", CLUSTER],
@@ -50,6 +57,7 @@ impl Snapshot {
         let mut all: Vec<_> = problems.map(|one| problem(&one.part, &one.cause)).collect();
         all.extend(self.degraded());
         all.extend(self.store());
+        all.extend(self.rationed_memory());
         all.extend(self.members());
         all.extend(self.leaves());
         all.extend(self.devices());
@@ -90,6 +98,18 @@ impl Snapshot {
             _ => "check the disk, for example with `dmesg`",
         };
         Some(Finding::error("disk", cause, remedy))
+    }
+
+    fn rationed_memory(&self) -> Option<Finding> {
+        let (idle, limit) = (self.count("/memory/idle_bytes"), self.count("/memory/limit_bytes"));
+        (limit > 0 && idle >= limit / 100 * RATIONED_PERCENT).then(|| {
+            let text = format!(
+                "retained messages, subscriptions and absent clients take {} of {}; new ones are rationed",
+                size(idle),
+                size(limit)
+            );
+            Finding::warning("memory", text, "`outpost client prune` ends old sessions; or raise limits.memory_bytes_max")
+        })
     }
 
     fn members(&self) -> impl Iterator<Item = Finding> {

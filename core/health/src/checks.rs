@@ -8,7 +8,10 @@ use crate::{Cause, Health, Id, Thing};
 /// The key of a check from the row of an earlier release, which has only the name of the check.
 const NO_KEY: u32 = 0;
 
-/// Bytes of the values that the failure of one check names.
+/// Failing checks of a device that other nodes get.
+const REPORTED_CHECKS: usize = 16;
+
+/// Bytes of a text about one check.
 const FAILURE_BYTES: usize = 240;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,8 +19,10 @@ pub enum Outcome {
     Passes,
     /// With the values that the check has read.
     Fails(String),
-    /// A value is missing, so the last result stands.
-    Unread,
+    /// A value is missing, so the last result stands. With the paths of the values.
+    Unread(String),
+    /// The values are there, but decide nothing, as a text in place of a number does. The last result stands.
+    Unusable(String),
 }
 
 #[derive(Debug, Clone)]
@@ -28,7 +33,7 @@ pub struct CheckResult<'a> {
     pub outcome: Outcome,
 }
 
-/// A check that has had a result. The one that began to fail last comes first.
+/// A check of a device. The one that began to fail last comes first.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct Check {
     #[n(0)]
@@ -41,57 +46,102 @@ pub(crate) struct Check {
     /// The last event has named the check as failing.
     #[n(3)]
     is_announced: bool,
+    /// A sentence on why the check would notice no failure.
+    #[n(4)]
+    blind_spot: Option<String>,
+}
+
+impl Check {
+    fn new(key: u32) -> Self {
+        Self { key, name: String::new(), failure: None, is_announced: false, blind_spot: None }
+    }
+
+    /// Returns whether the check has begun or ceased to fail.
+    fn take(&mut self, name: &str, outcome: Outcome, is_first: bool) -> bool {
+        let was_failing = self.failure.is_some();
+        match outcome {
+            Outcome::Passes => (self.failure, self.blind_spot) = (None, None),
+            Outcome::Fails(values) => {
+                (self.name, self.failure, self.blind_spot) = (cut(name), Some(cut(&values)), None);
+            }
+            Outcome::Unread(paths) if is_first => {
+                self.blind_spot =
+                    Some(cut(&format!("The check {name} has read nothing: it needs {paths}")));
+            }
+            Outcome::Unread(_) => {}
+            Outcome::Unusable(values) => {
+                self.blind_spot =
+                    Some(cut(&format!("The check {name} cannot use its values: {values}")));
+            }
+        }
+        was_failing != self.failure.is_some()
+    }
 }
 
 impl Health {
     /// The outcomes of all checks of a device. `is_new_kind`: earlier releases did not read values like these.
     pub fn handle_checks(&mut self, id: Id, results: Vec<CheckResult<'_>>, is_new_kind: bool) {
         let mut checks = self.checks.remove(&id).unwrap_or_default();
-        let is_hushed = is_new_kind && self.at(id).is(MIGRATED) && checks.is_empty();
+        let blind = |checks: &[Check]| checks.iter().filter(|it| it.blind_spot.is_some()).count();
+        let (is_hushed, blind_before) = (is_new_kind && self.at(id).is(MIGRATED), blind(&checks));
         let keys: Vec<u32> = results.iter().map(|result| result.key).collect();
         let mut has_news = false;
         for CheckResult { key, name, outcome } in results {
             let is_it = |it: &Check| it.key == key || (it.key == NO_KEY && it.name == name);
-            let at = match checks.iter().position(is_it) {
-                Some(at) => at,
-                None if outcome == Outcome::Unread => continue,
-                None => {
-                    checks.push(Check {
-                        key,
-                        name: String::new(),
-                        failure: None,
-                        is_announced: false,
-                    });
-                    checks.len() - 1
-                }
-            };
-            let check = &mut checks[at];
-            check.key = key;
-            match outcome {
-                Outcome::Unread => {}
-                Outcome::Passes => has_news |= check.failure.take().is_some(),
-                Outcome::Fails(mut values) => {
-                    values.truncate(values.floor_char_boundary(FAILURE_BYTES));
-                    if check.failure.replace(values.replace(char::is_control, " ")).is_none() {
-                        (check.name, has_news) = (name.to_owned(), true);
-                        checks[..=at].rotate_right(1);
-                    }
-                }
+            let known = checks.iter().position(is_it);
+            let at = known.unwrap_or(checks.len());
+            checks.extend(known.is_none().then(|| Check::new(key)));
+            checks[at].key = key;
+            if checks[at].take(name, outcome, known.is_none()) {
+                has_news = true;
+                checks[..=at].rotate_right(1);
             }
         }
         for removed in checks.iter_mut().filter(|check| !keys.contains(&check.key)) {
-            has_news |= removed.failure.take().is_some();
+            has_news |= removed.take("", Outcome::Passes, false);
         }
         checks.retain(|check| check.is_announced || keys.contains(&check.key));
-        let entry = self.at_mut(id);
-        entry.set(MIGRATED, entry.is(MIGRATED) && !keys.is_empty() && checks.is_empty());
+        let (entry, blind_now) = (self.at_mut(id), blind(&checks));
+        entry.set(MIGRATED, entry.is(MIGRATED) && !keys.is_empty() && blind_now == checks.len());
         entry.set(HUSHED, entry.is(HUSHED) || (is_hushed && has_news));
+        self.set_checks(id, checks);
+        if has_news {
+            self.publish(id);
+        } else if blind_now != blind_before {
+            self.note_blind_spots(id);
+        }
+    }
+
+    /// The failing checks of a device, for the node to which it may move.
+    pub(crate) fn reported_checks(&self, id: Id) -> Vec<Check> {
+        let failing = self.view(id).checks().filter(|check| check.failure.is_some());
+        failing.take(REPORTED_CHECKS).cloned().collect()
+    }
+
+    /// Another node judges the device. Its failures stand if the device comes here, until a message has new values.
+    pub(crate) fn take_reported_checks(&mut self, id: Id, reported: &[Check]) {
+        let mut checks = self.checks.remove(&id).unwrap_or_default();
+        checks.retain(|own| own.failure.is_none() && reported.iter().all(|it| it.key != own.key));
+        let copy = |check: &Check| Check {
+            name: cut(&check.name),
+            failure: check.failure.as_deref().map(cut),
+            ..Check::new(check.key)
+        };
+        checks.splice(..0, reported.iter().take(REPORTED_CHECKS).map(copy));
+        self.set_checks(id, checks);
+    }
+
+    /// Other nodes must learn them. A row for this alone is not needed, because each start judges the device again.
+    pub(crate) fn note_blind_spots(&mut self, id: Id) {
+        if self.at(id).is_own() {
+            self.number_change(id);
+        }
+    }
+
+    fn set_checks(&mut self, id: Id, checks: Vec<Check>) {
         match failures(checks.iter()) {
             Some(note) => self.set_fault(id, Cause::Check, &note),
             None => self.clear_fault(id, Cause::Check),
-        }
-        if has_news {
-            self.publish(id);
         }
         self.keep_checks(id, checks);
     }
@@ -132,7 +182,10 @@ impl Health {
             return;
         };
         let (name, failure) = (name.to_owned(), Some(values.to_owned()));
-        self.keep_checks(id, vec![Check { key: NO_KEY, name, failure, is_announced: true }]);
+        self.keep_checks(
+            id,
+            vec![Check { name, failure, is_announced: true, ..Check::new(NO_KEY) }],
+        );
     }
 }
 
@@ -142,9 +195,9 @@ impl<'a> Thing<'a> {
         self.checks().filter(|check| check.failure.is_some()).map(|check| &*check.name)
     }
 
-    /// Whether the check with this key has ever found its values.
-    pub fn has_result(self, key: u32) -> bool {
-        self.checks().any(|check| check.key == key || check.key == NO_KEY)
+    /// A sentence for each check that would notice no failure.
+    pub(crate) fn blind_checks(self) -> impl Iterator<Item = &'a str> {
+        self.checks().filter_map(|check| check.blind_spot.as_deref())
     }
 
     fn checks(self) -> impl Iterator<Item = &'a Check> {
@@ -157,4 +210,8 @@ fn failures<'a>(checks: impl Iterator<Item = &'a Check>) -> Option<String> {
     let text = |check: &Check| Some(format!("{}: {}", check.name, check.failure.as_ref()?));
     let all: Vec<String> = checks.filter_map(text).collect();
     (!all.is_empty()).then(|| all.join("; and the check "))
+}
+
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(FAILURE_BYTES)].replace(char::is_control, " ")
 }

@@ -70,15 +70,17 @@ pub(crate) const NO_KEEP_ALIVE: u32 = 1 << 19;
 pub(crate) const SIGNED_OFF: u32 = 1 << 20;
 /// Its node would not notice its death.
 pub(crate) const UNSUPERVISED: u32 = 1 << 21;
-/// Its last message was too long to be read.
-pub(crate) const TOO_LONG: u32 = 1 << 22;
+/// Its last message was too long to be read, or was broken JSON.
+pub(crate) const UNREADABLE: u32 = 1 << 22;
 /// An earlier release has written its row, and its checks have had no result since.
 pub(crate) const MIGRATED: u32 = 1 << 23;
 /// The first result of these checks is a failure, which raises no event.
 pub(crate) const HUSHED: u32 = 1 << 24;
+/// Its present connection has said `online` in the device's own name.
+pub(crate) const INTRODUCED: u32 = 1 << 25;
 /// The flags that a row keeps in a field that earlier releases skip.
 pub(crate) const YOUNGER_FLAGS: u32 =
-    ONLINE | OFFLINE | OWN_WORD | NO_KEEP_ALIVE | SIGNED_OFF | UNSUPERVISED | TOO_LONG | MIGRATED;
+    ONLINE | OFFLINE | OWN_WORD | NO_KEEP_ALIVE | SIGNED_OFF | UNSUPERVISED | UNREADABLE | MIGRATED;
 
 #[derive(Debug)]
 pub(crate) struct Entry {

@@ -254,8 +254,7 @@ impl Health {
         }
         if self.at(id).is_own() && self.at(id).is(UNSUPERVISED) == self.is_supervised(id) {
             self.at_mut(id).flags ^= UNSUPERVISED;
-            // A row for this alone is not needed, because each start judges the device again.
-            self.number_change(id);
+            self.note_blind_spots(id);
         }
         self.schedule_repeat(id);
         let hides = self.is_out(id);

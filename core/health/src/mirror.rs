@@ -12,9 +12,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use minicbor::{Decode, Encode};
 
+use crate::checks::Check;
 use crate::entry::{CONTESTED, UNCONFIRMED, UNSUPERVISED};
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
+use crate::words::REPORTED_BLIND_SPOTS;
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
 
 /// Reports in one frame, and devices in one notice.
@@ -81,6 +83,10 @@ pub(crate) struct Report {
     /// Earlier releases do not say.
     #[n(8)]
     is_unsupervised: Option<bool>,
+    #[n(9)]
+    failing_checks: Option<Vec<Check>>,
+    #[n(10)]
+    unread_values: Option<String>,
 }
 
 #[derive(Debug)]
@@ -349,6 +355,9 @@ impl Health {
             ages: [entry.since, entry.heard, entry.contact()].map(|at| age(at, self.now)),
             attempt: entry.attempt,
             is_unsupervised: entry.is(UNSUPERVISED).then_some(true),
+            failing_checks: Some(self.reported_checks(id)),
+            unread_values: Some(self.view(id).unread_values().join(". "))
+                .filter(|it| !it.is_empty()),
         }
     }
 
@@ -418,6 +427,14 @@ impl Health {
         entry.set(UNCONFIRMED, false);
         entry.set(UNSUPERVISED, report.is_unsupervised == Some(true));
         self.set_note(id, None, &report.text);
+        self.set_note(
+            id,
+            REPORTED_BLIND_SPOTS,
+            report.unread_values.as_deref().unwrap_or_default(),
+        );
+        if let Some(checks) = report.failing_checks.filter(|_| id != site) {
+            self.take_reported_checks(id, &checks);
+        }
         self.touch(id);
         self.mark_dirty(id);
     }

@@ -3,9 +3,10 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::entry::{EXPECTED, FOLDED, SLEEPER, STEADY};
+use crate::entry::{EXPECTED, FOLDED, INTRODUCED, ONLINE, OWN_WORD, SLEEPER, STEADY};
+use crate::readings::{Meaning, is_of_gateway};
 use crate::table::OWN;
-use crate::{Cause, Health, Id, Kind, Opened, Protocol, Source};
+use crate::{Cause, Health, Id, Kind, Opened, Protocol, Published, Source};
 
 impl Health {
     /// A client that is no device by its name has connected. It may be a gateway or a sensor from before.
@@ -19,15 +20,31 @@ impl Health {
     }
 
     /// Makes the publisher of a message the sensor itself, or its parent. `may_be_it`: the message shows that the sensor lives.
-    pub(crate) fn attach(&mut self, id: Id, publisher: Opened<'_>, may_be_it: bool) {
+    pub(crate) fn attach(
+        &mut self,
+        id: Id,
+        publisher: Opened<'_>,
+        message: Published<'_>,
+        may_be_it: bool,
+    ) {
         let parent = self.at(id).parent;
         let former = Some(self.at(parent)).filter(|parent| parent.kind == Kind::Gateway);
         let is_stream = matches!(publisher.protocol, Protocol::Mqtt | Protocol::MqttSn);
-        let serves_many = publisher.is_bridge || !is_stream;
+        let serves_many = publisher.is_bridge || !is_stream || is_of_gateway(message.topic);
+        let introduces = message.meaning == Meaning::Presence { is_online: true, is_judged: false };
         let gateway = match (self.device_at(publisher.connection), former) {
             (Some(known), _) if known == id => return,
             (Some(known), _) if self.adopted.contains(&publisher.connection) => {
-                self.promote(known, publisher)
+                let first = self.at(known);
+                if first.burst == 0 && first.children == 0 && may_be_it && !serves_many {
+                    // Only an earlier connection of this client had the other name.
+                    self.detach(known, publisher.connection);
+                    self.at_mut(known).set(ONLINE, false);
+                    return self.adopt(id, publisher);
+                }
+                // A device that has introduced itself stays one, as a Sparkplug edge node does.
+                let stays = first.children > 0 || (first.is(INTRODUCED) && !introduces);
+                if stays { Some(known) } else { self.promote(known, publisher) }
             }
             (Some(known), _) => Some(known),
             // Many gateways choose a new client id at each start.
@@ -56,7 +73,7 @@ impl Health {
         self.remember_client(id, 0);
         let entry = self.at_mut(id);
         entry.sessions = entry.sessions.saturating_sub(1);
-        entry.set(STEADY | EXPECTED | SLEEPER, false);
+        entry.set(STEADY | EXPECTED | SLEEPER | INTRODUCED | OWN_WORD, false);
         self.touch(id);
         self.mark_dirty(id);
     }

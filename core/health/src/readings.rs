@@ -11,6 +11,12 @@ const WORD_BYTES: usize = 32;
 /// Levels with which Zigbee2MQTT, Tasmota, Shelly, ESPHome, ChirpStack, TTN and Sparkplug address a device.
 const COMMANDS: [&str; 8] = ["set", "get", "command", "cmd", "cmnd", "down", "NCMD", "DCMD"];
 
+/// Events that ChirpStack's server raises by itself, also for a dead device.
+const SERVER_EVENTS: [&str; 5] = ["txack", "ack", "log", "location", "integration"];
+
+/// The usual first levels of Zigbee2MQTT, ChirpStack, TTN, rtl_433 and Z-Wave JS UI.
+const GATEWAY_ROOTS: [&str; 5] = ["zigbee2mqtt", "application", "v3", "rtl_433", "zwave"];
+
 /// Parts of the names of values, from the one that says most about a device. Names without any of them follow.
 const MEASUREMENTS: [&str; 12] = [
     "leak",
@@ -20,7 +26,7 @@ const MEASUREMENTS: [&str; 12] = [
     "apower",
     "power",
     "temperature",
-    "co2",
+    "co",
     "humidity",
     "moisture",
     "pressure",
@@ -55,7 +61,8 @@ pub enum Reading<'a> {
 
 impl<'a> Reading<'a> {
     pub fn of(payload: &'a [u8]) -> Option<Self> {
-        let payload = without_bom(payload);
+        // Firmware in C often sends the end of its string along.
+        let payload = without_bom(payload.strip_suffix(b"\0").unwrap_or(payload));
         Text::new(payload).map(Self::Json).ok().or_else(|| {
             let word = payload.trim_ascii();
             let is_word = (1..=WORD_BYTES).contains(&word.len())
@@ -69,7 +76,7 @@ impl<'a> Reading<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Meaning {
     Data,
-    /// Another client addresses the device.
+    /// Another client addresses the device, or reports on such a command.
     Command,
     /// A discovery message of Home Assistant or Tasmota.
     Description,
@@ -96,6 +103,13 @@ impl Meaning {
         if is_rpc || open(0) == "cmnd" || (1..=last).any(|at| COMMANDS.contains(&open(at))) {
             return Self::Command;
         }
+        if last > 0
+            && levels[last - 1] == "event"
+            && levels[0] == "application"
+            && SERVER_EVENTS.contains(&open(last))
+        {
+            return Self::Command;
+        }
         let (is_online, is_judged) = match (levels[0], levels.get(2).copied()) {
             ("spBv1.0", Some("NBIRTH" | "DBIRTH")) => (Some(true), levels[2] == "DBIRTH"),
             ("spBv1.0", Some("NDEATH" | "DDEATH")) => (Some(false), levels[2] == "DDEATH"),
@@ -112,17 +126,28 @@ pub fn rank(field: &str) -> usize {
         return MEASUREMENTS.len() + 1;
     }
     let name = field.rsplit('.').next().unwrap_or_default();
+    let name = name.trim_end_matches(|last: char| last.is_ascii_digit() || last == '_');
     MEASUREMENTS.iter().position(|part| name.ends_with(part)).unwrap_or(MEASUREMENTS.len())
 }
 
-/// The name that a topic gives its single value: `battery` for `hall/sensor/battery` and `hall/sensor/battery/state`, and
-/// `relay_0` for `hall/relay/0`.
+/// Whether only a gateway publishes on such a topic, even if it has a single device.
+pub(crate) fn is_of_gateway(topic: &str) -> bool {
+    let mut levels = topic.split('/');
+    let root = levels.next().unwrap_or_default();
+    GATEWAY_ROOTS.contains(&root)
+        || (root == "spBv1.0" && levels.nth(1).is_some_and(|kind| kind.starts_with('D')))
+}
+
+/// The name that a topic gives its single value: `battery` for `hall/sensor/battery` and `hall/sensor/battery/state`,
+/// `relay_0` for `hall/relay/0`, and `power_1` for `hall/relay/1/power`.
 pub fn name_in(topic: &str) -> String {
     let mut levels = topic.rsplit('/');
+    let is_number = |level: &str| level.parse::<u8>().is_ok();
     match (levels.next().unwrap_or_default(), levels.next()) {
+        (name, Some(number)) if is_number(number) => format!("{name}_{number}"),
         ("state" | "value", Some(name)) => name.to_owned(),
-        (number, Some(name)) if number.parse::<u8>().is_ok() => format!("{name}_{number}"),
-        (name, _) => name.to_owned(),
+        (number, Some(name)) if is_number(number) => format!("{name}_{number}"),
+        (name, _) => name.replace(':', "_"),
     }
 }
 
@@ -165,6 +190,8 @@ mod tests {
             ("shelly/rpc", "{}", Meaning::Command),
             ("shelly/events/rpc", "{}", Meaning::Data),
             ("application/1/device/meter/command/down", "{}", Meaning::Command),
+            ("application/1/device/meter/event/txack", "{}", Meaning::Command),
+            ("application/1/device/meter/event/status", "{}", Meaning::Data),
             ("spBv1.0/plant/DDEATH/edge/press", "\u{18}", judged(false)),
             ("spBv1.0/plant/NBIRTH/edge", "\u{18}", own(true)),
             ("", "", Meaning::Data),
@@ -183,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_topic_names_its_single_value() {
-        let topics = ["a/sensor/battery", "a/sensor/battery/state", "a/relay/0", "state"];
-        assert_eq!(topics.map(name_in), ["battery", "battery", "relay_0", "state"]);
+        let topics = ["a/sensor/battery", "a/sensor/battery/state", "a/relay/0", "a/relay/1/power"];
+        assert_eq!(topics.map(name_in), ["battery", "battery", "relay_0", "power_1"]);
     }
 }

@@ -6,7 +6,8 @@ use minicbor::{Decode, Encode};
 use crate::checks::Check;
 use crate::day::Day;
 use crate::entry::{
-    FOLDED, HAS_ROW, MIGRATED, ROW_HAS_SILENCE, STORED_FLAGS, UNHEARD, UNSAVED, YOUNGER_FLAGS,
+    FOLDED, HAS_ROW, MIGRATED, ONLINE, OWN_WORD, ROW_HAS_SILENCE, STEADY, STORED_FLAGS, UNHEARD,
+    UNSAVED, YOUNGER_FLAGS,
 };
 use crate::pace::Pace;
 use crate::table::{NONE, OWN};
@@ -109,6 +110,8 @@ struct SensorRow {
     watches: Vec<u32>,
     #[n(3)]
     client: u64,
+    #[n(4)]
+    reported: ByteVec,
 }
 
 impl Change {
@@ -192,11 +195,16 @@ impl Health {
     fn restore_messages(&mut self, id: Id, messages: &Messages) {
         let entry = self.at_mut(id);
         entry.flags |= messages.flags & YOUNGER_FLAGS;
+        // The will of a device that is not steady gets no row, so the last one may be missing.
+        if entry.is(OWN_WORD) && !entry.is(STEADY) {
+            entry.set(ONLINE, false);
+        }
         entry.topic = messages.first_topic;
         self.restore_channels(id, &messages.channels);
         self.keep_checks(id, messages.checks.clone());
         let Some(row) = &messages.sensor else { return };
         self.keep_values(id, row.values.to_vec());
+        self.keep_reported(id, row.reported.to_vec());
         self.remember_client(id, row.client);
         let sensor = self.sensors.entry(id).or_default();
         (sensor.payloads, sensor.watches) = (row.payloads.clone(), row.watches.clone());
@@ -212,6 +220,7 @@ impl Health {
             payloads: sensor.payloads.clone(),
             watches: sensor.watches.clone(),
             client: sensor.client,
+            reported: sensor.reported.to_vec().into(),
         });
         Messages {
             flags: self.at(id).flags & YOUNGER_FLAGS,

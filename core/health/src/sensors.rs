@@ -5,7 +5,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::channels::{DEVICE_TOPICS_MAX, short};
-use crate::entry::{AWAITED, FOLDED, OFFLINE, ONLINE, OWN_WORD, STEADY, UNSAVED};
+use crate::entry::{AWAITED, FOLDED, INTRODUCED, OFFLINE, ONLINE, OWN_WORD, STEADY, UNSAVED};
 use crate::readings::{Meaning, Reading};
 use crate::sessions::NAPS;
 use crate::table::OWN;
@@ -41,6 +41,8 @@ pub struct Published<'a> {
 pub(crate) struct Sensor {
     /// A JSON object, or nothing.
     pub values: Box<[u8]>,
+    /// `reported` of its shadow at the last look, as JSON. Empty until the first look.
+    pub reported: Box<[u8]>,
     /// A digest of the last payload on each topic.
     pub payloads: Vec<(u16, u32)>,
     /// The keys of the watches that name the device, beside the one in its entry.
@@ -92,7 +94,7 @@ impl Health {
     pub(crate) fn forget_sensor(&mut self, id: Id) {
         self.remember_client(id, 0);
         let sensor = self.sensors.remove(&id).unwrap_or_default();
-        self.kept_bytes -= sensor.values.len();
+        self.kept_bytes -= sensor.values.len() + sensor.reported.len();
         self.checks.remove(&id);
     }
 
@@ -133,6 +135,8 @@ impl Health {
         let is_own = self.is_own_connection(id, message);
         let is_bridged = message.publisher.is_some_and(|publisher| publisher.is_bridge);
         let (entry, settings) = (self.entries.at_mut(id), &self.settings);
+        entry.set(INTRODUCED, entry.is(INTRODUCED) || (is_own && is_online && !is_judged));
+        entry.set(UNSAVED, true);
         if entry.is(if is_online { ONLINE } else { OFFLINE }) {
             return;
         }
@@ -178,13 +182,13 @@ impl Health {
         }
     }
 
-    /// Zigbee2MQTT clears the retained message of a sensor that it has renamed or removed.
+    /// Zigbee2MQTT clears the retained message of a sensor that it has renamed or removed. A renamed plug may clear its will.
     fn handle_cleared(&mut self, id: Id, message: Published<'_>, sender: Option<Id>) {
         let Some(publisher) = message.publisher.filter(|_| message.is_retained) else { return };
         let topics = self.sensors.get(&id).map_or(&[][..], |sensor| &sensor.payloads[..]);
         let has_topic = topics.iter().any(|(topic, _)| *topic == short(message.topic_id));
-        let is_named_last = message.topic.rsplit('/').next() == Some(&self.at(id).name);
-        if !has_topic || !is_named_last {
+        let last = message.topic.rsplit('/').next().unwrap_or_default();
+        if !has_topic || (*last != *self.at(id).name && last != "LWT") {
             return;
         }
         if sender == Some(id) && self.adopted.contains(&publisher.connection) {
@@ -200,7 +204,7 @@ impl Health {
             self.set_protocol(id, Protocol::Topic);
         }
         match message.publisher {
-            Some(publisher) => self.attach(id, publisher, may_be_it),
+            Some(publisher) => self.attach(id, publisher, message, may_be_it),
             None if may_be_it && self.at(id).sessions == 0 => self.set_parent(id, OWN),
             None => {}
         }

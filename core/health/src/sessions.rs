@@ -1,7 +1,7 @@
 //! Connections and messages: steady devices, sleepers and flapping.
 
 use crate::entry::{
-    AWAITED, CONTESTED, EXPECTED, FOLDED, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD,
+    AWAITED, CONTESTED, EXPECTED, FOLDED, INTRODUCED, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD,
     ROW_HAS_SILENCE, SIGNED_OFF, SLEEPER, STEADY, UNHEARD, UNSAVED, WISHED,
 };
 use crate::table::NONE;
@@ -150,7 +150,14 @@ impl Health {
             return;
         }
         let flags_before = entry.flags;
-        entry.set(STEADY, entry.is(STEADY) || held_ms >= settings.steady_after_ms);
+        // A short visit after an alarm shows a sleeper. With a configured limit, its death is noticed all the same.
+        let has_limit = entry.profile.silent_after_s.is_some_and(|limit_s| limit_s > 0);
+        let is_nap = has_limit
+            && entry.naps > 0
+            && entry.burst > 0
+            && held_ms < settings.silent_after_ms_min;
+        entry.set(STEADY, (entry.is(STEADY) && !is_nap) || held_ms >= settings.steady_after_ms);
+        entry.set(INTRODUCED, false);
         let is_short = held_ms < settings.silent_after_ms_min && !entry.is(STEADY);
         let has_burst = is_short && !entry.is(SLEEPER) && entry.burst >= BURST;
         if has_burst {

@@ -310,6 +310,9 @@ impl Health {
         }
         self.tell_former_site(id, self.now);
         self.notes.remove(&(id, None));
+        if self.at(id).is_remote() && self.at(id).profile.checks.is_empty() {
+            self.handle_checks(id, Vec::new(), false); // only the other node had checks
+        }
         let now = self.now;
         let entry = self.at_mut(id);
         (entry.site, entry.silence_from, entry.attempt) = (OWN, now, 0);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::entry::{AWAITED, FOLDED, HIDES, UNHEARD};
+use crate::entry::{AWAITED, FOLDED, HIDES, ONLINE, UNHEARD};
 use crate::judge::TOGETHER_MS;
 use crate::table::{NONE, OWN};
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Second, State, Verdict, Wire};
@@ -85,6 +85,8 @@ impl Health {
             if entry.is_own() && parents.contains(&entry.parent) && !self.is_parent_out(id) {
                 self.await_return(id);
             } else if parents.contains(&entry.parent) || parents.contains(&entry.site) {
+                // A gateway that returns must say again which of its devices are online.
+                self.at_mut(id).set(ONLINE, false);
                 self.touch(id);
             }
         }

@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value};
 
-use crate::entry::TOO_LONG;
+use crate::entry::UNREADABLE;
 use crate::readings::{Reading, SINGLE, name_in};
-use crate::{Health, Id};
+use crate::{Health, Id, Source};
 
 /// Bytes of the values that one device has collected over its messages. Above this size, only those of the newest message
 /// stay (`outpost_fleet_values_left_out_total`). The checks keep their results.
@@ -21,6 +21,29 @@ impl Health {
         self.sensors.get(&id).is_some_and(|sensor| sensor.payloads.len() > 1)
     }
 
+    /// Whether the shadow of a device must be passed to [`Health::with_values`], although the shadow has not changed.
+    pub fn needs_shadow(&self, id: Id) -> bool {
+        self.sensors.get(&id).is_some_and(|it| !it.values.is_empty() && it.reported.is_empty())
+    }
+
+    /// The state of a device's shadow, with the values of its messages. Where both have a key, the one that has changed last
+    /// counts. `None`: the messages have no values.
+    pub fn with_values(&mut self, id: Id, state: &Value) -> Option<Value> {
+        let mut values = self.values_of(id)?;
+        let mut reported = state["reported"].as_object().cloned().unwrap_or_default();
+        let before = self.sensors.get(&id).and_then(|it| serde_json::from_slice(&it.reported).ok());
+        if before.is_some_and(|before| take_changes(&mut values, &before, &reported)) {
+            self.keep_values(id, serde_json::to_vec(&values).ok()?);
+        }
+        self.keep_reported(id, serde_json::to_vec(&reported).ok()?);
+        overlay(&mut reported, &values);
+        let mut merged = state_of(reported);
+        if let Some(desired) = state.get("desired") {
+            merged["desired"] = desired.clone();
+        }
+        Some(merged)
+    }
+
     /// Messages and topics that found no room since the start.
     pub fn left_out(&self) -> u64 {
         self.left_out
@@ -33,12 +56,18 @@ impl Health {
         topic: &str,
         payload: Option<&[u8]>,
     ) -> Option<Value> {
-        let Some(payload) = payload else {
-            self.left_out += 1;
-            self.at_mut(id).set(TOO_LONG, true);
+        let Some(news) = payload.and_then(|payload| values_in(&self.at(id).name, topic, payload))
+        else {
+            if payload.is_none_or(|payload| payload.trim_ascii_start().starts_with(b"{")) {
+                self.left_out += u64::from(payload.is_none());
+                self.set_unreadable(id, true);
+            }
             return None;
         };
-        let news = values_in(&self.at(id).name, topic, payload)?;
+        if !self.at(id).has_source(Source::Shadow) {
+            // Whatever a later shadow reports is newer.
+            self.keep_reported(id, b"{}".to_vec());
+        }
         let mut values = self.values_of(id).unwrap_or_default();
         overlay(&mut values, &news);
         let mut json = serde_json::to_vec(&values).ok()?;
@@ -49,7 +78,7 @@ impl Health {
             json = serde_json::to_vec(&values).ok()?;
         }
         self.keep_values(id, json);
-        self.at_mut(id).set(TOO_LONG, false);
+        self.set_unreadable(id, false);
         let state = state_of(values);
         self.handle_values(id, &state, true);
         Some(state)
@@ -67,22 +96,78 @@ impl Health {
         sensor.values = json.into();
     }
 
+    /// Without room, it stays unknown which keys of the shadow change, and the messages decide.
+    pub(crate) fn keep_reported(&mut self, id: Id, mut json: Vec<u8>) {
+        let sensor = self.sensors.entry(id).or_default();
+        self.kept_bytes -= sensor.reported.len();
+        if self.kept_bytes + json.len() > self.settings.values_bytes_max && json.len() > 4 {
+            self.left_out += 1;
+            json = b"null".to_vec();
+        }
+        self.kept_bytes += json.len();
+        sensor.reported = json.into();
+    }
+
+    fn set_unreadable(&mut self, id: Id, is_unreadable: bool) {
+        if self.at(id).is(UNREADABLE) != is_unreadable {
+            self.at_mut(id).set(UNREADABLE, is_unreadable);
+            self.note_blind_spots(id);
+        }
+    }
+
     fn values_of(&self, id: Id) -> Option<Map<String, Value>> {
         serde_json::from_slice(&self.sensors.get(&id)?.values).ok()
     }
 }
 
-/// A single value has two names: `value`, and the one that its topic gives it.
+/// A single value is called `value`, and has the name that its topic gives it. The value of an output 0 also has that name
+/// without the number. An object of a numbered part, such as Shelly's `switch:1`, also stands below the name of that part.
 fn values_in(device: &str, topic: &str, payload: &[u8]) -> Option<Map<String, Value>> {
+    let name = name_in(topic);
     let single = match Reading::of(payload)? {
         Reading::Word(word) => Value::from(word),
         Reading::Json(json) => match outpost_json::parse(json.as_str().as_bytes()).ok()? {
-            Value::Object(values) => return Some(values),
+            Value::Object(mut values) => {
+                if topic.rsplit('/').next().is_some_and(|last| last.contains(':') && last != device)
+                {
+                    values.insert(name, Value::Object(values.clone()));
+                }
+                return Some(values);
+            }
             single => single,
         },
     };
-    let name = Some(name_in(topic)).filter(|name| name != device);
-    Some(name.into_iter().chain([SINGLE.to_owned()]).map(|name| (name, single.clone())).collect())
+    let names = [Some(&*name), name.strip_suffix("_0"), Some(SINGLE)].into_iter().flatten();
+    Some(
+        names
+            .filter(|name| *name != device)
+            .map(|name| (name.to_owned(), single.clone()))
+            .collect(),
+    )
+}
+
+/// Replaces the values whose key has changed in `reported`. Returns whether there were any.
+fn take_changes(
+    values: &mut Map<String, Value>,
+    before: &Map<String, Value>,
+    reported: &Map<String, Value>,
+) -> bool {
+    let (mut has_changed, nothing) = (false, Map::new());
+    for (key, value) in values {
+        let Some(new) = reported.get(key).filter(|new| before.get(key) != Some(new)) else {
+            continue;
+        };
+        has_changed |= if let (Value::Object(values), Value::Object(new)) = (&mut *value, new) {
+            take_changes(
+                values,
+                before.get(key).and_then(Value::as_object).unwrap_or(&nothing),
+                new,
+            )
+        } else {
+            std::mem::replace(value, new.clone()) != *new
+        };
+    }
+    has_changed
 }
 
 /// A null leaves the value before it.

@@ -1,7 +1,10 @@
 //! The sentences about a device: its cause, and the remedy.
 
-use crate::entry::{NO_KEEP_ALIVE, OFFLINE, SIGNED_OFF, TOO_LONG};
+use crate::entry::{NO_KEEP_ALIVE, OFFLINE, SIGNED_OFF, UNREADABLE};
 use crate::{Cause, Kind, Limit, NEVER, Protocol, State, Thing, Verdict};
+
+/// The place among a device's notes for the sentences of another node about values that it cannot read.
+pub(crate) const REPORTED_BLIND_SPOTS: Option<Cause> = Some(Cause::NeverSeen);
 
 impl Thing<'_> {
     /// The cause as a sentence without its subject, such as "Has not applied speed 1200; reports 900". Empty for `ok`.
@@ -34,11 +37,22 @@ impl Thing<'_> {
             Limit::Learning | Limit::Learned => "its pace is not known yet",
         };
         let unsupervised = self.is_unsupervised().then(|| format!("Is not supervised: {why}"));
-        let too_long = "Sends messages that are too long to be read (SIGN_PAYLOAD_BYTES_MAX)";
-        unsupervised
-            .into_iter()
-            .chain(self.entry.is(TOO_LONG).then(|| too_long.to_owned()))
-            .collect()
+        unsupervised.into_iter().chain(self.unread_values()).collect()
+    }
+
+    /// Those of the [`Thing::blind_spots`] that concern values.
+    pub(crate) fn unread_values(self) -> Vec<String> {
+        if !self.entry.is_own() {
+            let note = self.health.note(self.id, REPORTED_BLIND_SPOTS);
+            return (self.entry.is_remote() && !note.is_empty())
+                .then(|| note.to_owned())
+                .into_iter()
+                .collect();
+        }
+        let unreadable =
+            "Has sent a message that is broken JSON, or too long (SIGN_PAYLOAD_BYTES_MAX)";
+        let unreadable = self.entry.is(UNREADABLE).then_some(unreadable);
+        unreadable.into_iter().chain(self.blind_checks()).map(str::to_owned).collect()
     }
 
     /// The next step for an operator. Empty for `ok`.

@@ -186,7 +186,7 @@ answers! {
         pub unsupervised: bool,
         /// A sentence for each kind of failure that would not be noticed, such as that of a check without values.
         pub blind_spots: Vec<String>,
-        /// The names of the checks that fail, as far as the answering node has the values.
+        /// The names of the checks that fail.
         pub checks: Vec<String>,
         /// The worst health in each of the last 48 half hours: `o` ok, `d` degraded, `x` down, `u` none of these.
         pub day: String,

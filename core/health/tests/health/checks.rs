@@ -1,9 +1,9 @@
 //! Values over several messages, and checks with an alarm each.
 
-use outpost_health::{CheckResult, Outcome, Profile, STATE_ROWS, Settings};
+use outpost_health::{CheckResult, Outcome, Profile, STATE_ROWS, Settings, Source};
 use serde_json::json;
 
-use crate::node::{NONE, Node};
+use crate::node::{NONE, Node, limit};
 
 const CHECKS: [&str; 2] = ["charge", "dry"];
 
@@ -20,7 +20,7 @@ fn check(node: &mut Node, outcomes: &str) -> Vec<String> {
         let outcome = match letter {
             '+' => Outcome::Passes,
             '-' => Outcome::Fails("bad".to_owned()),
-            _ => Outcome::Unread,
+            _ => Outcome::Unread("a value".to_owned()),
         };
         CheckResult { key, name, outcome }
     };
@@ -48,8 +48,10 @@ fn each_check_raises_and_ends_its_own_alarm_also_over_a_crash() {
 fn a_check_has_no_result_until_it_reads_a_value_and_a_removed_one_ends_its_alarm() {
     let mut node = watched();
     check(&mut node, "?-");
-    let sink = node.health.named("sink").unwrap();
-    assert_eq!([sink.has_result(1), sink.has_result(2)], [false, true]);
+    node.set_profile("sink", Profile { checks: vec![0], ..limit(3_600) });
+    node.wait(1);
+    let spots = node.health.named("sink").unwrap().blind_spots();
+    assert_eq!(spots, ["The check charge has read nothing: it needs a value"]);
     assert_eq!(check(&mut node, "?"), ["Is ok again []"]);
 }
 
@@ -90,8 +92,7 @@ fn values_of_several_topics_overlay_each_other_and_survive_a_restart() {
     node.publish("plug", "plug/SENSOR", r#"{"probe": {"t": null, "id": 8}}"#);
     assert_eq!(node.publish("dashboard", "plug/set", r#"{"battery": 99}"#), None);
     let state = node.publish("plug", "plug/relay/0", "on");
-    let all =
-        json!({ "probe": { "t": -4.5, "id": 8 }, "battery": 5, "relay_0": "on", "value": "on" });
+    let all = json!({ "probe": { "t": -4.5, "id": 8 }, "battery": 5, "relay_0": "on", "relay": "on", "value": "on" });
     assert_eq!(state, Some(json!({ "reported": all })));
     node.restart(5);
     let id = node.id("plug");
@@ -112,4 +113,61 @@ fn values_stay_within_their_limits_and_a_check_still_gets_the_newest() {
     assert_eq!(state, Some(json!({ "reported": { "leak": true } })));
     let id = node.id("late");
     assert_eq!((node.health.payload_state(id), node.health.left_out()), (None, 2));
+}
+
+#[test]
+fn of_a_shadow_and_a_message_the_later_change_of_a_key_counts() {
+    let mut node = Node::new("hall");
+    let id = node.health.add("door", Source::Shadow).unwrap();
+    let look = |node: &mut Node, reported| {
+        node.health.with_values(id, &json!({ "reported": reported })).unwrap()["reported"].take()
+    };
+    node.publish("gateway", "door", r#"{"battery": 5}"#);
+    assert!(node.health.needs_shadow(id));
+    assert_eq!(look(&mut node, json!({ "battery": 90 })), json!({ "battery": 5 }));
+    node.restart(5);
+    let id = node.id("door");
+    let look = |node: &mut Node, reported| {
+        node.health.with_values(id, &json!({ "reported": reported })).unwrap()["reported"].take()
+    };
+    assert_eq!(
+        look(&mut node, json!({ "battery": 90, "fw": 2 })),
+        json!({ "battery": 5, "fw": 2 })
+    );
+    assert_eq!(look(&mut node, json!({ "battery": 3 })), json!({ "battery": 3 }));
+    let state = node.publish("gateway", "door", r#"{"open": true}"#).unwrap();
+    assert_eq!(state["reported"], json!({ "battery": 3, "open": true }));
+}
+
+#[test]
+fn the_outputs_of_one_device_keep_their_values_apart_and_broken_json_is_named() {
+    let mut node = Node::new("hall");
+    node.set_profile("two", limit(3_600));
+    node.publish("two", "two/relay/0/power", "2000\0");
+    node.publish("two", "two/relay/1/power", "0");
+    node.publish("two", "two/status/temperature:100", r#"{"tC": 80}"#);
+    let state = node.publish("two", "two/status/temperature:101", r#"{"tC": 20}"#).unwrap();
+    let at = |path: &str| state.pointer(&format!("/reported/{path}")).unwrap().as_u64().unwrap();
+    let paths = ["power", "power_0", "power_1", "temperature_100/tC", "temperature_101/tC"];
+    assert_eq!(paths.map(at), [2_000, 2_000, 0, 80, 20]);
+    node.publish("two", "two/status", r#"{"tC": NaN}"#);
+    node.wait(1);
+    assert!(node.health.named("two").unwrap().blind_spots()[0].contains("broken JSON"));
+}
+
+#[test]
+fn an_overview_knows_the_checks_and_keeps_the_alarm_of_a_device_that_moves_there() {
+    let (mut site, mut cloud) = (watched(), Node::new("cloud"));
+    check(&mut site, "-?");
+    cloud.set_profile("sink", Profile { checks: vec![0], ..Profile::default() });
+    cloud.health.set_overview(true);
+    cloud.health.handle_link("hall", true);
+    site.health.handle_link("cloud", true);
+    site.health.handle_frame("cloud", &cloud.health.poll_frame("hall").unwrap()).unwrap();
+    cloud.health.handle_frame("hall", &site.health.poll_frame("cloud").unwrap()).unwrap();
+    cloud.wait(1);
+    let spots = cloud.health.named("sink").unwrap().blind_spots();
+    assert!(spots[1].starts_with("The check dry has read nothing"), "{spots:?}");
+    cloud.connect("sink");
+    assert_eq!(check(&mut cloud, "??"), [r#"Fails the check charge: bad ["charge"]"#]);
 }

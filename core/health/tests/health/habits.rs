@@ -233,3 +233,53 @@ fn a_forgotten_gateway_ends_its_alarm_and_its_sensors_are_judged_again() {
     assert!(node.health.named("hall:z2m").is_none());
     assert_eq!(node.events_in(701), ["door down silent"]);
 }
+
+#[test]
+fn an_old_word_of_presence_supervises_nothing() {
+    let mut node = Node::new("hall");
+    node.publish("$bridge", "plug/LWT", "Online");
+    node.wait(5);
+    node.publish("$bridge", "plug/LWT", "Offline");
+    node.crash(5);
+    node.join("$bridge");
+    assert_eq!((node.events_in(700).len(), is_supervised(&node, "plug")), (0, false));
+
+    let mut node = zigbee();
+    node.publish("z2m", "door/availability", ONLINE);
+    node.close("z2m", Ending::Broken);
+    node.wait(61);
+    node.publish("z2m", "lamp/availability", ONLINE);
+    node.wait(300);
+    assert_eq!([is_supervised(&node, "door"), is_supervised(&node, "lamp")], [false, true]);
+}
+
+#[test]
+fn a_sleeper_with_a_limit_that_was_awake_for_its_set_up_raises_one_alarm() {
+    let mut node = Node::new("hall");
+    node.set_profile("ht", limit(3_600));
+    node.publish("esp", "ht/t", "0");
+    node.wait(601);
+    for value in 1..5 {
+        node.close("esp", Ending::Broken);
+        node.wait(200);
+        node.publish("esp", "ht/t", &value.to_string());
+        node.wait(1);
+    }
+    assert_eq!(node.events(), ["ht down lost", "ht ok"]);
+}
+
+#[test]
+fn a_renamed_plug_and_a_device_with_devices_of_its_own_die_under_their_names() {
+    let mut node = Node::new("hall");
+    node.publish("DVES_1", "tasmota/LWT", "Online");
+    node.close("DVES_1", Ending::Clean);
+    node.join("DVES_1");
+    node.publish("DVES_1", "freezer/LWT", "Online");
+    node.publish("edge", "line/status", "online");
+    node.publish("edge", "press", "1");
+    node.wait(601);
+    node.close("DVES_1", Ending::Broken);
+    node.close("edge", Ending::Broken);
+    assert_eq!(node.events_in(100), ["freezer down lost", "line down lost"]);
+    assert_eq!(node.verdict("press"), "unknown parent");
+}

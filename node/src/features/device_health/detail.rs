@@ -60,7 +60,7 @@ impl Supervisor {
         }
         let keys = detail.has_shadow.then(|| ShadowKey::classic(name)).into_iter().collect();
         if let Some(glance) = self.look(Look::At(keys)).await.and_then(|mut all| all.pop()) {
-            detail.thing.value = first_value(&glance.state).or(detail.thing.value.take());
+            detail.thing.value = detail.thing.value.take().or_else(|| first_value(&glance.state));
             let waiting = differences(&glance.delta, &glance.state["reported"]).into_iter();
             detail.waiting = waiting
                 .map(|one| WaitingValue {
@@ -94,7 +94,7 @@ impl Supervisor {
         let given_up = children.filter(|child| child.has_given_up()).take(NAMES_SHOWN);
         let pattern = watches.patterns().find(|(key, _)| thing.has_watch(*key));
         let detail = ThingDetail {
-            thing: describe(&health, thing, &watches),
+            thing: describe(&health, thing),
             verdict: thing.sentence(),
             remedy: thing.remedy().to_owned(),
             next_attempt_ms: thing.next_attempt_ms(),

@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 use super::Supervisor;
 use super::links::{Question, SUBJECT};
 use super::query::Query;
-use super::watches::Watches;
 use crate::http::error::ApiError;
 use crate::http::typed::read;
 use crate::shadow::Look;
@@ -108,7 +107,7 @@ impl Supervisor {
             tokio::join!(self.look(Look::At(keys)), self.times(&page.things, &remote));
         for (at, glance) in shadowed.into_iter().zip(glances.unwrap_or_default()) {
             let row = &mut page.things[at];
-            row.value = first_value(&glance.state).or(row.value.take());
+            row.value = row.value.take().or_else(|| first_value(&glance.state));
         }
         let now_ms = clock::now().wall_ms;
         for (at, (age_ms, is_connected)) in times {
@@ -164,7 +163,7 @@ impl Supervisor {
 
     /// `ids` meet the condition, if there is one.
     fn draft(&self, query: &ThingsQuery, ids: Option<Vec<Id>>, paging: &Paging) -> Draft {
-        let (watches, health) = (self.watches(), self.health());
+        let health = self.health();
         let mut page = self.summary(&health);
         let ids = ids.unwrap_or_else(|| {
             health.things().filter(|thing| is_listed(*thing)).map(|thing| thing.id).collect()
@@ -213,7 +212,7 @@ impl Supervisor {
                 draft.remote.entry(node.name().to_owned()).or_default().push(at);
             }
             let folded = folded.get(&thing.id).copied().unwrap_or_default();
-            draft.page.things.push(api::Thing { folded, ..describe(&health, thing, &watches) });
+            draft.page.things.push(api::Thing { folded, ..describe(&health, thing) });
         }
         draft
     }
@@ -280,11 +279,7 @@ impl Supervisor {
     }
 }
 
-pub(super) fn describe(health: &Health, thing: Thing<'_>, watches: &Watches) -> api::Thing {
-    let mut blind_spots = thing.blind_spots();
-    if thing.node().is_some() && !thing.is_remote() {
-        blind_spots.extend(watches.blind_spots(thing));
-    }
+pub(super) fn describe(health: &Health, thing: Thing<'_>) -> api::Thing {
     let (verdict, profile) = (thing.verdict(), thing.profile());
     let name_of = |thing: Option<Thing<'_>>| thing.map(|thing| thing.name().to_owned());
     let pause = profile.pause.as_ref().filter(|_| verdict.cause == Some(Cause::Paused));
@@ -309,7 +304,7 @@ pub(super) fn describe(health: &Health, thing: Thing<'_>, watches: &Watches) -> 
         labels: profile.labels.clone(),
         firmware: thing.firmware().map(str::to_owned),
         unsupervised: thing.is_unsupervised(),
-        blind_spots,
+        blind_spots: thing.blind_spots(),
         checks: thing.failing_checks().map(str::to_owned).collect(),
         day: thing.day(),
         value: health.payload_state(thing.id).as_ref().and_then(first_value),

@@ -6,6 +6,7 @@ use outpost_actors::ports::Identity;
 use outpost_actors::shard::{SensorMessage, SignsWanted};
 use outpost_health::readings::{Meaning, Reading};
 use outpost_health::{Health, Id, Kind, Published};
+use outpost_shadow::ShadowKey;
 
 use super::Supervisor;
 use super::rounds::opened;
@@ -42,7 +43,7 @@ impl Supervisor {
             let device = id.and_then(|id| health.thing(id)).filter(|it| it.kind() == Kind::Device);
             if let Some(id) = device.filter(|it| !it.profile().checks.is_empty()).map(|it| it.id) {
                 let meaning = Meaning::of(&message.topic, text, &|_| true);
-                take(health, id, (message, meaning), &[], watches);
+                self.take(health, id, (message, meaning), &[], watches);
             }
             return;
         };
@@ -56,32 +57,36 @@ impl Supervisor {
         };
         if let Some(id) = id {
             self.profile_added(health, watches);
-            take(health, id, (message, meaning), &keys, watches);
+            self.take(health, id, (message, meaning), &keys, watches);
         }
     }
-}
 
-/// `keys` are those of the watches whose topic matches.
-fn take(
-    health: &mut Health,
-    id: Id,
-    (message, meaning): (&SensorMessage, Meaning),
-    keys: &[u32],
-    watches: &Watches,
-) {
-    let payload = message.payload.as_deref();
-    let published = Published {
-        topic: &message.topic,
-        topic_id: message.topic_id,
-        payload,
-        meaning,
-        is_retained: message.is_retained,
-        publisher: message.publisher.as_ref().map(opened),
-        at_ms: message.at_ms,
-    };
-    let Some(state) = health.handle_published(id, published) else { return };
-    let is_object =
-        matches!(payload.and_then(Reading::of), Some(Reading::Json(json)) if json.is_object());
-    let is_new_kind = !is_object || keys.is_empty();
-    watches.run_checks(health, id, &state, Occasion::Message { keys, is_new_kind });
+    /// `keys` are those of the watches whose topic matches.
+    fn take(
+        &self,
+        health: &mut Health,
+        id: Id,
+        (message, meaning): (&SensorMessage, Meaning),
+        keys: &[u32],
+        watches: &Watches,
+    ) {
+        let payload = message.payload.as_deref();
+        let published = Published {
+            topic: &message.topic,
+            topic_id: message.topic_id,
+            payload,
+            meaning,
+            is_retained: message.is_retained,
+            publisher: message.publisher.as_ref().map(opened),
+            at_ms: message.at_ms,
+        };
+        let Some(state) = health.handle_published(id, published) else { return };
+        if let Some(thing) = health.thing(id).filter(|_| health.needs_shadow(id)) {
+            self.shadows.changes().add(ShadowKey::classic(thing.name()), None);
+        }
+        let is_object =
+            matches!(payload.and_then(Reading::of), Some(Reading::Json(json)) if json.is_object());
+        let is_new_kind = !is_object || keys.is_empty();
+        watches.run_checks(health, id, &state, Occasion::Message { keys, is_new_kind });
+    }
 }

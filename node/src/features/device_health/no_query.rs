@@ -26,6 +26,10 @@ impl Query {
         match self.0 {}
     }
 
+    pub fn unread(&self) -> Outcome {
+        match self.0 {}
+    }
+
     pub fn outcome(&self, _: &Value) -> Outcome {
         match self.0 {}
     }

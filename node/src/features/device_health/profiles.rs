@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use super::Supervisor;
-use super::watches::{Selector, Watch, Watches};
+use super::watches::{Occasion, Selector, Watch, Watches};
 use crate::auth::devices::DEVICES_PAGE_MAX;
 use crate::registry::Registry;
 
@@ -194,8 +194,11 @@ impl Supervisor {
             }
         }
         let shadow = thing.has_source(Source::Shadow).then(|| ShadowKey::classic(name));
-        if let (true, Some(key)) = (health.set_profile(id, profile), shadow) {
-            self.shadows.changes().add(key, None);
+        if health.set_profile(id, profile) {
+            watches.run_checks(health, id, &serde_json::Value::Null, Occasion::Begin);
+            if let Some(key) = shadow {
+                self.shadows.changes().add(key, None);
+            }
         }
     }
 

@@ -116,15 +116,23 @@ impl Query {
         match self.condition.truth(values.collect()) {
             Ok(Some(true)) => Outcome::Passes,
             Ok(None) if self.condition.paths().zip(&found).any(is_withdrawn) => Outcome::Passes,
-            Ok(None) => Outcome::Unread,
-            Ok(Some(false)) => {
+            Ok(None) if found.contains(&None) => self.unread(),
+            Ok(truth) => {
                 let shown = self.condition.paths().zip(&found).map(|(path, json)| {
                     format!("{} is {}", path.join("."), json.as_deref().unwrap_or("missing"))
                 });
-                Outcome::Fails(shown.collect::<Vec<_>>().join(", "))
+                let shown = shown.collect::<Vec<_>>().join(", ");
+                if truth.is_some() { Outcome::Fails(shown) } else { Outcome::Unusable(shown) }
             }
             Err(why) => Outcome::Fails(why.to_string()),
         }
+    }
+
+    /// The outcome of a check that has none of its values.
+    pub fn unread(&self) -> Outcome {
+        Outcome::Unread(
+            self.condition.paths().map(|path| path.join(".")).collect::<Vec<_>>().join(" and "),
+        )
     }
 
     fn compile(text: &str) -> Result<Self, String> {

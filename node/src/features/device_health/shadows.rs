@@ -138,23 +138,13 @@ impl Supervisor {
             let name = key.name.as_deref();
             health.handle_delta(id, name, &differences(delta, &state["reported"]));
             if name.is_none() || (name == Some(LWM2M_SHADOW) && !state.is_null()) {
-                health.handle_values(id, state, name.is_some());
-                // The values of its messages count unless its shadow reports something.
-                let mut values =
-                    state.get("reported").is_none().then(|| health.payload_state(id)).flatten();
-                if let Some((values, desired)) = values.as_mut().zip(state.get("desired")) {
-                    values["desired"] = desired.clone();
-                }
-                if values.is_none() && state.is_null() {
+                let merged = health.with_values(id, state);
+                let values = merged.as_ref().unwrap_or(state);
+                health.handle_values(id, values, name.is_some());
+                if values.is_null() {
                     health.handle_checks(id, Vec::new(), false); // the shadow was deleted
-                } else {
-                    watches.run_checks(
-                        &mut health,
-                        id,
-                        values.as_ref().unwrap_or(state),
-                        Occasion::Shadow,
-                    );
                 }
+                watches.run_checks(&mut health, id, values, Occasion::Shadow);
             }
             if let Some(at_ms) = reported_ms.filter(|_| !state.is_null()) {
                 health.handle_report(id, at_ms);

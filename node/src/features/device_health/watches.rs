@@ -2,7 +2,7 @@
 
 use outpost_actors::ports::Identity;
 use outpost_health::{
-    CheckResult, Health, Id, Outcome, Settings, Thing, TopicPattern, glob_matches, watch_key,
+    CheckResult, Health, Id, Settings, Thing, TopicPattern, glob_matches, watch_key,
 };
 use serde_json::Value;
 
@@ -41,6 +41,8 @@ pub(super) enum Occasion<'a> {
     Message { keys: &'a [u32], is_new_kind: bool },
     /// The watches have changed.
     Edit,
+    /// The device has got its checks. None of them has values yet.
+    Begin,
 }
 
 pub(super) enum Selector {
@@ -128,6 +130,7 @@ impl Watches {
                     keys.contains(&watch.key) || !matches!(watch.selector, Selector::Topic(_))
                 }
                 Occasion::Edit => !health.has_several_topics(id),
+                Occasion::Begin => return check.query.unread(),
             };
             let paths = check.query.shadow_paths();
             let is_blind = |path: &&[String]| match path {
@@ -135,7 +138,11 @@ impl Watches {
                 [_, name] => name == outpost_health::readings::SINGLE && !has_value,
                 _ => false,
             };
-            if paths.iter().any(is_blind) { Outcome::Unread } else { check.query.outcome(state) }
+            if paths.iter().any(is_blind) {
+                check.query.unread()
+            } else {
+                check.query.outcome(state)
+            }
         };
         let results = self.checks_of(thing).map(|(watch, check)| CheckResult {
             key: check.key,
@@ -145,17 +152,6 @@ impl Watches {
         let is_new_kind = matches!(occasion, Occasion::Message { is_new_kind: true, .. });
         let results = results.collect();
         health.handle_checks(id, results, is_new_kind);
-    }
-
-    /// A sentence for each check that has never found its values.
-    pub fn blind_spots(&self, thing: Thing<'_>) -> Vec<String> {
-        let unread = self.checks_of(thing).filter(|(_, check)| !thing.has_result(check.key));
-        let sentence = |(_, check): (_, &Check)| {
-            let paths: Vec<String> =
-                check.query.shadow_paths().iter().map(|path| path.join(".")).collect();
-            format!("The check {} has read nothing: it needs {}", check.name, paths.join(" and "))
-        };
-        unread.map(sentence).collect()
     }
 
     fn checks_of<'a>(&'a self, thing: Thing<'_>) -> impl Iterator<Item = (&'a Watch, &'a Check)> {
