@@ -5,7 +5,7 @@ use outpost_node::config::Config;
 use outpost_node::config::sections::fleet::Watch;
 use serde_json::json;
 
-use super::{act, alarms, becomes, thing, update_shadow};
+use super::{act, add_device, alarms, becomes, thing, update_shadow};
 use crate::commands::command_line::{at, expect};
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
@@ -22,6 +22,10 @@ fn house(config: &mut Config) {
         Watch {
             topic: Some("tele/{name}/+".into()),
             ..watch(&[("cold", "reported.probe.t < -15")])
+        },
+        Watch {
+            topic: Some("ovens/{name}".into()),
+            ..watch(&[("error", "reported.error IS NULL")])
         },
         Watch { client: Some("shelly-*".into()), ..watch(&[charge]) },
     ];
@@ -62,13 +66,20 @@ async fn each_failure_is_reported_once_and_the_newest_value_counts() {
     }
     next("shelly-ht degraded 0 0").await;
 
+    for cleared in [r#"{"error":null}"#, r#"{"t":1}"#] {
+        zigbee.publish("ovens/oven", r#"{"error":"E4"}"#, 1).await;
+        next("oven degraded 0 0").await;
+        zigbee.publish("ovens/oven", cleared, 1).await;
+        next("oven ok 0 0").await;
+    }
+
     let node = node.restart_with(house).await;
     let api = node.http();
     let freezer = becomes(api, "freezer", "degraded check").await;
     assert_eq!(freezer["value"], json!({ "name": "probe.t", "value": -4.5 }));
     assert_eq!(freezer["parent"], "outpost", "a plug is not its own gateway");
     let weak = ["fleet", "reported.battery < 15"];
-    expect(&at(api, &weak).await, 0, &["sink ", "shelly-ht ", "2 of 4 devices"]);
+    expect(&at(api, &weak).await, 0, &["sink ", "shelly-ht ", "2 of 5 devices"]);
     assert_eq!(http::get(api, "/api/v1/stats").await.1["fleet"]["events_total"], 0);
     node.stop().await;
 }
@@ -102,6 +113,12 @@ async fn a_device_says_what_the_node_could_not_notice_and_the_advice_works() {
     becomes(api, "door", "degraded check").await;
     zigbee.publish("zigbee2mqtt/door", r#"{"battery":80}"#, 1).await;
     becomes(api, "door", "ok").await;
+
+    add_device(api, "keyed").await;
+    zigbee.publish("zigbee2mqtt/keyed", r#"{"battery":1}"#, 1).await;
+    zigbee.publish("zigbee2mqtt/later", r#"{"battery":1}"#, 1).await;
+    becomes(api, "later", "degraded check").await;
+    assert_eq!(thing(api, "keyed").await["topic"], json!(null), "another client attaches no watch");
 
     let _pump = Client::connect(node.mqtt(), Options::v5("pump")).await;
     act(api, "watch", &json!({ "names": ["pump"] })).await;

@@ -15,7 +15,7 @@ export const PROTOCOLS = {
   heartbeat: "heartbeat",
   http: "HTTP",
   hardware: "wired",
-  topic: "behind a gateway",
+  topic: "watched by topic",
   shadow: "shadow",
 };
 

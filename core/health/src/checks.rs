@@ -49,11 +49,21 @@ pub(crate) struct Check {
     /// A sentence on why the check would notice no failure.
     #[n(4)]
     blind_spot: Option<String>,
+    /// The result comes from another node. The watch of the check may name the device here only with its next message.
+    #[n(5)]
+    is_reported: bool,
 }
 
 impl Check {
     fn new(key: u32) -> Self {
-        Self { key, name: String::new(), failure: None, is_announced: false, blind_spot: None }
+        Self {
+            key,
+            name: String::new(),
+            failure: None,
+            is_announced: false,
+            blind_spot: None,
+            is_reported: false,
+        }
     }
 
     /// Returns whether the check has begun or ceased to fail.
@@ -84,15 +94,19 @@ impl Health {
         let mut checks = self.checks.remove(&id).unwrap_or_default();
         let blind = |checks: &[Check]| checks.iter().filter(|it| it.blind_spot.is_some()).count();
         let (is_hushed, blind_before) = (is_new_kind && self.at(id).is(MIGRATED), blind(&checks));
-        let keys: Vec<u32> = results.iter().map(|result| result.key).collect();
+        let is_awaited = |it: &&Check| it.is_reported && self.settings.check_keys.contains(&it.key);
+        let awaited = checks.iter().filter(is_awaited).map(|check| check.key);
+        let keys: Vec<u32> = results.iter().map(|result| result.key).chain(awaited).collect();
         let mut has_news = false;
         for CheckResult { key, name, outcome } in results {
-            let is_it = |it: &Check| it.key == key || (it.key == NO_KEY && it.name == name);
-            let known = checks.iter().position(is_it);
+            // An edited check goes on with its alarm.
+            let is_edited = |it: &Check| it.name == name && !keys.contains(&it.key);
+            let same = checks.iter().position(|check| check.key == key);
+            let known = same.or_else(|| checks.iter().position(is_edited));
             let at = known.unwrap_or(checks.len());
             checks.extend(known.is_none().then(|| Check::new(key)));
-            checks[at].key = key;
-            if checks[at].take(name, outcome, known.is_none()) {
+            (checks[at].key, checks[at].is_reported) = (key, false);
+            if checks[at].take(name, outcome, same.is_none()) {
                 has_news = true;
                 checks[..=at].rotate_right(1);
             }
@@ -125,6 +139,7 @@ impl Health {
         let copy = |check: &Check| Check {
             name: cut(&check.name),
             failure: check.failure.as_deref().map(cut),
+            is_reported: true,
             ..Check::new(check.key)
         };
         checks.splice(..0, reported.iter().take(REPORTED_CHECKS).map(copy));

@@ -14,6 +14,9 @@ const LEASE_JITTER_MS: Ms = 400;
 /// A wired device from before a restart that no driver has mentioned by this time has left the configuration.
 const DRIVERS_START_MS: Ms = 30_000;
 
+/// A change of a shadow may reach the table so long before an earlier message of its device.
+const OVERTAKING_MS: Ms = 2_000;
+
 /// Rounds of one call. A fault, its parent, and the children of that parent each take one or two.
 const ROUNDS: usize = 16;
 
@@ -38,6 +41,7 @@ impl Health {
     /// Judges the devices that have news or a deadline. Report all messages up to now first.
     pub fn handle_timeout(&mut self) {
         let tick = (self.now / TICK_MS) as u32;
+        self.reported_at.retain(|_, at| self.now - *at < OVERTAKING_MS);
         // A parent's verdict reaches its children in the next round.
         for _ in 0..ROUNDS {
             if self.next_due > tick {

@@ -11,7 +11,13 @@ use crate::{Cause, Health, Id, Kind, Opened, Protocol, Published, Source};
 impl Health {
     /// A client that is no device by its name has connected. It may be a gateway or a sensor from before.
     pub fn handle_publisher(&mut self, publisher: Opened<'_>) {
-        let Some(&id) = self.clients.get(&login_of(publisher)) else { return };
+        let Some(&id) = self.clients.get(&login_of(publisher)) else {
+            let name = format!("{}:{}", self.at(OWN).name, publisher.client_id);
+            if let Some(id) = self.find(&name).filter(|id| self.is_earlier_gateway(*id)) {
+                self.handle_opened(id, publisher);
+            }
+            return;
+        };
         if self.at(id).kind == Kind::Gateway {
             self.handle_opened(id, publisher);
         } else if !self.at(id).profile.has_credential {
@@ -45,6 +51,15 @@ impl Health {
                 // A device that has introduced itself stays one, as a Sparkplug edge node does.
                 let stays = first.children > 0 || (first.is(INTRODUCED) && !introduces);
                 if stays { Some(known) } else { self.promote(known, publisher) }
+            }
+            (Some(known), Some(former)) if known == parent && self.is_earlier_gateway(known) => {
+                if former.children > 1 || serves_many {
+                    self.remember_client(known, login_of(publisher));
+                } else if may_be_it {
+                    self.detach(known, publisher.connection);
+                    return self.adopt(id, publisher);
+                }
+                Some(known)
             }
             (Some(known), _) => Some(known),
             // Many gateways choose a new client id at each start.
@@ -103,6 +118,12 @@ impl Health {
             self.clients.remove(&old);
         }
         self.clients.extend((login != 0).then_some((login, id)));
+    }
+
+    /// An earlier release has added the gateway. It kept no login, and took each plug for a gateway.
+    fn is_earlier_gateway(&self, id: Id) -> bool {
+        let entry = self.at(id);
+        entry.kind == Kind::Gateway && entry.is_own() && !self.sensors.contains_key(&id)
     }
 
     fn adopt(&mut self, id: Id, publisher: Opened<'_>) {

@@ -6,8 +6,8 @@ use minicbor::{Decode, Encode};
 use crate::checks::Check;
 use crate::day::Day;
 use crate::entry::{
-    FOLDED, HAS_ROW, MIGRATED, ONLINE, OWN_WORD, ROW_HAS_SILENCE, STEADY, STORED_FLAGS, UNHEARD,
-    UNSAVED, YOUNGER_FLAGS,
+    EXPECTED, FOLDED, HAS_ROW, MIGRATED, ONLINE, OWN_WORD, ROW_HAS_SILENCE, STEADY, STORED_FLAGS,
+    UNHEARD, UNSAVED, YOUNGER_FLAGS,
 };
 use crate::pace::Pace;
 use crate::table::{NONE, OWN};
@@ -21,6 +21,9 @@ const CHANGE_ROWS: &[u8] = b"health/change/";
 
 /// Changes and repeats that are kept for each device. A new one replaces the oldest.
 pub const CHANGES_KEPT_MAX: u8 = 32;
+
+/// Earlier releases do not know the connection of a sensor, and would take a sensor with these flags for lost.
+const CONNECTION_FLAGS: u32 = STEADY | EXPECTED;
 
 /// A past change of a device's health, or a repeat of its alarm.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -112,6 +115,10 @@ struct SensorRow {
     client: u64,
     #[n(4)]
     reported: ByteVec,
+    #[n(5)]
+    fleeting: Vec<(String, u16)>,
+    #[n(6)]
+    presence_topic: u16,
 }
 
 impl Change {
@@ -194,7 +201,7 @@ impl Health {
 
     fn restore_messages(&mut self, id: Id, messages: &Messages) {
         let entry = self.at_mut(id);
-        entry.flags |= messages.flags & YOUNGER_FLAGS;
+        entry.flags |= messages.flags & (YOUNGER_FLAGS | CONNECTION_FLAGS);
         // The will of a device that is not steady gets no row, so the last one may be missing.
         if entry.is(OWN_WORD) && !entry.is(STEADY) {
             entry.set(ONLINE, false);
@@ -208,7 +215,8 @@ impl Health {
         self.remember_client(id, row.client);
         let sensor = self.sensors.entry(id).or_default();
         (sensor.payloads, sensor.watches) = (row.payloads.clone(), row.watches.clone());
-        sensor.presence_at = self.now;
+        (sensor.presence_at, sensor.presence_topic) = (self.now, row.presence_topic);
+        sensor.fleeting.clone_from(&row.fleeting);
         if let Some(state) = self.payload_state(id) {
             self.handle_values(id, &state, true);
         }
@@ -220,10 +228,12 @@ impl Health {
             payloads: sensor.payloads.clone(),
             watches: sensor.watches.clone(),
             client: sensor.client,
+            fleeting: sensor.fleeting.clone(),
+            presence_topic: sensor.presence_topic,
             reported: sensor.reported.to_vec().into(),
         });
         Messages {
-            flags: self.at(id).flags & YOUNGER_FLAGS,
+            flags: self.at(id).flags & (YOUNGER_FLAGS | CONNECTION_FLAGS),
             first_topic: self.at(id).topic,
             channels: self.stored_channels(id),
             checks: self.checks.get(&id).cloned().unwrap_or_default(),
@@ -266,6 +276,8 @@ impl Health {
         ];
         let notes = self.notes.range((id, None)..=(id, Some(Cause::Paused)));
         let has_parent = entry.parent != NONE && entry.parent != entry.site;
+        let hidden_flags =
+            if entry.protocol == Some(Protocol::Topic) { CONNECTION_FLAGS } else { 0 };
         let row = Row {
             kind: entry.kind,
             protocol: entry.protocol,
@@ -274,7 +286,7 @@ impl Health {
             verdicts: [entry.verdict, entry.known, entry.announced, entry.logged],
             times: times.map(|at| self.wall_if_ever(at)),
             counts: [entry.sources, entry.faults, entry.attempt, entry.naps, entry.log_at],
-            flags: (entry.flags & STORED_FLAGS) as u16,
+            flags: (entry.flags & STORED_FLAGS & !hidden_flags) as u16,
             gaps: entry.pace.stored(),
             silent_ms,
             lease_s: entry.lease_s,

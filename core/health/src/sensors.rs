@@ -29,6 +29,8 @@ pub struct Published<'a> {
     /// `None`: the payload was too long to be passed on.
     pub payload: Option<&'a [u8]>,
     pub meaning: Meaning,
+    /// The topic of a watch matches. Otherwise the message counts because of its publisher.
+    pub is_watched: bool,
     pub is_retained: bool,
     /// `None`: the message came by HTTP, from a driver or from a rule.
     pub publisher: Option<Opened<'a>>,
@@ -41,6 +43,9 @@ pub struct Published<'a> {
 pub(crate) struct Sensor {
     /// A JSON object, or nothing.
     pub values: Box<[u8]>,
+    pub values_at: Ms,
+    /// Those of [`crate::Settings::fleeting_keys`] that the values have, each with the topic that has brought it.
+    pub fleeting: Vec<(String, u16)>,
     /// `reported` of its shadow at the last look, as JSON. Empty until the first look.
     pub reported: Box<[u8]>,
     /// A digest of the last payload on each topic.
@@ -51,6 +56,8 @@ pub(crate) struct Sensor {
     pub client: u64,
     /// When it came online. While it is offline: when that becomes a fault.
     pub presence_at: Ms,
+    /// The topic of the last word of presence.
+    pub presence_topic: u16,
     /// The last unchanged message that was taken for a replay.
     replayed_at: Option<Ms>,
 }
@@ -83,7 +90,7 @@ impl Health {
             Meaning::Data => self.handle_news(id, message),
         }
         self.at_mut(id).set(UNSAVED, true);
-        self.take_values(id, message.topic, message.payload)
+        self.take_values(id, message)
     }
 
     /// When the word that a device is offline becomes a fault.
@@ -103,7 +110,10 @@ impl Health {
         let is_unchanged = self.note_payload(id, message);
         let is_replay = is_unchanged && self.is_replay(id, message);
         self.take_publisher(id, message, !is_replay);
-        if !is_unchanged && self.is_own_connection(id, message) {
+        // On some topics, `offline` is one state among others.
+        let is_next_state =
+            self.sensors.get(&id).is_some_and(|it| it.presence_topic == short(message.topic_id));
+        if !is_unchanged && (is_next_state || self.is_own_connection(id, message)) {
             self.end_offline(id);
         }
         if !is_replay && !self.at(id).is(OFFLINE) {
@@ -154,7 +164,7 @@ impl Health {
         entry.set(OFFLINE, !is_online && (!is_will || entry.is(STEADY)));
         // A device that speaks for itself may be rebooting. A gateway has waited already.
         let wait_ms = if !is_online && entry.is(OWN_WORD) { settings.lost_after_ms } else { 0 };
-        sensor.presence_at = at + wait_ms;
+        (sensor.presence_at, sensor.presence_topic) = (at + wait_ms, short(message.topic_id));
         let has_changed = !is_will || entry.is(STEADY);
         self.touch(id);
         if has_changed {

@@ -19,6 +19,11 @@ pub struct Settings {
     pub watched_max: usize,
     /// Memory of the values and the topics of all devices.
     pub values_bytes_max: usize,
+    /// The keys of all checks of this node.
+    pub check_keys: Vec<u32>,
+    /// Keys of `reported` whose absence a check asks for, as `reported.error IS NULL` does. Such a key ends with the next
+    /// message of its topic that lacks it.
+    pub fleeting_keys: Vec<String>,
 }
 
 impl Default for Settings {
@@ -34,6 +39,8 @@ impl Default for Settings {
             give_up_after_ms: 3_600_000,
             watched_max: 250_000,
             values_bytes_max: 32 << 20,
+            check_keys: Vec::new(),
+            fleeting_keys: Vec::new(),
         }
     }
 }

@@ -78,6 +78,8 @@ pub struct Health {
     pub(crate) sensors: BTreeMap<Id, Sensor>,
     pub(crate) channels: BTreeMap<Id, Vec<Channel>>,
     pub(crate) checks: BTreeMap<Id, Vec<Check>>,
+    /// When devices with checks have written `reported` in the last seconds.
+    pub(crate) reported_at: BTreeMap<Id, Ms>,
     /// Memory of all values and channels.
     pub(crate) kept_bytes: usize,
     pub(crate) left_out: u64,
@@ -117,6 +119,7 @@ impl Health {
             sensors: BTreeMap::new(),
             channels: BTreeMap::new(),
             checks: BTreeMap::new(),
+            reported_at: BTreeMap::new(),
             kept_bytes: 0,
             left_out: 0,
             hushed: 0,
@@ -194,6 +197,7 @@ impl Health {
         // A removed device cannot log in any more, which is no failure.
         if old.has_credential && !profile.has_credential && self.at(id).is_own() {
             self.release(id);
+            self.forget_values(id);
         }
         if *old != profile {
             self.at_mut(id).profile = shared(&mut self.profiles, profile);
@@ -213,11 +217,7 @@ impl Health {
             return self.forget_gateway(id);
         }
         self.release(id);
-        if self.sensors.contains_key(&id) && !self.at(id).has_source(Source::Shadow) {
-            self.handle_checks(id, Vec::new(), false);
-            self.keep_values(id, Vec::new());
-            self.columns.iter_mut().for_each(|column| column.set(id, None));
-        }
+        self.forget_values(id);
         self.at_mut(id).heard = NEVER;
         if self.at(id).sessions > 0 || self.at(id).wire.is_some() {
             return self.claim(id);
@@ -311,7 +311,7 @@ impl Health {
         self.tell_former_site(id, self.now);
         self.notes.remove(&(id, None));
         if self.at(id).is_remote() && self.at(id).profile.checks.is_empty() {
-            self.handle_checks(id, Vec::new(), false); // only the other node had checks
+            self.handle_checks(id, Vec::new(), false); // ends those that only the other node has
         }
         let now = self.now;
         let entry = self.at_mut(id);

@@ -2,9 +2,10 @@
 
 use serde_json::{Map, Value};
 
+use crate::channels::short;
 use crate::entry::UNREADABLE;
 use crate::readings::{Reading, SINGLE, name_in};
-use crate::{Health, Id, Source};
+use crate::{Cause, Health, Id, Ms, Published, Source};
 
 /// Bytes of the values that one device has collected over its messages. Above this size, only those of the newest message
 /// stay (`outpost_fleet_values_left_out_total`). The checks keep their results.
@@ -23,19 +24,27 @@ impl Health {
 
     /// Whether the shadow of a device must be passed to [`Health::with_values`], although the shadow has not changed.
     pub fn needs_shadow(&self, id: Id) -> bool {
-        self.sensors.get(&id).is_some_and(|it| !it.values.is_empty() && it.reported.is_empty())
+        self.at(id).has_source(Source::Shadow)
+            && self.sensors.get(&id).is_some_and(|it| it.reported.is_empty())
     }
 
     /// The state of a device's shadow, with the values of its messages. Where both have a key, the one that has changed last
-    /// counts. `None`: the messages have no values.
-    pub fn with_values(&mut self, id: Id, state: &Value) -> Option<Value> {
-        let mut values = self.values_of(id)?;
+    /// counts. `written_ms`: when a client of this node has written `reported`. `None`: the messages have no values.
+    pub fn with_values(&mut self, id: Id, state: &Value, written_ms: Option<u64>) -> Option<Value> {
+        if let Some(at_ms) = written_ms.filter(|_| !self.at(id).profile.checks.is_empty()) {
+            self.reported_at.insert(id, at_ms as Ms);
+        }
+        let sensor = self.sensors.get(&id)?;
         let mut reported = state["reported"].as_object().cloned().unwrap_or_default();
-        let before = self.sensors.get(&id).and_then(|it| serde_json::from_slice(&it.reported).ok());
+        // At a first look, all keys count as changed if the shadow is later than the last message.
+        let is_later = self.reported_at.get(&id).is_some_and(|at| *at >= sensor.values_at);
+        let before =
+            serde_json::from_slice(&sensor.reported).ok().or_else(|| is_later.then(Map::new));
+        self.keep_reported(id, serde_json::to_vec(&reported).ok()?);
+        let mut values = self.values_of(id)?;
         if before.is_some_and(|before| take_changes(&mut values, &before, &reported)) {
             self.keep_values(id, serde_json::to_vec(&values).ok()?);
         }
-        self.keep_reported(id, serde_json::to_vec(&reported).ok()?);
         overlay(&mut reported, &values);
         let mut merged = state_of(reported);
         if let Some(desired) = state.get("desired") {
@@ -49,14 +58,11 @@ impl Health {
         self.left_out
     }
 
-    /// Returns the new state, unless the message has no values. `None` as the payload: it was too long to be passed on.
-    pub(crate) fn take_values(
-        &mut self,
-        id: Id,
-        topic: &str,
-        payload: Option<&[u8]>,
-    ) -> Option<Value> {
-        let Some(news) = payload.and_then(|payload| values_in(&self.at(id).name, topic, payload))
+    /// Returns the new state, unless the message has no values.
+    pub(crate) fn take_values(&mut self, id: Id, message: Published<'_>) -> Option<Value> {
+        let Published { topic, payload, .. } = message;
+        let Some(mut news) =
+            payload.and_then(|payload| values_in(&self.at(id).name, topic, payload))
         else {
             if payload.is_none_or(|payload| payload.trim_ascii_start().starts_with(b"{")) {
                 self.left_out += u64::from(payload.is_none());
@@ -64,11 +70,31 @@ impl Health {
             }
             return None;
         };
+        let at = message.at_ms as Ms;
         if !self.at(id).has_source(Source::Shadow) {
             // Whatever a later shadow reports is newer.
             self.keep_reported(id, b"{}".to_vec());
+        } else if !message.is_watched {
+            // A client may publish about other things than itself, so its shadow decides the keys that the shadow has.
+            let reported: Map<String, Value> =
+                serde_json::from_slice(&self.sensors.get(&id)?.reported).ok()?;
+            news.retain(|key, _| !reported.contains_key(key));
+        } else if self.reported_at.get(&id).is_some_and(|written| *written >= at) {
+            // The shadow has overtaken this message, and needs another look.
+            self.keep_reported(id, Vec::new());
         }
         let mut values = self.values_of(id).unwrap_or_default();
+        let sensor = self.sensors.entry(id).or_default();
+        sensor.values_at = at;
+        for key in &self.settings.fleeting_keys {
+            let (source, is_there) =
+                ((key.clone(), short(message.topic_id)), news.contains_key(key));
+            if is_there || sensor.fleeting.contains(&source) {
+                values.remove(key);
+                sensor.fleeting.retain(|(known, _)| known != key);
+                sensor.fleeting.extend(is_there.then_some(source));
+            }
+        }
         overlay(&mut values, &news);
         let mut json = serde_json::to_vec(&values).ok()?;
         if json.len() > DEVICE_VALUES_BYTES_MAX && values != news {
@@ -82,6 +108,16 @@ impl Health {
         let state = state_of(values);
         self.handle_values(id, &state, true);
         Some(state)
+    }
+
+    /// A device with a shadow keeps its results, because the shadow stays.
+    pub(crate) fn forget_values(&mut self, id: Id) {
+        if self.sensors.contains_key(&id) && !self.at(id).has_source(Source::Shadow) {
+            self.checks.remove(&id);
+            self.clear_fault(id, Cause::Check);
+            self.keep_values(id, Vec::new());
+            self.columns.iter_mut().for_each(|column| column.set(id, None));
+        }
     }
 
     /// Old values give way also if the new ones find no room.

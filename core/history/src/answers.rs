@@ -12,6 +12,7 @@ use outpost_health::readings::{self, SINGLE, name_in};
 use crate::plot::Plot;
 use crate::query::{Cursor, Part, Query, Question, Selection};
 use crate::snapshot::{PAGE_BYTES, rank};
+use crate::values::is_shadow;
 
 /// The outcome of a query at all nodes that were asked.
 pub struct Parts {
@@ -86,7 +87,13 @@ impl Parts {
     pub fn plot(mut self) -> Result<HistoryPlot, String> {
         let mut coverage = self.coverage(None);
         let (plot, step_ms) = (self.merged(0), self.step_ms());
-        let series = plot.series(coverage.since_ms, step_ms);
+        let mut series = plot.series(coverage.since_ms, step_ms);
+        if !self.query.selection.devices.is_empty() {
+            // A shadow's series stay last, with each desired value behind the reported one.
+            series.sort_by_cached_key(|one| {
+                if is_shadow(&one.about.topic) { usize::MAX } else { rank_of(one) }
+            });
+        }
         if let Question::Plots { fields, .. } = &self.query.question
             && let Some(unknown) =
                 fields.iter().find(|field| series.iter().all(|one| one.about.field != **field))
@@ -123,11 +130,8 @@ impl Parts {
         let (coverage, step_ms) = (self.coverage(None), self.step_ms());
         let mut devices = Vec::new();
         for (place, device) in self.query.selection.devices.clone().into_iter().enumerate() {
-            let dullness = |Series { about, .. }: &Series| {
-                let name =
-                    if about.field == SINGLE { name_in(&about.topic) } else { about.field.clone() };
-                (readings::rank(&name), about.min >= about.max, about.held)
-            };
+            let dullness =
+                |one: &Series| (rank_of(one), one.about.min >= one.about.max, one.about.held);
             let series = self
                 .merged(place)
                 .series(coverage.since_ms, step_ms)
@@ -201,6 +205,10 @@ impl Parts {
             "no topic is recorded; choose some with history.topics in the configuration".to_owned()
         }
     }
+}
+
+fn rank_of(Series { about, .. }: &Series) -> usize {
+    readings::rank(&if about.field == SINGLE { name_in(&about.topic) } else { about.field.clone() })
 }
 
 /// Only rules read these topics, and `history.topics` refuses them.

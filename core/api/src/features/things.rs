@@ -129,7 +129,7 @@ answers! {
         pub matched: u64,
         /// All devices by their health.
         pub counts: HealthCounts,
-        /// The devices that count as `ok` or `degraded`, although their death would not be noticed.
+        /// The devices that count as `ok`, although their death would not be noticed.
         pub unsupervised: u64,
         /// The nodes, buses and gateways that are `down`. They are not among `counts`.
         pub parents_down: u64,

@@ -120,7 +120,8 @@ fn of_a_shadow_and_a_message_the_later_change_of_a_key_counts() {
     let mut node = Node::new("hall");
     let id = node.health.add("door", Source::Shadow).unwrap();
     let look = |node: &mut Node, reported| {
-        node.health.with_values(id, &json!({ "reported": reported })).unwrap()["reported"].take()
+        node.health.with_values(id, &json!({ "reported": reported }), None).unwrap()["reported"]
+            .take()
     };
     node.publish("gateway", "door", r#"{"battery": 5}"#);
     assert!(node.health.needs_shadow(id));
@@ -128,7 +129,8 @@ fn of_a_shadow_and_a_message_the_later_change_of_a_key_counts() {
     node.restart(5);
     let id = node.id("door");
     let look = |node: &mut Node, reported| {
-        node.health.with_values(id, &json!({ "reported": reported })).unwrap()["reported"].take()
+        node.health.with_values(id, &json!({ "reported": reported }), None).unwrap()["reported"]
+            .take()
     };
     assert_eq!(
         look(&mut node, json!({ "battery": 90, "fw": 2 })),
@@ -159,7 +161,7 @@ fn the_outputs_of_one_device_keep_their_values_apart_and_broken_json_is_named() 
 fn an_overview_knows_the_checks_and_keeps_the_alarm_of_a_device_that_moves_there() {
     let (mut site, mut cloud) = (watched(), Node::new("cloud"));
     check(&mut site, "-?");
-    cloud.set_profile("sink", Profile { checks: vec![0], ..Profile::default() });
+    cloud.health.set_settings(Settings { check_keys: vec![1, 2], ..Settings::default() });
     cloud.health.set_overview(true);
     cloud.health.handle_link("hall", true);
     site.health.handle_link("cloud", true);
@@ -168,6 +170,65 @@ fn an_overview_knows_the_checks_and_keeps_the_alarm_of_a_device_that_moves_there
     cloud.wait(1);
     let spots = cloud.health.named("sink").unwrap().blind_spots();
     assert!(spots[1].starts_with("The check dry has read nothing"), "{spots:?}");
+    cloud.set_profile("sink", Profile::default());
     cloud.connect("sink");
     assert_eq!(check(&mut cloud, "??"), [r#"Fails the check charge: bad ["charge"]"#]);
+}
+
+#[test]
+fn a_shadow_wins_over_an_earlier_message_and_over_other_topics_of_its_client() {
+    let mut node = Node::new("hall");
+    let id = node.health.add("pump", Source::Shadow).unwrap();
+    node.set_profile("pump", Profile { checks: vec![0], ..Profile::default() });
+    let shadow = json!({ "reported": { "battery": 4 } });
+    assert_eq!(node.health.with_values(id, &shadow, Some(node.now.mono_ms)), None);
+    node.publish("gateway", "pump", r#"{"battery": 80}"#);
+    assert!(node.health.needs_shadow(id));
+    assert_eq!(node.health.with_values(id, &shadow, None), Some(shadow));
+    node.wait(5);
+    let state = node.publish("gateway", "pump/other", r#"{"battery": 99, "t": 1}"#).unwrap();
+    assert_eq!(state["reported"], json!({ "battery": 4, "t": 1 }));
+}
+
+#[test]
+fn a_key_whose_absence_a_check_asks_for_ends_with_the_next_message_of_its_topic() {
+    let mut node = Node::new("hall");
+    node.health
+        .set_settings(Settings { fleeting_keys: vec!["error".into()], ..Settings::default() });
+    let mut error =
+        |topic, payload| node.publish("oven", topic, payload).unwrap()["reported"]["error"].take();
+    for cleared in [r#"{"error": null}"#, r#"{"t": 1}"#] {
+        error("oven/state", r#"{"error": "E4"}"#);
+        assert_eq!(error("oven/wifi", "-60"), "E4");
+        assert!(error("oven/state", cleared).is_null());
+    }
+}
+
+#[test]
+fn an_edited_check_goes_on_with_its_alarm() {
+    let mut node = watched();
+    check(&mut node, "-");
+    let (id, outcome) = (node.id("sink"), Outcome::Fails("bad".to_owned()));
+    node.health.handle_checks(id, vec![CheckResult { key: 9, name: "charge", outcome }], false);
+    assert_eq!((node.events_in(1).len(), &*node.verdict("sink")), (0, "degraded check"));
+}
+
+#[test]
+fn the_gateways_of_an_earlier_release_are_known_by_their_client_ids() {
+    let mut node = Node::new("hall");
+    node.publish("z2m", "door", "1");
+    node.publish("z2m", "lamp", "1");
+    node.wait(601);
+    from_earlier_release(&mut node);
+    node.join("z2m");
+    assert_eq!(node.events_in(300), NONE);
+}
+
+#[test]
+fn an_earlier_release_expects_no_connection_of_a_plug() {
+    let mut node = Node::new("hall");
+    node.publish("DVES_1", "plug/SENSOR", "1");
+    node.wait(601);
+    from_earlier_release(&mut node);
+    assert_eq!(node.events_in(300), NONE);
 }

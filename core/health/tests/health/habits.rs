@@ -283,3 +283,12 @@ fn a_renamed_plug_and_a_device_with_devices_of_its_own_die_under_their_names() {
     assert_eq!(node.events_in(100), ["freezer down lost", "line down lost"]);
     assert_eq!(node.verdict("press"), "unknown parent");
 }
+
+#[test]
+fn a_further_state_on_the_topic_that_said_offline_ends_the_alarm() {
+    let mut node = zigbee();
+    node.publish("z2m", "printer/state", "offline");
+    assert_eq!(node.events_in(1), ["printer down lost"]);
+    node.publish("z2m", "printer/state", "idle");
+    assert_eq!(node.events_in(1), ["printer ok"]);
+}

@@ -85,7 +85,7 @@ impl Node {
         self.health.handle_publisher(opened);
     }
 
-    /// A retained message under the watch `home/{name}/#`. Returns the values of the device.
+    /// A retained message under the watch `home/{name}/#`. A topic with `other` counts only by its publisher. Returns the values of the device.
     pub fn publish(&mut self, client_id: &str, topic: &str, payload: &str) -> Option<Value> {
         let (topic, payload) = (&format!("home/{topic}"), payload.as_bytes());
         let (name, meaning) = TopicPattern::new("home/{name}/#").unwrap().read(topic, payload)?;
@@ -96,8 +96,16 @@ impl Node {
         if publisher.is_some_and(|it| it.client_id == name) {
             self.health.handle_data(self.connections[client_id], topic_id, at_ms);
         }
-        let message =
-            Published { topic, topic_id, payload, meaning, is_retained: true, publisher, at_ms };
+        let message = Published {
+            topic,
+            topic_id,
+            payload,
+            meaning,
+            is_watched: !topic.contains("other"),
+            is_retained: true,
+            publisher,
+            at_ms,
+        };
         self.health.handle_published(id, message)
     }
 

@@ -61,7 +61,8 @@ impl Census {
     fn count(&mut self, thing: Thing<'_>) {
         if thing.kind() == Kind::Device {
             self.devices[thing.verdict().state as usize] += 1;
-            self.unsupervised += u64::from(thing.is_unsupervised());
+            self.unsupervised +=
+                u64::from(thing.is_unsupervised() && thing.verdict().state == State::Ok);
         } else {
             self.parents_down += u64::from(thing.verdict().state == State::Down);
         }

@@ -47,6 +47,11 @@ impl Supervisor {
             }
             return;
         };
+        // No other client decides which watches apply to a device with a credential.
+        let user = message.publisher.as_ref().and_then(|client| client.identity.user.as_deref());
+        if user != Some(name) && self.devices.get(name).is_some() {
+            return;
+        }
         // The first watch names the device. Each further one applies if it gives the same name.
         let same = readings.filter(|(_, (other, _))| *other == name).map(|(key, _)| key);
         let keys: Vec<u32> = std::iter::once(key).chain(same).collect();
@@ -76,14 +81,16 @@ impl Supervisor {
             topic_id: message.topic_id,
             payload,
             meaning,
+            is_watched: !keys.is_empty(),
             is_retained: message.is_retained,
             publisher: message.publisher.as_ref().map(opened),
             at_ms: message.at_ms,
         };
-        let Some(state) = health.handle_published(id, published) else { return };
+        let state = health.handle_published(id, published);
         if let Some(thing) = health.thing(id).filter(|_| health.needs_shadow(id)) {
             self.shadows.changes().add(ShadowKey::classic(thing.name()), None);
         }
+        let Some(state) = state else { return };
         let is_object =
             matches!(payload.and_then(Reading::of), Some(Reading::Json(json)) if json.is_object());
         let is_new_kind = !is_object || keys.is_empty();

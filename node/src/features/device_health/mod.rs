@@ -90,7 +90,8 @@ impl Configured for DeviceHealthFeature {
 
 impl DeviceHealthFeature {
     pub fn new(node: &Context<'_>) -> Self {
-        let (name, settings) = (node.config.node.name.clone(), watches::settings(node.config));
+        let (name, watches) = (node.config.node.name.clone(), Watches::new(node.config));
+        let settings = watches::settings(node.config, &watches);
         let supervisor = Arc::new(Supervisor {
             health: Mutex::new(Health::new(&name, settings, random::random_u64(), clock::now())),
             name,
@@ -103,7 +104,7 @@ impl DeviceHealthFeature {
             leaves: node.leaves.clone(),
             things: node.things.clone(),
             store: Arc::downgrade(node.store),
-            watches: Mutex::new(Arc::new(Watches::new(node.config))),
+            watches: Mutex::new(Arc::new(watches)),
             links: Mutex::default(),
             is_dialled: AtomicBool::new(false),
             profiles: profiles::Progress::following(node.registry),

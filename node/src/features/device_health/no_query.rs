@@ -26,6 +26,10 @@ impl Query {
         match self.0 {}
     }
 
+    pub fn fleeting_keys(&self) -> Vec<String> {
+        match self.0 {}
+    }
+
     pub fn unread(&self) -> Outcome {
         match self.0 {}
     }

@@ -51,6 +51,8 @@ pub(super) struct Query {
     condition: Condition,
     /// One for each path of the condition.
     fields: Vec<Field>,
+    /// The condition asks whether a value is there, as `reported.error IS NULL` does.
+    asks_for_absence: bool,
 }
 
 impl Query {
@@ -105,7 +107,7 @@ impl Query {
     pub fn outcome(&self, state: &serde_json::Value) -> Outcome {
         let find = |path: &[String]| {
             let value = path.iter().try_fold(state, |value, key| value.get(key));
-            value.filter(|value| !value.is_null()).map(ToString::to_string)
+            value.filter(|value| self.asks_for_absence || !value.is_null()).map(ToString::to_string)
         };
         let found: Vec<Option<String>> = self.condition.paths().map(find).collect();
         let values = found
@@ -115,6 +117,7 @@ impl Query {
             |(path, json): (&[String], &Option<String>)| path[0] == "desired" && json.is_none();
         match self.condition.truth(values.collect()) {
             Ok(Some(true)) => Outcome::Passes,
+            Ok(None) if self.asks_for_absence => Outcome::Passes,
             Ok(None) if self.condition.paths().zip(&found).any(is_withdrawn) => Outcome::Passes,
             Ok(None) if found.contains(&None) => self.unread(),
             Ok(truth) => {
@@ -126,6 +129,13 @@ impl Query {
             }
             Err(why) => Outcome::Fails(why.to_string()),
         }
+    }
+
+    /// The keys of `reported` whose absence the check asks for.
+    pub fn fleeting_keys(&self) -> Vec<String> {
+        let paths =
+            self.condition.paths().filter(|path| self.asks_for_absence && path[0] == "reported");
+        paths.filter_map(|path| path.get(1).cloned()).collect()
     }
 
     /// The outcome of a check that has none of its values.
@@ -150,7 +160,15 @@ impl Query {
                 format!("a condition reads at most {COLUMNS_MAX} values of a shadow (COLUMNS_MAX)");
             return Err(condition.path_error(at, why).to_string());
         }
-        Ok(Self { condition, fields })
+        // Every second piece lies between quotes.
+        let words = text
+            .split('\'')
+            .step_by(2)
+            .flat_map(|piece| piece.split([' ', '\n', '\t', '(', ')', '=', '>']));
+        let asks_for_absence = words
+            .map(str::to_ascii_lowercase)
+            .any(|word| matches!(&*word, "null" | "isnull" | "isundefined"));
+        Ok(Self { condition, fields, asks_for_absence })
     }
 }
 

@@ -142,7 +142,7 @@ impl Supervisor {
     ) -> (u64, Vec<bytestring::ByteString>) {
         let (news, now_ms) = (self.things.take_news(), clock::now().mono_ms);
         let health = &mut *self.health();
-        health.set_settings(watches::settings(config));
+        health.set_settings(watches::settings(config, watches));
         let has_overview = self.has_overview(config);
         if rounds.has_overview.replace(has_overview) != Some(has_overview) {
             health.set_overview(has_overview);

@@ -138,7 +138,7 @@ impl Supervisor {
             let name = key.name.as_deref();
             health.handle_delta(id, name, &differences(delta, &state["reported"]));
             if name.is_none() || (name == Some(LWM2M_SHADOW) && !state.is_null()) {
-                let merged = health.with_values(id, state);
+                let merged = health.with_values(id, state, reported_ms);
                 let values = merged.as_ref().unwrap_or(state);
                 health.handle_values(id, values, name.is_some());
                 if values.is_null() {

@@ -15,6 +15,7 @@ type Mistake = (String, String, &'static str);
 
 pub(super) struct Watches {
     pub all: Vec<Watch>,
+    fleeting_keys: Vec<String>,
     /// As configured.
     source: Vec<fleet::Watch>,
 }
@@ -51,7 +52,7 @@ pub(super) enum Selector {
     Client(String),
 }
 
-pub(super) fn settings(config: &Config) -> Settings {
+pub(super) fn settings(config: &Config, watches: &Watches) -> Settings {
     let (keys, ms) = (&config.fleet, |seconds: u32| i64::from(seconds) * 1_000);
     Settings {
         lost_after_ms: ms(keys.lost_after_s),
@@ -64,6 +65,8 @@ pub(super) fn settings(config: &Config) -> Settings {
         give_up_after_ms: ms(keys.give_up_after_s),
         watched_max: keys.watched_max,
         values_bytes_max: keys.values_bytes_max,
+        check_keys: watches.all.iter().flat_map(|it| &it.checks).map(|check| check.key).collect(),
+        fleeting_keys: watches.fleeting_keys.clone(),
     }
 }
 
@@ -77,8 +80,11 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
 
 impl Watches {
     pub fn new(config: &Config) -> Self {
-        let all = config.watch.iter().filter_map(|watch| Watch::new(watch).ok()).collect();
-        Self { all, source: config.watch.clone() }
+        let all: Vec<Watch> =
+            config.watch.iter().filter_map(|watch| Watch::new(watch).ok()).collect();
+        let checks = all.iter().flat_map(|watch| &watch.checks);
+        let fleeting_keys = checks.flat_map(|check| check.query.fleeting_keys()).collect();
+        Self { all, fleeting_keys, source: config.watch.clone() }
     }
 
     pub fn is_of(&self, config: &Config) -> bool {
