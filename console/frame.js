@@ -62,7 +62,7 @@ function sidebar(page) {
       "div.live",
       {},
       h("p.condition", { role: "status" }, cluster && condition(cluster.nodes)),
-      button(isPaused ? "Resume" : "Pause", () => update({ isPaused: !isPaused })),
+      button(isPaused ? "Go live" : "Freeze page", () => update({ isPaused: !isPaused })),
     ),
     h(
       "div.account",
@@ -105,7 +105,7 @@ function condition(nodes) {
   const alarms = sum(nodes.map(alarmsOf));
   const sick = nodes.find((node) => node.figures && node.figures.status !== "ok");
   if (!state.isLive) return badge("No live data", "bad");
-  if (state.isPaused) return badge("Paused", "warn");
+  if (state.isPaused) return badge("Frozen", "warn");
   if (lost.length > 0) return badge(`${counted(lost.length, "node")} cut off`, "bad");
   if (alarms > 0) return badge(counted(alarms, "alarm"), "warn");
   if (sick) return badge(sick.figures.status, "bad");

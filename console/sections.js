@@ -10,6 +10,8 @@ export const SECTIONS = [
   section(
     "Devices",
     view("devices", "Fleet"),
+    view("alarms", "Alarms"),
+    view("watches", "Watches"),
     view("shadows", "Shadows"),
     view("hardware", "Hardware"),
     view("device", "Device", false),

@@ -16,6 +16,7 @@ use outpost_model::{Message, NodeId, QoS};
 use outpost_shadow::ChangeOrigin;
 
 use crate::cell::CellId;
+use crate::shard::Interest;
 
 /// From the shard, before it accepts a message: the question for the recipients of a message from this source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +64,7 @@ pub(crate) trait Receivers {
     fn find(&self, topic: &str) -> Vec<Recipient>;
     /// Whether the history or a hardware device reads the topic.
     fn is_read_by_node(&self, topic: &str) -> bool;
-    fn is_of_sensor(&self, topic: &str) -> bool;
+    fn interest_in(&self, topic: &str) -> Option<Interest>;
     /// Whether a feed reads only the messages that this node has accepted.
     fn is_local_feed(&self, feed: u32) -> bool;
     fn is_rule_feed(&self, feed: u32) -> bool;
@@ -81,8 +82,8 @@ pub(crate) struct Channel {
     epoch: Option<u64>,
     /// There are recipients, all of them are sessions, and the node does not read the topic.
     is_plain: bool,
-    /// A watch reads the messages for the health of a device.
-    pub(crate) is_of_sensor: bool,
+    /// The health of a device needs the messages.
+    pub(crate) interest: Option<Interest>,
     /// Messages since the last restart.
     pub(crate) published: u64,
 }
@@ -94,7 +95,7 @@ impl Channel {
             recipients: Arc::default(),
             epoch: None,
             is_plain: false,
-            is_of_sensor: false,
+            interest: None,
             published: 0,
         }
     }
@@ -178,9 +179,9 @@ impl Channel {
 
     fn look_up(&mut self, node: &impl Receivers) {
         self.recipients = node.find(&self.topic).into();
-        self.is_of_sensor = node.is_of_sensor(&self.topic);
+        self.interest = node.interest_in(&self.topic);
         self.is_plain = !self.recipients.is_empty()
-            && !self.is_of_sensor
+            && self.interest.is_none()
             && self.recipients.iter().all(|it| matches!(it, Recipient::Session { .. }))
             && !node.is_read_by_node(&self.topic);
         self.epoch = Some(node.epoch());

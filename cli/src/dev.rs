@@ -84,6 +84,7 @@ impl Dev {
             "listen.mqtt.ipv6_loopback=true".to_owned(),
             "listen.http.ipv6_loopback=true".to_owned(),
             "log.level=info".to_owned(),
+            "fleet.discovery=alarm".to_owned(),
             HISTORY.to_owned(),
         ];
         let demo =

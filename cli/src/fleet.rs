@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use outpost_api::Route;
 use outpost_api::features::things::{
-    ForgetThings, GetThing, LabelThings, ListThings, PauseThings, ResumeThings, ThingDetail,
-    ThingLabels, ThingPage, ThingPause, ThingQuery, ThingSelection, ThingWatch, ThingsQuery,
-    WatchThings,
+    AdoptDescriptions, Adopted, Adoption, ForgetThings, GetThing, LabelThings, ListThings,
+    PauseThings, ResumeThings, ThingDetail, ThingLabels, ThingPage, ThingPause, ThingQuery,
+    ThingSelection, ThingWatch, ThingsQuery, WatchThings,
 };
 
 use crate::api::Api;
@@ -27,7 +27,7 @@ pub use show::{quoted, tally, verdict};
   outpost fleet show pump-07
   outpost fleet pause --where \"labels.room = 'yard'\" --for 2h
 
-A condition is rule SQL with the fields name, health, cause, kind, protocol, node, parent, connected,
+A condition is rule SQL with the fields name, title, health, cause, kind, protocol, node, parent, connected,
 supervised, silent_s, since_s, roles, labels.KEY, firmware, reported.PATH and desired.PATH."
 )]
 pub struct Fleet {
@@ -108,7 +108,18 @@ enum Verb {
         #[arg(long, value_name = "TIME", value_parser = seconds)]
         silent_after: Option<u32>,
     },
-    /// Drop the labels, the pause, the limit and all that was learned about devices
+    /// Name the login that has published retained descriptions of devices, so that this node lists them
+    #[command(after_help = "Example:\n  outpost fleet adopt 'homeassistant/#' --as zigbee2mqtt")]
+    Adopt {
+        /// A topic filter; descriptions that have an owner keep it
+        filter: String,
+        /// A user or a device, anonymous, or $bridge/NAME
+        #[arg(long = "as", value_name = "LOGIN")]
+        login: String,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Drop the labels, the pause, the limit, the description and all that was learned about devices
     #[command(after_help = "Example:\n  outpost fleet forget old-sensor")]
     Forget(Selection),
 }
@@ -159,6 +170,15 @@ impl Fleet {
                 let (api, ThingSelection { names, condition }) = devices.split();
                 let watch = ThingWatch { names, condition, silent_after_s: silent_after };
                 ("watching", api.call(WatchThings::call().json(&watch))?)
+            }
+            Verb::Adopt { filter, login, api } => {
+                let adoption = Adoption { filter, login };
+                let Adopted { adopted, refused, reasons } =
+                    api.call(AdoptDescriptions::call().json(&adoption))?;
+                let mut text = format!("adopted {adopted} descriptions\n");
+                text.extend((refused > 0).then(|| format!("refused {refused}, such as:\n")));
+                text.extend(reasons.iter().map(|why| format!("  {}\n", one_line(why))));
+                return output::print(&text);
             }
             Verb::Forget(devices) => {
                 let (api, selection) = devices.split();

@@ -23,13 +23,21 @@ const TICKS_MS = [0.25, 0.5, 1, 2, 5, 10, 30, 60, 240, 1_440, 61 * 1_440].map(
   (minutes) => minutes * 60_000,
 );
 const TICKS_MAX = 7;
+/** A shorter drag, in percent of the axis, is a click. */
+const DRAG_MIN = 3;
 const KEY_STEPS = { ArrowLeft: -1, ArrowRight: 1, PageDown: -10, PageUp: 10, Home: -100, End: 100 };
 
 /** The place of the pointer on the axis, from 0 to 100. @type {number | null} */
 let cursor = null;
 
-/** `history` is the answer of `/api/v1/history/series`. `spans` are the states of a device. */
-export function timeline(history, spans) {
+/** The place at which a drag has begun. @type {number | null} */
+let anchor = null;
+
+/**
+ * `history` is the answer of `/api/v1/history/series`. `spans` are the states of a device.
+ * `onzoom` gets the start and the end of a span that the pointer has been dragged over.
+ */
+export function timeline(history, spans, onzoom) {
   const {
     since_ms: sinceMs,
     until_ms: untilMs,
@@ -54,6 +62,20 @@ export function timeline(history, spans) {
     );
   const shownPanels = panels(series, !spans);
   const digits = shownPanels.flatMap(({ all }) => valueTicks(all).map(([, text]) => text.length));
+  const onpointerdown = (event) => {
+    onpointermove(event);
+    anchor = onzoom && event.button === 0 ? cursor : null;
+  };
+  const onpointerup = () => {
+    const ends = dragged();
+    anchor = null;
+    if (ends) onzoom(...ends.map((place) => sinceMs + ((untilMs - sinceMs) * place) / 100));
+  };
+  // A finger leaves the screen after each tap, and the values stay.
+  const onpointerleave = ({ pointerType }) => {
+    anchor = null;
+    if (pointerType !== "touch") point(null);
+  };
   const attributes = {
     style: { "--digits": Math.max(0, ...digits) },
     tabindex: 0,
@@ -61,7 +83,9 @@ export function timeline(history, spans) {
     "aria-label": "Plots. The arrow keys show the values at one time.",
     onkeydown,
     onpointermove,
-    onpointerleave: () => point(null),
+    onpointerdown,
+    onpointerup,
+    onpointerleave,
     onblur: () => point(null),
   };
   return [
@@ -84,6 +108,17 @@ function point(place) {
   cursor = place === null ? null : Math.min(100, Math.max(0, place));
   // A drawing that removes the focused element sends `blur` while it runs.
   queueMicrotask(update);
+}
+
+/** Both ends of the present drag, the earlier one first. */
+function dragged() {
+  if (anchor === null || cursor === null || Math.abs(cursor - anchor) < DRAG_MIN) return null;
+  return [Math.min(anchor, cursor), Math.max(anchor, cursor)];
+}
+
+function selection() {
+  const [from, to] = dragged() ?? [0, 0];
+  return to > from && h("span.shade.selected", { style: { left: `${from}%`, width: `${to - from}%` } });
 }
 
 function onkeydown(event) {
@@ -137,8 +172,9 @@ function panels(series, hasTopics) {
   const byName = new Map();
   for (const one of series.filter(({ lines }) => lines.length > 0)) {
     const [, section, key] = (one.held && one.field.match(/^(reported|desired)\.(.*)$/s)) || [];
-    const name = key ?? (one.field === "value" ? one.topic.split("/").at(-1) : one.field);
-    const id = JSON.stringify([one.topic, name]);
+    const raw = one.field === "value" ? one.topic.split("/").at(-1) : one.field;
+    const name = key ?? one.title ?? raw;
+    const id = JSON.stringify([one.topic, key ?? one.field]);
     if (!byName.has(id)) byName.set(id, { name, topic: one.topic, all: [] });
     byName.get(id).all.push({ ...one, isDesired: section === "desired" });
   }
@@ -193,12 +229,12 @@ function plot({ name, topic, all }, index, axis) {
       { "aria-hidden": "true" },
       ticks.map(([, text]) => h("span", {}, text)),
     ),
-    h("div.canvas", { class: main.kind }, failures.map(shade), picture, crosshair(main, y, axis)),
+    h("div.canvas", { class: main.kind }, failures.map(shade), selection(), picture, crosshair(main, y, axis)),
   );
 }
 
-function shown({ kind }, value) {
-  return kind === "flag" ? (value >= 0.5 ? "on" : "off") : reading(value, 5);
+function shown({ kind, unit = "" }, value) {
+  return kind === "flag" ? (value >= 0.5 ? "on" : "off") : `${reading(value, 5)} ${unit}`.trim();
 }
 
 function crosshair(series, y, { x, cursorMs, stepMs }) {

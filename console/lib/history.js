@@ -1,8 +1,10 @@
 // The node's history of messages: ranges of time, series for plots, and CSV files.
 
 import { get } from "./api.js";
-import { button } from "./forms.js";
-import { query } from "./route.js";
+import { ask } from "./dialog.js";
+import { button, input } from "./forms.js";
+import { go, query } from "./route.js";
+import { now } from "./state.js";
 import { link, links } from "./widgets.js";
 
 const RANGES = { "": "Auto", "1h": "1 h", "6h": "6 h", "24h": "24 h", "7d": "7 d", "1y": "1 y" };
@@ -13,9 +15,10 @@ const AUTO_MS_MAX = 6 * 3_600_000;
  * The series of a topic filter or of a device. Without a chosen range they cover six hours, or
  * begin with younger data, so that the first values are more than a dot.
  */
-export async function loadSeries(subject, range, previous) {
+export async function loadSeries(subject, params, previous) {
+  const { range = params.since, until } = params;
   const read = async (since) => {
-    const answer = await get("history/series", { ...subject, since, points: 360 });
+    const answer = await get("history/series", { ...subject, since, until, points: 360 });
     return { ...answer, series: answer.series.map(withNumbers) };
   };
   if (range) return read(range);
@@ -39,10 +42,39 @@ export function withNumbers(series) {
   return { ...series, ...Object.fromEntries(figures), lines };
 }
 
-export function rangeChooser(view, params) {
-  const current = params.range ?? "";
-  const choice = ([range, text]) => link(text, view, { ...params, range }, range === current);
-  return links("segments", "Range of time", Object.entries(RANGES).map(choice));
+/** `shown` has the span of the present plots. */
+export function rangeChooser(view, params, shown) {
+  const current = params.since ? null : (params.range ?? "");
+  const choice = ([range, text]) =>
+    link(text, view, { ...params, range, since: null, until: null }, range === current);
+  const { since_ms: sinceMs, until_ms: untilMs } = shown;
+  const [show, spanMs] = [zoom(view, params), untilMs - sinceMs];
+  const wider = () => show(Math.max(0, sinceMs - spanMs), Math.min(untilMs + spanMs, now()));
+  return [
+    links("segments", "Range of time", Object.entries(RANGES).map(choice)),
+    button("Dates", () => askDates(sinceMs, untilMs, show)),
+    params.since && button("Zoom out", wider),
+  ];
+}
+
+/** A function that shows a fixed span of time. */
+export function zoom(view, params) {
+  return (sinceMs, untilMs) =>
+    go(view, { ...params, range: null, since: Math.floor(sinceMs), until: Math.ceil(untilMs) });
+}
+
+function askDates(sinceMs, untilMs, show) {
+  const field = (label, name, ms) => {
+    const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
+    const value = local.toISOString().slice(0, 16);
+    return input(label, name, { type: "datetime-local", required: true, value });
+  };
+  const submit = ({ since, until }) => {
+    if (since >= until) throw new Error("The end must be later than the start.");
+    show(Date.parse(since), Date.parse(until));
+  };
+  const fields = [field("From", "since", sinceMs), field("Until", "until", untilMs + 60_000)];
+  ask("Range of dates", "Show", submit, fields);
 }
 
 export function csvButton(text, params) {

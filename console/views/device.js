@@ -25,7 +25,7 @@ export async function load(params, previous) {
 
 export function heading({ thing }, params) {
   const { name } = params;
-  const head = { parent: ui.link("Devices", "devices"), title: name ?? "Device" };
+  const head = { parent: ui.link("Devices", "devices"), title: thing?.title ?? name ?? "Device" };
   if (!thing) return head;
   const tab = (id) =>
     ui.link(

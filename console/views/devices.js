@@ -4,16 +4,17 @@ import { STATES, dayStrip, shape, stateLabel } from "../drawings/health.js";
 import { sparkline } from "../drawings/plot.js";
 import { get, optional } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { ago, brief, counted, number, reading, span } from "../lib/format.js";
+import { ago, brief, counted, number, span } from "../lib/format.js";
 import { button, primaryButton } from "../lib/forms.js";
 import { download, startOf, withNumbers } from "../lib/history.js";
-import { address, go } from "../lib/route.js";
+import { address, go, query } from "../lib/route.js";
 import { hasRole, now, update } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
 import { addDevice } from "./device/add.js";
 import { label, pause, resume } from "./device/changes.js";
 import { PROTOCOLS, mainSwitch, thingOf } from "./device/outputs.js";
-import { loadWelcome, welcome } from "./device/welcome.js";
+import { isSeriesOf, valueText } from "./device/readings.js";
+import { loadClients, welcome } from "./device/welcome.js";
 
 export const RELOAD_S = 2;
 
@@ -48,7 +49,7 @@ export async function load(params) {
   loadSparks(fleet.things).catch(() => {});
   update({ failing: fleet.counts.down + fleet.counts.degraded });
   const units = new Map(hardware?.devices.map((unit) => [thingOf(fleet.node, unit), unit]));
-  return { ...fleet, units, limit, first: fleet.total === 0 && (await loadWelcome()) };
+  return { ...fleet, units, limit, first: fleet.total === 0 && (await loadClients()) };
 }
 
 export function leave() {
@@ -66,10 +67,12 @@ export function heading({ total, nodes, node }, params) {
 }
 
 export function render(fleet, params) {
-  if (fleet.first) return welcome(fleet.first);
+  const notes = fleet.notes.map((note) => ui.banner("warn", note));
+  if (fleet.first) return [notes, welcome(fleet.first)];
   const mistake = h("div", { role: "alert" }, fleet.mistake && ui.banner("bad", fleet.mistake));
-  const list = [toolbar(fleet, params), mistake, bulk(), table(fleet), footer(fleet, params)];
-  return [tiles(fleet, params), h("section.card.fleet", { "aria-label": "Devices" }, list)];
+  const list = [toolbar(fleet, params), mistake, bulk(), table(fleet, params)];
+  const card = h("section.card.fleet", { "aria-label": "Devices" }, list, footer(fleet, params));
+  return [tiles(fleet, params), card, notes];
 }
 
 /** A mistake in the condition leaves the search field on the page. */
@@ -84,8 +87,9 @@ async function withMistake(error) {
   };
 }
 
-/** Plain words are a part of a name. Anything else is a condition in rule SQL, and the menus add to it. */
-function selection({ q = "", health = "", node = "", label = "", firmware = "", parent = "" }) {
+/** Plain words are parts of a name, a title or a label. Anything else is a condition in rule SQL, and the menus add to it. */
+function selection(params) {
+  const { q = "", health = "", node = "", label = "", firmware = "", parent = "", sort } = params;
   const condition =
     /[<>=]|'\s+in\s|\s(in\s*\(|like\s+'|between\s+\S+\s+and\s|is\s+(not\s+)?null)|\b(reported|desired)\.|^(not\s+)?(connected|supervised)(\s+(and|or)\s|$)/i;
   const isName = !condition.test(q.trim());
@@ -98,7 +102,8 @@ function selection({ q = "", health = "", node = "", label = "", firmware = "", 
     firmware && `firmware = ${quoted(firmware)}`,
   ].filter(Boolean);
   const own = isName ? [] : [menus.length > 0 ? `(${q})` : q];
-  return { search: isName ? q.trim() : null, where: [...own, ...menus].join(" AND "), parent };
+  const where = [...own, ...menus].join(" AND ");
+  return { search: isName ? q.trim() : null, where, parent, sort };
 }
 
 /** The list does not wait for the history. Young history is stretched over the whole line. */
@@ -190,8 +195,8 @@ function toolbar({ nodes }, params) {
     name: "q",
     type: "search",
     value: params.q,
-    "aria-label": "A name or a condition",
-    placeholder: "A name, or a condition such as  reported.battery < 20",
+    "aria-label": "Words or a condition",
+    placeholder: "Words, or a condition such as  reported.battery < 20",
     autocomplete: "off",
     autocapitalize: "off",
     spellcheck: "false",
@@ -235,22 +240,28 @@ function bulk() {
   );
 }
 
-function table(fleet) {
+function table(fleet, params) {
   const { things, mistake } = fleet;
   if (things.length === 0) return !mistake && ui.empty("No device matches.");
   const names = things.filter(({ folded }) => !folded).map(({ name }) => name);
   const column = (kind, title, more = {}) => h("th", { scope: "col", class: kind, ...more }, title);
+  const sorted = (kind, title, sort) => {
+    const current = params.sort ?? "health";
+    const order = { [sort]: "ascending", [`-${sort}`]: "descending" }[current];
+    const next = { ...params, after: null, sort: current === sort ? `-${sort}` : sort };
+    return column(kind, ui.link(title, "devices", next), { "aria-sort": order });
+  };
   const head = h(
     "tr",
     {},
     hasRole("operator") && column("pick", picker("Select all", names)),
-    column("name", "Device"),
-    column("verdict", "Health", { "aria-sort": "descending" }),
+    sorted("name", "Device", "title"),
+    sorted("verdict", "Health", "health"),
     column("wide", "Last 24 hours"),
-    column("large", "Last message"),
-    column("large numeric", "Value"),
-    column("large", "Node"),
-    column("wide numeric", "Firmware"),
+    sorted("large", "Last message", "last_message"),
+    column("numeric", "Value"),
+    sorted("large", "Node", "node"),
+    sorted("wide numeric", "Firmware", "firmware"),
   );
   return h(
     "table",
@@ -275,11 +286,11 @@ function picker(title, names) {
 
 function row(thing, { units }) {
   const { name, health, folded, since_ms, last_message_ms } = thing;
-  const about = [...Object.values(thing.labels).slice(0, 2), PROTOCOLS[thing.protocol]];
+  const about = [...Object.values(thing.labels).slice(0, 2), thing.title ? name : PROTOCOLS[thing.protocol]];
   const behind =
     folded > 0 && ui.link(`${counted(folded, "device")} behind it ›`, "devices", { parent: name });
   const title = [
-    ui.link(name, "device", { name }),
+    ui.link(thing.title ?? name, "device", { name }),
     h("small", {}, behind || about.filter(Boolean).join(" · ")),
   ];
   const cause = thing.text || thing.blind_spots.join(". ");
@@ -287,29 +298,30 @@ function row(thing, { units }) {
   return h(
     "tr",
     { key: `${thing.kind} ${name}`, class: folded > 0 && "folded" },
-    hasRole("operator") && h("td.pick", {}, !folded && picker(`Select ${name}`, [name])),
+    hasRole("operator") && h("td.pick", {}, !folded && picker(`Select ${thing.title ?? name}`, [name])),
     h("td.name", {}, title),
     h("td.verdict", {}, h("p", {}, stateLabel(health), lasting), h("p.cause", {}, cause)),
     h("td.wide", {}, dayStrip(thing.day)),
     h("td.large.recency", {}, !(folded && !last_message_ms) && ago(last_message_ms, now())),
-    h("td.large.numeric", {}, value(thing, units.get(name))),
+    h("td.numeric", {}, value(thing, units.get(name))),
     h("td.large.recency", {}, thing.node),
     h("td.wide.numeric.muted", {}, !folded && (thing.firmware ?? "–")),
   );
 }
 
+/** The newest value of its messages has a unit. Without one, the history's choice stands in. */
 function value({ name, health, value }, unit) {
-  const series = sparks.byName.get(name);
+  const found = sparks.byName.get(name);
+  const isKnown = Boolean(value?.unit || value?.title);
+  const series = found && (!isKnown || isSeriesOf(found, value)) && found;
   const field = series?.field === "value" ? series.topic.split("/").at(-1) : series?.field;
   const last = series && (series.kind === "flag" ? series.last > 0 : series.last);
-  const shown = series ? { name: field.replace(/^reported\./, ""), value: last } : value;
-  const text =
-    typeof shown?.value === "boolean" ? (shown.value ? "on" : "off") : reading(shown?.value);
+  const shown = series && !isKnown ? { name: field.replace(/^reported\./, ""), value: last } : value;
   return h(
     "div.value",
     { class: health === "down" || health === "unknown" ? "stale" : "accent" },
     series && sparkline(series, sparks.since_ms, sparks.until_ms),
-    mainSwitch(unit) ?? (shown && h("p", {}, text, h("small", {}, shown.name))),
+    mainSwitch(unit) ?? (shown && h("p", {}, valueText(shown), h("small", {}, shown.title ?? shown.name))),
   );
 }
 
@@ -326,43 +338,12 @@ function footer({ things, matched, total, next, limit }, params) {
   return h(
     "footer",
     {},
-    ui.muted(`${number(count)} of ${scope}, worst first`),
+    ui.muted(`${number(count)} of ${scope}${params.sort ? "" : ", worst first"}`),
     isNarrowed && ui.link(`Show all ${number(total)}`, "devices"),
     next && ui.link("Show more", "devices", { ...params, ...more }),
   );
 }
 
-async function exportCsv(params) {
-  const time = (ms) => (ms ? new Date(ms).toISOString() : "");
-  const lines = [
-    ["name", "health", "cause", "text", "since", "last_message", "node", "firmware", "labels"],
-  ];
-  let after;
-  do {
-    const page = await get("things", { ...selection(params), after, limit: ROWS_MAX });
-    for (const one of page.things) {
-      const labels = Object.entries(one.labels)
-        .map((pair) => pair.join("="))
-        .join(" ");
-      lines.push([
-        one.name,
-        one.health,
-        one.cause,
-        one.text,
-        time(one.since_ms),
-        time(one.last_message_ms),
-        one.node,
-        one.firmware,
-        labels,
-      ]);
-    }
-    after = page.next;
-  } while (after);
-  // A spreadsheet runs a cell that begins like a formula. If it expects semicolons or tabs, a cell begins after each of them.
-  const formula = /((?:^|[;\t\r\n])(?:[^\S\t\r\n]|")*)(?=[=+\-@＝＋－＠])/g;
-  const cell = (text) => `"${(text ?? "").replace(formula, "$1'").replaceAll('"', '""')}"`;
-  const csv = `\ufeff${lines.map((line) => `${line.map(cell).join(",")}\r\n`).join("")}`;
-  const href = URL.createObjectURL(new Blob([csv], { type: "text/csv" }));
-  download(href, "devices.csv");
-  URL.revokeObjectURL(href);
+function exportCsv(params) {
+  download(`api/v1/things.csv${query(selection(params))}`, "devices.csv");
 }

@@ -4,19 +4,20 @@ import { timeline } from "../drawings/timeline.js";
 import { get } from "../lib/api.js";
 import { bytes, date, moment, number, reading } from "../lib/format.js";
 import { form, input } from "../lib/forms.js";
-import { csvButton, loadSeries, rangeChooser } from "../lib/history.js";
+import { csvButton, loadSeries, rangeChooser, zoom } from "../lib/history.js";
 import { go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
 
 export const RELOAD_S = 5;
 
-export async function load({ topic, field, range }, previous) {
+export async function load(params, previous) {
+  const { topic, field, until } = params;
   const status = await get("history");
   if (!hasRole("operator")) return { status };
   try {
-    const history = topic ? await loadSeries({ topic, field }, range, previous?.history) : null;
-    const { fields, more } = await get("history/fields", { topic, since: history?.since_ms });
+    const history = topic ? await loadSeries({ topic, field }, params, previous?.history) : null;
+    const { fields, more } = await get("history/fields", { topic, since: history?.since_ms, until });
     return { status, history, fields, more };
   } catch (error) {
     if (!(error instanceof Error && "status" in error && error.status === 400)) throw error;
@@ -29,13 +30,13 @@ export function render({ status, history, fields, more, mistake }, params) {
   const { topic, field } = params;
   const chooser = form(
     "Plot",
-    (values) => go("plots", { ...values, range: params.range }),
+    (values) => go("plots", { ...params, ...values }),
     input("Topic or filter", "topic", { value: topic, required: true, placeholder: "dev/+/data" }),
     input("Field", "field", { value: field, placeholder: "all numbers" }),
   );
   const controls = ui.row(
-    history && rangeChooser("plots", params),
-    csvButton("Export CSV", { topic, field, since: history?.since_ms }),
+    history && rangeChooser("plots", params, history),
+    csvButton("Export CSV", { topic, field, since: history?.since_ms, until: params.until }),
   );
   return [
     ui.cardWith(
@@ -43,7 +44,7 @@ export function render({ status, history, fields, more, mistake }, params) {
       controls,
       chooser,
       mistake && ui.banner("bad", mistake),
-      history && timeline(history, null),
+      history && timeline(history, null, zoom("plots", params)),
     ),
     fields &&
       ui.card(

@@ -174,6 +174,7 @@ impl Node {
             audit: &audit,
             clock: &clock,
             devices: &devices,
+            gate: gate.clone(),
             things: &things,
             probe: hooks.probe.as_ref(),
         };

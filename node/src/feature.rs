@@ -16,6 +16,7 @@ use std::sync::Arc;
 use actix_web::HttpRequest;
 use actix_web::web::ServiceConfig;
 use futures_util::future::BoxFuture;
+use outpost_actors::ports::Gate;
 use outpost_actors::shard::{ActorInfo, Probe, Service, ShardConfig};
 use outpost_actors::tree::{ChildSpec, TreeMsg};
 use outpost_api::features::sites::SiteItem;
@@ -55,6 +56,8 @@ pub struct Context<'a> {
     pub audit: &'a Audit,
     pub clock: &'a CertificateClock,
     pub devices: &'a Devices,
+    /// The access rules.
+    pub gate: Arc<dyn Gate>,
     /// The health of devices: it takes facts, and selects devices.
     pub things: &'a Things,
     /// Called at each turn of a feature's actor. It may panic. For tests only.

@@ -21,6 +21,8 @@ pub(crate) trait Judge: Send + Sync {
         self: Arc<Self>,
         condition: String,
     ) -> BoxFuture<'static, Result<Vec<String>, String>>;
+
+    fn topics_of(&self, name: &str) -> Vec<String>;
 }
 
 /// Clones share the facts. No call waits for the judge, except [`Things::select`].
@@ -58,6 +60,11 @@ impl Things {
     /// The sorted names of the devices that meet a condition in rule SQL. The error is a sentence for the user.
     pub async fn select(&self, condition: &str) -> Result<Vec<String>, String> {
         self.judge().ok_or("the node is stopping")?.select(condition.to_owned()).await
+    }
+
+    /// The filters on which the data of a described device come. Empty for any other device.
+    pub(crate) fn topics_of(&self, name: &str) -> Vec<String> {
+        self.judge().map(|judge| judge.topics_of(name)).unwrap_or_default()
     }
 
     /// A node has left the cluster for good.

@@ -196,10 +196,9 @@ async fn behind_nginx_a_hostile_name_and_any_topic_get_their_own_page_and_plot()
 
     visit(&browser, "devices").await;
     browser.until(&format!("{NAMES}.includes('=1;=2')")).await;
-    browser.run("URL.createObjectURL = (blob) => { window.blob = blob; return '' }");
     browser.press("Export CSV").await;
-    browser.until("window.blob != null").await;
-    let csv = browser.run("return window.blob.text()").to_string();
+    browser.until("window.csv.includes('things.csv')").await;
+    let csv = browser.run("return fetch(window.csv).then(it => it.text())").to_string();
     assert!(csv.contains("'=1;'=2"), "no cell begins like a formula: {csv}");
 }
 
@@ -208,7 +207,7 @@ fn search(browser: &Browser, text: &str) {
     browser.keys(&format!("{text}{ENTER}"));
 }
 
-/// The seven entries are a bar at the bottom, and a row keeps name, state and cause.
+/// The seven entries are a bar at the bottom, and a row keeps name, state, cause and value.
 fn on_a_phone(browser: &Browser) {
     browser.emulate("light", 360);
     let layout = browser.run(
@@ -218,6 +217,6 @@ fn on_a_phone(browser: &Browser) {
          return [all('.sections a').filter((it) => isInBar(it.getBoundingClientRect())).length,
                  cells.map((it) => it.className)]",
     );
-    assert_eq!(layout, json!([7, ["name", "verdict"]]));
+    assert_eq!(layout, json!([7, ["name", "verdict", "numeric"]]));
     browser.emulate("light", 1400);
 }

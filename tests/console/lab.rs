@@ -20,10 +20,10 @@ async fn the_map_shows_the_cut_and_the_lanes_show_the_lost_value() {
     browser.shows(".map", "✕ cut").await;
     // Messages wait on both disks.
     browser.until("document.querySelectorAll('.disc:not(.stale) .badge.warn').length == 2").await;
-    browser.press("Pause").await;
+    browser.press("Freeze page").await;
     assert_accessible(&browser);
     lab.logs("Ctrl-C stops both nodes").await;
-    browser.press("Resume").await;
+    browser.press("Go live").await;
     browser.shows(".condition", "2 nodes up").await;
 
     visit(&browser, "shadows").await;

@@ -1,5 +1,6 @@
 //! The console in a real Chromium, and its streams over plain sockets.
 
+mod alarms;
 mod devices;
 mod hostile;
 mod lab;

@@ -1,5 +1,6 @@
 //! The health of devices on whole nodes. `core/health/tests` has the cases of the decision.
 
+mod described;
 mod house;
 mod queries;
 mod supervision;

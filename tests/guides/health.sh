@@ -18,14 +18,14 @@ run 'fleet show door' 'door fails the check battery'
 run 'NOT supervised' '^watching no device$'
 run 'reported.battery < 20' '^1 of 2 devices'
 run 'fleet pause' '^paused door$'
-run 'rule add tell' running
+run 'rule add resend' running
 
 job outpost sub -t hw/freezer-power/state
 relay=$JOB_OUT
 outpost fleet watch freezer --silent-after 1s
 outpost pub -i freezer -q 1 -t dev/freezer/temp -m 4
 eventually grep -qx on "$relay"
-eventually grep -qF '{"text":"freezer is down: Is silent beyond its limit of 1 s"}' "$chat"
+eventually grep -qF '"text":"freezer is down: Is silent beyond its limit of 1 s"' "$chat"
 
 outpost shadow set pump desired.speed=1200
 # shellcheck disable=SC2016

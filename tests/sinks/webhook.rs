@@ -339,6 +339,11 @@ impl Hook {
         self.keys(self.addr)
     }
 
+    /// An address that needs no login, as that of a chat.
+    pub fn secret_url(&self) -> String {
+        format!("http://{}/secret", self.addr)
+    }
+
     pub fn mend(&self) {
         std::fs::write(self.folder.path().join("mended"), "").expect("writable");
     }

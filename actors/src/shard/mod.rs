@@ -107,7 +107,9 @@ pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
 pub use disk_share::DiskShare;
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
-pub use feed::{EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, is_event_topic};
+pub use feed::{
+    ALARM as ALARM_EVENTS, EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, is_event_topic,
+};
 pub use feed::{RULE_FEEDS, is_of_each_node};
 pub use routing::publish::LocalPublish;
 pub use routing::recording::{
@@ -117,8 +119,8 @@ pub use routing::service::Service;
 pub use routing::share_groups::PASSING_MAX;
 pub use session::link_waits::LINK_WAIT_MS_MAX;
 pub use signs::{
-    Attendee, Parting, SIGN_PAYLOAD_BYTES_MAX, SIGNS_BYTES_MAX, SIGNS_SIGNAL, SensorMessage, Sign,
-    Signs, SignsWanted,
+    Attendee, DESCRIPTION_BYTES_MAX, Interest, Parting, SIGN_PAYLOAD_BYTES_MAX, SIGNS_BYTES_MAX,
+    SIGNS_SIGNAL, SensorMessage, Sign, Signs, SignsWanted, id_of as topic_id_of,
 };
 
 use access::Access;

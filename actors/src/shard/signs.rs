@@ -9,8 +9,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use hashbrown::HashMap;
 use outpost_membership::TopicId;
-use outpost_model::topic::pattern_matches;
-use outpost_model::{Message, Now};
+use outpost_model::{Message, Now, TopicTable};
 
 use crate::ports::Identity;
 use crate::shard::{ConnId, Connections, Event, Events, Sessions, Shard};
@@ -29,8 +28,25 @@ pub(crate) const SIGN_EVERY_MS: u64 = 800;
 /// (`outpost_fleet_values_left_out_total`).
 pub const SIGN_PAYLOAD_BYTES_MAX: usize = 64 << 10;
 
+/// Bytes of a message in which a device describes itself. A longer description is refused
+/// (`outpost_fleet_descriptions_refused_total`).
+pub const DESCRIPTION_BYTES_MAX: usize = 256 << 10;
+
+/// Bytes of one client's messages that may wait for the judge of health, once half of [`SIGNS_BYTES_MAX`] is used. The judge
+/// does not get that client's further messages (`outpost_fleet_values_left_out_total`).
+pub const CLIENT_SIGNS_BYTES_MAX: usize = 256 << 10;
+
 /// Messages of one topic that wait for the reader, which comes five times a second. A further one replaces the last of them.
 const TOPIC_SIGNS: u8 = 4;
+
+/// The same for a topic with [`Interest::Changes`].
+const TOPIC_CHANGES: u8 = 64;
+
+/// Why all messages of a connection are passed on: its client is wanted, or has described topics that the reader has not taken
+/// yet, or has taken but not yet asked for.
+const WANTED: u8 = 1;
+const DESCRIBING: u8 = 2;
+const DESCRIBED: u8 = 4;
 
 /// The cost of a sign with names, beside their length.
 const NAMED_SIGN_BYTES: usize = 160;
@@ -78,8 +94,9 @@ pub struct SensorMessage {
     /// `None`: the payload exceeds [`SIGN_PAYLOAD_BYTES_MAX`].
     pub payload: Option<Bytes>,
     pub is_retained: bool,
-    /// `None`: the message came by HTTP, from a driver or from a rule.
+    /// `None`: the message came by HTTP, from a driver or from a rule, or is a will.
     pub publisher: Option<Attendee>,
+    pub will_of: Option<Identity>,
     pub at_ms: u64,
 }
 
@@ -102,15 +119,28 @@ pub struct Signs {
     pub signs: Vec<Sign>,
     /// The shard waits for its disk, and reads no messages.
     pub is_deaf: bool,
+    /// Messages beyond [`CLIENT_SIGNS_BYTES_MAX`], and changes that a later message has replaced.
+    pub left_out: u64,
 }
 
 /// Picks the clients all of whose messages the reader wants.
 type Follows = Arc<dyn Fn(&Identity) -> bool + Send + Sync>;
 
+/// Which messages of a topic the reader wants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interest {
+    /// Each message has the whole state.
+    Newest,
+    /// Each message has other values.
+    Changes,
+    Descriptions,
+}
+
 /// The messages that the reader wants with their payloads.
 #[derive(Clone, Default)]
 pub struct SignsWanted {
-    pub filters: Vec<String>,
+    pub topics: Arc<TopicTable<Interest>>,
+    pub is_description: Option<fn(&str) -> bool>,
     pub clients: Option<Follows>,
 }
 
@@ -120,8 +150,13 @@ pub(crate) struct Collector {
     waiting: Option<Vec<Sign>>,
     bytes: usize,
     wanted: SignsWanted,
-    /// By the index of a connection: whether its client is wanted.
-    followed: Vec<bool>,
+    /// By the index of a connection: why all its messages are wanted.
+    followed: Vec<u8>,
+    /// The connections with [`DESCRIBING`] or [`DESCRIBED`].
+    describers: Vec<u32>,
+    /// The bytes of the waiting messages of each connection.
+    shares: HashMap<Option<u32>, usize>,
+    left_out: u64,
     /// For each topic: the number of its waiting messages, and the place of the last one.
     topics: HashMap<ByteString, (u8, usize)>,
     /// Of the connection that ends next.
@@ -131,16 +166,20 @@ pub(crate) struct Collector {
 impl Collector {
     #[inline]
     pub(crate) fn wants_messages(&self) -> bool {
-        !self.wanted.filters.is_empty() || self.wanted.clients.is_some()
+        let SignsWanted { topics, is_description, clients } = &self.wanted;
+        !topics.is_empty() || is_description.is_some() || clients.is_some()
     }
 
     #[inline]
     pub(crate) fn follows(&self, conn: ConnId) -> bool {
-        self.followed.get(conn.index() as usize) == Some(&true)
+        self.followed.get(conn.index() as usize).is_some_and(|why| *why != 0)
     }
 
-    pub(crate) fn is_of_sensor(&self, topic: &str) -> bool {
-        self.wanted.filters.iter().any(|filter| pattern_matches(filter, topic))
+    pub(crate) fn interest_in(&self, topic: &str) -> Option<Interest> {
+        let is_description = self.wanted.is_description.is_some_and(|is| is(topic));
+        let mut interest = is_description.then_some(Interest::Descriptions);
+        self.wanted.topics.matches(topic, |found| interest = interest.max(Some(*found)));
+        interest
     }
 
     /// `reason` is the name of a reason code.
@@ -200,18 +239,42 @@ impl Collector {
 
     fn follow_if_wanted(&mut self, client: &Attendee) {
         if self.wanted.clients.as_ref().is_some_and(|wants| wants(&client.identity)) {
-            let index = client.connection as usize;
-            self.followed.resize(self.followed.len().max(index + 1), false);
-            self.followed[index] = true;
+            self.follow(client.connection, WANTED);
         }
     }
 
+    fn follow(&mut self, connection: u32, why: u8) {
+        let index = connection as usize;
+        self.followed.resize(self.followed.len().max(index + 1), 0);
+        if why == DESCRIBING && self.followed[index] & !WANTED == 0 {
+            self.describers.push(connection);
+        }
+        self.followed[index] |= why;
+    }
+
+    /// The reader has asked for the topics of the descriptions that it took last time.
+    fn age_describers(&mut self) {
+        // A new connection may have taken the index of a closed one.
+        self.describers.sort_unstable();
+        self.describers.dedup();
+        self.describers.retain(|connection| {
+            let why = &mut self.followed[*connection as usize];
+            *why = *why & WANTED | if *why & DESCRIBING == 0 { 0 } else { DESCRIBED };
+            *why & DESCRIBED != 0
+        });
+    }
+
     /// The waiting message that a further one of this topic and connection replaces.
-    fn replaceable(&mut self, topic: &str, conn: Option<ConnId>) -> Option<&mut SensorMessage> {
-        let (_, place) = self.topics.get(topic).filter(|(count, _)| *count >= TOPIC_SIGNS)?;
+    fn replaceable(
+        &mut self,
+        topic: &str,
+        conn: Option<u32>,
+        kept: u8,
+    ) -> Option<&mut SensorMessage> {
+        let (_, place) = self.topics.get(topic).filter(|(count, _)| *count >= kept)?;
         let Sign::Sensor(last) = self.waiting.as_mut()?.get_mut(*place)? else { return None };
         let sender = last.publisher.as_ref().map(|publisher| publisher.connection);
-        (sender == conn.map(ConnId::index)).then_some(last)
+        (sender == conn && last.will_of.is_none()).then_some(last)
     }
 
     fn sign(&mut self, sign: Sign, bytes: usize, events: &mut Events) {
@@ -247,10 +310,8 @@ impl Shard {
     /// twice.
     pub fn collect_signs(&mut self, wanted: SignsWanted, now: Now) {
         self.set_now(now);
-        if wanted.filters != self.signs.wanted.filters {
-            self.router.receivers_changed();
-        }
-        (self.signs.wanted, self.signs.followed) = (wanted, Vec::new());
+        self.want_signs(wanted);
+        self.signs.followed.iter_mut().for_each(|why| *why &= !WANTED);
         let connected =
             self.sessions.iter().filter_map(|(session, slot)| Some((session, slot.conn?)));
         let attendees = connected
@@ -260,6 +321,17 @@ impl Shard {
         let opened: Vec<Sign> = attendees.map(|attendee| Sign::Opened(attendee.into())).collect();
         self.signs.waiting.get_or_insert_default().extend(opened);
         self.events.push_back(Event::Feed(Arc::from(SIGNS_SIGNAL)));
+    }
+
+    /// Changes the wanted topics. For clients that are connected already, [`Shard::collect_signs`] is needed.
+    pub fn want_signs(&mut self, wanted: SignsWanted) {
+        let old = std::mem::replace(&mut self.signs.wanted, wanted);
+        let new = &self.signs.wanted;
+        if !Arc::ptr_eq(&old.topics, &new.topics)
+            || old.is_description.is_some() != new.is_description.is_some()
+        {
+            self.router.receivers_changed();
+        }
     }
 
     /// Reports the connections of these client ids again, because they have become devices.
@@ -281,14 +353,16 @@ impl Shard {
 
     /// The signs since the last call. `None`: signs are lost, so call [`Shard::collect_signs`] again.
     pub fn take_signs(&mut self) -> Option<Signs> {
-        (self.signs.bytes, self.signs.topics) = (0, HashMap::new());
+        (self.signs.bytes, self.signs.topics, self.signs.shares) = Default::default();
+        self.signs.age_describers();
         let signs = std::mem::take(self.signs.waiting.as_mut()?);
-        Some(Signs { signs, is_deaf: self.journal.is_busy() })
+        let left_out = std::mem::take(&mut self.signs.left_out);
+        Some(Signs { signs, is_deaf: self.journal.is_busy(), left_out })
     }
 
     pub(crate) fn sign_closed(&mut self, session: u32, conn: ConnId) {
-        if let Some(is_followed) = self.signs.followed.get_mut(conn.index() as usize) {
-            *is_followed = false;
+        if let Some(why) = self.signs.followed.get_mut(conn.index() as usize) {
+            *why = 0;
         }
         let mut parting = std::mem::take(&mut self.signs.parting);
         if parting == Parting::Replaced {
@@ -305,38 +379,72 @@ impl Shard {
     }
 
     /// This node has accepted a message.
-    pub(crate) fn sign_sensor(&mut self, message: &Message, from: Option<u32>) {
-        let conn = from.and_then(|from| self.sessions.get(from)?.conn);
-        let is_followed = conn.is_some_and(|conn| self.signs.follows(conn));
+    pub(crate) fn sign_sensor(&mut self, message: &Message, from: Option<u32>, is_will: bool) {
+        let conn = from.and_then(|from| self.sessions.get(from)?.conn).filter(|_| !is_will);
         // The requests of a client to the node, for example to its shadow, are no readings.
-        let is_wanted = (is_followed && !message.topic.starts_with('$'))
-            || self.router.is_of_sensor(&message.topic, &self.scheduler);
-        let Some(place) = self.signs.waiting.as_ref().filter(|_| is_wanted).map(Vec::len) else {
+        let is_followed =
+            conn.is_some_and(|conn| self.signs.follows(conn)) && !message.topic.starts_with('$');
+        let interest = self.router.interest_in(&message.topic, &self.scheduler);
+        // The reader has not said yet whether a newly described topic has only changes.
+        let is_new = conn.is_some_and(|conn| {
+            is_followed && self.signs.followed[conn.index() as usize] != WANTED
+        });
+        let Some(interest) = interest.or(is_followed.then_some(if is_new {
+            Interest::Changes
+        } else {
+            Interest::Newest
+        })) else {
             return;
         };
+        let Some(place) = self.signs.waiting.as_ref().map(Vec::len) else { return };
+        let (index, is_description) = (conn.map(ConnId::index), interest == Interest::Descriptions);
+        let bytes_max = if is_description { DESCRIPTION_BYTES_MAX } else { SIGN_PAYLOAD_BYTES_MAX };
+        let fits = message.payload.len() <= bytes_max;
+        let payload_bytes = if fits { message.payload.len() } else { 0 };
         // Copies, because a part of a packet keeps the whole buffer of its connection in memory.
-        let fits = message.payload.len() <= SIGN_PAYLOAD_BYTES_MAX;
-        let payload = fits.then(|| Bytes::copy_from_slice(&message.payload));
-        let length = |payload: &Option<Bytes>| payload.as_ref().map_or(0, Bytes::len);
-        let (bytes, is_retained, at_ms) = (length(&payload), message.retain, self.now.mono_ms);
-        if let Some(last) = self.signs.replaceable(&message.topic, conn) {
-            let freed = length(&last.payload);
-            (last.payload, last.is_retained, last.at_ms) = (payload, is_retained, at_ms);
-            self.signs.bytes = (self.signs.bytes + bytes).saturating_sub(freed);
+        let payload = || fits.then(|| Bytes::copy_from_slice(&message.payload));
+        let (is_retained, at_ms) = (message.retain, self.now.mono_ms);
+        let kept = if interest == Interest::Changes { TOPIC_CHANGES } else { TOPIC_SIGNS };
+        if let Some(last) = self.signs.replaceable(&message.topic, index, kept).filter(|_| !is_will)
+        {
+            let freed = last.payload.as_ref().map_or(0, Bytes::len);
+            (last.payload, last.is_retained, last.at_ms) = (payload(), is_retained, at_ms);
+            self.signs.bytes = (self.signs.bytes + payload_bytes).saturating_sub(freed);
+            self.signs.left_out += u64::from(interest == Interest::Changes);
             return;
+        }
+        let bytes = NAMED_SIGN_BYTES + message.topic.len() + payload_bytes;
+        let share = self.signs.shares.entry(index).or_default();
+        if self.signs.bytes > SIGNS_BYTES_MAX / 2 && *share > CLIENT_SIGNS_BYTES_MAX {
+            self.signs.left_out += 1;
+            return;
+        }
+        *share += bytes;
+        if let Some(index) = index.filter(|_| is_description) {
+            self.signs.follow(index, DESCRIBING);
         }
         let publisher = from
             .zip(conn)
             .and_then(|(from, conn)| self.sessions.attendee(from, conn, &self.connections));
+        let will_of =
+            from.filter(|_| is_will).and_then(|from| Some(self.sessions.get(from)?.identity()));
         let (topic, topic_id) = (ByteString::from(&*message.topic), id_of(&message.topic));
         let waiting = self.signs.topics.entry(topic.clone()).or_default();
         *waiting = (waiting.0.saturating_add(1), place);
-        let bytes = NAMED_SIGN_BYTES + topic.len() + bytes;
-        let message = SensorMessage { topic, topic_id, payload, is_retained, publisher, at_ms };
+        let message = SensorMessage {
+            topic,
+            topic_id,
+            payload: payload(),
+            is_retained,
+            publisher,
+            will_of,
+            at_ms,
+        };
         self.signs.sign(Sign::Sensor(message.into()), bytes, &mut self.events);
     }
 }
 
-fn id_of(topic: &str) -> u32 {
+/// The `topic_id` of signs.
+pub fn id_of(topic: &str) -> u32 {
     TopicId::of(topic).0 as u32
 }

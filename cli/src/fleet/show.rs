@@ -2,11 +2,15 @@
 
 use std::fmt::Write;
 
-use outpost_api::features::things::{HealthCounts, Thing, ThingDetail, ThingPage};
+use outpost_api::features::things::{HealthCounts, Thing, ThingDetail, ThingPage, ThingValue};
+use outpost_history::write_row;
 use outpost_node::system::clock::{now, utc};
 
 use crate::finding::duration;
 use crate::output::{Paint, columns, one_line};
+
+/// Values of one device. `--json` has all of them.
+const READINGS_SHOWN: usize = 20;
 
 /// The devices by their health, such as `1 down, 41 ok`.
 pub fn tally(page: &ThingPage) -> String {
@@ -35,7 +39,7 @@ pub fn tally(page: &ThingPage) -> String {
 
 /// A name as one word of a shell command. Devices choose their names, and people paste the command.
 pub fn quoted(name: &str) -> String {
-    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/".contains(c));
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/@".contains(c));
     let word = if is_plain {
         name.to_owned()
     } else {
@@ -68,15 +72,20 @@ pub fn verdict(device: &ThingDetail, paint: Paint) -> String {
 }
 
 pub(super) fn table(things: &[Thing], page: &ThingPage, paint: Paint) -> String {
+    let notes =
+        page.notes.iter().fold(String::new(), |all, note| all + "note: " + &one_line(note) + "\n");
     if page.total == 0 {
-        return "no devices; `outpost device add NAME` adds one, and `outpost fleet watch CLIENT` makes a client one\n".to_owned();
+        return "no devices; `outpost device add NAME` adds one, and `outpost fleet watch CLIENT` makes a client one\n".to_owned() + &notes;
     }
     let heading =
         ["NAME", "HEALTH", "CAUSE", "FOR", "LAST MESSAGE", "NODE", "DETAIL"].map(str::to_owned);
     let or_dash = |text: Option<&str>| one_line(text.unwrap_or("-"));
     let row = |thing: &Thing| {
         [
-            one_line(&thing.name),
+            one_line(&match thing.title.as_ref().filter(|title| **title != thing.name) {
+                Some(title) => format!("{} ({title})", thing.name),
+                None => thing.name.clone(),
+            }),
             thing.health.clone(),
             or_dash(thing.cause.as_deref()),
             since(thing.since_ms),
@@ -91,7 +100,7 @@ pub(super) fn table(things: &[Thing], page: &ThingPage, paint: Paint) -> String 
     };
     let rows: Vec<_> = std::iter::once(heading).chain(things.iter().map(row)).collect();
     format!(
-        "{}\n{} of {} devices. In all: {}\n",
+        "{}\n{} of {} devices. In all: {}\n{notes}",
         columns(&rows, paint),
         page.matched,
         page.total,
@@ -100,28 +109,11 @@ pub(super) fn table(things: &[Thing], page: &ThingPage, paint: Paint) -> String 
 }
 
 pub(super) fn csv(things: &[Thing]) -> String {
-    let mut out = "name,kind,health,cause,text,since,last_message,node,parent,protocol,firmware,roles,labels\r\n".to_owned();
+    let mut out = String::new();
+    write_row(Thing::COLUMNS.into_iter(), &mut out);
     for thing in things {
-        let labels: Vec<_> =
-            thing.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let optional = |text: &Option<String>| text.clone().unwrap_or_default();
-        let cells = [
-            thing.name.clone(),
-            thing.kind.clone(),
-            thing.health.clone(),
-            optional(&thing.cause),
-            thing.text.clone(),
-            utc(thing.since_ms),
-            optional(&thing.last_message_ms.map(utc)),
-            optional(&thing.node),
-            optional(&thing.parent),
-            optional(&thing.protocol),
-            optional(&thing.firmware),
-            thing.roles.join(" "),
-            labels.join(" "),
-        ];
-        outpost_history::write_row(
-            cells.map(|text| one_line(&text)).iter().map(String::as_str),
+        write_row(
+            thing.cells(utc).map(|text| one_line(&text)).iter().map(String::as_str),
             &mut out,
         );
     }
@@ -134,6 +126,19 @@ pub(super) fn detail(device: &ThingDetail, paint: Paint) -> String {
     let mut add = |name: &str, text: Option<String>| {
         rows.extend(text.map(|text| (name.to_lowercase(), text)))
     };
+    add("name", thing.title.as_ref().map(|_| thing.name.clone()));
+    for ThingValue { name, value, unit, .. } in
+        device.readings.iter().take(READINGS_SHOWN).map(|it| &it.value)
+    {
+        add(
+            "value",
+            Some(
+                format!("{name} = {value} {}", unit.as_deref().unwrap_or_default())
+                    .trim_end()
+                    .to_owned(),
+            ),
+        );
+    }
     add("protocol", thing.protocol.clone());
     add("last seen", device.last_seen_ms.map(ago));
     add(

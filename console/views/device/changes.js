@@ -15,6 +15,14 @@ const PAUSES = {
   "": "until resumed",
 };
 
+/** @type {[string, number][]} */
+const UNITS = [
+  ["d", 86_400],
+  ["h", 3_600],
+  ["min", 60],
+  ["s", 1],
+];
+
 const subject = (names) => (names.length === 1 ? names[0] : counted(names.length, "device"));
 const change = (verb, body) => post(`things/${verb}`, {}, JSON.stringify(body));
 
@@ -52,20 +60,36 @@ export function label(names) {
   );
 }
 
-export function limitSilence({ name, limit, silent_after_s }) {
-  const save = async ({ seconds }) => {
-    await change("watch", { names: [name], silent_after_s: Number(seconds) || null });
-    return `The limit of ${name} is changed.`;
+export function limitSilence({ name, title, limit, silent_after_s }) {
+  const save = async (values) => {
+    await change("watch", { names: [name], silent_after_s: limitOf(values) });
+    return `The limit of ${title ?? name} is changed.`;
   };
-  const value = limit === "configured" ? silent_after_s : null;
-  const field = input("Seconds without a message", "seconds", { type: "number", min: 1, value });
-  ask(
-    `When is ${name} silent?`,
-    "Save",
-    save,
-    field,
-    hint("Without a number, the node learns the device’s pace."),
-  );
+  const configured = limit === "configured" ? (silent_after_s ?? 0) : null;
+  ask(`When is ${title ?? name} silent?`, "Save", save, limitField(configured));
+}
+
+/** The field for a limit of silence. `limitOf` reads it. */
+export function limitField(seconds) {
+  const value = seconds == null ? "" : limitText(seconds).replace("never", "0");
+  return [
+    input("Longest silence", "limit", { value, placeholder: "25 h" }),
+    hint("Such as 90 s, 15 min, 25 h or 7 d. 0: never silent. Empty: the node learns the pace."),
+  ];
+}
+
+/** Seconds, or null for a learned limit. */
+export function limitOf({ limit }) {
+  if (limit.trim() === "") return null;
+  const [, count, unit] = limit.match(/^\s*(\d+(?:[.,]\d+)?)\s*([a-z]*)\s*$/i) ?? [];
+  const [, size] = UNITS.find(([name]) => name[0] === (unit?.[0]?.toLowerCase() ?? "s")) ?? [];
+  if (!count || !size || /^(ms|mo)/i.test(unit)) throw new Error(`"${limit}" is no time like 25 h.`);
+  return Math.ceil(Number(count.replace(",", ".")) * size);
+}
+
+export function limitText(seconds) {
+  const [unit, size] = UNITS.find(([, size]) => seconds % size === 0) ?? ["s", 1];
+  return seconds === 0 ? "never" : `${seconds / size} ${unit}`;
 }
 
 export async function forget(name) {

@@ -1,12 +1,10 @@
 // The first tab of a device: the verdict with its remedy, the plots, the controls and the events.
 
-import { healthSpans, shape, STATE_TONES, stateLabel } from "../../drawings/health.js";
-import { timeline } from "../../drawings/timeline.js";
+import { shape, STATE_TONES, stateLabel } from "../../drawings/health.js";
 import { get, optional, post } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { ago, minute, number, reading, seconds } from "../../lib/format.js";
 import { button, dangerButton, primaryButton } from "../../lib/forms.js";
-import { csvButton, loadSeries, rangeChooser } from "../../lib/history.js";
 import { hasRole, now } from "../../lib/state.js";
 import * as ui from "../../lib/widgets.js";
 import { disconnect } from "../client.js";
@@ -16,15 +14,15 @@ import { limitSilence, resume } from "./changes.js";
 import { controls, desire, unapplied } from "./controls.js";
 import { eventList, loadEvents, rejectedCommands } from "./events.js";
 import { failingResources, thingOf } from "./outputs.js";
+import { loadPlots, plots } from "./plots.js";
+import { readingsCard } from "./readings.js";
 
 const EVENTS_SHOWN = 6;
-const DAY_MS = 86_400_000;
 
-export async function load(thing, { range }, previous) {
+export async function load(thing, params, previous) {
   const { name, node } = thing;
   const [history, shadow, hardware, events] = await Promise.all([
-    hasRole("operator") &&
-      loadSeries({ device: name }, range, previous?.history).catch(withoutSeries),
+    hasRole("operator") && loadPlots(thing, params, previous?.history).catch(withoutSeries),
     thing.has_shadow && shadowRequest("GET", { thing: name, name: null }).catch(optional),
     thing.protocol === "hardware" && get("cluster/hardware", { node }).catch(optional),
     loadEvents(thing),
@@ -43,6 +41,7 @@ export function render(thing, { history, shadow, unit, rules, others }, params) 
     eventList(thing, others, params.events ? Infinity : EVENTS_SHOWN),
   );
   const facts = thing.facts.map((fact) => [fact.name, fact.text]);
+  if (thing.title) facts.unshift(["Name", name]);
   const children = thing.children > 0 && [
     "Devices",
     ui.link(`${number(thing.children)} behind it`, "devices", { parent: name }),
@@ -51,6 +50,7 @@ export function render(thing, { history, shadow, unit, rules, others }, params) 
   return [
     verdict(thing, shadow, unit),
     failingResources(unit),
+    readingsCard(thing),
     h(
       "div.overview",
       {},
@@ -120,7 +120,7 @@ function remedies(
     case "update_failed":
       return ui.link("See its updates", "device", { name, tab: "updates" });
     case "parent":
-      return ui.link(`See ${parent}`, "device", { name: parent });
+      return ui.link("See its parent", "device", { name: parent });
     case "quarantined":
       return (
         unit &&
@@ -133,29 +133,6 @@ function remedies(
     default:
       return null;
   }
-}
-
-function plots(thing, history, params) {
-  if (!history?.series) {
-    const note = history?.problem ?? "Values need the role operator.";
-    const day = { since_ms: now() - DAY_MS, until_ms: now(), series: [], note };
-    return ui.card("History", timeline(day, healthSpans(thing, now())));
-  }
-  const kept = history.nodes.length > 0 && h("small", {}, `kept at ${history.nodes.join(", ")}`);
-  const tools = ui.row(
-    rangeChooser("device", params),
-    csvButton("CSV", { device: thing.name, since: history.since_ms }),
-  );
-  // The shadow of a hardware device repeats the values of its topics.
-  const isCopy = ({ topic }) => thing.protocol === "hardware" && topic.startsWith("$aws/");
-  const series = history.series.every(isCopy)
-    ? history.series
-    : history.series.filter((one) => !isCopy(one));
-  return ui.cardWith(
-    ["History ", kept],
-    tools,
-    timeline({ ...history, series }, healthSpans(thing, history.until_ms)),
-  );
 }
 
 function supervision(thing, rules) {
@@ -180,7 +157,7 @@ function supervision(thing, rules) {
     [
       "Parent",
       parent && [
-        ui.link(parent, "device", { name: parent }),
+        ui.link(thing.parent_title ?? parent, "device", { name: parent }),
         " ",
         parent_health && stateLabel(parent_health),
       ],

@@ -1,4 +1,4 @@
-// The first visit: three ways to a first device.
+// The first visit: the ways to a first device.
 
 import { get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
@@ -9,11 +9,11 @@ import * as ui from "../../lib/widgets.js";
 import { addDevice } from "./add.js";
 import { watch } from "./changes.js";
 
-export function loadWelcome() {
+export function loadClients() {
   return get("cluster/clients", { sort: "rate", top: 10 });
 }
 
-export function welcome({ clients }) {
+export function welcome(clients) {
   const add = ui.card(
     "Connect your first device",
     h("p", {}, "Give it a name, and paste one line. Its first number is plotted here at once."),
@@ -26,6 +26,14 @@ export function welcome({ clients }) {
       [ui.code("outpost dev --board simulated"), "a lamp, a button and a thermometer"],
     ]),
   );
+  const running = ui.card(
+    "Zigbee2MQTT, Shelly or LoRaWAN already running?",
+    h("p", {}, "One button lists their devices. ", ui.link("Watch them", "watches")),
+  );
+  return [h("div.columns.even.welcome", {}, add, simulated), running, seenClients(clients)];
+}
+
+export function seenClients({ clients }) {
   const table = ui.table("clients so far", clients, {
     Client: ({ client_id: id, node }) => ui.link(id, "clients", { node, id }),
     Node: (client) => client.node,
@@ -38,8 +46,5 @@ export function welcome({ clients }) {
   const note = ui.hint(
     "A client with a shared login, or with none, becomes a device when you watch it.",
   );
-  return [
-    h("div.columns.even.welcome", {}, add, simulated),
-    ui.card("Clients already seen", table, note),
-  ];
+  return ui.card("Clients already seen", table, note);
 }

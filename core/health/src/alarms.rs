@@ -13,6 +13,7 @@ use crate::{Cause, Health, Id, Kind, Ms, Second, State, Verdict};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alarm {
     pub device: String,
+    pub title: Option<String>,
     pub kind: Kind,
     pub verdict: Verdict,
     /// The state of the event before.
@@ -37,6 +38,19 @@ pub struct Batch {
     /// `None` deletes the row.
     pub rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub alarms: Vec<Alarm>,
+}
+
+impl Alarm {
+    /// One line for a person, such as "Hall is down: Is reported offline".
+    pub fn message(&self) -> String {
+        let (name, state) =
+            (self.title.as_ref().unwrap_or(&self.device), self.verdict.state.word());
+        match &*self.text {
+            "Is ok again" => format!("{name} is ok again"),
+            text if self.gave_up => format!("{name} is still {state}: {text}"),
+            text => format!("{name} is {state}: {text}"),
+        }
+    }
 }
 
 impl Health {
@@ -89,7 +103,7 @@ impl Health {
         Some((entry.announced_at.ms() + wait_ms).max(entry.hold_until.ms()))
     }
 
-    /// The verdict that this node's events must show. `None`: no event while the device is paused or unknown.
+    /// The verdict that this node's events must show. `None`: no event while the device is paused, unknown or only listed.
     fn to_announce(&self, id: Id) -> Option<Verdict> {
         let entry = self.at(id);
         match entry.verdict.state {
@@ -99,6 +113,7 @@ impl Health {
             }
             State::Unknown | State::Paused => None,
             _ if !entry.is_own() && entry.verdict.cause != Some(Cause::Lost) => Some(Verdict::OK),
+            State::Down | State::Degraded if self.is_quiet(id) => None,
             _ => Some(entry.verdict),
         }
     }
@@ -148,6 +163,7 @@ impl Health {
         };
         Some(Alarm {
             device: thing.name().to_owned(),
+            title: thing.title().map(str::to_owned),
             kind: thing.kind(),
             verdict: Verdict { cause, ..verdict },
             was: was.state,

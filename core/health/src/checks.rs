@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use crate::entry::{HUSHED, MIGRATED};
-use crate::{Cause, Health, Id, Thing};
+use crate::{BATTERY, Cause, Health, Id, Thing};
 
 /// The key of a check from the row of an earlier release, which has only the name of the check.
 const NO_KEY: u32 = 0;
@@ -90,7 +90,10 @@ impl Check {
 
 impl Health {
     /// The outcomes of all checks of a device. `is_new_kind`: earlier releases did not read values like these.
-    pub fn handle_checks(&mut self, id: Id, results: Vec<CheckResult<'_>>, is_new_kind: bool) {
+    pub fn handle_checks(&mut self, id: Id, mut results: Vec<CheckResult<'_>>, is_new_kind: bool) {
+        if results.iter().all(|result| result.name != BATTERY) {
+            results.extend(self.battery_check(id));
+        }
         let mut checks = self.checks.remove(&id).unwrap_or_default();
         let blind = |checks: &[Check]| checks.iter().filter(|it| it.blind_spot.is_some()).count();
         let (is_hushed, blind_before) = (is_new_kind && self.at(id).is(MIGRATED), blind(&checks));

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::entry::{
-    AWAITED, EXPECTED, FOLDED, HIDES, NO_KEEP_ALIVE, ONLINE, OWN_WORD, STEADY, UNSUPERVISED,
+    AWAITED, EXPECTED, FOLDED, HIDES, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD, STEADY,
+    UNSUPERVISED,
 };
 use crate::table::{NONE, OWN, TICK_MS};
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict, Wire};
@@ -62,6 +63,7 @@ impl Health {
             _ if entry.kind != Kind::Device || entry.protocol == Some(Protocol::Hardware) => None,
             Some(0) => None,
             Some(limit_s) => Some(Ms::from(limit_s) * 1_000),
+            None if self.about(id).reports_changes || self.about(id).is_judged => None,
             None => Some(self.beat(id)?.limit_ms.max(self.settings.silent_after_ms_min)),
         }
     }
@@ -146,9 +148,8 @@ impl Health {
             return false;
         };
         // The verdict about an absent gateway comes first.
-        let parent = self.at(id).parent;
-        let has_absent_gateway = parent != NONE && self.at(parent).is_missed();
-        let gateway = has_absent_gateway.then(|| self.deadline(parent)).flatten();
+        let is_absent = |parent: &Id| self.at(*parent).is_missed() || self.at(*parent).is(OFFLINE);
+        let gateway = self.line_of(id).skip(1).filter(is_absent).find_map(|it| self.deadline(it));
         let at = gateway.map_or(deadline.at, |gateway| deadline.at.max(gateway.at + TICK_MS));
         if at > now {
             self.wake_by(id, at);
@@ -183,11 +184,12 @@ impl Health {
 
     /// Notes that a connection has held for long, and that flapping has ended.
     fn watch_connection(&mut self, id: Id) {
-        let (entry, now) = (self.at(id), self.now);
-        let is_stream =
-            matches!(entry.protocol, Some(Protocol::Mqtt | Protocol::MqttSn | Protocol::Topic));
+        let (entry, now, stays_awake) = (self.at(id), self.now, !self.about(id).sleeps);
+        let is_stream = stays_awake
+            && matches!(entry.protocol, Some(Protocol::Mqtt | Protocol::MqttSn | Protocol::Topic));
         // The wills of a device at another broker show its connection there.
-        let is_elsewhere = entry.sessions == 0 && entry.is(ONLINE) && entry.is(OWN_WORD);
+        let is_elsewhere =
+            stays_awake && entry.sessions == 0 && entry.is(ONLINE) && entry.is(OWN_WORD);
         if let Some(sensor) = self.sensors.get(&id).filter(|_| is_elsewhere && !entry.is(STEADY)) {
             let steady_at = sensor.presence_at + self.settings.steady_after_ms;
             if now >= steady_at {
@@ -269,7 +271,8 @@ impl Health {
     /// Whether the death of a device would become a fault.
     fn is_supervised(&self, id: Id) -> bool {
         let entry = self.at(id);
-        let has_connection = entry.is(EXPECTED) && !entry.is(NO_KEEP_ALIVE);
+        let is_needed = entry.sessions > 0 && entry.children > 0;
+        let has_connection = (entry.is(EXPECTED) || is_needed) && !entry.is(NO_KEEP_ALIVE);
         let has_presence =
             entry.is(ONLINE) && (!entry.is(OWN_WORD) || (entry.sessions == 0 && entry.is(STEADY)));
         entry.kind != Kind::Device
@@ -277,6 +280,7 @@ impl Health {
             || entry.lease_s > 0
             || has_connection
             || has_presence
+            || self.about(id).is_judged
             || self.limit_ms(id).is_some()
     }
 

@@ -7,6 +7,7 @@
 //! A driver sets the time, reports what has happened, calls [`Health::handle_timeout`], and takes the outputs. The node and
 //! the simulator are such drivers.
 
+mod about;
 mod alarms;
 mod channels;
 mod checks;
@@ -34,6 +35,7 @@ mod watch;
 mod wishes;
 mod words;
 
+pub use about::{ANCESTORS_MAX, About, BATTERY, BATTERY_LOW, TITLE_BYTES_MAX};
 pub use alarms::{Alarm, Batch};
 pub use channels::DEVICE_TOPICS_MAX;
 pub use checks::{CheckResult, Outcome};
@@ -43,7 +45,7 @@ pub use facts::{Fact, Wire};
 pub use leaves::{LEAF_DEVICES_MAX, LeafShare};
 pub use mirror::FrameError;
 pub use rows::{CHANGES_KEPT_MAX, Change, STATE_ROWS, change_rows};
-pub use sensors::Published;
+pub use sensors::{Published, REPLAY_MS, Values};
 pub use sessions::{Ending, Opened};
 pub use settings::{Pause, Profile, Settings};
 pub use table::{Health, Id, THING_NAME_BYTES_MAX};

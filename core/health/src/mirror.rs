@@ -87,6 +87,8 @@ pub(crate) struct Report {
     failing_checks: Option<Vec<Check>>,
     #[n(10)]
     unread_values: Option<String>,
+    #[n(11)]
+    title: Option<String>,
 }
 
 #[derive(Debug)]
@@ -358,6 +360,7 @@ impl Health {
             failing_checks: Some(self.reported_checks(id)),
             unread_values: Some(self.view(id).unread_values().join(". "))
                 .filter(|it| !it.is_empty()),
+            title: self.view(id).title().map(str::to_owned),
         }
     }
 
@@ -426,6 +429,7 @@ impl Health {
         }
         entry.set(UNCONFIRMED, false);
         entry.set(UNSUPERVISED, report.is_unsupervised == Some(true));
+        self.take_reported_title(id, report.title.as_deref().unwrap_or_default());
         self.set_note(id, None, &report.text);
         self.set_note(
             id,

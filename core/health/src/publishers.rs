@@ -36,10 +36,15 @@ impl Health {
         let parent = self.at(id).parent;
         let former = Some(self.at(parent)).filter(|parent| parent.kind == Kind::Gateway);
         let is_stream = matches!(publisher.protocol, Protocol::Mqtt | Protocol::MqttSn);
-        let serves_many = publisher.is_bridge || !is_stream || is_of_gateway(message.topic);
+        let is_carrier = publisher.is_bridge || !is_stream;
+        let is_declared = self.about(id).is_parent;
+        let serves_many = is_carrier || (is_of_gateway(message.topic) && !is_declared);
         let introduces = message.meaning == Meaning::Presence { is_online: true, is_judged: false };
         let gateway = match (self.device_at(publisher.connection), former) {
             (Some(known), _) if known == id => return,
+            (Some(known), _) if is_declared && !is_carrier && self.gives_way(known, id) => {
+                return self.replace_gateway(known, id, publisher);
+            }
             (Some(known), _) if self.adopted.contains(&publisher.connection) => {
                 let first = self.at(known);
                 if first.burst == 0 && first.children == 0 && may_be_it && !serves_many {
@@ -150,9 +155,28 @@ impl Health {
         gateway
     }
 
+    /// Whether a gateway that has its name from its client id is in truth this declared parent. A parent that raises no events
+    /// leaves the alarms of watched sensors with their gateway.
+    fn gives_way(&self, gateway: Id, parent: Id) -> bool {
+        self.at(gateway).kind == Kind::Gateway
+            && (!self.is_only_listed(parent)
+                || (self.at(parent).parent != gateway && self.is_quiet(gateway)))
+    }
+
+    fn replace_gateway(&mut self, gateway: Id, parent: Id, publisher: Opened<'_>) {
+        self.detach(gateway, publisher.connection);
+        self.adopt(parent, publisher);
+        for child in 1..self.slots() {
+            if self.at(child).parent == gateway {
+                self.set_parent(child, parent);
+            }
+        }
+    }
+
     fn set_gateway(&mut self, id: Id, gateway: Option<Id>) {
         // The tree has no loops, because a gateway has no gateway.
-        let fits = |gateway: &Id| self.at(*gateway).parent == OWN && self.at(id).children == 0;
+        let is_movable = self.at(id).children == 0 || self.about(id).is_parent;
+        let fits = |gateway: &Id| self.at(*gateway).parent == OWN && is_movable;
         let parent = gateway.filter(|gateway| *gateway != id).filter(fits).unwrap_or(OWN);
         self.set_parent(id, parent);
         if parent != OWN && self.at(id).is_missed() {

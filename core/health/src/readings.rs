@@ -119,11 +119,14 @@ impl Meaning {
     }
 }
 
+/// The [`rank`] of the values that describe the device itself, such as its signal.
+pub const DIAGNOSTIC: usize = MEASUREMENTS.len() + 1;
+
 /// The place of a value when only a few of a device are shown. The lowest number comes first.
 pub fn rank(field: &str) -> usize {
     let field = field.to_ascii_lowercase();
     if DIAGNOSTICS.iter().any(|part| field.contains(part)) {
-        return MEASUREMENTS.len() + 1;
+        return DIAGNOSTIC;
     }
     let name = field.rsplit('.').next().unwrap_or_default();
     let name = name.trim_end_matches(|last: char| last.is_ascii_digit() || last == '_');

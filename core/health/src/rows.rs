@@ -12,7 +12,8 @@ use crate::entry::{
 use crate::pace::Pace;
 use crate::table::{NONE, OWN};
 use crate::{
-    Alarm, Batch, Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict,
+    About, Alarm, Batch, Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State,
+    Verdict,
 };
 
 /// The start of the keys that [`Health::restore`] takes.
@@ -100,6 +101,8 @@ struct Messages {
     checks: Vec<Check>,
     #[n(4)]
     sensor: Option<SensorRow>,
+    #[n(5)]
+    about: Option<About>,
 }
 
 /// See [`crate::sensors::Sensor`].
@@ -209,6 +212,7 @@ impl Health {
         entry.topic = messages.first_topic;
         self.restore_channels(id, &messages.channels);
         self.keep_checks(id, messages.checks.clone());
+        self.keep_about(id, messages.about.clone().unwrap_or_default());
         let Some(row) = &messages.sensor else { return };
         self.keep_values(id, row.values.to_vec());
         self.keep_reported(id, row.reported.to_vec());
@@ -238,6 +242,7 @@ impl Health {
             channels: self.stored_channels(id),
             checks: self.checks.get(&id).cloned().unwrap_or_default(),
             sensor,
+            about: self.abouts.get(&id).cloned(),
         }
     }
 

@@ -1,18 +1,18 @@
 //! Messages on watched topics. Only the news of a device are signs of life: not a command to the device, not the word that
 //! it is offline, and not an old message that a gateway or a bridge sends again.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::channels::{DEVICE_TOPICS_MAX, short};
 use crate::entry::{AWAITED, FOLDED, INTRODUCED, OFFLINE, ONLINE, OWN_WORD, STEADY, UNSAVED};
 use crate::readings::{Meaning, Reading};
 use crate::sessions::NAPS;
-use crate::table::OWN;
+use crate::table::{NONE, OWN};
 use crate::{Cause, Health, Id, Ms, Opened, Protocol};
 
 /// So long after its connect, a gateway may be sending the states that it has stored.
-const REPLAY_MS: Ms = 60_000;
+pub const REPLAY_MS: Ms = 60_000;
 
 /// An unchanged message that comes again after at least this time is a report, and no replay.
 const REPEAT_MS: Ms = 5_000;
@@ -29,13 +29,24 @@ pub struct Published<'a> {
     /// `None`: the payload was too long to be passed on.
     pub payload: Option<&'a [u8]>,
     pub meaning: Meaning,
-    /// The topic of a watch matches. Otherwise the message counts because of its publisher.
+    pub values: Values<'a>,
+    /// The topic of a watch or of a description matches. Otherwise the message counts because of its publisher.
     pub is_watched: bool,
     pub is_retained: bool,
     /// `None`: the message came by HTTP, from a driver or from a rule.
     pub publisher: Option<Opened<'a>>,
     /// Milliseconds of the monotonic clock.
     pub at_ms: u64,
+}
+
+/// The source of a message's values.
+#[derive(Debug, Clone, Copy)]
+pub enum Values<'a> {
+    Payload,
+    /// A description or a preset has read them.
+    Read(&'a Map<String, Value>),
+    /// These lie over the values of the payload.
+    Both(&'a Map<String, Value>),
 }
 
 /// What a node knows from the messages of a device or a gateway.
@@ -93,6 +104,15 @@ impl Health {
         self.take_values(id, message)
     }
 
+    /// A retained message from before the description of a device. Its values count until the device is heard.
+    pub fn handle_stored(&mut self, id: Id, message: Published<'_>) -> Option<Value> {
+        if self.at(id).site != NONE || self.at(id).profile.has_credential {
+            return None;
+        }
+        self.note_payload(id, message);
+        self.take_values(id, message)
+    }
+
     /// When the word that a device is offline becomes a fault.
     pub(crate) fn offline_at(&self, id: Id) -> Option<Ms> {
         self.at(id).is(OFFLINE).then(|| self.sensors.get(&id).map_or(0, |it| it.presence_at))
@@ -143,7 +163,9 @@ impl Health {
             self.note_payload(id, message);
         }
         let is_own = self.is_own_connection(id, message);
-        let is_bridged = message.publisher.is_some_and(|publisher| publisher.is_bridge);
+        // The connection of such a device is not known here, so only its words show whether it is steady.
+        let is_elsewhere = message.publisher.is_some_and(|publisher| publisher.is_bridge)
+            || (self.about(id).is_described && !is_own && !self.has_own_connections(id));
         let (entry, settings) = (self.entries.at_mut(id), &self.settings);
         entry.set(INTRODUCED, entry.is(INTRODUCED) || (is_own && is_online && !is_judged));
         entry.set(UNSAVED, true);
@@ -153,7 +175,7 @@ impl Health {
         let sensor = self.sensors.entry(id).or_default();
         let held_ms = if entry.is(ONLINE) { at - sensor.presence_at } else { 0 };
         // The will of a sleeper says `offline` after each visit.
-        let is_will = is_bridged && !is_judged;
+        let is_will = is_elsewhere && !is_judged;
         if is_will && entry.is(ONLINE) {
             let is_nap = held_ms < settings.silent_after_ms_min;
             entry.naps = if is_nap { entry.naps.saturating_add(1) } else { 0 };
@@ -206,16 +228,18 @@ impl Health {
         } else if sender != Some(self.at(id).parent) {
             return;
         }
-        self.forget(id);
+        self.forget_learned(id);
     }
 
     fn take_publisher(&mut self, id: Id, message: Published<'_>, may_be_it: bool) {
         if self.at(id).sessions == 0 {
             self.set_protocol(id, Protocol::Topic);
         }
+        let top = self.join_declared_parents(id);
         match message.publisher {
-            Some(publisher) => self.attach(id, publisher, message, may_be_it),
-            None if may_be_it && self.at(id).sessions == 0 => self.set_parent(id, OWN),
+            Some(_) if top != id && self.at(top).profile.has_credential => {}
+            Some(publisher) => self.attach(top, publisher, message, may_be_it || top != id),
+            None if top == id && may_be_it && self.at(id).sessions == 0 => self.set_parent(id, OWN),
             None => {}
         }
     }

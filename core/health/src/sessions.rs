@@ -135,7 +135,7 @@ impl Health {
         self.aliases.remove(&(id, connection));
         let is_adopted = self.adopted.remove(&connection);
         self.touch(id);
-        let (at, settings) = (at_ms as Ms, &self.settings);
+        let (at, settings, sleeps) = (at_ms as Ms, &self.settings, self.about(id).sleeps);
         let entry = self.entries.at_mut(id);
         entry.sessions = entry.sessions.saturating_sub(1);
         if !entry.is_own() || entry.sessions > 0 {
@@ -156,7 +156,8 @@ impl Health {
             && entry.naps > 0
             && entry.burst > 0
             && held_ms < settings.silent_after_ms_min;
-        entry.set(STEADY, (entry.is(STEADY) && !is_nap) || held_ms >= settings.steady_after_ms);
+        let is_long = held_ms >= settings.steady_after_ms && !sleeps;
+        entry.set(STEADY, (entry.is(STEADY) && !is_nap) || is_long);
         entry.set(INTRODUCED, false);
         let is_short = held_ms < settings.silent_after_ms_min && !entry.is(STEADY);
         let has_burst = is_short && !entry.is(SLEEPER) && entry.burst >= BURST;
@@ -168,7 +169,6 @@ impl Health {
         if entry.is(OWN_WORD) && !entry.has_fault(Cause::Lost) {
             entry.set(ONLINE | OFFLINE | OWN_WORD, false);
         }
-        let is_long = held_ms >= settings.steady_after_ms;
         let signs_off = ending == Ending::Clean && is_long && entry.children == 0;
         if is_long && !signs_off {
             entry.naps = 0;

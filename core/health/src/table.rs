@@ -16,7 +16,7 @@ use crate::mirror::Mirror;
 use crate::sensors::Sensor;
 use crate::tree::{Bus, Outage};
 use crate::wishes::Wishes;
-use crate::{Cause, Kind, Ms, NEVER, Profile, Settings, Source, Verdict};
+use crate::{About, Cause, Kind, Ms, NEVER, Profile, Settings, Source, Verdict};
 
 /// Longest name of a device. A longer client id or topic level names no device (`outpost_fleet_refused_total`).
 pub const THING_NAME_BYTES_MAX: usize = 512;
@@ -56,7 +56,8 @@ pub struct Health {
     pub(crate) due: Vec<u32>,
     pub(crate) next_due: u32,
     pub(crate) dirty: VecDeque<Id>,
-    added: Vec<Id>,
+    pub(crate) added: Vec<Id>,
+    pub(crate) forgotten: Vec<String>,
     pub(crate) refused: u64,
     /// The entry of each connection of the shard, by the connection's index.
     pub(crate) connections: Vec<Id>,
@@ -75,6 +76,7 @@ pub struct Health {
     pub(crate) adopted: BTreeSet<u32>,
     /// The sensor or gateway of each such client, by [`Sensor::client`].
     pub(crate) clients: BTreeMap<u64, Id>,
+    pub(crate) abouts: BTreeMap<Id, About>,
     pub(crate) sensors: BTreeMap<Id, Sensor>,
     pub(crate) channels: BTreeMap<Id, Vec<Channel>>,
     pub(crate) checks: BTreeMap<Id, Vec<Check>>,
@@ -104,6 +106,7 @@ impl Health {
             next_due: u32::MAX,
             dirty: VecDeque::new(),
             added: Vec::new(),
+            forgotten: Vec::new(),
             refused: 0,
             connections: Vec::new(),
             aliases: BTreeMap::new(),
@@ -116,6 +119,7 @@ impl Health {
             columns: Vec::new(),
             adopted: BTreeSet::new(),
             clients: BTreeMap::new(),
+            abouts: BTreeMap::new(),
             sensors: BTreeMap::new(),
             channels: BTreeMap::new(),
             checks: BTreeMap::new(),
@@ -156,11 +160,22 @@ impl Health {
 
     /// Adds a device, or another source of it. `None`: the table is full, or the name does not fit.
     pub fn add(&mut self, name: &str, source: Source) -> Option<Id> {
+        if source != Source::Profile && self.is_reserved(name) {
+            return None;
+        }
         self.add_as(name, Kind::Device, source)
+    }
+
+    /// Whether only a description may use this name.
+    pub fn is_reserved(&self, name: &str) -> bool {
+        !self.abouts.is_empty() && self.find(name).is_some_and(|id| self.about(id).has_own_name)
     }
 
     /// Adds a device that the watch with this key names.
     pub fn add_watched(&mut self, name: &str, key: u32) -> Option<Id> {
+        if self.is_reserved(name) {
+            return None;
+        }
         let id = self.add(name, Source::Profile)?;
         if !self.view(id).has_watch(key) {
             let before = std::mem::replace(&mut self.at_mut(id).watch, key);
@@ -181,11 +196,13 @@ impl Health {
     }
 
     /// `true`: other checks apply from now on.
-    pub fn set_profile(&mut self, id: Id, profile: Profile) -> bool {
+    pub fn set_profile(&mut self, id: Id, mut profile: Profile) -> bool {
         if self.at(id).sources == 0 {
             return false;
         }
-        let is_named = profile.has_credential || profile.is_watched;
+        let about = self.about(id);
+        let is_named = profile.has_credential || profile.is_watched || about.is_described;
+        profile.silent_after_s = profile.silent_after_s.or(about.silent_after_s);
         let old = Arc::clone(&self.at(id).profile);
         let has_other_checks = old.checks != profile.checks;
         if profile.checks.is_empty() {
@@ -209,6 +226,13 @@ impl Health {
 
     /// Drops all that was learned about a device. A device without a credential, a shadow or a wire leaves the table.
     pub fn forget(&mut self, id: Id) {
+        if self.about(id).is_described {
+            self.forgotten.push(self.at(id).name.to_string());
+        }
+        self.forget_learned(id);
+    }
+
+    pub(crate) fn forget_learned(&mut self, id: Id) {
         if matches!(self.at(id).kind, Kind::Node | Kind::Bus) {
             return;
         }
@@ -222,8 +246,8 @@ impl Health {
         if self.at(id).sessions > 0 || self.at(id).wire.is_some() {
             return self.claim(id);
         }
-        let has_credential = self.at(id).profile.has_credential;
-        self.set_source(id, Source::Profile, has_credential);
+        let stays = self.at(id).profile.has_credential || self.about(id).is_described;
+        self.set_source(id, Source::Profile, stays);
         self.set_source(id, Source::Certificate, false);
         self.set_source(id, Source::Update, false);
     }
@@ -478,6 +502,7 @@ impl Health {
             *self.at_mut(id) = Entry::new("", Kind::Device, profile, 0);
             self.notes.extract_if((id, None)..=(id, Some(Cause::Paused)), |_, _| true).count();
             self.columns.iter_mut().for_each(|column| column.set(id, None));
+            self.abouts.remove(&id);
             self.wishes.remove(&id);
             self.buses.remove(&id);
             self.forget_sensor(id);

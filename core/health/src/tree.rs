@@ -65,7 +65,7 @@ impl Health {
             return self.is_lost_site(id);
         }
         let is_down = entry.known.state == State::Down && entry.is_absent();
-        is_down || entry.is(FOLDED) || entry.profile.is_disabled
+        is_down || entry.is(FOLDED) || entry.profile.is_disabled || self.is_parent_out(id)
     }
 
     pub(crate) fn is_parent_out(&self, id: Id) -> bool {
@@ -212,10 +212,10 @@ impl Health {
         entry.children >= MANY || entry.kind == Kind::Bus || self.outages.contains_key(&parent)
     }
 
-    /// `None`: the child does not count, because it is paused or has been missing for long.
+    /// `None`: the child does not count, because it raises no events or has been missing for long.
     fn is_late(&self, id: Id) -> Option<bool> {
         let entry = self.at(id);
-        if entry.is(FOLDED) || entry.verdict.state == State::Paused {
+        if entry.is(FOLDED) || entry.verdict.state == State::Paused || self.is_only_listed(id) {
             return None;
         }
         if entry.is_absent() {

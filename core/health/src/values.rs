@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use crate::channels::short;
 use crate::entry::UNREADABLE;
 use crate::readings::{Reading, SINGLE, name_in};
-use crate::{Cause, Health, Id, Ms, Published, Source};
+use crate::{Cause, Health, Id, Ms, Published, Source, Values};
 
 /// Bytes of the values that one device has collected over its messages. Above this size, only those of the newest message
 /// stay (`outpost_fleet_values_left_out_total`). The checks keep their results.
@@ -61,10 +61,22 @@ impl Health {
     /// Returns the new state, unless the message has no values.
     pub(crate) fn take_values(&mut self, id: Id, message: Published<'_>) -> Option<Value> {
         let Published { topic, payload, .. } = message;
-        let Some(mut news) =
-            payload.and_then(|payload| values_in(&self.at(id).name, topic, payload))
-        else {
-            if payload.is_none_or(|payload| payload.trim_ascii_start().starts_with(b"{")) {
+        let raw = || values_in(&self.at(id).name, topic, payload?);
+        let news = match message.values {
+            Values::Payload => raw(),
+            Values::Read(read) => (!read.is_empty()).then(|| read.clone()),
+            Values::Both(read) if read.is_empty() => raw(),
+            Values::Both(read) => {
+                let mut values = raw().unwrap_or_default();
+                overlay(&mut values, read);
+                Some(values)
+            }
+        };
+        let Some(mut news) = news else {
+            let is_broken = |payload: &[u8]| {
+                payload.trim_ascii_start().starts_with(b"{") && Reading::of(payload).is_none()
+            };
+            if payload.is_none_or(is_broken) {
                 self.left_out += u64::from(payload.is_none());
                 self.set_unreadable(id, true);
             }

@@ -141,16 +141,26 @@ impl<'a> Thing<'a> {
         self.relative(self.entry.parent)
     }
 
+    /// Its parent, the parent of that, and so on, without its node.
+    pub fn parents(self) -> impl Iterator<Item = Self> {
+        self.health.line_of(self.id).skip(1).map(|id| self.health.view(id))
+    }
+
     /// The highest parent whose outage makes this device unknown.
     pub fn hidden_by(self) -> Option<Self> {
         if self.entry.verdict != Verdict::BEHIND_PARENT {
             return None;
         }
-        let (site, parent) = (self.node()?, self.parent()?);
-        if site.entry.is(HIDES) || parent.entry.verdict == Verdict::BEHIND_PARENT {
+        let site = self.node()?;
+        if site.entry.is(HIDES) {
             return site.verdict().is_failure().then_some(site);
         }
-        (parent.entry.verdict.is_failure() || parent.entry.is(HIDES)).then_some(parent)
+        match self.parents().find(|parent| parent.entry.verdict != Verdict::BEHIND_PARENT) {
+            Some(parent) => {
+                (parent.entry.verdict.is_failure() || parent.entry.is(HIDES)).then_some(parent)
+            }
+            None => site.verdict().is_failure().then_some(site),
+        }
     }
 
     pub fn children(self) -> u32 {
@@ -163,7 +173,12 @@ impl<'a> Thing<'a> {
             return outage.missing;
         }
         if self.entry.kind != Kind::Node || self.id == OWN {
-            return self.entry.children;
+            // Only described devices have more than one parent.
+            let health = self.health;
+            let may_have_more = self.id != OWN && self.entry.children > 0;
+            let described = health.abouts.keys().take(if may_have_more { usize::MAX } else { 0 });
+            let is_further = |id: &&Id| health.line_of(**id).skip(2).any(|above| above == self.id);
+            return self.entry.children + described.filter(is_further).count() as u32;
         }
         let entries = self.health.entries.iter();
         entries.filter(|entry| entry.site == self.id && entry.kind == Kind::Device).count() as u32
@@ -191,6 +206,11 @@ impl<'a> Thing<'a> {
         self.entry.day.letters(self.entry.verdict.state, self.health.wall(self.health.now))
     }
 
+    /// Whether the device is failing, or has failed within the last day.
+    pub fn has_failed_lately(self) -> bool {
+        self.verdict().is_failure() || self.entry.day.has_failure(self.health.wall(self.health.now))
+    }
+
     /// The usual time between two messages.
     pub fn period_ms(self) -> Option<u64> {
         self.health.beat(self.id).map(|beat| beat.period_ms as u64)
@@ -201,6 +221,7 @@ impl<'a> Thing<'a> {
         let origin = match limit_ms {
             _ if self.entry.profile.silent_after_s.is_some() => Limit::Configured,
             Some(_) => Limit::Learned,
+            None if self.about().reports_changes || self.about().is_judged => Limit::Irregular,
             None if self.entry.pace.is_learned() => Limit::Irregular,
             None => Limit::Learning,
         };

@@ -1,7 +1,7 @@
 //! The sentences about a device: its cause, and the remedy.
 
 use crate::entry::{NO_KEEP_ALIVE, OFFLINE, SIGNED_OFF, UNREADABLE};
-use crate::{Cause, Kind, Limit, NEVER, Protocol, State, Thing, Verdict};
+use crate::{BATTERY, Cause, Kind, Limit, NEVER, Protocol, State, Thing, Verdict};
 
 /// The place among a device's notes for the sentences of another node about values that it cannot read.
 pub(crate) const REPORTED_BLIND_SPOTS: Option<Cause> = Some(Cause::NeverSeen);
@@ -14,7 +14,7 @@ impl Thing<'_> {
 
     /// The whole verdict, with the name and the time.
     pub fn sentence(self) -> String {
-        let (name, state) = (self.name(), self.entry.verdict.state.word());
+        let (name, state) = (self.shown_name(), self.entry.verdict.state.word());
         let (text, time) = (self.text(), duration(self.since_s() * 1_000));
         let mut letters = text.chars();
         match letters.next() {
@@ -90,6 +90,7 @@ impl Thing<'_> {
             Cause::UpdateFailed => {
                 "Look at its report in the rollout, and retry the update or roll back."
             }
+            Cause::Check if self.failing_checks().eq([BATTERY]) => "Replace its battery.",
             Cause::Check => "Look at the device, or change the check in its [[watch]].",
             Cause::ManyDown => {
                 "Check what these devices share: power, network, access point or cable."
@@ -99,6 +100,9 @@ impl Thing<'_> {
             }
             Cause::NeverSeen if self.entry.contact() > NEVER => {
                 "Ask a node with an overview (fleet.overview)."
+            }
+            Cause::NeverSeen if self.about().has_own_name => {
+                "Wait for its first message. Only its description has arrived."
             }
             Cause::NeverSeen => "Connect the device. If it has tried, look for its refused login.",
             Cause::Parent => "Look at its parent first.",
@@ -198,7 +202,7 @@ impl Thing<'_> {
 
     fn parent_text(self, is_hidden: bool) -> String {
         let parent = if self.entry.is_remote() { self.node() } else { self.parent() };
-        let parent = parent.map_or("", Thing::name);
+        let parent = parent.map_or("", Thing::shown_name);
         let was = self.was().map(|state| format!("; was {}", state.word())).unwrap_or_default();
         if self.is_folded() {
             format!("Went missing with most devices of {parent}{was}")

@@ -41,6 +41,9 @@ pub struct Selection {
     pub topic: Option<String>,
     /// Only the messages of these devices. Each device gets a plot of its own.
     pub devices: Vec<String>,
+    /// Further filters of these devices, each with the place of its device. Each node adds those that it knows.
+    #[serde(skip)]
+    pub described: Vec<(usize, String)>,
     /// Both ends belong to the span.
     pub since_ms: u64,
     pub until_ms: u64,
@@ -98,7 +101,7 @@ pub fn series_for(points: usize) -> usize {
 impl Query {
     /// The error is a sentence for the user.
     pub fn check(&self) -> Result<(), String> {
-        let Selection { topic, devices, since_ms, until_ms } = &self.selection;
+        let Selection { topic, devices, since_ms, until_ms, .. } = &self.selection;
         let within = |name: &str, value: usize, limit: usize| {
             let mistake = || format!("{name} is 1 to {limit}, not {value}");
             (1..=limit).contains(&value).then_some(()).ok_or_else(mistake)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use outpost_api::features::history::{LastValue, RecordedMessage};
 use outpost_health::readings::Meaning;
+use outpost_model::TopicTable;
 use outpost_model::topic::pattern_matches;
 
 use crate::bytes::{self, BLOCK_BYTES, MAGIC};
@@ -27,6 +28,7 @@ pub struct Snapshot {
     node: String,
     /// The place of each device in the selection.
     devices: BTreeMap<String, usize>,
+    described: TopicTable<usize>,
     pub(crate) query: Query,
     pub(crate) files: Vec<File>,
     pub(crate) blocks: Vec<Arc<[u8]>>,
@@ -69,7 +71,12 @@ struct Plotter<'a> {
 
 impl Snapshot {
     pub(crate) fn new(folder: Arc<dyn Folder>, query: Query, node: &str) -> Self {
+        let mut described = TopicTable::default();
+        for (place, filter) in &query.selection.described {
+            described.insert(&Arc::from(&**filter), *place);
+        }
         Self {
+            described,
             folder,
             node: node.to_owned(),
             devices: query.selection.devices.iter().cloned().zip(0..).collect(),
@@ -121,7 +128,8 @@ impl Snapshot {
     }
 
     /// The places of the selected devices that a message belongs to. It belongs to its sender, and to each level of its
-    /// topic, which covers shadows, sensors behind a gateway, and hardware under the name `NODE:DEVICE`.
+    /// topic, which covers shadows, sensors behind a gateway, and hardware under the name `NODE:DEVICE`. It also
+    /// belongs to the devices that have described its topic.
     fn places_of(&self, source: &Source) -> Vec<usize> {
         let filter = self.query.selection.topic.as_deref();
         if filter.is_some_and(|filter| !pattern_matches(filter, &source.topic)) {
@@ -138,6 +146,7 @@ impl Snapshot {
                 levels.filter_map(|level| self.devices.get(&format!("{}:{level}", self.node))),
             );
         }
+        self.described.matches(&source.topic, |place| places.push(*place));
         places.sort_unstable();
         places.dedup();
         places

@@ -1,17 +1,18 @@
 //! One session of a Sparkplug B 3.0 edge node. Each device is a Sparkplug device, and each resource a metric.
 
-pub(super) mod payload;
+mod metrics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use outpost_discovery::sparkplug::{Field, Metric, Payload};
 use prost::Message as _;
 
 use super::{Exporter, Message, Output};
 use crate::resource::{Resource, Value, ValueType};
 use crate::status::{DeviceStatus, Event};
-use payload::{Field, Metric, Payload};
+use metrics::{metric, metric_of};
 
 const NAMESPACE: &str = "spBv1.0";
 const REBIRTH: &str = "Node Control/Rebirth";
@@ -63,7 +64,7 @@ impl EdgeNode {
     }
 
     fn bd_seq(&self, now_ms: u64) -> Metric {
-        Metric::new("bdSeq", ValueType::Integer, Some(&Value::Integer(self.bd_seq.into())), now_ms)
+        metric("bdSeq", ValueType::Integer, Some(&Value::Integer(self.bd_seq.into())), now_ms)
     }
 
     fn publish(&mut self, kind: &str, device: &str, metrics: Vec<Metric>, now_ms: u64) {
@@ -77,7 +78,7 @@ impl EdgeNode {
 
     fn publish_births(&mut self, now_ms: u64) {
         self.seq = Some(0);
-        let rebirth = Metric::new(REBIRTH, ValueType::Bool, Some(&Value::Bool(false)), now_ms);
+        let rebirth = metric(REBIRTH, ValueType::Bool, Some(&Value::Bool(false)), now_ms);
         self.publish("NBIRTH", "", vec![self.bd_seq(now_ms), rebirth], now_ms);
         for (device, values) in std::mem::take(&mut self.online) {
             self.add(device, values, now_ms);
@@ -86,7 +87,7 @@ impl EdgeNode {
 
     fn add(&mut self, device: String, values: Values, now_ms: u64) {
         let metrics = values.iter().map(|(resource, value)| {
-            Metric::of(resource, value.as_ref(), now_ms).with_unit(&resource.unit)
+            metric_of(resource, value.as_ref(), now_ms).with_unit(&resource.unit)
         });
         self.publish("DBIRTH", &device, metrics.collect(), now_ms);
         self.online.insert(device, values);
@@ -124,7 +125,7 @@ impl EdgeNode {
             return;
         };
         let [old, new] =
-            [last.as_ref(), value.as_ref()].map(|value| Metric::of(resource, value, now_ms));
+            [last.as_ref(), value.as_ref()].map(|value| metric_of(resource, value, now_ms));
         *last = value;
         if old.datatype == new.datatype {
             self.publish("DDATA", device, vec![new], now_ms);
@@ -178,7 +179,7 @@ impl EdgeNode {
         let commands = metrics.into_iter().map(|metric| {
             Some(Output::Command {
                 device: device.clone(),
-                payload: metric.command()?,
+                payload: metric.text(0)?,
                 resource: metric.name,
                 age_ms,
             })

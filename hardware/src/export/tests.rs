@@ -6,10 +6,10 @@ use prost::Message as _;
 use serde_json::{Value as Json, json};
 
 use super::home_assistant::Discovery;
-use super::sparkplug::payload::{Field, Metric, Payload};
 use super::sparkplug::{EdgeNode, Settings};
 use super::*;
 use crate::{DeviceConfig, DeviceState, Value};
+use outpost_discovery::sparkplug::{Field, Metric, Payload};
 
 const REGISTERS: &str = "
     energy = { address = 0, type = 'u64', unit = 'kWh' }

@@ -22,6 +22,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "watch = []",
     "source = []",
     "values_bytes_max = 33554432",
+    "discovery = \"list\"",
     "[fleet]\nlost_after_s = 60\nsteady_after_s = 600\nsilent_after_s_min = 60\nstuck_after_s = 900\nflapping_calm_s = 600\n\
      repeat_after_s = 300\nrepeats = 3\ngive_up_after_s = 3600\nwatched_max = 250000\noverview = \"auto\"\n",
     "admit_forbidden_wills = false",

@@ -12,7 +12,12 @@ const CLIENT: &str = "clientid username peerhost peername client_attrs";
 const MESSAGE: &str =
     "id clientid username peerhost peername topic qos payload flags pub_props publish_received_at";
 
-const COLUMNS: [(&str, [&str; 2]); 16] = [
+const HEALTH: [&str; 2] = [
+    "clientid device title kind",
+    "state was cause text message since parent attempt gave_up children checks",
+];
+
+const COLUMNS: [(&str, [&str; 2]); 17] = [
     ("client_connected", [CONNECT, "is_bridge mountpoint receive_maximum client_attrs"]),
     ("client_connack", [CONNECT, "reason_code"]),
     (
@@ -34,10 +39,8 @@ const COLUMNS: [(&str, [&str; 2]); 16] = [
     ("message_dropped", [MESSAGE, "reason"]),
     ("delivery_dropped", [MESSAGE, "from_clientid from_username reason"]),
     ("device_quarantined", ["clientid username", "device kind cause"]),
-    (
-        "device_health",
-        ["clientid device kind", "state was cause text since parent attempt gave_up children"],
-    ),
+    ("device_health", HEALTH),
+    ("device_alarm", HEALTH),
     ("node_up", ["name", ""]),
     ("node_down", ["name", ""]),
     ("node_forgotten", ["name", ""]),

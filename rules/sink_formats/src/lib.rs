@@ -59,7 +59,9 @@ pub fn exercise(bytes: &[u8]) {
     kafka::exercise(bytes, &records[0]);
     let _ = nats::subject("p", topic);
     let _ = nats::Keys::parse(&text);
-    for body in [webhook::Body::Payload, webhook::Body::Lines] {
+    for body in
+        [webhook::Body::Payload, webhook::Body::Lines, webhook::Body::Chat(webhook::Chat::Slack)]
+    {
         let _ = body.request("n", &records);
     }
 }

@@ -1,6 +1,8 @@
 //! Messages as requests to a webhook.
 
+use outpost_json::Text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::json;
 
 use crate::http::{Request, Response};
 use crate::record::{percent_encoded, without_bom};
@@ -9,6 +11,9 @@ use crate::{Address, Blame, Failure, Kind, Record};
 
 /// Bytes of a topic or client id in a header. A longer one is left out, because servers reject large headers.
 const HEADER_BYTES_MAX: usize = 2_048;
+
+/// Bytes of a post to a chat. ntfy turns a longer one into a file.
+const CHAT_BYTES: usize = 4_000;
 
 /// A redirect to an address with one of these words asks for a login.
 const LOGIN_WORDS: [&str; 9] =
@@ -36,6 +41,17 @@ pub enum Body {
     Payload,
     /// A line of JSON for each message of a batch.
     Lines,
+    /// The text of one message, for people.
+    Chat(Chat),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Chat {
+    Ntfy,
+    /// Mattermost takes the same form.
+    Slack,
+    /// A workflow of Microsoft Teams.
+    Teams,
 }
 
 impl Webhook {
@@ -89,11 +105,12 @@ impl Url {
 }
 
 impl Body {
-    /// `records` is not empty, and has one message for [`Body::Payload`].
+    /// `records` is not empty, and has one message unless the body has lines.
     pub fn request(self, node: &str, records: &[Record]) -> Request {
         let (first, last) = (&records[0], &records[records.len() - 1]);
         let (mut request, key) = match self {
             Self::Payload => (payload(first), first.id(node)),
+            Self::Chat(chat) => (chat.request(first), first.id(node)),
             // A batch of dead letters has gaps, so its ends do not identify it.
             Self::Lines => {
                 (lines(node, records), format!("{}-{}-{}", first.id(node), last.seq, records.len()))
@@ -101,6 +118,46 @@ impl Body {
         };
         request.headers.push(("idempotency-key", key));
         request
+    }
+}
+
+impl Chat {
+    /// Posts the key `message` of a payload, or else the payload. Devices choose parts of it, so it mentions no person and
+    /// hides no link.
+    fn request(self, record: &Record) -> Request {
+        let message = record
+            .json()
+            .and_then(|json| Text::new(json.as_bytes()).ok()?.get("message")?.string());
+        let text = message.unwrap_or_else(|| {
+            String::from_utf8_lossy(&record.payload[..record.payload.len().min(CHAT_BYTES)])
+        });
+        let text = &text[..text.floor_char_boundary(CHAT_BYTES)];
+        let (content_type, body) = match self {
+            Self::Ntfy => ("text/plain; charset=utf-8", text.to_owned()),
+            Self::Slack => {
+                let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                let text = text.replace('@', "@\u{200b}").replace("](", "] (");
+                (
+                    "application/json",
+                    json!({ "text": text, "mrkdwn": false, "unfurl_links": false }).to_string(),
+                )
+            }
+            Self::Teams => {
+                // Unlike a `TextBlock`, this block has no Markdown.
+                let block = json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": text }] });
+                let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": [block] });
+                let attachment = json!({ "contentType": "application/vnd.microsoft.card.adaptive", "content": card });
+                (
+                    "application/json",
+                    json!({ "type": "message", "attachments": [attachment] }).to_string(),
+                )
+            }
+        };
+        Request {
+            url: None,
+            headers: vec![("content-type", content_type.to_owned())],
+            body: body.into(),
+        }
     }
 }
 

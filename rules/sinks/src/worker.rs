@@ -73,6 +73,11 @@ impl Sink {
         }
     }
 
+    /// Sends one message past the queue, on a connection of its own. The outer error: the sink is removed.
+    pub async fn try_message(&self, record: Record) -> Result<Result<(), Failure>, Error> {
+        Ok(Link::default().send(self, &*self.settings()?, &[record], false).await.map(drop))
+    }
+
     async fn work(&self, settings: &Settings) {
         let pause_ms = settings.longest_pause.as_millis() as u64;
         let mut worker = Worker {

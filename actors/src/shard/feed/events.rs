@@ -21,12 +21,14 @@ pub(super) const DROPPED: &str = "$events/message_dropped";
 pub(super) const DELIVERY_DROPPED: &str = "$events/delivery_dropped";
 const QUARANTINED: &str = "$events/device_quarantined";
 const HEALTH: &str = "$events/device_health";
+/// Those events of health that a person needs: all but the repeats. A feed gets them only if a filter names them without a wildcard.
+pub const ALARM: &str = "$events/device_alarm";
 /// The new state of the node follows.
 pub(super) const NODE_EVENTS: &str = "$events/node_";
 pub(super) const AWS_EVENTS: &str = "$aws/events/";
 
 /// The topics of all events. `+` stands for a client id or a job id.
-pub const EVENT_TOPICS: [&str; 28] = [
+pub const EVENT_TOPICS: [&str; 29] = [
     CONNECTED,
     DISCONNECTED,
     CONNACK,
@@ -40,6 +42,7 @@ pub const EVENT_TOPICS: [&str; 28] = [
     DELIVERY_DROPPED,
     QUARANTINED,
     HEALTH,
+    ALARM,
     "$events/node_up",
     "$events/node_down",
     "$events/node_forgotten",
@@ -130,7 +133,12 @@ impl Shard {
     ) {
         self.set_now(now);
         rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
-        events.into_iter().for_each(|event| self.raise(HEALTH, None, |_| event));
+        for event in events {
+            if event["attempt"] == 0 || event["gave_up"] == true {
+                self.raise(ALARM, None, |_| event.clone());
+            }
+            self.raise(HEALTH, None, |_| event);
+        }
     }
 
     pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
@@ -177,7 +185,8 @@ impl Shard {
         let feed =
             |recipient| if let Recipient::Feed(feed) = recipient { Some(feed) } else { None };
         let reads = |feed: &u32| {
-            !FREQUENT.contains(&topic) || self.sessions[*feed].subscriptions.get(topic).is_some()
+            (!FREQUENT.contains(&topic) && topic != ALARM)
+                || self.sessions[*feed].subscriptions.get(topic).is_some()
         };
         self.find_recipients(topic).into_iter().filter_map(feed).filter(reads).collect()
     }

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_model::{Message, NodeId, Now, QoS, TopicFilter};
 
-pub use events::{EVENT_TOPICS, is_event_topic};
+pub use events::{ALARM, EVENT_TOPICS, is_event_topic};
 pub use forward::is_of_each_node;
 pub(crate) use message_events::Fate;
 

@@ -16,7 +16,7 @@ use crate::reserved::is_control;
 use crate::shard::memory::CHANNEL_BYTES;
 use crate::shard::routing::Route;
 use crate::shard::scheduler::Cell;
-use crate::shard::{Feeds, Router, Scheduler, Shard, ShardConfig};
+use crate::shard::{Feeds, Interest, Router, Scheduler, Shard, ShardConfig};
 
 /// Idle milliseconds after which a channel is stopped when memory is reclaimed. Lower: each infrequent message restarts
 /// its channel; higher: unused topics cost memory.
@@ -71,8 +71,8 @@ impl Receivers for Shard {
         self.config.records(topic) || self.config.device_topics.contains(topic)
     }
 
-    fn is_of_sensor(&self, topic: &str) -> bool {
-        self.signs.is_of_sensor(topic)
+    fn interest_in(&self, topic: &str) -> Option<Interest> {
+        self.signs.interest_in(topic)
     }
 
     fn is_local_feed(&self, feed: u32) -> bool {
@@ -138,10 +138,10 @@ impl Router {
         }
     }
 
-    /// Whether a watch reads a topic whose channel has just routed a message.
-    pub(crate) fn is_of_sensor(&self, topic: &str, scheduler: &Scheduler) -> bool {
+    /// Which messages the health of devices needs of a topic whose channel has just routed a message.
+    pub(crate) fn interest_in(&self, topic: &str, scheduler: &Scheduler) -> Option<Interest> {
         let channel = self.channels.get(topic).and_then(|entry| scheduler.channel(entry.cell));
-        channel.is_some_and(|channel| channel.is_of_sensor)
+        channel?.interest
     }
 
     /// Stops channels without a message for [`CHANNEL_IDLE_MS_MAX`].

@@ -395,8 +395,9 @@ impl Shard {
         self.span_accept(&mut message, from);
         let message = Arc::new(message);
         self.record(&message, from);
-        if self.signs.wants_messages() && audience == Audience::All {
-            self.sign_sensor(&message, from);
+        if self.signs.wants_messages() && (audience == Audience::All || (is_will && from.is_some()))
+        {
+            self.sign_sensor(&message, from, is_will);
         }
         let requester = self.access.unsubscribed_requester(
             audience,

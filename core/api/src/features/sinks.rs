@@ -13,6 +13,26 @@ routes! {
         answer: Removal,
         errors: [404, 409],
     }
+    /// List the webhooks that get the alarms of devices.
+    ListNotifications = GET "/api/v1/notifications" for Viewer {
+        answer: Notifications,
+    }
+    /// Post the alarms of all members, or of this leaf, to a webhook. Each node does so by the sink `notify-NAME`.
+    PutNotification = PUT "/api/v1/notifications/{name}" for Admin {
+        body: NotificationTarget,
+        answer: Notifications,
+        errors: [409],
+    }
+    /// Remove a notification, and the alarms that wait for it at this node.
+    RemoveNotification = DELETE "/api/v1/notifications/{name}" for Admin {
+        answer: Removal,
+        errors: [404],
+    }
+    /// Post a test alarm from this node, and wait for the answer of the webhook.
+    TestNotification = POST "/api/v1/notifications/{name}/test" for Operator {
+        answer: NotificationTest,
+        errors: [404],
+    }
     /// Make the first message of a failing sink a dead letter.
     SkipSinkMessage = POST "/api/v1/sinks/{name}/skip" for Operator {
         answer: SkippedMessage,
@@ -51,7 +71,33 @@ queries! {
     }
 }
 
+requests! {
+    pub struct NotificationTarget {
+        pub url: String,
+        /// `ntfy`, `slack`, `teams`, or `payload` for the event as JSON.
+        pub format: String,
+    }
+}
+
 answers! {
+    pub struct Notifications {
+        pub notifications: Vec<Notification>,
+    }
+
+    pub struct Notification {
+        pub name: String,
+        /// The address without its path, which is a secret.
+        pub server: String,
+        pub format: String,
+        /// The name of its sink.
+        pub sink: String,
+    }
+
+    pub struct NotificationTest {
+        /// Null: the webhook has accepted the test alarm.
+        pub failure: Option<String>,
+    }
+
     pub struct SinkList {
         pub sinks: Vec<SinkStatus>,
     }

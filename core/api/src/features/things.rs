@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::devices::DeviceInfo;
+use super::devices::{DeviceInfo, Removal};
+use crate::AnyFile;
 
 routes! {
     "Health of devices";
@@ -14,6 +15,37 @@ routes! {
         query: ThingsQuery,
         answer: ThingPage,
         errors: [501],
+    }
+    /// Download the devices as CSV for a spreadsheet.
+    ExportThings = GET "/api/v1/things.csv" for Viewer {
+        query: ThingsExport,
+        answer: AnyFile,
+        errors: [501],
+    }
+    /// List the failures and recoveries of all devices within the last day, and older failures that last. The newest first.
+    ListAlarms = GET "/api/v1/alarms" for Viewer {
+        answer: Alarms,
+    }
+    /// List the watches of the configuration file, and the stored ones.
+    ListWatches = GET "/api/v1/watches" for Viewer {
+        answer: Watches,
+    }
+    /// Store a watch for all members, or for this leaf.
+    PutWatch = PUT "/api/v1/watches/{name}" for Admin {
+        body: WatchDefinition,
+        answer: Watches,
+        errors: [409],
+    }
+    /// Remove a stored watch.
+    RemoveWatch = DELETE "/api/v1/watches/{name}" for Admin {
+        answer: Removal,
+        errors: [404],
+    }
+    /// Name the owner of retained descriptions that this node has not seen being published.
+    AdoptDescriptions = POST "/api/v1/descriptions/adopt" for Admin {
+        body: Adoption,
+        answer: Adopted,
+        errors: [409],
     }
     /// Show a device or a parent: its verdict, the remedy, and what has happened.
     ShowThing = GET "/api/v1/things/{name}" for Viewer {
@@ -63,10 +95,12 @@ queries! {
         /// A condition in rule SQL, such as `health <> 'ok' AND reported.battery < 20`.
         #[serde(rename = "where")]
         pub condition: Option<String>,
-        /// A part of the name, in any case.
+        /// Words, in any case. Each is a part of the name, of the title or of a label's value.
         pub search: Option<String>,
         /// Only the devices of this node, bus or gateway.
         pub parent: Option<String>,
+        /// `health`, `title`, `last_message`, `node` or `firmware`. A leading `-` reverses the order. Left out: `health`.
+        pub sort: Option<String>,
         /// Show an unreachable parent in place of its devices.
         pub fold: Option<bool>,
         /// `next` of the page before.
@@ -74,6 +108,15 @@ queries! {
         /// Rows on the page. Left out: 100.
         #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 1000))]
         pub limit: Option<usize>,
+    }
+
+    pub struct ThingsExport {
+        /// A condition in rule SQL.
+        #[serde(rename = "where")]
+        pub condition: Option<String>,
+        pub search: Option<String>,
+        pub parent: Option<String>,
+        pub sort: Option<String>,
     }
 
     pub struct ThingQuery {
@@ -117,6 +160,27 @@ requests! {
         /// The device is down after so many seconds without a message. 0: never. Left out: the limit is learned.
         pub silent_after_s: Option<u32>,
     }
+
+    /// The keys of a `[[watch]]` in the configuration.
+    pub struct WatchDefinition {
+        pub topic: Option<String>,
+        /// `zigbee2mqtt`, `shelly`, `chirpstack` or `ttn`.
+        pub preset: Option<String>,
+        pub role: Option<String>,
+        pub client: Option<String>,
+        pub title: Option<String>,
+        pub silent_after_s: Option<u32>,
+        /// A condition in rule SQL for each name.
+        #[serde(default)]
+        pub checks: BTreeMap<String, String>,
+    }
+
+    pub struct Adoption {
+        /// A topic filter, such as `homeassistant/#`.
+        pub filter: String,
+        /// A user or a device, `anonymous`, or `$bridge/NAME`.
+        pub login: String,
+    }
 }
 
 answers! {
@@ -139,6 +203,8 @@ answers! {
         pub nodes: Vec<String>,
         /// The nodes, buses and gateways whose outage makes devices unknown.
         pub unreachable: Vec<String>,
+        /// Sentences about descriptions that this node has refused, or whose owner it does not know.
+        pub notes: Vec<String>,
         pub things: Vec<Thing>,
         /// `after` for the next page. Null: this page is the last one.
         pub next: Option<String>,
@@ -155,6 +221,8 @@ answers! {
     /// Times are milliseconds since 1970.
     pub struct Thing {
         pub name: String,
+        /// The name that the device has given itself. It may change, and need not be unique.
+        pub title: Option<String>,
         /// `device`, or one of the parents `node`, `bus` and `gateway`.
         pub kind: String,
         /// `mqtt`, `mqtt-sn`, `coap`, `lwm2m`, `heartbeat`, `http`, `hardware`, `shadow`, or `topic` behind a gateway.
@@ -195,8 +263,63 @@ answers! {
     }
 
     pub struct ThingValue {
+        /// The dotted path below `reported`.
         pub name: String,
         pub value: Value,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub title: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub unit: Option<String>,
+    }
+
+    pub struct ThingReading {
+        #[serde(flatten)]
+        pub value: ThingValue,
+        /// The value is about the device itself, as its signal is.
+        pub diagnostic: bool,
+        /// For a described value: the topic filter and the field of its series in the history.
+        pub topic: Option<String>,
+        pub field: Option<String>,
+    }
+
+    pub struct Alarms {
+        pub alarms: Vec<AlarmEntry>,
+        /// Older alarms are left out. The page of each device has them.
+        pub more: bool,
+    }
+
+    pub struct AlarmEntry {
+        pub name: String,
+        pub title: Option<String>,
+        pub node: Option<String>,
+        /// This failure still lasts.
+        pub open: bool,
+        #[serde(flatten)]
+        pub event: ThingEvent,
+    }
+
+    pub struct Watches {
+        pub watches: Vec<WatchEntry>,
+        /// `fleet.discovery` at this node: `off`, `list` or `alarm`.
+        pub discovery: String,
+        /// The devices that have described themselves to this node.
+        pub described: u64,
+    }
+
+    pub struct WatchEntry {
+        /// Null for a watch of the configuration file.
+        pub name: Option<String>,
+        pub watch: WatchDefinition,
+        /// The devices that it applies to.
+        pub devices: u64,
+    }
+
+    pub struct Adopted {
+        /// Descriptions that have this owner now. A device may have many.
+        pub adopted: u64,
+        pub refused: u64,
+        /// The topic and the reason of the first refusals.
+        pub reasons: Vec<String>,
     }
 
     pub struct ThingDetail {
@@ -219,6 +342,7 @@ answers! {
         /// Connections that have ended in the last ten minutes.
         pub breaks: u32,
         pub parent_health: Option<String>,
+        pub parent_title: Option<String>,
         pub children: u32,
         /// The first children whose alarm has been repeated in vain.
         pub given_up: Vec<String>,
@@ -231,6 +355,8 @@ answers! {
         /// The desired values of its classic shadow that it has not applied.
         pub waiting: Vec<WaitingValue>,
         pub waiting_since_ms: Option<u64>,
+        /// The newest values of its messages, the measurements first.
+        pub readings: Vec<ThingReading>,
         pub facts: Vec<ThingFact>,
         /// The last changes of its health, and the repeats of its alarms. The newest first.
         pub events: Vec<ThingEvent>,
@@ -265,3 +391,46 @@ answers! {
 }
 
 list_field!(ThingPage.things);
+
+impl Thing {
+    /// The headings of [`Thing::cells`].
+    pub const COLUMNS: [&str; 14] = [
+        "name",
+        "kind",
+        "health",
+        "cause",
+        "text",
+        "since",
+        "last_message",
+        "node",
+        "parent",
+        "protocol",
+        "firmware",
+        "roles",
+        "labels",
+        "title",
+    ];
+
+    /// Its row in a spreadsheet. `time` writes a time.
+    pub fn cells(&self, time: fn(u64) -> String) -> [String; 14] {
+        let labels: Vec<_> =
+            self.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let optional = |text: &Option<String>| text.clone().unwrap_or_default();
+        [
+            self.name.clone(),
+            self.kind.clone(),
+            self.health.clone(),
+            optional(&self.cause),
+            self.text.clone(),
+            time(self.since_ms),
+            optional(&self.last_message_ms.map(time)),
+            optional(&self.node),
+            optional(&self.parent),
+            optional(&self.protocol),
+            optional(&self.firmware),
+            self.roles.join(" "),
+            labels.join(" "),
+            optional(&self.title),
+        ]
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use outpost_health::{
     Alarm, Cause, Ending, Health, Id, Opened, Profile, Protocol, Published, STATE_ROWS, Settings,
-    Source, TopicPattern, watch_key,
+    Source, TopicPattern, Values, watch_key,
 };
 use outpost_model::Now;
 use serde_json::Value;
@@ -101,6 +101,7 @@ impl Node {
             topic_id,
             payload,
             meaning,
+            values: Values::Payload,
             is_watched: !topic.contains("other"),
             is_retained: true,
             publisher,

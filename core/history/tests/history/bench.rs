@@ -68,6 +68,7 @@ impl Bench {
 
     pub fn select(&self, topic: &str) -> Selection {
         Selection {
+            described: Vec::new(),
             topic: Some(topic.to_owned()),
             devices: Vec::new(),
             since_ms: START,

@@ -31,6 +31,9 @@ section! {
         /// Memory for the newest values of all devices, and for the paces of their topics. Above it, checks read only the
         /// newest message, and a device has one pace for all topics (`outpost_fleet_values_left_out_total`).
         pub values_bytes_max: usize = 33_554_432, if Range(0, 4_000_000_000);
+        /// What becomes of devices that describe themselves for Home Assistant, or by Tasmota's discovery or Sparkplug.
+        /// `list`: they are listed and raise no events. `alarm`: they raise events like any other device.
+        pub discovery: Discovery = Discovery::List;
         /// Whether this node gets the health of other nodes' devices. `auto`: if the node has no seeds, or another node has
         /// dialled it.
         pub overview: Overview = Overview::Auto;
@@ -38,14 +41,20 @@ section! {
 }
 
 section! {
-    /// Makes clients or topics devices, and sets limits and checks. It has one of `topic`, `role` and `client`.
+    /// Makes clients or topics devices, and sets limits and checks. It has one of `topic`, `preset`, `role`, `client` and
+    /// `title`.
     pub struct Watch {
         /// A topic filter in which the level `{name}` names a sensor behind a gateway, such as `zigbee2mqtt/{name}`.
         pub topic: Option<String> = None;
+        /// The topics, values, units and battery of a known program or make. Beside it, `topic` replaces its usual topics.
+        pub preset: Option<WatchPreset> = None;
         /// The devices with this role. Each client id of a user or token with this role becomes a device.
         pub role: Option<String> = None;
         /// The devices with such a name, where `*` stands for any characters. Each such client id becomes a device.
         pub client: Option<String> = None;
+        /// The devices with such a title, where `*` stands for any characters. They raise events also with
+        /// `fleet.discovery = "list"`.
+        pub title: Option<String> = None;
         /// The device is down after so many seconds without a message. 0: never. Left out: the limit is learned.
         pub silent_after_s: Option<u32> = None;
         /// Conditions in rule SQL on `reported` and `desired`, such as `{ battery = "reported.battery >= 15" }`. The device is
@@ -64,5 +73,33 @@ choice! {
         Yes = "yes",
         /// Never.
         No = "no",
+    }
+}
+
+choice! {
+    /// What becomes of devices that describe themselves.
+    pub enum Discovery {
+        /// Descriptions are ordinary messages.
+        Off = "off",
+        /// The devices are listed, and raise no events.
+        #[default]
+        List = "list",
+        /// The devices raise events.
+        Alarm = "alarm",
+    }
+}
+
+choice! {
+    /// A program or make whose topics and payloads the node knows.
+    pub enum WatchPreset {
+        /// Zigbee2MQTT without Home Assistant's discovery.
+        #[default]
+        Zigbee2Mqtt = "zigbee2mqtt",
+        /// Shelly, of any generation.
+        Shelly = "shelly",
+        /// ChirpStack 4, with JSON.
+        ChirpStack = "chirpstack",
+        /// The Things Stack.
+        Ttn = "ttn",
     }
 }

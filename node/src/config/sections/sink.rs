@@ -159,6 +159,12 @@ choice! {
         Payload = "payload",
         /// A batch, with a line of JSON for each message.
         Lines = "lines",
+        /// The key `message` of one payload, or else that payload, as a text for ntfy.
+        Ntfy = "ntfy",
+        /// That text for Slack or Mattermost.
+        Slack = "slack",
+        /// That text for a workflow of Microsoft Teams.
+        Teams = "teams",
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::Supervisor;
 use super::profiles::{LABELS, PAUSE, WATCH};
 use crate::auth::devices::DEVICES_PAGE_MAX;
-use crate::http::error::ApiError;
+use crate::http::error::{ApiError, within};
 use crate::registry::Change;
 use crate::system::clock;
 
@@ -118,14 +118,13 @@ impl Supervisor {
             present.map(|kind| row(kind, name, None)).collect()
         };
         let changed = self.write_rows(names.clone(), &rows).await?;
-        let mut health = self.health();
         for name in &names {
+            let mut health = self.health();
             if let Some(id) = health.find(name) {
                 health.forget(id);
             }
         }
-        health.handle_timeout();
-        self.things.wake();
+        within(self.save_descriptions()).await??;
         Ok(changed)
     }
 

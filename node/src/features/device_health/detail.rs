@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::Supervisor;
 use super::links::{Question, SUBJECT};
-use super::list::{describe, first_value};
+use super::values::first_value;
 use crate::auth::devices::describe as describe_credential;
 use crate::http::IntoApi;
 use crate::shadow::Look;
@@ -92,9 +92,12 @@ impl Supervisor {
         let children =
             children.filter(|child| child.parent().is_some_and(|parent| parent.id == thing.id));
         let given_up = children.filter(|child| child.has_given_up()).take(NAMES_SHOWN);
-        let pattern = watches.patterns().find(|(key, _)| thing.has_watch(*key));
+        let readings = health.payload_state(thing.id).map(|state| self.readings(thing, &state));
+        let facts = self.listener.lock().facts_of(name).into_iter();
         let detail = ThingDetail {
-            thing: describe(&health, thing),
+            thing: self.describe(&health, thing),
+            readings: readings.unwrap_or_default(),
+            facts: facts.map(|(name, text)| ThingFact { name: name.to_owned(), text }).collect(),
             verdict: thing.sentence(),
             remedy: thing.remedy().to_owned(),
             next_attempt_ms: thing.next_attempt_ms(),
@@ -107,10 +110,11 @@ impl Supervisor {
             steady: thing.is_steady(),
             breaks: thing.breaks(),
             parent_health: thing.parent().map(|parent| parent.verdict().state.word().to_owned()),
+            parent_title: thing.parent().and_then(|parent| parent.title().map(str::to_owned)),
             children: thing.children(),
             given_up: given_up.map(|child| child.name().to_owned()).collect(),
             client_ids: thing.client_ids().into_iter().take(NAMES_SHOWN).collect(),
-            topic: pattern.map(|(_, pattern)| pattern.topic_of(name)),
+            topic: watches.of_thing(thing).find_map(|watch| watch.topic_of(name)),
             has_shadow: thing.has_source(Source::Shadow),
             waiting_since_ms: thing.waiting_since_ms(),
             ..ThingDetail::default()
@@ -124,7 +128,8 @@ impl Supervisor {
         })
     }
 
-    fn events(&self, name: &str, kind: Kind) -> Vec<ThingEvent> {
+    /// The newest first.
+    pub(super) fn events(&self, name: &str, kind: Kind) -> Vec<ThingEvent> {
         let prefix = change_rows(name, kind);
         let rows = self
             .store
@@ -183,6 +188,7 @@ fn add_facts<'a>(
         let why = if detail.is_empty() { reason } else { detail };
         facts.push(("Refused login", format!("{time} ago from {from}: {why}")));
     }
-    detail.facts =
-        facts.into_iter().map(|(name, text)| ThingFact { name: name.to_owned(), text }).collect();
+    detail
+        .facts
+        .extend(facts.into_iter().map(|(name, text)| ThingFact { name: name.to_owned(), text }));
 }

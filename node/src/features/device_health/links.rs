@@ -25,6 +25,8 @@ pub(super) const SUBJECT: &str = "things";
 pub(super) enum Question {
     /// For each name: the age of its last message in milliseconds, and whether it is connected.
     Times(Vec<String>),
+    /// For each name: the value of its messages that says most.
+    Values(Vec<String>),
     /// The page of a device that this node judges.
     Detail(String),
 }
@@ -144,6 +146,14 @@ impl Responder for Supervisor {
                         ))
                     };
                     json!(names.iter().map(times).collect::<Vec<_>>())
+                }
+                Ok(Question::Values(names)) => {
+                    let health = self.health();
+                    let value = |name: &String| {
+                        let thing = health.named(name)?;
+                        self.main_value(thing, &health.payload_state(thing.id)?)
+                    };
+                    json!(names.iter().map(value).collect::<Vec<_>>())
                 }
                 Ok(Question::Detail(name)) => {
                     let detail = self.own_detail(&name).await;

@@ -9,14 +9,16 @@ use outpost_api::Paging;
 use outpost_api::features::things::{
     self as api, HealthCounts, ThingPage, ThingValue, ThingsQuery,
 };
-use outpost_health::readings::{SINGLE, rank};
 use outpost_health::{Cause, Health, Id, Kind, Protocol, Source, State, Thing};
 use outpost_shadow::ShadowKey;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use super::Supervisor;
 use super::links::{Question, SUBJECT};
+use super::order::{Order, cursor_of, place_of};
 use super::query::Query;
+use super::values::first_value;
 use crate::http::error::ApiError;
 use crate::http::typed::read;
 use crate::shadow::Look;
@@ -28,6 +30,9 @@ pub const THINGS_PAGE_MAX: usize = 1_000;
 
 /// Time for which one condition may be evaluated. A slower one is refused.
 pub const CONDITION_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Words of a search that count.
+const SEARCH_WORDS: usize = 16;
 
 /// Time for which a query holds the table at once, so that devices are judged meanwhile.
 const TURN: Duration = Duration::from_millis(10);
@@ -93,6 +98,7 @@ impl Supervisor {
         if paging.after.as_deref().is_some_and(|after| place_of(after).is_none()) {
             return Err(ApiError::bad_request("after is not the `next` of a page"));
         }
+        let order = Order::new(query.sort.as_deref())?;
         let condition = query.condition.as_deref().filter(|text| !text.trim().is_empty());
         let ids = if let Some(condition) = condition {
             Some(self.matching(condition).await?)
@@ -101,11 +107,15 @@ impl Supervisor {
             None
         };
         let supervisor = Arc::clone(self);
-        let draft = spawn_blocking(move || supervisor.draft(&query, ids, &paging));
+        let draft = spawn_blocking(move || supervisor.draft(&query, ids, &paging, order));
         let Draft { mut page, shadowed, remote } = draft.await.map_err(ApiError::unavailable)?;
         let keys = shadowed.iter().map(|at| ShadowKey::classic(&page.things[*at].name)).collect();
-        let (glances, times) =
-            tokio::join!(self.look(Look::At(keys)), self.times(&page.things, &remote));
+        let (glances, times, values) = tokio::join!(
+            self.look(Look::At(keys)),
+            self.ask_judges::<(Option<u64>, bool)>(Question::Times, &page.things, &remote),
+            self.ask_judges::<ThingValue>(Question::Values, &page.things, &remote),
+        );
+        values.into_iter().for_each(|(at, value)| page.things[at].value = Some(value));
         for (at, glance) in shadowed.into_iter().zip(glances.unwrap_or_default()) {
             let row = &mut page.things[at];
             row.value = row.value.take().or_else(|| first_value(&glance.state));
@@ -163,22 +173,27 @@ impl Supervisor {
     }
 
     /// `ids` meet the condition, if there is one.
-    fn draft(&self, query: &ThingsQuery, ids: Option<Vec<Id>>, paging: &Paging) -> Draft {
+    fn draft(
+        &self,
+        query: &ThingsQuery,
+        ids: Option<Vec<Id>>,
+        paging: &Paging,
+        order: Order,
+    ) -> Draft {
         let health = self.health();
         let mut page = self.summary(&health);
         let ids = ids.unwrap_or_else(|| {
             health.things().filter(|thing| is_listed(*thing)).map(|thing| thing.id).collect()
         });
-        let search = query.search.as_deref().map(str::to_lowercase);
+        let search = query.search.as_deref().unwrap_or_default().to_lowercase();
+        let words: Vec<&str> = search.split_whitespace().take(SEARCH_WORDS).collect();
         let is_child_of = |thing: Thing<'_>, parent: &str| {
-            [thing.parent(), thing.node()]
-                .iter()
-                .flatten()
-                .any(|up| up.name() == parent && up.id != thing.id)
+            let mut above = thing.parents().chain(thing.node());
+            above.any(|up| up.name() == parent && up.id != thing.id)
         };
         let (mut rows, mut folded) = (Vec::new(), BTreeMap::<Id, u64>::new());
         for thing in ids.into_iter().filter_map(|id| health.thing(id)) {
-            if search.as_ref().is_some_and(|part| !thing.name().to_lowercase().contains(part))
+            if !has_words(thing, &words)
                 || query.parent.as_deref().is_some_and(|parent| !is_child_of(thing, parent))
             {
                 continue;
@@ -195,14 +210,17 @@ impl Supervisor {
         rows.retain(|thing| !folded.contains_key(&thing.id));
         rows.extend(folded.keys().filter_map(|id| health.thing(*id)));
         let after = paging.after.as_deref().and_then(place_of);
-        let mut rows: Vec<_> = rows.into_iter().map(|thing| (place(thing), thing.id)).collect();
-        rows.retain(|(place, _)| after.is_none_or(|after| *place > after));
+        let mut rows: Vec<_> =
+            rows.into_iter().map(|thing| (order.place(thing), thing.id)).collect();
+        rows.retain(|(place, _)| {
+            after.as_ref().is_none_or(|after| order.compare(place, after).is_gt())
+        });
         if rows.len() > paging.limit {
-            rows.select_nth_unstable(paging.limit);
+            rows.select_nth_unstable_by(paging.limit, |one, other| order.compare(&one.0, &other.0));
             rows.truncate(paging.limit + 1);
         }
-        rows.sort_unstable();
-        let cut = paging.cut(rows.into_iter(), |((rank, name), _)| format!("{rank}:{name}"));
+        rows.sort_unstable_by(|one, other| order.compare(&one.0, &other.0));
+        let cut = paging.cut(rows.into_iter(), |(place, _)| cursor_of(place));
         page.next = cut.next;
         let mut draft = Draft { page, shadowed: Vec::new(), remote: BTreeMap::new() };
         for (at, thing) in cut.items.iter().filter_map(|(_, id)| health.thing(*id)).enumerate() {
@@ -213,7 +231,7 @@ impl Supervisor {
                 draft.remote.entry(node.name().to_owned()).or_default().push(at);
             }
             let folded = folded.get(&thing.id).copied().unwrap_or_default();
-            draft.page.things.push(api::Thing { folded, ..describe(&health, thing) });
+            draft.page.things.push(api::Thing { folded, ..self.describe(&health, thing) });
         }
         draft
     }
@@ -250,20 +268,22 @@ impl Supervisor {
                 .into_iter()
                 .filter_map(|id| Some(health.thing(id)?.name().to_owned()))
                 .collect(),
+            notes: self.notes(),
             ..ThingPage::default()
         }
     }
 
-    /// The age of the last message of other nodes' devices, and whether they are connected, by row.
-    async fn times(
+    /// Asks the nodes that judge the devices of a page. Returns their answers by row.
+    async fn ask_judges<T: DeserializeOwned>(
         &self,
+        question: fn(Vec<String>) -> Question,
         rows: &[api::Thing],
         remote: &BTreeMap<String, Vec<usize>>,
-    ) -> Vec<(usize, (Option<u64>, bool))> {
+    ) -> Vec<(usize, T)> {
         let mut asked = Vec::new();
         for (node, places) in remote {
             let question =
-                json!(Question::Times(places.iter().map(|at| rows[*at].name.clone()).collect()));
+                json!(question(places.iter().map(|at| rows[*at].name.clone()).collect()));
             let node = BTreeSet::from([node.clone()]);
             asked.push(async move {
                 tokio::time::timeout(TIMES_WAIT, self.peers.ask(node, SUBJECT, &question)).await
@@ -272,71 +292,56 @@ impl Supervisor {
         let mut found = Vec::new();
         for (places, answers) in remote.values().zip(join_all(asked).await) {
             let answer = answers.ok().and_then(|mut answers| answers.pop()).unwrap_or_default().1;
-            // Without an answer, the rows keep the times that the node has sent last.
-            let Ok(times) = read::<Vec<Option<(Option<u64>, bool)>>>(&answer) else { continue };
-            found.extend(places.iter().zip(times).filter_map(|(at, times)| Some((*at, times?))));
+            // Without an answer, the rows keep what the node has sent last.
+            let Ok(all) = read::<Vec<Option<T>>>(&answer) else { continue };
+            found.extend(places.iter().zip(all).filter_map(|(at, one)| Some((*at, one?))));
         }
         found
     }
-}
 
-pub(super) fn describe(health: &Health, thing: Thing<'_>) -> api::Thing {
-    let (verdict, profile) = (thing.verdict(), thing.profile());
-    let name_of = |thing: Option<Thing<'_>>| thing.map(|thing| thing.name().to_owned());
-    let pause = profile.pause.as_ref().filter(|_| verdict.cause == Some(Cause::Paused));
-    api::Thing {
-        name: thing.name().to_owned(),
-        kind: thing.kind().word().to_owned(),
-        protocol: thing.protocol().map(Protocol::word).map(str::to_owned),
-        health: verdict.state.word().to_owned(),
-        cause: verdict.cause.map(Cause::word).map(str::to_owned),
-        text: thing.text(),
-        since_ms: thing.since_ms(),
-        last_message_ms: thing.silent_s().and(thing.last_message_ms()),
-        connected: thing.is_connected().unwrap_or(false),
-        node: name_of(thing.node()),
-        parent: name_of(thing.parent()),
-        was: thing.was().map(State::word).map(str::to_owned),
-        folded: 0,
-        attempt: thing.attempt(),
-        gave_up: thing.has_given_up(),
-        paused_until_ms: pause.and_then(|pause| pause.until_ms),
-        roles: profile.roles.clone(),
-        labels: profile.labels.clone(),
-        firmware: thing.firmware().map(str::to_owned),
-        unsupervised: thing.is_unsupervised(),
-        blind_spots: thing.blind_spots(),
-        checks: thing.failing_checks().map(str::to_owned).collect(),
-        day: thing.day(),
-        value: health.payload_state(thing.id).as_ref().and_then(first_value),
-    }
-}
-
-/// The number or flag that says most about a device, by its dotted path.
-pub(super) fn first_value(state: &Value) -> Option<ThingValue> {
-    let mut open: Vec<(String, &Value)> = state
-        .get("reported")?
-        .as_object()?
-        .iter()
-        .map(|(name, value)| (name.clone(), value))
-        .collect();
-    let mut found = Vec::new();
-    while let Some((name, value)) = open.pop() {
-        match value {
-            Value::Object(parts) => {
-                open.extend(parts.iter().map(|(part, value)| (format!("{name}.{part}"), value)))
-            }
-            Value::Number(_) | Value::Bool(_) => found.push((name, value)),
-            _ => {}
+    pub(super) fn describe(&self, health: &Health, thing: Thing<'_>) -> api::Thing {
+        let (verdict, profile) = (thing.verdict(), thing.profile());
+        let name_of = |thing: Option<Thing<'_>>| thing.map(|thing| thing.name().to_owned());
+        let pause = profile.pause.as_ref().filter(|_| verdict.cause == Some(Cause::Paused));
+        api::Thing {
+            name: thing.name().to_owned(),
+            title: thing.title().map(str::to_owned),
+            kind: thing.kind().word().to_owned(),
+            protocol: thing.protocol().map(Protocol::word).map(str::to_owned),
+            health: verdict.state.word().to_owned(),
+            cause: verdict.cause.map(Cause::word).map(str::to_owned),
+            text: thing.text(),
+            since_ms: thing.since_ms(),
+            last_message_ms: thing.silent_s().and(thing.last_message_ms()),
+            connected: thing.is_connected().unwrap_or(false),
+            node: name_of(thing.node()),
+            parent: name_of(thing.parent()),
+            was: thing.was().map(State::word).map(str::to_owned),
+            folded: 0,
+            attempt: thing.attempt(),
+            gave_up: thing.has_given_up(),
+            paused_until_ms: pause.and_then(|pause| pause.until_ms),
+            roles: profile.roles.clone(),
+            labels: profile.labels.clone(),
+            firmware: thing.firmware().map(str::to_owned),
+            unsupervised: thing.is_unsupervised(),
+            blind_spots: thing.blind_spots(),
+            checks: thing.failing_checks().map(str::to_owned).collect(),
+            day: thing.day(),
+            value: health.payload_state(thing.id).and_then(|state| self.main_value(thing, &state)),
         }
     }
-    let place = |(name, value): &(String, &Value)| {
-        (name == SINGLE, rank(name), value.is_boolean(), name.contains('.'), name.clone())
-    };
-    found
-        .into_iter()
-        .min_by_key(place)
-        .map(|(name, value)| ThingValue { name, value: value.clone() })
+}
+
+/// `words` are in lower case.
+fn has_words(thing: Thing<'_>, words: &[&str]) -> bool {
+    if words.is_empty() {
+        return true;
+    }
+    let labels = thing.profile().labels.values().map(String::as_str);
+    let texts: Vec<&str> = [thing.name()].into_iter().chain(thing.title()).chain(labels).collect();
+    let text = texts.join(" ").to_lowercase();
+    words.iter().all(|word| text.contains(word))
 }
 
 /// A parent that is ok would only crowd the list.
@@ -344,14 +349,4 @@ fn is_listed(thing: Thing<'_>) -> bool {
     thing.kind() == Kind::Device
         || thing.verdict().is_failure()
         || thing.verdict().state == State::Paused
-}
-
-/// The order of the list. Within a state, nodes come first.
-fn place(thing: Thing<'_>) -> (u8, &str) {
-    (2 * thing.verdict().state as u8 + u8::from(thing.kind() != Kind::Node), thing.name())
-}
-
-fn place_of(cursor: &str) -> Option<(u8, &str)> {
-    let (rank, name) = cursor.split_once(':')?;
-    Some((rank.parse().ok()?, name))
 }

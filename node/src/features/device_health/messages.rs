@@ -1,28 +1,86 @@
-//! Brings the messages of devices to the table: those on watched topics, and those of watched clients that have checks.
+//! Brings the messages of devices to the listener, and answers its questions about logins, rights and checks.
 
 use std::sync::Arc;
 
-use outpost_actors::ports::Identity;
-use outpost_actors::shard::{SensorMessage, SignsWanted};
-use outpost_health::readings::{Meaning, Reading};
-use outpost_health::{Health, Id, Kind, Published};
+use outpost_actors::ports::{Action, Identity};
+use outpost_actors::shard::{Interest, SensorMessage, SignsWanted};
+use outpost_discovery::{Host, Listener, Login, Message, Mode, Options, is_description};
+use outpost_health::{Health, Id};
+use outpost_model::TopicTable;
 use outpost_shadow::ShadowKey;
+use serde_json::Value;
 
 use super::Supervisor;
 use super::rounds::opened;
 use super::watches::{Occasion, Watches};
+use crate::config::Config;
+use crate::config::sections::fleet::Discovery;
+
+/// The node as the listener sees it.
+#[derive(Clone, Copy)]
+pub(super) struct Around<'a> {
+    pub supervisor: &'a Supervisor,
+    pub watches: &'a Watches,
+    /// The client of the present message. Only here are the roles of its token known.
+    pub sender: Option<&'a Identity>,
+}
 
 impl Supervisor {
+    pub(super) fn around<'a>(&'a self, watches: &'a Watches) -> Around<'a> {
+        Around { supervisor: self, watches, sender: None }
+    }
+
     pub(super) fn signs_wanted(&self) -> SignsWanted {
         let (watches, devices, live) = (self.watches(), self.devices.clone(), self.live.clone());
-        let (filters, has_clients) = (watches.filters(), watches.checks_clients());
+        let has_clients = watches.checks_clients();
         let follows = move |client: &Identity| {
             let device = client.user.as_deref().and_then(|user| devices.get(user));
             let roles = device.iter().flat_map(|device| device.roles.iter());
             let roles: Vec<String> = roles.map(ToString::to_string).collect();
             watches.checks_client(client, &roles, &live.borrow())
         };
-        SignsWanted { filters, clients: has_clients.then(|| Arc::new(follows) as _) }
+        let discovers = self.live.borrow().fleet.discovery != Discovery::Off;
+        SignsWanted {
+            topics: Arc::clone(&self.topics.lock()),
+            is_description: discovers.then_some(is_description),
+            clients: has_clients.then(|| Arc::new(follows) as _),
+        }
+    }
+
+    pub(super) fn configure_listener(
+        &self,
+        listener: &mut Listener,
+        config: &Config,
+        watches: &Watches,
+    ) {
+        let mode = match config.fleet.discovery {
+            Discovery::Off => Mode::Off,
+            Discovery::List => Mode::List,
+            Discovery::Alarm => Mode::Alarm,
+        };
+        let prefix = if self.leaves.is_leaf() { format!("{}:", self.name) } else { String::new() };
+        listener.configure(
+            &Options { mode, prefix, is_open: self.gate.allows_all() },
+            &watches.of_topics(),
+        );
+    }
+
+    /// Returns whether the shard must collect other topics.
+    pub(super) fn renew_topics(&self, listener: &mut Listener) -> bool {
+        let Some(filters) = listener.take_filters() else { return false };
+        let mut topics = TopicTable::default();
+        for (filter, has_changes) in filters {
+            topics.insert(
+                &filter.into(),
+                if has_changes { Interest::Changes } else { Interest::Newest },
+            );
+        }
+        let mut known = self.topics.lock();
+        let is_new = !(topics.is_empty() && known.is_empty());
+        if is_new {
+            *known = Arc::new(topics);
+        }
+        is_new
     }
 
     pub(super) fn handle_message(
@@ -31,69 +89,72 @@ impl Supervisor {
         message: &SensorMessage,
         watches: &Watches,
     ) {
-        let payload = message.payload.as_deref();
-        // A payload that is too long is no empty one.
-        let text = payload.unwrap_or(b" ");
-        let mut readings = watches
-            .patterns()
-            .filter_map(|(key, pattern)| Some((key, pattern.read(&message.topic, text)?)));
-        let Some((key, (name, meaning))) = readings.next() else {
-            let client = message.publisher.as_ref();
-            let id = client.and_then(|client| health.device_at(client.connection));
-            let device = id.and_then(|id| health.thing(id)).filter(|it| it.kind() == Kind::Device);
-            if let Some(id) = device.filter(|it| !it.profile().checks.is_empty()).map(|it| it.id) {
-                let meaning = Meaning::of(&message.topic, text, &|_| true);
-                self.take(health, id, (message, meaning), &[], watches);
-            }
-            return;
-        };
-        // No other client decides which watches apply to a device with a credential.
-        let user = message.publisher.as_ref().and_then(|client| client.identity.user.as_deref());
-        if user != Some(name) && self.devices.get(name).is_some() {
-            return;
-        }
-        // The first watch names the device. Each further one applies if it gives the same name.
-        let same = readings.filter(|(_, (other, _))| *other == name).map(|(key, _)| key);
-        let keys: Vec<u32> = std::iter::once(key).chain(same).collect();
-        let id = match meaning {
-            Meaning::Command | Meaning::Description => None,
-            _ if text.is_empty() => health.find(name),
-            _ => keys.iter().filter_map(|key| health.add_watched(name, *key)).last(),
-        };
-        if let Some(id) = id {
-            self.profile_added(health, watches);
-            self.take(health, id, (message, meaning), &keys, watches);
-        }
-    }
-
-    /// `keys` are those of the watches whose topic matches.
-    fn take(
-        &self,
-        health: &mut Health,
-        id: Id,
-        (message, meaning): (&SensorMessage, Meaning),
-        keys: &[u32],
-        watches: &Watches,
-    ) {
-        let payload = message.payload.as_deref();
-        let published = Published {
+        let will_of = message.will_of.as_ref().map(|client| Login {
+            user: client.user.as_deref().map(str::to_owned),
+            client_id: client.client_id.to_string(),
+            is_bridge: false,
+        });
+        let sender = message.publisher.as_ref().map(|client| &client.identity);
+        let message = Message {
             topic: &message.topic,
             topic_id: message.topic_id,
-            payload,
-            meaning,
-            is_watched: !keys.is_empty(),
+            payload: message.payload.as_deref(),
             is_retained: message.is_retained,
             publisher: message.publisher.as_ref().map(opened),
+            will_of: will_of.as_ref(),
             at_ms: message.at_ms,
         };
-        let state = health.handle_published(id, published);
-        if let Some(thing) = health.thing(id).filter(|_| health.needs_shadow(id)) {
-            self.shadows.changes().add(ShadowKey::classic(thing.name()), None);
-        }
-        let Some(state) = state else { return };
-        let is_object =
-            matches!(payload.and_then(Reading::of), Some(Reading::Json(json)) if json.is_object());
-        let is_new_kind = !is_object || keys.is_empty();
-        watches.run_checks(health, id, &state, Occasion::Message { keys, is_new_kind });
+        self.listener.lock().handle_message(
+            health,
+            message,
+            &Around { sender, ..self.around(watches) },
+        );
+    }
+}
+
+impl Around<'_> {
+    fn identity(self, login: &Login) -> Identity {
+        let is_it = |who: &&Identity| {
+            *who.client_id == *login.client_id && who.user.as_deref() == login.user.as_deref()
+        };
+        self.sender.filter(is_it).cloned().unwrap_or_else(|| Identity {
+            client_id: login.client_id.as_str().into(),
+            user: login.user.as_deref().map(Into::into),
+            roles: Vec::new(),
+        })
+    }
+}
+
+impl Host for Around<'_> {
+    fn has_credential(&self, name: &str) -> bool {
+        self.supervisor.devices.get(name).is_some()
+    }
+
+    fn may_publish(&self, login: &Login, topic: &str) -> bool {
+        let who = self.identity(login);
+        // A login service decides only when the message comes. Of such an owner, only its own messages count.
+        let is_asked = who.roles.iter().any(|role| role.grant().is_some());
+        login.is_bridge || is_asked || self.supervisor.gate.allows(&who, Action::Publish, topic)
+    }
+
+    fn may_receive(&self, login: &Login, topic: &str) -> bool {
+        !login.is_bridge
+            && self.supervisor.gate.allows(&self.identity(login), Action::Receive, topic)
+    }
+
+    fn is_mount_point(&self, login: &Login, prefix: &str) -> bool {
+        self.supervisor.gate.mount_point(&self.identity(login)).as_deref() == Some(prefix)
+    }
+
+    fn profile_added(&self, health: &mut Health) {
+        self.supervisor.profile_added(health, self.watches);
+    }
+
+    fn check(&self, health: &mut Health, id: Id, state: &Value, keys: &[u32], is_new_kind: bool) {
+        self.watches.run_checks(health, id, state, Occasion::Message { keys, is_new_kind });
+    }
+
+    fn read_shadow(&self, name: &str) {
+        self.supervisor.shadows.changes().add(ShadowKey::classic(name), None);
     }
 }

@@ -1,4 +1,5 @@
-//! The health of devices as a feature of the node. [`outpost_health`] decides, and this folder brings it the facts.
+//! The health of devices as a feature of the node. [`outpost_health`] decides, [`outpost_discovery`] finds the device of a
+//! message, and this folder brings them the facts.
 //!
 //! ```text
 //!  shard (signs) ─ rounds ───┐            ┌─ writer ─▶ shard: rows and `$events/device_health` in one batch
@@ -8,16 +9,22 @@
 //! ```
 
 mod acts;
+mod alarms;
+mod descriptions;
 mod detail;
+mod export;
 mod links;
 mod list;
 mod messages;
+mod order;
 mod profiles;
 #[cfg_attr(not(feature = "rules"), path = "no_query.rs")]
 mod query;
 mod rounds;
 mod routes;
 mod shadows;
+mod stored_watches;
+mod values;
 mod watches;
 mod writer;
 
@@ -27,10 +34,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use actix_web::web::{Data, ServiceConfig};
+use outpost_actors::ports::Gate;
+use outpost_actors::shard::Interest;
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_cluster::LinkHandle;
+use outpost_discovery::Listener;
 use outpost_health::{Health, State};
-use outpost_model::{Meter, NodeId, Observe};
+use outpost_model::{Meter, NodeId, Observe, TopicTable};
 use outpost_store::disk::DiskStore;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -66,10 +76,15 @@ struct Supervisor {
     peers: Peers,
     leaves: Leaves,
     things: Things,
+    gate: Arc<dyn Gate>,
     /// Weak, because links and requests may outlive the node.
     store: Weak<DiskStore>,
     /// Locked before the registry, and never across an await.
     health: Mutex<Health>,
+    /// Locked after `health`.
+    listener: Mutex<Listener>,
+    /// The watched and described topics.
+    topics: Mutex<Arc<TopicTable<Interest>>>,
     watches: Mutex<Arc<Watches>>,
     links: Mutex<BTreeMap<NodeId, LinkHandle>>,
     /// Another node has dialled this one, or had done so before a restart.
@@ -79,6 +94,7 @@ struct Supervisor {
     writer: writer::Writer,
     round_ended: Notify,
     signs_lost: AtomicU64,
+    signs_left_out: AtomicU64,
     frames_sent: AtomicU64,
 }
 
@@ -90,7 +106,8 @@ impl Configured for DeviceHealthFeature {
 
 impl DeviceHealthFeature {
     pub fn new(node: &Context<'_>) -> Self {
-        let (name, watches) = (node.config.node.name.clone(), Watches::new(node.config));
+        let name = node.config.node.name.clone();
+        let watches = Watches::new(node.config, stored_watches::all(node.registry));
         let settings = watches::settings(node.config, &watches);
         let supervisor = Arc::new(Supervisor {
             health: Mutex::new(Health::new(&name, settings, random::random_u64(), clock::now())),
@@ -103,6 +120,9 @@ impl DeviceHealthFeature {
             peers: node.peers.clone(),
             leaves: node.leaves.clone(),
             things: node.things.clone(),
+            gate: Arc::clone(&node.gate),
+            listener: Mutex::default(),
+            topics: Mutex::default(),
             store: Arc::downgrade(node.store),
             watches: Mutex::new(Arc::new(watches)),
             links: Mutex::default(),
@@ -112,6 +132,7 @@ impl DeviceHealthFeature {
             writer: writer::Writer::default(),
             round_ended: Notify::new(),
             signs_lost: AtomicU64::new(0),
+            signs_left_out: AtomicU64::new(0),
             frames_sent: AtomicU64::new(0),
         });
         for rows in [profiles::LABELS, profiles::PAUSE, profiles::WATCH] {
@@ -152,6 +173,7 @@ impl Feature for DeviceHealthFeature {
                     supervisor.follow_shadows(),
                     supervisor.write_batches(),
                     supervisor.follow_leaves(),
+                    supervisor.follow_retained(),
                 );
             }
         })]
@@ -206,6 +228,10 @@ impl Judge for Supervisor {
     ) -> BoxFuture<'static, Result<Vec<String>, String>> {
         Box::pin(async move { self.names_where(&condition).await.map_err(|why| why.message) })
     }
+
+    fn topics_of(&self, name: &str) -> Vec<String> {
+        self.listener.lock().topics_of(name)
+    }
 }
 
 impl Observe for Supervisor {
@@ -215,7 +241,13 @@ impl Observe for Supervisor {
         meter.set_by("fleet.devices", "health", State::WORDS.iter().copied().zip(census.devices));
         meter.set("fleet.unsupervised", census.unsupervised);
         meter.set("fleet.parents_down", census.parents_down);
-        meter.set("fleet.values_left_out_total", health.left_out());
+        meter.set(
+            "fleet.values_left_out_total",
+            health.left_out() + self.signs_left_out.load(Relaxed),
+        );
+        let listener = self.listener.lock();
+        meter.set("fleet.described", listener.described());
+        meter.set("fleet.descriptions_refused_total", listener.refused());
         meter.set("fleet.refused_total", health.refused());
         meter.set("fleet.events_total", self.writer.events.load(Relaxed));
         meter.set("fleet.signs_lost_total", self.signs_lost.load(Relaxed) + self.things.dropped());

@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytestring::ByteString;
-use outpost_health::{Health, Id, Kind, Pause, Profile, Source, glob_matches};
+use outpost_health::{Health, Id, Kind, Pause, Profile, Source};
 use outpost_shadow::ShadowKey;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use super::Supervisor;
-use super::watches::{Occasion, Selector, Watch, Watches};
+use super::watches::{Occasion, Selector, Watches};
 use crate::auth::devices::DEVICES_PAGE_MAX;
 use crate::registry::Registry;
 
@@ -110,6 +110,7 @@ impl Supervisor {
             self.profile_ids(first..first + DEVICES_PAGE_MAX as Id);
             tokio::task::yield_now().await;
         }
+        self.listener.lock().handle_credentials(&self.around(&self.watches()));
         if passed.replace(version).is_none() {
             crate::system::allocator::give_back();
         }
@@ -138,7 +139,8 @@ impl Supervisor {
             let new = health.thing(id).filter(|thing| {
                 thing.kind() == Kind::Device && thing.is_connected() == Some(false)
             });
-            let new = new.filter(|thing| !thing.profile().has_credential);
+            let new =
+                new.filter(|thing| !thing.profile().has_credential && !thing.about().has_own_name);
             self.profiles.newcomers.lock().extend(new.map(|thing| thing.name().into()));
         }
     }
@@ -179,17 +181,14 @@ impl Supervisor {
             }
             let own: Option<Option<u32>> = self.row(WATCH, name);
             (profile.is_watched, profile.silent_after_s) = (own.is_some(), own.flatten());
-            let applies = |watch: &Watch| match &watch.selector {
-                _ if thing.has_watch(watch.key) => true,
-                Selector::Topic(_) => false,
-                Selector::Role(role) => profile.roles.contains(role),
-                Selector::Client(pattern) => glob_matches(pattern, name),
-            };
-            let watches: Vec<_> =
-                watches.all.iter().enumerate().filter(|(_, watch)| applies(watch)).collect();
-            for (at, watch) in watches {
-                profile.is_watched |= thing.has_watch(watch.key);
-                profile.silent_after_s = profile.silent_after_s.or(watch.silent_after_s);
+            for (at, watch) in watches.all.iter().enumerate() {
+                if !watch.applies(thing, &profile.roles) {
+                    continue;
+                }
+                let names_it =
+                    matches!(watch.selector, Selector::Title(_)) && thing.about().is_described;
+                profile.is_watched |= names_it || thing.has_watch(watch.key);
+                profile.silent_after_s = profile.silent_after_s.or(watch.keys.silent_after_s);
                 profile.checks.extend(watch.has_checks().then_some(at));
             }
         }

@@ -9,8 +9,9 @@ use serde_json::json;
 use crate::config::closest;
 use crate::http::error::ApiError;
 
-const FIELDS: [(&str, Field); 16] = [
+const FIELDS: [(&str, Field); 17] = [
     ("name", Field::Name),
+    ("title", Field::Title),
     ("health", Field::Health),
     ("cause", Field::Cause),
     ("kind", Field::Kind),
@@ -31,6 +32,7 @@ const FIELDS: [(&str, Field); 16] = [
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Field {
     Name,
+    Title,
     Health,
     Cause,
     Kind,
@@ -219,6 +221,7 @@ fn value<'a>(thing: Thing<'a>, field: Field, path: &[String]) -> Value<'a> {
     let seconds = |seconds: u64| Value::Int(seconds.into());
     match field {
         Field::Name => thing.name().into(),
+        Field::Title => or_null(thing.title()),
         Field::Health => thing.verdict().state.word().into(),
         Field::Cause => or_null(thing.verdict().cause.map(Cause::word)),
         Field::Kind => thing.kind().word().into(),
@@ -230,6 +233,7 @@ fn value<'a>(thing: Thing<'a>, field: Field, path: &[String]) -> Value<'a> {
         Field::Supervised => Some(!thing.is_unsupervised()).into(),
         Field::SilentS => thing.silent_s().map(seconds).into(),
         Field::SinceS => seconds(thing.since_s()),
+        Field::Roles if thing.profile().roles.is_empty() => Value::Json("[]".into()),
         Field::Roles => {
             Value::Json(serde_json::to_string(&thing.profile().roles).unwrap_or_default().into())
         }

@@ -5,15 +5,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use outpost_actors::ports::is_bound_to_node;
-use outpost_actors::shard::{Attendee, Parting, SIGNS_SIGNAL, Sign, Signs};
+use outpost_actors::shard::{
+    Attendee, Parting, SIGN_PAYLOAD_BYTES_MAX, SIGNS_SIGNAL, Sign, Signs, topic_id_of,
+};
+use outpost_discovery::{Listener, Message, Refusal};
 use outpost_flow::log_limit::LimitNotices;
 use outpost_health::{Ending, Health, Id, Kind, Opened, Protocol, Source};
 use outpost_model::NodeId;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::Supervisor;
 use super::watches::{self, Watches};
+use super::{Supervisor, stored_watches};
 use crate::config::Config;
 use crate::config::sections::fleet::Overview;
 use crate::system::clock;
@@ -26,6 +29,9 @@ const DEAF_MS: u64 = 5_000;
 
 /// The interval at which times and gaps are stored. Changes of health are stored at once.
 const SAVE_EVERY_MS: u64 = 3_600_000;
+
+/// Retained messages of newly described topics that one round reads.
+const UNREAD_TOPICS: usize = 500;
 
 /// The start of the client ids that the shard chooses.
 const ASSIGNED_IDS: &str = "auto-";
@@ -41,12 +47,21 @@ pub(super) struct Rounds {
     refused: u64,
     left_out: u64,
     hushed: u64,
+    descriptions_refused: u64,
+    /// The version of the stored watches that are in force.
+    stored: Option<u64>,
     notices: LimitNotices,
 }
 
 impl Rounds {
-    fn log_limits(&mut self, health: &Health, now_ms: u64) {
+    fn log_limits(&mut self, health: &Health, listener: &Listener, now_ms: u64) {
         let has_grown = |last: &mut u64, now: u64| std::mem::replace(last, now) < now;
+        if has_grown(&mut self.descriptions_refused, listener.refused())
+            && let Some(Refusal { owner, topic, why }) = listener.refusals().next_back()
+            && self.notices.admit("descriptions", now_ms)
+        {
+            warn!("the message of {owner:?} on {topic:?} describes no device: {why}");
+        }
         if has_grown(&mut self.refused, health.refused())
             && self.notices.admit("fleet.watched_max", now_ms)
         {
@@ -76,6 +91,7 @@ impl Supervisor {
         let (signal, mut live) = (self.shard.feed_signal(SIGNS_SIGNAL), self.live.clone());
         let mut rounds =
             Rounds { save_ms: clock::now().mono_ms + SAVE_EVERY_MS, ..Rounds::default() };
+        let mut stored = self.registry.watch(stored_watches::ROWS);
         self.catch_up_profiles().await;
         loop {
             let due_ms = self.round(&mut rounds).await;
@@ -84,6 +100,7 @@ impl Supervisor {
                 () = signal.notified() => {}
                 () = self.things.woken() => {}
                 Ok(()) = live.changed() => {}
+                Ok(()) = stored.changed() => {}
                 () = sleep(Duration::from_millis(due_ms.saturating_sub(clock::now().mono_ms))) => {}
             }
         }
@@ -96,22 +113,36 @@ impl Supervisor {
             .config
             .replace(Arc::clone(&config))
             .is_none_or(|old| !Arc::ptr_eq(&old, &config));
-        let has_other_watches = is_new && !self.watches().is_of(&config);
-        if has_other_watches {
-            *self.watches.lock() = Arc::new(Watches::new(&config));
+        let version = *self.registry.watch(stored_watches::ROWS).borrow();
+        let is_new = rounds.stored.replace(version) != Some(version) || is_new;
+        let stored = is_new.then(|| stored_watches::all(&self.registry));
+        let stored = stored.filter(|stored| !self.watches().is_of(&config, stored));
+        let has_other_watches = stored.is_some();
+        if let Some(stored) = stored {
+            *self.watches.lock() = Arc::new(Watches::new(&config, stored));
             self.profiles.start_over();
         }
-        let (watches, wanted) = (self.watches(), self.signs_wanted());
+        let watches = self.watches();
+        let unread = {
+            let mut listener = self.listener.lock();
+            self.configure_listener(&mut listener, &config, &watches);
+            self.renew_topics(&mut listener);
+            listener.take_unread(UNREAD_TOPICS)
+        };
+        let wanted = self.signs_wanted();
         let taken = self.shard.with(move |shard, now| {
             let signs = shard.take_signs();
             if signs.is_none() || has_other_watches {
                 shard.collect_signs(wanted, now);
+            } else {
+                shard.want_signs(wanted);
             }
-            signs
+            let retained = unread.iter().filter_map(|topic| shard.retained_message(topic, now));
+            (signs, retained.collect::<Vec<_>>())
         });
         // Without the shard nothing is heard, so nothing is judged.
-        let Ok(signs) = taken.await else { return clock::now().mono_ms + 1_000 };
-        let (due_ms, newcomers) = self.judge(rounds, signs, &watches, &config);
+        let Ok((signs, retained)) = taken.await else { return clock::now().mono_ms + 1_000 };
+        let (due_ms, newcomers) = self.judge(rounds, (signs, &retained), &watches, &config);
         if !newcomers.is_empty() {
             _ = self.shard.with(move |shard, _| shard.repeat_signs(&newcomers)).await;
         }
@@ -121,22 +152,28 @@ impl Supervisor {
 
     /// Returns when the table has the connections of these client ids, which have just become devices.
     pub(super) async fn find_clients(&self, client_ids: Vec<bytestring::ByteString>) {
-        let found = async {
-            _ = self.shard.with(move |shard, _| shard.repeat_signs(&client_ids)).await;
-            // The first round may have taken its signs before.
+        let asked = self.shard.with(move |shard, _| shard.repeat_signs(&client_ids));
+        _ = tokio::time::timeout(10 * GATHER, asked).await;
+        self.await_rounds().await;
+    }
+
+    /// Returns when a round that began after this call has ended, or after two seconds.
+    pub(super) async fn await_rounds(&self) {
+        let rounds = async {
+            // The first round may have begun before.
             for _ in 0..2 {
                 let ended = self.round_ended.notified();
                 self.things.wake();
                 ended.await;
             }
         };
-        _ = tokio::time::timeout(10 * GATHER, found).await;
+        _ = tokio::time::timeout(10 * GATHER, rounds).await;
     }
 
     fn judge(
         &self,
         rounds: &mut Rounds,
-        signs: Option<Signs>,
+        (signs, retained): (Option<Signs>, &[outpost_model::Message]),
         watches: &Watches,
         config: &Config,
     ) -> (u64, Vec<bytestring::ByteString>) {
@@ -147,12 +184,18 @@ impl Supervisor {
         if rounds.has_overview.replace(has_overview) != Some(has_overview) {
             health.set_overview(has_overview);
         }
-        let Signs { signs, is_deaf } = signs.unwrap_or_else(|| {
+        let Signs { signs, is_deaf, left_out } = signs.unwrap_or_else(|| {
             self.signs_lost.fetch_add(1, Relaxed);
             warn!("the data thread has restarted, or SIGNS_BYTES_MAX is reached: each device gets a full limit to show up");
             health.handle_lost_track();
             Signs::default()
         });
+        self.signs_left_out.fetch_add(left_out, Relaxed);
+        if left_out > 0 && rounds.notices.admit("CLIENT_SIGNS_BYTES_MAX", now_ms) {
+            warn!(
+                "CLIENT_SIGNS_BYTES_MAX is reached, or changes come too fast on one topic: health misses values of a client"
+            );
+        }
         if news.has_gaps {
             warn!("FACTS_WAITING_MAX is reached: each device gets a full limit to show up");
         }
@@ -174,15 +217,37 @@ impl Supervisor {
         if !news.forgotten.is_empty() {
             health.forget_nodes(&|name| news.forgotten.contains(&NodeId::from_name(name)));
         }
-        self.profile_added(health, watches);
-        health.handle_timeout();
+        let (listener, around) = (&mut *self.listener.lock(), self.around(watches));
         if now_ms >= rounds.save_ms {
             rounds.save_ms = now_ms + SAVE_EVERY_MS;
+            listener.expire(health);
             health.save_times();
         }
-        self.writer.take_batch(health);
+        listener.settle(health, &around);
+        for outpost_model::Message { topic, payload, .. } in retained {
+            let (topic_id, payload) = (
+                topic_id_of(topic),
+                Some(&payload[..]).filter(|it| it.len() <= SIGN_PAYLOAD_BYTES_MAX),
+            );
+            let stored = Message {
+                topic,
+                topic_id,
+                payload,
+                is_retained: true,
+                publisher: None,
+                will_of: None,
+                at_ms: now_ms,
+            };
+            listener.handle_stored(health, stored, &around);
+        }
+        if self.renew_topics(listener) || listener.has_unread() {
+            self.things.wake();
+        }
+        self.profile_added(health, watches);
+        health.handle_timeout();
+        self.writer.take_batch(health, listener);
         self.send_frames(health);
-        rounds.log_limits(health, now_ms);
+        rounds.log_limits(health, listener, now_ms);
         let recheck_ms = if is_deaf { now_ms + 1_000 } else { rounds.save_ms };
         (health.poll_timeout().unwrap_or(u64::MAX).min(recheck_ms), self.profiles.take_newcomers())
     }
@@ -245,6 +310,9 @@ impl Supervisor {
                 return health.add(user, Source::Certificate);
             }
             _ => {}
+        }
+        if health.is_reserved(client_id) {
+            return None;
         }
         let known = health.find(client_id).and_then(|id| health.thing(id));
         let known = known

@@ -3,7 +3,8 @@
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
 use outpost_api::features::things::{
-    GetThing, ListThings, PauseThings, ThingQuery, ThingsChanged, ThingsQuery,
+    AdoptDescriptions, Adoption, GetThing, ListAlarms, ListThings, ListWatches, PauseThings,
+    PutWatch, RemoveWatch, ThingQuery, ThingsChanged, ThingsExport, ThingsQuery,
 };
 use serde::de::DeserializeOwned;
 
@@ -17,6 +18,18 @@ type Answer = Result<HttpResponse, ApiError>;
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
     api.service(web::resource("/api/v1/things").get(list).default_service(only("GET")))
+        .service(web::resource("/api/v1/things.csv").get(export).default_service(only("GET")))
+        .service(web::resource("/api/v1/alarms").get(alarms).default_service(only("GET")))
+        .service(web::resource("/api/v1/watches").get(watches).default_service(only("GET")))
+        .service(
+            web::resource("/api/v1/watches/{name}")
+                .put(put_watch)
+                .delete(remove_watch)
+                .default_service(only("PUT, DELETE")),
+        )
+        .service(
+            web::resource("/api/v1/descriptions/adopt").post(adopt).default_service(only("POST")),
+        )
         .service(web::resource("/api/v1/thing").get(by_query).default_service(only("GET")))
         .service(web::resource("/api/v1/things/pause").post(pause).default_service(only("POST")))
         .service(web::resource("/api/v1/things/resume").post(resume).default_service(only("POST")))
@@ -28,6 +41,39 @@ pub(super) fn all(api: &mut ServiceConfig) {
 
 async fn list(supervisor: Data<Supervisor>, query: Query<ThingsQuery>) -> Answer {
     Ok(answer::<ListThings>(&within(supervisor.page(query.into_inner())).await??))
+}
+
+async fn export(supervisor: Data<Supervisor>, query: Query<ThingsExport>) -> Answer {
+    super::export::csv(supervisor.into_inner(), query.into_inner()).await
+}
+
+async fn alarms(supervisor: Data<Supervisor>) -> Answer {
+    Ok(answer::<ListAlarms>(&within(supervisor.alarms()).await??))
+}
+
+async fn watches(supervisor: Data<Supervisor>) -> Answer {
+    Ok(answer::<ListWatches>(&within(supervisor.list_watches()).await?))
+}
+
+async fn put_watch(
+    supervisor: Data<Supervisor>,
+    name: Path<String>,
+    body: Body,
+    bytes_max: Data<BodyMax>,
+) -> Answer {
+    Ok(answer::<PutWatch>(&supervisor.put_watch(&name, request(body, **bytes_max)?).await?))
+}
+
+async fn remove_watch(supervisor: Data<Supervisor>, name: Path<String>) -> Answer {
+    Ok(answer::<RemoveWatch>(&supervisor.remove_watch(&name).await?))
+}
+
+async fn adopt(supervisor: Data<Supervisor>, body: Body, bytes_max: Data<BodyMax>) -> Answer {
+    let adoption: Adoption = request(body, **bytes_max)?;
+    let detail = AuditDetail(format!("{:.200} as {:.200}", adoption.filter, adoption.login));
+    let mut response = answer::<AdoptDescriptions>(&within(supervisor.adopt(adoption)).await??);
+    response.extensions_mut().insert(detail);
+    Ok(response)
 }
 
 async fn by_path(supervisor: Data<Supervisor>, name: Path<String>) -> Answer {

@@ -1,9 +1,8 @@
 //! The sections `[fleet]` and `[[watch]]`, checked and ready for use.
 
 use outpost_actors::ports::Identity;
-use outpost_health::{
-    CheckResult, Health, Id, Settings, Thing, TopicPattern, glob_matches, watch_key,
-};
+use outpost_discovery::{Preset, TopicWatch};
+use outpost_health::{CheckResult, Health, Id, Kind, Settings, Thing, glob_matches, watch_key};
 use serde_json::Value;
 
 use super::query::Query;
@@ -18,12 +17,15 @@ pub(super) struct Watches {
     fleeting_keys: Vec<String>,
     /// As configured.
     source: Vec<fleet::Watch>,
+    stored: Vec<(String, fleet::Watch)>,
 }
 
 pub(super) struct Watch {
+    /// `None` for a watch of the configuration.
+    pub name: Option<String>,
+    pub keys: fleet::Watch,
     pub key: u32,
     pub selector: Selector,
-    pub silent_after_s: Option<u32>,
     checks: Vec<Check>,
 }
 
@@ -47,9 +49,10 @@ pub(super) enum Occasion<'a> {
 }
 
 pub(super) enum Selector {
-    Topic(TopicPattern),
+    Topic(TopicWatch),
     Role(String),
     Client(String),
+    Title(String),
 }
 
 pub(super) fn settings(config: &Config, watches: &Watches) -> Settings {
@@ -72,35 +75,34 @@ pub(super) fn settings(config: &Config, watches: &Watches) -> Settings {
 
 pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
     for (index, watch) in config.watch.iter().enumerate() {
-        if let Err((key, why, advice)) = Watch::new(watch) {
+        if let Err((key, why, advice)) = Watch::new(None, watch) {
             checks.wrong(&format!("watch[{index}]{key}"), why, advice);
         }
     }
 }
 
 impl Watches {
-    pub fn new(config: &Config) -> Self {
-        let all: Vec<Watch> =
-            config.watch.iter().filter_map(|watch| Watch::new(watch).ok()).collect();
+    /// `stored` has the watches of the registry with their names.
+    pub fn new(config: &Config, stored: Vec<(String, fleet::Watch)>) -> Self {
+        let named = stored.iter().map(|(name, keys)| (Some(name.clone()), keys));
+        let all = config.watch.iter().map(|keys| (None, keys)).chain(named);
+        let all: Vec<Watch> = all.filter_map(|(name, keys)| Watch::new(name, keys).ok()).collect();
         let checks = all.iter().flat_map(|watch| &watch.checks);
         let fleeting_keys = checks.flat_map(|check| check.query.fleeting_keys()).collect();
-        Self { all, fleeting_keys, source: config.watch.clone() }
+        Self { all, fleeting_keys, source: config.watch.clone(), stored }
     }
 
-    pub fn is_of(&self, config: &Config) -> bool {
-        self.source == config.watch
+    pub fn is_of(&self, config: &Config, stored: &[(String, fleet::Watch)]) -> bool {
+        self.source == config.watch && self.stored == stored
     }
 
-    /// The topic filters of sensors.
-    pub fn filters(&self) -> Vec<String> {
-        self.patterns().flat_map(|(_, pattern)| pattern.filters()).collect()
+    pub fn of_topics(&self) -> Vec<TopicWatch> {
+        self.all.iter().filter_map(Watch::of_topic).cloned().collect()
     }
 
-    pub fn patterns(&self) -> impl Iterator<Item = (u32, &TopicPattern)> {
-        self.all.iter().filter_map(|watch| match &watch.selector {
-            Selector::Topic(pattern) => Some((watch.key, pattern)),
-            _ => None,
-        })
+    /// The watches whose topics have named this device.
+    pub fn of_thing<'a>(&'a self, thing: Thing<'a>) -> impl Iterator<Item = &'a TopicWatch> {
+        self.all.iter().filter_map(Watch::of_topic).filter(move |watch| thing.has_watch(watch.key))
     }
 
     /// The key of the first watch that makes this client a device.
@@ -110,13 +112,15 @@ impl Watches {
 
     /// Whether any check reads the messages of clients.
     pub fn checks_clients(&self) -> bool {
-        self.all.iter().any(|it| it.has_checks() && !matches!(it.selector, Selector::Topic(_)))
+        self.all.iter().any(|it| {
+            it.has_checks() && matches!(it.selector, Selector::Role(_) | Selector::Client(_))
+        })
     }
 
     /// Whether a check reads the messages of this client. `roles` are those of its credential.
     pub fn checks_client(&self, client: &Identity, roles: &[String], config: &Config) -> bool {
         let names_login = |watch: &Watch| match &watch.selector {
-            Selector::Topic(_) => false,
+            Selector::Topic(_) | Selector::Title(_) => false,
             Selector::Role(role) => roles.contains(role),
             Selector::Client(pattern) => {
                 client.user.as_deref().is_some_and(|user| glob_matches(pattern, user))
@@ -171,9 +175,29 @@ impl Watch {
         !self.checks.is_empty()
     }
 
+    /// `roles` are those of the device's credential.
+    pub fn applies(&self, thing: Thing<'_>, roles: &[String]) -> bool {
+        match &self.selector {
+            _ if thing.kind() != Kind::Device => false,
+            _ if thing.has_watch(self.key) => true,
+            Selector::Topic(_) => false,
+            Selector::Role(role) => roles.contains(role),
+            Selector::Client(pattern) => {
+                !thing.about().has_own_name && glob_matches(pattern, thing.name())
+            }
+            Selector::Title(pattern) => {
+                thing.title().is_some_and(|title| glob_matches(pattern, title))
+            }
+        }
+    }
+
+    fn of_topic(&self) -> Option<&TopicWatch> {
+        if let Selector::Topic(watch) = &self.selector { Some(watch) } else { None }
+    }
+
     fn names(&self, client: &Identity, config: &Config) -> bool {
         match &self.selector {
-            Selector::Topic(_) => false,
+            Selector::Topic(_) | Selector::Title(_) => false,
             Selector::Role(role) => {
                 let users = config.security.user.iter();
                 let mut own = users.filter(|user| Some(&*user.name) == client.user.as_deref());
@@ -184,23 +208,34 @@ impl Watch {
         }
     }
 
-    fn new(keys: &fleet::Watch) -> Result<Self, Mistake> {
-        let (selector, text) = match (&keys.topic, &keys.role, &keys.client) {
-            (Some(topic), None, None) => {
+    pub fn new(name: Option<String>, keys: &fleet::Watch) -> Result<Self, Mistake> {
+        let preset = keys.preset.map(|preset| Preset::ALL[preset as usize]);
+        let of_topic = [
+            preset.map(|it| format!("preset {}", it.word())),
+            keys.topic.as_ref().map(|it| format!("topic {it}")),
+        ];
+        let of_topic = Some(of_topic.into_iter().flatten().collect::<Vec<_>>().join(" "))
+            .filter(|it| !it.is_empty());
+        let (selector, text) = match (of_topic, &keys.role, &keys.client, &keys.title) {
+            (Some(text), None, None, None) => {
                 let wrong =
                     |why| (".topic".to_owned(), why, "write it like \"zigbee2mqtt/{name}\"");
-                (
-                    Selector::Topic(TopicPattern::new(topic).map_err(wrong)?),
-                    format!("topic {topic}"),
-                )
+                let watch = TopicWatch::new(watch_key(&text), keys.topic.as_deref(), preset);
+                (Selector::Topic(watch.map_err(wrong)?), text)
             }
-            (None, Some(role), None) => (Selector::Role(role.clone()), format!("role {role}")),
-            (None, None, Some(client)) => {
+            (None, Some(role), None, None) => {
+                (Selector::Role(role.clone()), format!("role {role}"))
+            }
+            (None, None, Some(client), None) => {
                 (Selector::Client(client.clone()), format!("client {client}"))
             }
+            (None, None, None, Some(title)) => {
+                (Selector::Title(title.clone()), format!("title {title}"))
+            }
             _ => {
-                let why = "a watch needs exactly one of topic, role and client".to_owned();
-                return Err((String::new(), why, "write a [[watch]] for each of them"));
+                let why =
+                    "a watch needs exactly one of topic, preset, role, client and title".to_owned();
+                return Err((String::new(), why, "write a watch for each of them"));
             }
         };
         let check = |(name, condition): (&String, &Value)| {
@@ -216,6 +251,6 @@ impl Watch {
             Ok(Check { key, name: name.clone(), query: query? })
         };
         let checks = keys.checks.iter().map(check).collect::<Result<_, Mistake>>()?;
-        Ok(Self { key: watch_key(&text), selector, silent_after_s: keys.silent_after_s, checks })
+        Ok(Self { name, keys: keys.clone(), key: watch_key(&text), selector, checks })
     }
 }

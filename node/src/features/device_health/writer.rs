@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use outpost_discovery::{DESCRIPTION_ROWS, Listener};
 use outpost_health::{Alarm, Batch, Cause, Health, STATE_ROWS};
 use outpost_store::{Space, Store};
 use parking_lot::Mutex;
@@ -47,10 +48,11 @@ struct Pending {
 
 impl Writer {
     /// Takes the next batch, unless the last one is still under way.
-    pub fn take_batch(&self, health: &mut Health) {
+    pub fn take_batch(&self, health: &mut Health, listener: &mut Listener) {
         let mut pending = self.pending.lock();
-        while pending.is_none() && health.has_batch() {
-            let batch = health.take_batch(BATCH_ENTRIES);
+        while pending.is_none() && (health.has_batch() || listener.has_rows()) {
+            let mut batch = health.take_batch(BATCH_ENTRIES);
+            batch.rows.extend(listener.take_rows(BATCH_ENTRIES));
             if !batch.rows.is_empty() || !batch.alarms.is_empty() {
                 *pending = Some(Pending {
                     number: random::random_u64(),
@@ -77,6 +79,17 @@ impl Supervisor {
             );
         }
         health.handle_restored();
+        let (watches, listener, mut skipped) = (self.watches(), &mut *self.listener.lock(), 0);
+        let mut restore =
+            |key: &[u8], row: &[u8]| skipped += u64::from(!listener.restore(key, row));
+        if store.visit(Space::Meta, DESCRIPTION_ROWS, &mut restore).is_err() || skipped > 0 {
+            warn!(
+                "stored descriptions of devices are unreadable; `outpost fleet` says how to adopt the retained ones"
+            );
+        }
+        self.configure_listener(listener, &self.config(), &watches);
+        listener.handle_restored(&mut health, &self.around(&watches));
+        self.renew_topics(listener);
         self.is_dialled.store(health.has_sites(), Relaxed);
     }
 
@@ -86,7 +99,7 @@ impl Supervisor {
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
-            if self.health().has_batch() {
+            if self.health().has_batch() || self.listener.lock().has_rows() {
                 self.things.wake();
             }
             self.writer.wake.notified().await;
@@ -100,7 +113,7 @@ impl Supervisor {
             while self.write_pending().await {
                 let mut health = self.health();
                 health.handle_timeout();
-                self.writer.take_batch(&mut health);
+                self.writer.take_batch(&mut health, &mut self.listener.lock());
                 if self.writer.pending.lock().is_none() {
                     break;
                 }
@@ -150,6 +163,8 @@ fn event(alarm: &Alarm) -> Value {
     json!({
         "event": "device.health",
         "device": alarm.device,
+        "title": alarm.title,
+        "message": alarm.message(),
         "kind": alarm.kind.word(),
         "state": alarm.verdict.state.word(),
         "was": alarm.was.word(),

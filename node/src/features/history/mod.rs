@@ -26,6 +26,7 @@ use crate::config::{Checks, Config, LiveConfig};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::mqtt::data_thread::DataThreadHandle;
+use crate::things::Things;
 
 const NAME: &str = "history";
 
@@ -49,6 +50,7 @@ struct Shared {
     live: LiveConfig,
     data_thread: DataThreadHandle,
     peers: Peers,
+    things: Things,
 }
 
 impl Configured for HistoryFeature {
@@ -107,6 +109,7 @@ impl HistoryFeature {
             live: node.live.clone(),
             data_thread: node.data_thread.clone(),
             peers: node.peers.clone(),
+            things: node.things.clone(),
         });
         node.peers.serve(readers::SUBJECT, Arc::<Shared>::downgrade(&shared));
         Self(shared)

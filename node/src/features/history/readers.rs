@@ -79,7 +79,11 @@ impl Shared {
         Ok(all)
     }
 
-    async fn answer(&self, query: Query, time: Duration) -> Result<Part, ApiError> {
+    async fn answer(&self, mut query: Query, time: Duration) -> Result<Part, ApiError> {
+        for (place, device) in query.selection.devices.iter().enumerate() {
+            let topics = self.things.topics_of(device).into_iter();
+            query.selection.described.extend(topics.map(|topic| (place, topic)));
+        }
         let (deadline, node) = (Instant::now() + time, self.node.clone());
         let read = async {
             let permit = Arc::clone(&self.readers).acquire_owned().await.ok()?;

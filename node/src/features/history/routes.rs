@@ -145,7 +145,13 @@ impl Asked {
         let until_ms = time("until")?.unwrap_or(now_ms + 100);
         let since_ms = time("since")?.unwrap_or(until_ms.saturating_sub(DAY_MS));
         let topic = asked.one("topic")?.map(str::to_owned);
-        asked.selection = Selection { topic, devices: asked.all("device"), since_ms, until_ms };
+        asked.selection = Selection {
+            topic,
+            devices: asked.all("device"),
+            since_ms,
+            until_ms,
+            described: Vec::new(),
+        };
         Ok(asked)
     }
 

@@ -1,5 +1,6 @@
 //! Attaches [`Sinks`] to the configuration, the shard, the supervision tree and the HTTP API.
 
+mod notifications;
 mod proxy;
 mod routes;
 mod settings;
@@ -21,11 +22,12 @@ use tracing::warn;
 
 pub use self::sources::SourceFeature;
 use crate::config::sections::sink as config;
-use crate::config::{Checks, Config};
+use crate::config::{Checks, Config, LiveConfig};
 use crate::feature::{Configured, Context, Feature};
 use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
 use crate::mqtt::data_thread::DataThreadHandle;
+use crate::registry::Registry;
 use crate::system::clock::{self, CertificateClock};
 use crate::system::random;
 
@@ -38,8 +40,12 @@ pub const SINKS_MAX: usize = 32;
 #[derive(Clone)]
 pub struct SinkFeature {
     sinks: Arc<Sinks>,
-    /// The sections in force.
+    /// The sections in force, and those of the notifications.
     config: Arc<Mutex<Vec<config::Sink>>>,
+    /// Held while `config` and `sinks` differ.
+    applying: Arc<tokio::sync::Mutex<()>>,
+    live: LiveConfig,
+    registry: Registry,
     clock: CertificateClock,
     node: String,
 }
@@ -57,7 +63,8 @@ impl Configured for SinkFeature {
 
 impl SinkFeature {
     pub(crate) fn new(node: &Context<'_>) -> Result<Self, String> {
-        let (config, name) = (&node.config.sink, &node.config.node.name);
+        let (config, name) =
+            (notifications::with_stored(node.config, node.registry), &node.config.node.name);
         let configured = config.iter().map(|sink| match sink.settings(name, node.clock) {
             Ok(settings) => {
                 Ok((sink.name.clone(), proxy::with_dialer(settings, sink, node.config)))
@@ -67,13 +74,42 @@ impl SinkFeature {
         let host = Arc::new(node.data_thread.clone());
         let sinks = Sinks::new(host, node.store.clone(), configured.collect::<Result<_, _>>()?)
             .map_err(|why| format!("cannot load the dead letters of sinks: {why}"))?;
-        let (config, clock) = (Arc::new(Mutex::new(config.clone())), node.clock.clone());
-        Ok(Self { sinks: Arc::new(sinks), config, clock, node: name.clone() })
+        Ok(Self {
+            sinks: Arc::new(sinks),
+            config: Arc::new(Mutex::new(config)),
+            applying: Arc::default(),
+            live: node.live.clone(),
+            registry: node.registry.clone(),
+            clock: node.clock.clone(),
+            node: name.clone(),
+        })
+    }
+
+    /// Puts the sections and the notifications in force.
+    async fn apply(&self, config: &Config) -> Result<(), outpost_sinks::Error> {
+        let _applying = self.applying.lock().await;
+        let wanted = notifications::with_stored(config, &self.registry);
+        let changes = self.changes(&wanted, config);
+        // After an error the feeds may lack their filters, whatever the next configuration is.
+        if changes.is_empty() && !self.sinks.is_behind() {
+            return Ok(());
+        }
+        *self.config.lock() = wanted;
+        self.sinks.change(changes).await
+    }
+
+    /// The tasks of the sinks in the configuration.
+    fn children_of(&self, config: &Config) -> Vec<ChildSpec> {
+        let child = |sink: Arc<Sink>| {
+            let name = sink.name.clone();
+            ChildSpec::task(name, move || Arc::clone(&sink).run()).with_role(ROLE)
+        };
+        config.sink.iter().filter_map(|sink| self.sinks.named(&sink.name).ok()).map(child).collect()
     }
 
     /// The settings of each new or changed sink, and `None` for each removed one.
-    fn changes(&self, config: &Config) -> Vec<(String, Option<Settings>)> {
-        let (running, wanted) = (self.config.lock(), &config.sink);
+    fn changes(&self, wanted: &[config::Sink], config: &Config) -> Vec<(String, Option<Settings>)> {
+        let running = self.config.lock();
         let removed = running.iter().filter(|old| wanted.iter().all(|new| new.name != old.name));
         let changed = wanted.iter().filter(|new| !running.contains(new)).map(|new| {
             let settings = new.settings(&self.node, &self.clock);
@@ -98,11 +134,9 @@ impl Feature for SinkFeature {
     }
 
     fn late_children(&self) -> Vec<ChildSpec> {
-        let child = |sink: Arc<Sink>| {
-            let name = sink.name.clone();
-            ChildSpec::task(name, move || Arc::clone(&sink).run()).with_role(ROLE)
-        };
-        self.sinks.configured().into_iter().map(child).collect()
+        let (mut all, feature) = (self.children_of(&self.live.borrow()), self.clone());
+        all.push(ChildSpec::task("notifications", move || feature.clone().run_notifications()));
+        all
     }
 
     fn reconfigure<'a>(
@@ -111,21 +145,16 @@ impl Feature for SinkFeature {
         tree: &'a ActorRef<TreeMsg>,
     ) -> BoxFuture<'a, Option<()>> {
         Box::pin(async move {
-            let changes = self.changes(config);
-            // After an error the feeds may lack their filters, whatever the next configuration is.
-            if changes.is_empty() && !self.sinks.is_behind() {
-                return Some(());
-            }
-            self.config.lock().clone_from(&config.sink);
-            let changed = self.sinks.change(changes).await;
-            // The tree is gone only when the node is.
-            let _ = tree.cast(TreeMsg::Replace(ROLE, self.late_children()));
-            changed.ok()
+            let applied = self.apply(config).await;
+            // The task of the notifications may have applied this configuration first. The tree is gone only when the node is.
+            let _ = tree.cast(TreeMsg::Replace(ROLE, self.children_of(config)));
+            applied.ok()
         })
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
         routes::all(api.app_data(Data::new(self.clone())));
+        notifications::routes(api);
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

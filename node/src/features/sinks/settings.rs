@@ -91,7 +91,7 @@ impl Sink {
         let read =
             move || sink.credentials(has_tls, &clock).map_err(|(key, why)| format!("{key}: {why}"));
         let is_single =
-            matches!(&target, Target::Webhook(hook) if hook.body == webhook::Body::Payload);
+            matches!(&target, Target::Webhook(hook) if hook.body != webhook::Body::Lines);
         Ok(Settings {
             node: node.to_owned(),
             feed: FeedSpec { filters, cluster: self.all_nodes, stores_qos0: self.store_qos0 },
@@ -176,6 +176,9 @@ impl Sink {
             body: match self.body.unwrap_or_default() {
                 SinkBody::Payload => webhook::Body::Payload,
                 SinkBody::Lines => webhook::Body::Lines,
+                SinkBody::Ntfy => webhook::Body::Chat(webhook::Chat::Ntfy),
+                SinkBody::Slack => webhook::Body::Chat(webhook::Chat::Slack),
+                SinkBody::Teams => webhook::Body::Chat(webhook::Chat::Teams),
             },
             confirming_status: self.confirming_status,
         };

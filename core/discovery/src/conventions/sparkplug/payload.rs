@@ -1,17 +1,18 @@
-//! The fields of the Sparkplug B payload that an edge node needs.
+//! The fields of the Sparkplug B payload that health reads, and that the export of hardware writes.
 
 use prost::{Message, Oneof};
 
-use crate::resource::{Resource, Value, ValueType};
-
 const INT8: u32 = 1;
 const INT16: u32 = 2;
-const INT64: u32 = 4;
+pub const INT64: u32 = 4;
 const UINT8: u32 = 5;
-const UINT64: u32 = 8;
-const DOUBLE: u32 = 10;
-const BOOLEAN: u32 = 11;
-const STRING: u32 = 12;
+pub const UINT64: u32 = 8;
+pub const DOUBLE: u32 = 10;
+pub const BOOLEAN: u32 = 11;
+pub const STRING: u32 = 12;
+
+/// The property with the unit of a metric.
+const UNIT: &str = "engUnit";
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Payload {
@@ -27,10 +28,14 @@ pub struct Payload {
 pub struct Metric {
     #[prost(string, tag = "1")]
     pub name: String,
+    #[prost(uint64, optional, tag = "2")]
+    pub alias: Option<u64>,
     #[prost(uint64, optional, tag = "3")]
     pub timestamp: Option<u64>,
     #[prost(uint32, tag = "4")]
     pub datatype: u32,
+    #[prost(bool, tag = "5")]
+    pub is_historical: bool,
     #[prost(bool, tag = "7")]
     pub is_null: bool,
     #[prost(message, optional, tag = "9")]
@@ -72,49 +77,21 @@ pub struct Property {
 }
 
 impl Metric {
-    pub fn new(name: &str, value_type: ValueType, value: Option<&Value>, now_ms: u64) -> Self {
-        let datatype = match (value_type, value) {
-            (ValueType::Bool, _) => BOOLEAN,
-            (ValueType::Integer, Some(Value::Integer(number)))
-                if *number > i128::from(i64::MAX) =>
-            {
-                UINT64
-            }
-            (ValueType::Integer, _) => INT64,
-            (ValueType::Float, _) => DOUBLE,
-            (ValueType::Text | ValueType::Json, _) => STRING,
-        };
-        let value = value.and_then(|value| match (datatype, value) {
-            (BOOLEAN, _) => value.as_bool().map(Field::Boolean),
-            (INT64, _) => value.as_i64().map(|number| Field::Long(number as u64)),
-            (UINT64, Value::Integer(number)) => u64::try_from(*number).ok().map(Field::Long),
-            (DOUBLE, _) => value.as_f64().map(Field::Double),
-            _ => Some(Field::Text(value.to_string())),
-        });
-        Self {
-            name: name.into(),
-            timestamp: Some(now_ms),
-            datatype,
-            is_null: value.is_none(),
-            properties: None,
-            value,
-        }
-    }
-
-    pub fn of(resource: &Resource, value: Option<&Value>, now_ms: u64) -> Self {
-        Self::new(&resource.name, resource.value_type, value, now_ms)
-    }
-
     pub fn with_unit(self, unit: &str) -> Self {
         let values = vec![Property { datatype: STRING, text: Some(unit.into()) }];
-        let properties =
-            (!unit.is_empty()).then(|| Properties { keys: vec!["engUnit".into()], values });
+        let properties = (!unit.is_empty()).then(|| Properties { keys: vec![UNIT.into()], values });
         Self { properties, ..self }
     }
 
-    /// The value as the payload of a command. An integer without a datatype is signed, as in the birth.
-    pub fn command(&self) -> Option<String> {
-        Some(match (self.value.as_ref().filter(|_| !self.is_null)?, self.datatype) {
+    pub fn unit(&self) -> Option<&str> {
+        let Properties { keys, values } = self.properties.as_ref()?;
+        values.get(keys.iter().position(|key| key == UNIT)?)?.text.as_deref()
+    }
+
+    /// The value as a text. `born_as` is the datatype of a metric that has none. An integer without any datatype is signed.
+    pub fn text(&self, born_as: u32) -> Option<String> {
+        let datatype = if self.datatype == 0 { born_as } else { self.datatype };
+        Some(match (self.value.as_ref().filter(|_| !self.is_null)?, datatype) {
             (Field::Int(number @ ..=0xff), INT8) => (*number as i8).to_string(),
             (Field::Int(number @ ..=0xffff), INT16) => (*number as i16).to_string(),
             (Field::Int(number), UINT8..=UINT64) => number.to_string(),

@@ -1,0 +1,118 @@
+// Alarms: the failures and recoveries of the whole fleet, and the webhooks that get them.
+
+import { stateLabel } from "../drawings/health.js";
+import { absent, get, optional, post, put, remove } from "../lib/api.js";
+import { ask } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { brief, counted, moment, number } from "../lib/format.js";
+import { button, dangerButton, input, primaryButton, select } from "../lib/forms.js";
+import { hasRole, state } from "../lib/state.js";
+import * as ui from "../lib/widgets.js";
+
+export const RELOAD_S = 3;
+
+const FORMATS = {
+  ntfy: "ntfy",
+  slack: "Slack or Mattermost",
+  teams: "Microsoft Teams",
+  payload: "Any webhook, as JSON",
+};
+
+const path = (name, tail = "") => `notifications/${encodeURIComponent(name)}${tail}`;
+
+export async function load() {
+  // A build without sinks lacks the notifications.
+  const [alarms, stored, sinks, sites] = await Promise.all([
+    get("alarms"),
+    get("notifications").catch(absent),
+    get("sinks").catch(absent),
+    get("sites", { limit: 1 }).catch(optional),
+  ]);
+  const hasSites = sites?.sites?.length > 0;
+  return { ...alarms, notifications: stored?.notifications, sinks: sinks?.sinks ?? [], hasSites };
+}
+
+export function render(data) {
+  const { alarms, more, notifications } = data;
+  const [open, past] = [true, false].map((is) => alarms.filter((alarm) => alarm.open === is));
+  return [
+    ui.card(`Open alarms: ${number(open.length)}`, list(open, "All devices are without an alarm.")),
+    notifications && notificationCard(data),
+    ui.card(
+      "Last 24 hours",
+      list(past, "No other device has failed or recovered."),
+      more && ui.hint("There are more alarms. The page of each device has its own."),
+    ),
+  ];
+}
+
+function list(alarms, none) {
+  if (alarms.length === 0) return ui.empty(none);
+  const isElsewhere = (node) => node && node !== state.cluster?.node;
+  const line = ({ name, title, node, at_ms: atMs, health, text }) =>
+    h(
+      "li",
+      {},
+      h("span.muted", { title: moment(atMs) }, brief(atMs)),
+      h("p", {}, ui.link(title ?? name, "device", { name }), " ", stateLabel(health), " ", text),
+      isElsewhere(node) && h("small", {}, node),
+    );
+  return h("ol.events.alarms", {}, alarms.map(line));
+}
+
+function notificationCard({ notifications, sinks, hasSites }) {
+  const sinkOf = ({ sink }) => sinks.find(({ name }) => name === sink);
+  const line = (one) => {
+    const { name, server, format } = one;
+    const { state = "unknown", cause = null, queued = 0 } = sinkOf(one) ?? {};
+    const waiting = queued > 0 && `; ${counted(queued, "alarm")} waiting`;
+    const drop = () => remove(path(name)).then(() => `The notification ${name} is removed.`);
+    return h(
+      "li",
+      {},
+      h(
+        "p",
+        {},
+        h("b", {}, name),
+        " ",
+        ui.badge(state),
+        h("small", {}, `${FORMATS[format] ?? format} at ${server}`, waiting),
+        cause && h("small", {}, cause),
+      ),
+      ui.row(
+        hasRole("operator") && button("Send a test alarm", () => test(name)),
+        hasRole("admin") && dangerButton("Remove", `Remove the notification ${name}?`, drop),
+      ),
+    );
+  };
+  return ui.cardWith(
+    "Notifications",
+    hasRole("admin") && primaryButton("Add a notification", add),
+    notifications.length > 0
+      ? h("ul.settings", {}, notifications.map(line))
+      : ui.empty("No person gets these alarms yet. A notification posts each of them to a chat."),
+    hasSites && ui.hint("A site posts its alarms only to the notifications of its own console."),
+  );
+}
+
+function add() {
+  const save = async ({ name, url, format }) => {
+    await put(path(name), {}, JSON.stringify({ url, format }));
+    return `The notification ${name} is saved. Send a test alarm to try it.`;
+  };
+  ask(
+    "Add a notification",
+    "Save",
+    save,
+    select("Service", "format", FORMATS),
+    input("Address", "url", { required: true, placeholder: "https://ntfy.sh/my-secret-topic" }),
+    input("Name", "name", { required: true, value: "phone" }),
+    ui.hint("It gets each failure, each recovery, and one reminder of a failure that lasts."),
+  );
+}
+
+async function test(name) {
+  const { failure } = await post(path(name, "/test"));
+  if (failure) throw new Error(`The test alarm has not arrived: ${failure}`);
+  return `${name} has accepted the test alarm.`;
+}

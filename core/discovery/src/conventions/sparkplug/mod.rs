@@ -1,0 +1,95 @@
+//! Sparkplug B 3.0: a birth describes an edge node or one of its devices, and has the first values.
+
+pub mod payload;
+
+use prost::Message as _;
+use serde_json::Value;
+
+use self::payload::{Metric, Payload};
+use super::Outcome;
+use crate::description::{Availability, Description, Entity, Field, Source, Words, short};
+use crate::device::DEVICE_FIELDS_MAX;
+
+/// The metric that pairs the death of an edge node with its birth.
+const SESSION: &str = "bdSeq";
+
+/// Datatypes above this one are data sets, templates, files and arrays.
+const LAST_SCALAR: u32 = 15;
+
+pub(super) fn birth(group: &str, edge: &str, device: Option<&str>, payload: &[u8]) -> Outcome {
+    let metrics = metrics(payload).ok_or("it is no payload of Sparkplug B")?;
+    let topic = |kind: &str| match device {
+        Some(device) => format!("spBv1.0/{group}/D{kind}/{edge}/{device}"),
+        None => format!("spBv1.0/{group}/N{kind}/{edge}"),
+    };
+    let edge_id = short(&format!("{group}:{edge}"));
+    let availability = [("BIRTH", Words::Birth), ("DEATH", Words::Death)]
+        .map(|(kind, words)| Availability { topic: topic(kind), words });
+    let mut description = Description {
+        device: device.map_or_else(|| edge_id.clone(), |id| format!("{edge_id}:{}", short(id))),
+        title: Some(short(device.unwrap_or(edge))),
+        parent: device.map(|_| edge_id),
+        entities: vec![Entity {
+            topic: topic("DATA"),
+            availability: availability.into(),
+            ..Entity::default()
+        }],
+        ..Description::default()
+    };
+    let is_value = |metric: &&Metric| {
+        let is_control =
+            ["Node Control/", "Device Control/"].iter().any(|it| metric.name.starts_with(it));
+        !is_control && metric.name != SESSION && !metric.name.is_empty()
+    };
+    for metric in metrics.iter().filter(is_value) {
+        let id = short(&metric.name);
+        if metric.datatype > LAST_SCALAR || description.entities.len() > DEVICE_FIELDS_MAX {
+            description.unread.push(id);
+            continue;
+        }
+        let is_battery =
+            id.rsplit('/').next().is_some_and(|last| last.eq_ignore_ascii_case("battery"));
+        let field = Field {
+            path: vec![id.clone()],
+            unit: metric.unit().map(short),
+            class: is_battery.then(|| "battery".to_owned()),
+            is_diagnostic: id.starts_with("Properties/"),
+            source: Source::Metric { alias: metric.alias, datatype: metric.datatype },
+            id,
+            ..Field::default()
+        };
+        description.entities.push(Entity {
+            topic: topic("DATA"),
+            field: Some(field),
+            ..Entity::default()
+        });
+    }
+    Ok(Some(description))
+}
+
+pub(crate) fn metrics(payload: &[u8]) -> Option<Vec<Metric>> {
+    Some(Payload::decode(payload).ok()?.metrics)
+}
+
+pub(crate) fn session(metrics: &[Metric]) -> Option<String> {
+    metrics.iter().find(|metric| metric.name == SESSION)?.text(0)
+}
+
+/// The newest value of a field. After its birth, a metric may have only its alias, and no datatype.
+pub(crate) fn value(
+    metrics: &[Metric],
+    name: &str,
+    alias: Option<u64>,
+    datatype: u32,
+) -> Option<Value> {
+    let is_it = |metric: &&Metric| match metric.alias.zip(alias) {
+        Some((own, alias)) => own == alias,
+        None => metric.name == name,
+    };
+    let metric = metrics.iter().rev().filter(|metric| !metric.is_historical).find(is_it)?;
+    let text = metric.text(datatype)?;
+    match metric.value {
+        Some(payload::Field::Text(_)) => Some(short(&text).into()),
+        _ => serde_json::from_str(&text).ok(),
+    }
+}

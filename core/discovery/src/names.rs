@@ -1,0 +1,220 @@
+//! Gives each described device its name, and tells the table of health about the device.
+
+use std::collections::BTreeSet;
+
+use outpost_health::{ANCESTORS_MAX, About, Health, Source};
+
+use crate::catalog::{Key, UNKNOWN};
+use crate::device::Device;
+use crate::{Host, Listener};
+
+/// A device that has sent one report and no retained description is removed after this time. Receivers such as rtl_433 also
+/// describe the sensors of passing cars.
+const PASSING_S: u64 = 86_400;
+
+/// `fleet.discovery`
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    #[default]
+    Off,
+    /// Described devices raise no events, and change nothing about the alarms of other devices.
+    List,
+    Alarm,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Options {
+    pub mode: Mode,
+    /// Stands before the names. A leaf has `NAME:`, so that its devices lie within its share.
+    pub prefix: String,
+    /// Every client may use every topic, so the first publisher for a device becomes the owner of its retained description.
+    pub is_open: bool,
+}
+
+impl Listener {
+    /// Brings the changes of descriptions to the table. Call this after the messages of a round.
+    pub fn settle(&mut self, health: &mut Health, host: &dyn Host) {
+        for name in health.take_forgotten() {
+            if let Some(key) = self.names.get(&name) {
+                self.catalog.remove_device(key);
+            }
+        }
+        while !self.catalog.stale.is_empty() {
+            let stale = std::mem::take(&mut self.catalog.stale);
+            for key in &stale {
+                let before = self.catalog.readers.len();
+                let new = self.catalog.arrange(key);
+                self.has_new_topics |= !new.is_empty() || self.catalog.readers.len() != before;
+                self.unread
+                    .extend(new.into_iter().filter(|it| key.0 != UNKNOWN && !it.contains('+')));
+                self.rename(key, health, host);
+            }
+            for key in &stale {
+                self.describe_to(health, key);
+                self.catalog.drop_if_empty(key);
+            }
+            host.profile_added(health);
+        }
+    }
+
+    /// Credentials have changed, and with them perhaps the names.
+    pub fn handle_credentials(&mut self, host: &dyn Host) {
+        for (owner, holding) in &self.catalog.owners {
+            if holding.has_credential != host.has_credential(owner) {
+                self.catalog
+                    .stale
+                    .extend(holding.devices.keys().map(|id| (owner.clone(), id.clone())));
+            }
+        }
+    }
+
+    /// All rows of descriptions and of health are loaded.
+    pub fn handle_restored(&mut self, health: &mut Health, host: &dyn Host) {
+        self.settle(health, host);
+        let described = health.things().filter(|thing| thing.about().is_described);
+        let orphans: Vec<_> =
+            described.filter(|it| !self.names.contains_key(it.name())).map(|it| it.id).collect();
+        orphans.into_iter().for_each(|id| health.undescribe(id));
+        host.profile_added(health);
+    }
+
+    /// Removes the devices that have only passed by. Call this once an hour.
+    pub fn expire(&mut self, health: &Health) {
+        for (name, key) in &self.names {
+            let is_passing = |device: &Device| {
+                !device.is_merged
+                    && !device.has_presence()
+                    && device.descriptions.values().all(|it| !it.is_retained)
+            };
+            let is_gone = health.named(name).is_some_and(|thing| {
+                thing.is_heard_once()
+                    && !thing.about().is_parent
+                    && !thing.profile().is_watched
+                    && thing.silent_s().unwrap_or(thing.since_s()) > PASSING_S
+            });
+            if is_gone && self.catalog.device(key).is_some_and(is_passing) {
+                self.catalog.remove_device(key);
+            }
+        }
+    }
+
+    /// The device and its described parents.
+    pub(crate) fn line_of(&self, key: &Key) -> Vec<Key> {
+        let parent = |key: &Key| {
+            let id = self.catalog.device(key)?.fact(|description| &description.parent)?;
+            Some((key.0.clone(), id.to_owned()))
+                .filter(|parent| self.catalog.device(parent).is_some())
+        };
+        std::iter::successors(Some(key.clone()), parent).take(1 + ANCESTORS_MAX).collect()
+    }
+
+    pub(crate) fn children_of(&self, (owner, id): &Key) -> Vec<Key> {
+        let children = self.catalog.owners.get(owner).into_iter().flat_map(|it| it.children.of(id));
+        children.map(|child| (owner.clone(), child.clone())).collect()
+    }
+
+    /// The highest parent of a device, and all devices below that parent.
+    pub(crate) fn family_of(&self, key: &Key) -> BTreeSet<Key> {
+        let (mut family, mut open) = (BTreeSet::new(), self.line_of(key));
+        while let Some(key) = open.pop() {
+            if !family.contains(&key) {
+                open.extend(self.children_of(&key));
+                family.insert(key);
+            }
+        }
+        family
+    }
+
+    fn rename(&mut self, key: &Key, health: &mut Health, host: &dyn Host) {
+        let chosen = self.choose_name(key, health, host);
+        let Some(holding) = self.catalog.owners.get_mut(&key.0) else { return };
+        holding.has_credential = host.has_credential(&key.0);
+        let Some(device) = holding.devices.get_mut(&key.1) else { return };
+        device.is_merged = chosen.as_ref().is_some_and(|(_, is_merged)| *is_merged);
+        let name = chosen.map(|(name, _)| name);
+        if device.name == name {
+            return;
+        }
+        if let Some(old) = std::mem::replace(&mut device.name, name.clone()) {
+            self.names.remove(&old);
+            if let Some(id) = health.find(&old) {
+                health.undescribe(id);
+            }
+        }
+        let topics = device.topics().into_iter().filter(|topic| !topic.contains('+'));
+        self.unread.extend(topics.filter(|_| name.is_some()));
+        self.names.extend(name.map(|name| (name, key.clone())));
+        self.has_new_topics = true;
+        let children = self.children_of(key);
+        self.catalog.stale.extend(children);
+    }
+
+    /// The name, and whether a credential or a watch has that name too. `None`: the device is not listed.
+    fn choose_name(&self, key: &Key, health: &Health, host: &dyn Host) -> Option<(String, bool)> {
+        let ((owner, id), device) = (key, self.catalog.device(key)?);
+        let children = &self.catalog.owners[owner].children;
+        let is_parent = children.of(id).len() > 0 && !device.descriptions.is_empty();
+        let has_data = device.data_topics().next().is_some();
+        if self.options.mode == Mode::Off || owner == UNKNOWN || !(has_data || is_parent) {
+            return None;
+        }
+        let is_certified =
+            |name: &str| health.named(name).is_some_and(|it| it.has_source(Source::Certificate));
+        let is_login = |name: &str| host.has_credential(name) || is_certified(name);
+        let is_free = |name: &str| self.names.get(name).is_none_or(|holder| holder == key);
+        // A login that describes one device, with or without children, is that device.
+        if is_login(owner)
+            && children.of("").eq([id])
+            && (is_parent || device.has_presence())
+            && is_free(owner)
+        {
+            return Some((owner.clone(), true));
+        }
+        // A filter with a wildcard was not compared with the rights of the owner.
+        let exact = device.data_topics().filter(|topic| !topic.contains('+'));
+        let mut watched =
+            exact.filter_map(|topic| self.watches.iter().find_map(|it| it.name_in(topic)));
+        if let Some(name) = watched.find(|name| {
+            is_free(name) && (!is_login(name) || name == owner) && !health.is_reserved(name)
+        }) {
+            return Some((name.to_owned(), true));
+        }
+        let name = format!("{}{}@{owner}", self.options.prefix, id.replace('@', "_"));
+        (is_free(&name) && !is_login(&name)).then_some((name, false))
+    }
+
+    fn describe_to(&self, health: &mut Health, key: &Key) {
+        let Some(device @ Device { name: Some(name), .. }) = self.catalog.device(key) else {
+            return;
+        };
+        let title = device.fact(|description| &description.title).unwrap_or_default().to_owned();
+        let about = if self.is_only_titled(device) {
+            About { title, ..About::default() }
+        } else {
+            let parent =
+                self.line_of(key).get(1).and_then(|it| self.catalog.device(it)?.name.clone());
+            let is_sparkplug = device.is_sparkplug();
+            About {
+                title,
+                parent,
+                silent_after_s: device.entities().filter_map(|entity| entity.expire_after_s).max(),
+                has_battery: device.has_battery(),
+                sleeps: device.descriptions.values().any(|description| description.sleeps),
+                is_judged: device.is_behind_gateway && device.has_presence(),
+                reports_changes: is_sparkplug,
+                is_parent: self.catalog.owners[&key.0].children.of(&key.1).len() > 0,
+                is_described: true,
+                has_own_name: !device.is_merged,
+                is_quiet: self.options.mode != Mode::Alarm,
+            }
+        };
+        if let Some(id) = health.describe(name, about) {
+            health.set_described_version(id, device.fact(|description| &description.firmware));
+        }
+    }
+
+    /// Without `alarm`, a description must not change the alarms that a watched device had before.
+    pub(crate) fn is_only_titled(&self, device: &Device) -> bool {
+        device.is_merged && self.options.mode != Mode::Alarm
+    }
+}

@@ -1,0 +1,148 @@
+//! Programs and devices that have fixed topics and payloads, and need no description.
+
+use outpost_health::{BATTERY, BATTERY_LOW};
+use serde_json::{Map, Value};
+
+use crate::template::Payload;
+
+/// Parts of a Shelly's status that say nothing about its work.
+const SHELLY_SERVICES: [&str; 8] = ["ts", "sys", "ble", "bthome", "cloud", "mqtt", "ws", "events"];
+
+/// Values of a Shelly that also get the name which other devices use.
+const SHELLY_NAMES: [(&str, &str); 4] = [
+    ("/devicepower_0/battery/percent", BATTERY),
+    ("/temperature_0/tC", "temperature"),
+    ("/humidity_0/rh", "humidity"),
+    ("/flood_0/alarm", "leak"),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Preset {
+    Zigbee2Mqtt,
+    Shelly,
+    ChirpStack,
+    Ttn,
+}
+
+/// What a preset reads in one message.
+#[derive(Debug, Default)]
+pub(crate) struct Sample {
+    pub title: Option<String>,
+    /// `None`: the values of the payload count as they are.
+    pub values: Option<Map<String, Value>>,
+    /// The device sleeps, and wakes after this time at the latest.
+    pub wakeup_s: Option<u32>,
+}
+
+impl Preset {
+    pub const ALL: [Self; 4] = [Self::Zigbee2Mqtt, Self::Shelly, Self::ChirpStack, Self::Ttn];
+
+    pub fn word(self) -> &'static str {
+        ["zigbee2mqtt", "shelly", "chirpstack", "ttn"][self as usize]
+    }
+
+    /// The unit of the value with this dotted path. The decoder of a LoRaWAN device chooses its own units.
+    pub fn unit(self, path: &str) -> Option<&'static str> {
+        Some(match (self, path.rsplit('.').next()?) {
+            (_, BATTERY) | (Self::Shelly, "percent") => "%",
+            (_, "rssi") => "dBm",
+            (Self::ChirpStack | Self::Ttn, "snr") => "dB",
+            (Self::ChirpStack | Self::Ttn, _) => return None,
+            (_, "temperature" | "local_temperature" | "device_temperature" | "tC") => "°C",
+            (_, "humidity" | "rh") => "%",
+            (_, "power" | "apower" | "act_power" | "total_act_power") => "W",
+            (_, "current") => "A",
+            (Self::Zigbee2Mqtt, "energy") => "kWh",
+            (Self::Zigbee2Mqtt, "pressure") => "hPa",
+            (Self::Zigbee2Mqtt, "co2") => "ppm",
+            (Self::Shelly, "voltage" | "V") => "V",
+            (Self::Shelly, "freq") => "Hz",
+            (Self::Shelly, "total") => "Wh",
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn topics(self) -> &'static [&'static str] {
+        match self {
+            Self::Zigbee2Mqtt => &["zigbee2mqtt/{name}"],
+            Self::Shelly => {
+                &["{name}/events/rpc", "{name}/status/+", "{name}/online", "shellies/{name}/+/#"]
+            }
+            Self::ChirpStack => &["application/+/device/{name}/event/+"],
+            Self::Ttn => &["v3/+/devices/{name}/up"],
+        }
+    }
+
+    /// Whether this topic makes a name a device. Other devices have `online` and `status` too.
+    pub(crate) fn shows_device(self, name: &str, topic: &str) -> bool {
+        self != Self::Shelly
+            || topic.ends_with("/events/rpc")
+            || topic.starts_with("shellies/")
+            || (name.starts_with("shelly") && name.contains('-'))
+    }
+
+    pub(crate) fn read(self, topic: &str, payload: &[u8]) -> Sample {
+        let payload = Payload::new(payload);
+        match (self, payload.value().filter(|json| json.is_object())) {
+            (Self::Shelly, Some(json)) => shelly(topic, json),
+            (Self::ChirpStack, Some(json)) => {
+                // Without a charge, the event has the level 0 or none at all.
+                let lacks_charge =
+                    json["externalPowerSource"] == true || json["batteryLevelUnavailable"] == true;
+                let charge = if lacks_charge { &Value::Null } else { &json["batteryLevel"] };
+                let title = json["deviceInfo"]["deviceName"].as_str().map(str::to_owned);
+                Sample { title, ..uplink(&json["object"], &json["rxInfo"], charge) }
+            }
+            (Self::Ttn, Some(json)) => {
+                let up = &json["uplink_message"];
+                uplink(
+                    &up["decoded_payload"],
+                    &up["rx_metadata"],
+                    &up["last_battery_percentage"]["value"],
+                )
+            }
+            _ => Sample::default(),
+        }
+    }
+}
+
+pub(crate) fn has_battery(values: &Value) -> bool {
+    values[BATTERY].is_number() || values[BATTERY_LOW].is_boolean()
+}
+
+/// The second generation sends changes of its parts on `events/rpc`, and each whole part below `status`.
+fn shelly(topic: &str, json: &Value) -> Sample {
+    let mut levels = topic.rsplit('/');
+    let parts = match (levels.next(), levels.next()) {
+        (Some("rpc"), Some("events")) => json["params"].as_object().cloned().unwrap_or_default(),
+        (Some(part), Some("status")) => Map::from_iter([(part.to_owned(), json.clone())]),
+        _ => return Sample::default(),
+    };
+    let wakeup_s = parts.get("sys").and_then(|sys| sys["wakeup_period"].as_u64()?.try_into().ok());
+    let own = parts.into_iter().filter(|(name, _)| !SHELLY_SERVICES.contains(&&**name));
+    let mut values: Value = own.map(|(name, part)| (name.replace(':', "_"), part)).collect();
+    for (pointer, name) in SHELLY_NAMES {
+        if let Some(value) = values.pointer(pointer).cloned() {
+            values[name] = value;
+        }
+    }
+    Sample {
+        title: None,
+        values: values.as_object().cloned(),
+        wakeup_s: wakeup_s.filter(|seconds| *seconds > 0),
+    }
+}
+
+fn uplink(decoded: &Value, receivers: &Value, charge: &Value) -> Sample {
+    let mut values = decoded.as_object().cloned().unwrap_or_default();
+    // Many decoders give volts under this name.
+    if let Some(own) = values.remove(BATTERY) {
+        values.insert("payload_battery".to_owned(), own);
+    }
+    for (name, value) in
+        [(BATTERY, charge), ("rssi", &receivers[0]["rssi"]), ("snr", &receivers[0]["snr"])]
+    {
+        values.extend(value.is_number().then(|| (name.to_owned(), value.clone())));
+    }
+    Sample { values: Some(values), ..Sample::default() }
+}

@@ -1,0 +1,75 @@
+//! The watches that name devices by a level of their topics.
+
+use outpost_health::TopicPattern;
+use outpost_health::readings::Meaning;
+
+use crate::Preset;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicWatch {
+    /// See [`outpost_health::watch_key`].
+    pub key: u32,
+    patterns: Vec<TopicPattern>,
+    pub preset: Option<Preset>,
+}
+
+/// The device that the watches find in a message.
+pub(crate) struct Watched<'a> {
+    pub name: &'a str,
+    pub meaning: Meaning,
+    /// Those of all watches that give this name.
+    pub keys: Vec<u32>,
+    pub preset: Option<Preset>,
+}
+
+impl TopicWatch {
+    /// A topic replaces the usual topics of a preset. The error says what is wrong with the topic.
+    pub fn new(key: u32, topic: Option<&str>, preset: Option<Preset>) -> Result<Self, String> {
+        let usual = preset.filter(|_| topic.is_none()).map_or(&[][..], Preset::topics);
+        let patterns = topic.iter().chain(usual).map(|topic| TopicPattern::new(topic));
+        Ok(Self { key, patterns: patterns.collect::<Result<_, _>>()?, preset })
+    }
+
+    pub(crate) fn filters(&self) -> impl Iterator<Item = String> {
+        self.patterns.iter().flat_map(TopicPattern::filters)
+    }
+
+    /// The first filter of one device.
+    pub fn topic_of(&self, name: &str) -> Option<String> {
+        Some(self.patterns.first()?.topic_of(name))
+    }
+
+    /// The device whose data come on this topic.
+    pub(crate) fn name_in<'a>(&self, topic: &'a str) -> Option<&'a str> {
+        self.read(topic, b" ")
+            .filter(|(_, meaning)| *meaning == Meaning::Data)
+            .map(|(name, _)| name)
+    }
+
+    fn read<'a>(&self, topic: &'a str, payload: &[u8]) -> Option<(&'a str, Meaning)> {
+        self.patterns.iter().find_map(|pattern| pattern.read(topic, payload))
+    }
+}
+
+impl<'a> Watched<'a> {
+    /// The first watch names the device. Each further one applies if it gives the same name. `is_known` says whether a watch
+    /// has named a device before.
+    pub fn of(
+        watches: &[TopicWatch],
+        topic: &'a str,
+        payload: &[u8],
+        is_known: &dyn Fn(&str, u32) -> bool,
+    ) -> Option<Self> {
+        let mut all = watches.iter().filter_map(|watch| {
+            let (name, meaning) = watch.read(topic, payload)?;
+            let is_foreign =
+                |preset: Preset| !preset.shows_device(name, topic) && !is_known(name, watch.key);
+            (!watch.preset.is_some_and(is_foreign)).then_some((watch, name, meaning))
+        });
+        let (first, name, meaning) = all.next()?;
+        let same = all.filter(|(_, other, _)| *other == name).map(|(watch, ..)| watch);
+        let watches: Vec<&TopicWatch> = std::iter::once(first).chain(same).collect();
+        let preset = watches.iter().find_map(|watch| watch.preset);
+        Some(Self { name, meaning, keys: watches.iter().map(|watch| watch.key).collect(), preset })
+    }
+}

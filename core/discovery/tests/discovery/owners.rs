@@ -1,0 +1,136 @@
+//! Who may describe what, and within which bounds.
+
+use outpost_discovery::{Login, Mode, OWNER_DEVICES_MAX};
+use outpost_health::Source;
+use serde_json::json;
+
+use crate::node::{NONE, Node};
+use crate::payloads::{start_esphome, start_zigbee, zigbee_bridge, zigbee_sensor};
+
+fn sensor(id: &str, topic: &str) -> String {
+    json!({ "state_topic": topic, "expire_after": 5, "device": { "identifiers": id, "name": id } })
+        .to_string()
+}
+
+fn reasons(node: &Node) -> Vec<&str> {
+    node.listener.refusals().map(|refusal| &*refusal.why).collect()
+}
+
+#[test]
+fn a_client_describes_only_what_it_may_use_and_changes_only_its_own() {
+    let (mut node, guest) = (Node::new(Mode::Alarm), "guest/1");
+    node.rules.limited.insert("guest".to_owned(), vec!["homeassistant/#", "guest/#"]);
+    start_esphome(&mut node, "house/esp", "Garage");
+    node.connect(guest, None);
+    node.retain(
+        guest,
+        "homeassistant/sensor/exact/config",
+        sensor("spy", "Garage/sensor/air/state"),
+    );
+    node.retain(guest, "homeassistant/sensor/broad/config", sensor("spy", "+/sensor/+/state"));
+    node.retain(guest, "homeassistant/sensor/Garage/air/config", "");
+    node.retain(guest, "homeassistant/sensor/Garage/cell/config", sensor("garage", "guest/cell"));
+    node.retain("house/esp", "Garage/sensor/air/state", "7");
+    assert_eq!(node.events_in(60), NONE);
+    assert_eq!(node.names(), ["garage@guest", "garage@house", "spy@guest"]);
+    assert_eq!(
+        (node.values("garage@house"), node.values("spy@guest")),
+        (json!({ "air": 7 }), json!(null))
+    );
+    let expected = [
+        "its owner may not publish on \"Garage/sensor/air/state\"",
+        "only its owner house deletes it, or an operator with `outpost fleet forget`",
+    ];
+    assert_eq!(reasons(&node), expected);
+    assert_eq!(node.health.add("garage@house", Source::Shadow), None);
+    assert_eq!(node.health.add_watched("garage@house", 1), None);
+
+    node.health.forget(node.health.find("spy@guest").unwrap());
+    node.restart();
+    assert_eq!(node.names(), ["garage@guest", "garage@house"]);
+}
+
+#[test]
+fn a_broken_description_costs_only_its_device_and_the_earlier_one_stays() {
+    let mut node = Node::new(Mode::Alarm);
+    node.connect("a/1", None);
+    node.publish(
+        "a/1",
+        "homeassistant/sensor/door/config",
+        format!("\u{feff}{}\r\n", sensor("door", "door")),
+    );
+    for (payload, why) in [
+        ("{\"state_topic\":".to_owned(), "its JSON is broken"),
+        ("[]".to_owned(), "no JSON object"),
+        (sensor("door", "#"), "ends with a wildcard"),
+        (sensor("door", "$SYS/a"), "begins with $"),
+        (sensor("door", "a+/b"), "the topic \"a+/b\""),
+        (sensor("door", &"a".repeat(513)), "DESCRIBED_TOPIC_BYTES_MAX"),
+    ] {
+        node.publish("a/1", "homeassistant/sensor/door/config", payload);
+        assert!(matches!(reasons(&node)[..], [only] if only.contains(why)), "{:?}", reasons(&node));
+    }
+    node.publish("a/1", "door", "5");
+    assert_eq!(node.events_in(10), ["door: silent"]);
+    node.publish("a/1", "homeassistant/sensor/door/config", sensor("door", "door"));
+    assert_eq!((reasons(&node), node.listener.refused()), (vec![], 6));
+}
+
+#[test]
+fn an_owner_at_its_limit_costs_no_other_owner() {
+    let mut node = Node::new(Mode::Alarm);
+    ["many/1", "few/1"].iter().for_each(|client| node.connect(client, None));
+    for number in 0..=OWNER_DEVICES_MAX {
+        let id = number.to_string();
+        node.publish(
+            "many/1",
+            &format!("homeassistant/sensor/{id}/config"),
+            sensor(&id, &format!("t/{id}")),
+        );
+    }
+    node.publish("few/1", "homeassistant/sensor/0/config", sensor("0", "t/0"));
+    node.step(1);
+    assert_eq!(node.listener.described(), OWNER_DEVICES_MAX + 1);
+    assert_eq!(reasons(&node), ["its owner has too many devices (OWNER_DEVICES_MAX)"]);
+}
+
+#[test]
+fn the_topics_of_a_description_lie_below_the_mount_point_of_its_owner() {
+    let mut node = Node::new(Mode::Alarm);
+    node.options.prefix = "site-7:".to_owned();
+    node.connect("tenant/1", None);
+    node.publish("tenant/1", "flat-2/homeassistant/sensor/door/config", sensor("door", "door"));
+    node.step(1);
+    assert_eq!(node.listener.topics_of("site-7:door@tenant"), ["flat-2/door"]);
+}
+
+#[test]
+fn retained_descriptions_wait_for_an_operator_unless_the_node_allows_everything() {
+    for is_open in [false, true] {
+        let (mut node, client) = (Node::new(Mode::Off), "z2m/1");
+        start_zigbee(&mut node, client);
+        zigbee_bridge(&mut node, client);
+        ["Hall", "Shed"]
+            .iter()
+            .for_each(|name| zigbee_sensor(&mut node, client, (name, name), &["battery"]));
+        (node.options.mode, node.options.is_open) = (Mode::Alarm, is_open);
+        node.restart();
+        assert_eq!((node.names().len(), node.listener.unowned()), (0, if is_open { 0 } else { 3 }));
+        start_zigbee(&mut node, client);
+        if !is_open {
+            node.step(1);
+            assert_eq!(node.names(), NONE);
+            let login = Login { user: Some("z2m".to_owned()), ..Login::default() };
+            let adopt = |(topic, payload): (&String, &Vec<u8>)| {
+                node.listener.adopt(&login, topic, payload, &node.rules)
+            };
+            assert_eq!(node.retained.iter().map(adopt).filter(|it| *it == Ok(true)).count(), 4);
+        }
+        node.publish(client, "zigbee2mqtt/Hall", r#"{"battery":5}"#);
+        assert_eq!(node.events_in(2), ["Hall: check"]);
+        assert_eq!(
+            (node.names(), node.listener.unowned()),
+            (vec!["bridge@z2m", "hall@z2m", "shed@z2m"], 0)
+        );
+    }
+}

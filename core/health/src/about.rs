@@ -1,0 +1,251 @@
+//! What a device's description, or the preset of its watch, adds to the table: a title, a parent, a limit and a battery.
+//! `outpost_discovery` reads both.
+
+use minicbor::{Decode, Encode};
+use outpost_json::Text;
+
+use crate::entry::{EXPECTED, OFFLINE, ONLINE, OWN_WORD, STEADY};
+use crate::table::{NONE, OWN};
+use crate::{CheckResult, Health, Id, Kind, Outcome, Protocol, Source, Thing};
+
+/// Bytes of a device's title. A longer title is cut.
+pub const TITLE_BYTES_MAX: usize = 128;
+
+/// Parents above a device, beside its node. A further parent is not joined, so the device below it stands alone.
+pub const ANCESTORS_MAX: usize = 4;
+
+/// The value with the charge of a battery in percent, and the name of the check that reads it.
+pub const BATTERY: &str = "battery";
+
+/// The flag of a device that only says whether its battery is weak.
+pub const BATTERY_LOW: &str = "battery_low";
+
+/// The check fails below the first charge, and passes again from the second. A weak battery recovers a little when it gets warm.
+const BATTERY_PERCENT: (f64, f64) = (15.0, 25.0);
+
+const BATTERY_KEY: u32 = u32::MAX;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct About {
+    /// Empty: the device has only its name.
+    #[n(0)]
+    pub title: String,
+    /// The name of the parent that the description declares.
+    #[n(1)]
+    pub parent: Option<String>,
+    /// Applies unless an operator has set a limit.
+    #[n(2)]
+    pub silent_after_s: Option<u32>,
+    #[n(3)]
+    pub has_battery: bool,
+    /// The device never counts as steady.
+    #[n(4)]
+    pub sleeps: bool,
+    /// Its gateway reports when it is offline.
+    #[n(5)]
+    pub is_judged: bool,
+    /// The device sends only changes, so no pace is learned.
+    #[n(6)]
+    pub reports_changes: bool,
+    /// Other descriptions declare this device as their parent.
+    #[n(7)]
+    pub is_parent: bool,
+    /// A description keeps the device in the table.
+    #[n(8)]
+    pub is_described: bool,
+    /// The name belongs to the description alone. No client id, shadow or watched topic joins it.
+    #[n(9)]
+    pub has_own_name: bool,
+    /// The device raises no events, unless an operator watches it.
+    #[n(10)]
+    pub is_quiet: bool,
+}
+
+impl Health {
+    /// Adds or changes a described device. The device is among [`Health::take_added`] afterwards.
+    pub fn describe(&mut self, name: &str, about: About) -> Option<Id> {
+        let id = self.add(name, Source::Profile).filter(|id| self.at(*id).kind == Kind::Device)?;
+        self.set_about(id, About { is_described: true, ..about });
+        Some(id)
+    }
+
+    /// The device leaves the table, unless it has another source. Its last event still has its title.
+    pub fn undescribe(&mut self, id: Id) {
+        let About { title, has_own_name, .. } = self.about(id);
+        let title = if *has_own_name { title.clone() } else { String::new() };
+        self.set_about(id, About { title, ..About::default() });
+    }
+
+    pub fn set_about(&mut self, id: Id, mut about: About) {
+        about.title = about.title.replace(char::is_control, " ");
+        about.title.truncate(about.title.floor_char_boundary(TITLE_BYTES_MAX));
+        if *self.about(id) == about {
+            return;
+        }
+        if about.sleeps {
+            self.at_mut(id).set(STEADY | EXPECTED, false);
+        }
+        if about.parent != self.about(id).parent && self.at(id).is_own() {
+            self.set_parent(id, OWN); // its next message finds the new parent
+        }
+        self.keep_about(id, about);
+        self.added.push(id);
+        self.publish(id);
+        self.touch(id);
+    }
+
+    /// A version from an update protocol outweighs this one.
+    pub fn set_described_version(&mut self, id: Id, version: Option<&str>) {
+        self.set_version(id, version, false);
+    }
+
+    /// The names of described devices that an operator has asked to forget.
+    pub fn take_forgotten(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.forgotten)
+    }
+
+    /// The parent has begun a new session. The device is lost unless it is reported online soon.
+    pub fn expect_online(&mut self, id: Id) {
+        if self.at(id).is_own() && !self.at(id).is(OFFLINE) {
+            self.sensors.entry(id).or_default().presence_at =
+                self.now + self.settings.lost_after_ms;
+            self.at_mut(id).set(ONLINE, false);
+            self.at_mut(id).set(OFFLINE | OWN_WORD, true);
+            self.touch(id);
+        }
+    }
+
+    /// A retained message from before the description says `online` in the device's own name. That is no sign of life, but the
+    /// will of the device counts from now on.
+    pub fn handle_stored_online(&mut self, id: Id) {
+        if !self.has_own_connections(id) && !self.at(id).is(ONLINE | OFFLINE | STEADY) {
+            self.sensors.entry(id).or_default().presence_at = self.now;
+            self.at_mut(id).set(ONLINE | OWN_WORD, true);
+            self.touch(id);
+        }
+    }
+
+    /// Whether the end of a connection shows that the device is gone, so that its will says nothing new.
+    pub fn has_own_connections(&self, id: Id) -> bool {
+        let entry = self.at(id);
+        entry.profile.has_credential
+            || entry.protocol == Some(Protocol::Mqtt)
+            || self.sensors.get(&id).is_some_and(|sensor| sensor.client != 0)
+    }
+
+    pub(crate) fn about(&self, id: Id) -> &About {
+        static NOTHING: About = About {
+            title: String::new(),
+            parent: None,
+            silent_after_s: None,
+            has_battery: false,
+            sleeps: false,
+            is_judged: false,
+            reports_changes: false,
+            is_parent: false,
+            is_described: false,
+            has_own_name: false,
+            is_quiet: false,
+        };
+        self.abouts.get(&id).unwrap_or(&NOTHING)
+    }
+
+    pub(crate) fn keep_about(&mut self, id: Id, about: About) {
+        if about == About::default() {
+            self.abouts.remove(&id);
+        } else {
+            self.abouts.insert(id, about);
+        }
+    }
+
+    /// Another node judges the device.
+    pub(crate) fn take_reported_title(&mut self, id: Id, title: &str) {
+        if !self.about(id).is_described {
+            let title = title[..title.floor_char_boundary(TITLE_BYTES_MAX)].to_owned();
+            self.keep_about(id, About { title, ..About::default() });
+        }
+    }
+
+    /// Puts a device below the parents that the descriptions declare, and returns the highest of them.
+    pub(crate) fn join_declared_parents(&mut self, mut id: Id) -> Id {
+        for _ in 0..ANCESTORS_MAX {
+            let parent = self.about(id).parent.as_deref().and_then(|name| self.find(name));
+            let Some(parent) = parent.filter(|parent| !self.is_at_or_below(*parent, id)) else {
+                break;
+            };
+            self.claim(parent);
+            if self.at(parent).protocol.is_none() {
+                self.set_protocol(parent, Protocol::Topic);
+            }
+            self.set_parent(id, parent);
+            id = parent;
+        }
+        id
+    }
+
+    /// The entry and its parents, without the node. The bound also ends a loop from a damaged row or frame.
+    pub(crate) fn line_of(&self, id: Id) -> impl Iterator<Item = Id> {
+        let parent = |id: &Id| Some(self.at(*id).parent);
+        let is_below_node = |id: &Id| *id != NONE && self.at(*id).kind != Kind::Node;
+        std::iter::successors(Some(id), move |id| parent(id).filter(is_below_node))
+            .take(ANCESTORS_MAX + 2)
+    }
+
+    pub(crate) fn is_at_or_below(&self, id: Id, ancestor: Id) -> bool {
+        self.line_of(id).any(|above| above == ancestor)
+    }
+
+    /// Whether a failure of this entry concerns only devices that raise no events.
+    pub(crate) fn is_quiet(&self, id: Id) -> bool {
+        let is_possible = |id: Id| self.at(id).kind == Kind::Gateway || self.is_only_listed(id);
+        let mut others = (1..self.slots()).filter(|other| !is_possible(*other));
+        !self.abouts.is_empty()
+            && is_possible(id)
+            && (self.at(id).children == 0 || !others.any(|other| self.is_at_or_below(other, id)))
+    }
+
+    pub(crate) fn is_only_listed(&self, id: Id) -> bool {
+        self.about(id).is_quiet && !self.at(id).profile.is_watched
+    }
+
+    /// The check that a battery brings. A watch replaces it with a check of the same name.
+    pub(crate) fn battery_check(&self, id: Id) -> Option<CheckResult<'static>> {
+        if !self.about(id).has_battery || self.at(id).is_remote() {
+            return None;
+        }
+        let values = self.sensors.get(&id).and_then(|sensor| Text::new(&sensor.values).ok());
+        let percent = values.and_then(|values| values.get(BATTERY)?.parse::<f64>().ok());
+        let is_low = values.and_then(|values| values.get(BATTERY_LOW)?.parse::<bool>().ok());
+        let is_failing = self.view(id).failing_checks().any(|name| name == BATTERY);
+        let needed = if is_failing { BATTERY_PERCENT.1 } else { BATTERY_PERCENT.0 };
+        let outcome = match (percent, is_low) {
+            (Some(percent), _) if percent < needed => {
+                Outcome::Fails(format!("reported.{BATTERY} is {percent}"))
+            }
+            (_, Some(true)) => Outcome::Fails(format!("reported.{BATTERY_LOW} is true")),
+            (None, None) => Outcome::Unread(format!("reported.{BATTERY}")),
+            _ => Outcome::Passes,
+        };
+        Some(CheckResult { key: BATTERY_KEY, name: BATTERY, outcome })
+    }
+}
+
+impl<'a> Thing<'a> {
+    pub fn about(self) -> &'a About {
+        self.health.about(self.id)
+    }
+
+    pub fn title(self) -> Option<&'a str> {
+        Some(&*self.about().title).filter(|title| !title.is_empty())
+    }
+
+    /// The title, or else the name.
+    pub fn shown_name(self) -> &'a str {
+        self.title().unwrap_or(self.name())
+    }
+
+    /// Whether the device has sent at most one report.
+    pub fn is_heard_once(self) -> bool {
+        self.entry.pace.stored().is_empty()
+    }
+}

@@ -1,0 +1,188 @@
+//! Devices that describe themselves, on whole nodes. `core/discovery/tests` has the cases of each convention.
+
+use outpost_node::Hooks;
+use outpost_node::config::Config;
+use outpost_node::config::sections::fleet::Discovery;
+use serde_json::{Value, json};
+
+use super::{act, alarms, becomes, impatient, thing};
+use crate::access::matrix::{PASSWORD, allow, user};
+use crate::commands::command_line::{at, expect};
+use crate::sinks::webhook::Hook;
+use crate::support::client::{Client, Options};
+use crate::support::leaves::Fleet;
+use crate::support::node::TestNode;
+use crate::support::{http, until};
+
+const CONFIG: &str = "homeassistant/sensor/cellar/cell/config";
+
+fn battery(id: &str) -> String {
+    let device = json!({ "ids": id, "name": format!("The {id}") });
+    json!({ "stat_t": format!("{id}/cell"), "dev_cla": "battery", "unit_of_meas": "%", "dev": device }).to_string()
+}
+
+fn secured(discovery: Discovery) -> impl Fn(&mut Config) {
+    move |config| {
+        config.fleet.discovery = discovery;
+        config.history.topics = vec!["#".into()];
+        config.security.user = ["house", "guest"].map(|name| user(name, &[])).into();
+        config.security.acl = vec![
+            allow("user:house", "#"),
+            allow("user:guest", "homeassistant/#"),
+            allow("everyone", "alarm"),
+        ];
+    }
+}
+
+#[e2e]
+async fn a_description_and_the_value_right_behind_it_give_a_device_that_outlasts_a_restart() {
+    let node = TestNode::start_with(secured(Discovery::Alarm), Hooks::default()).await;
+    let (api, mqtt) = (node.http(), node.mqtt());
+    let mut on_call = alarms(api, mqtt).await;
+    let house = Client::connect(mqtt, Options::v5("esp").login("house", PASSWORD)).await;
+    // With a subscriber, messages at QoS 0 may take the fast path.
+    house.subscribe("cellar/#", 0).await;
+    house.publish("cellar/cell", "90", 0).await;
+    house.publish(CONFIG, &battery("cellar"), 0).await;
+    house.publish("cellar/cell", "9", 0).await;
+    assert_eq!(on_call.next().await.payload, "cellar@house degraded 0 0");
+
+    let guest = Client::connect(mqtt, Options::v5("cellar@house").login("guest", PASSWORD)).await;
+    guest.publish(CONFIG, &battery("cellar"), 1).await;
+    guest.publish("homeassistant/sensor/big/config", &" ".repeat(300_000), 1).await;
+    let refused = async || {
+        http::get(api, "/api/v1/stats").await.1["fleet"]["descriptions_refused_total"] == 2
+    };
+    until("both are refused", refused).await;
+    let lines = [
+        "cellar@house (The cellar)",
+        "1 of 1 devices",
+        "may not publish on \"cellar/cell\"",
+        "DESCRIPTION_BYTES_MAX",
+    ];
+    expect(&at(api, &["fleet", "title LIKE '%cellar'"]).await, 0, &lines);
+    assert_eq!(thing(api, "cellar@house").await["client_ids"], json!(["esp"]));
+    let plotted = http::get(api, "/api/v1/history/series?device=cellar@house").await.1;
+    assert_eq!(plotted["series"][0]["topic"], "cellar/cell");
+
+    let node = node.restart_with(secured(Discovery::Alarm)).await;
+    let (api, mqtt) = (node.http(), node.mqtt());
+    let cellar = becomes(api, "cellar@house", "degraded check").await;
+    assert_eq!(cellar["value"], json!({ "name": "battery", "value": 9, "unit": "%" }));
+    let house = Client::connect(mqtt, Options::v5("esp").login("house", PASSWORD)).await;
+    house.publish("cellar/cell", "99", 1).await;
+    becomes(api, "cellar@house", "ok").await;
+    let past = async || http::get(api, "/api/v1/alarms").await.1["alarms"].take();
+    until("the recovery is stored", async || past().await[0]["health"] == "ok").await;
+    assert_eq!(
+        (&past().await[1]["cause"], &past().await[1]["open"]),
+        (&json!("check"), &json!(false))
+    );
+
+    assert_eq!(act(api, "forget", &json!({ "names": ["cellar@house"] })).await.0, 200);
+    let node = node.restart_with(secured(Discovery::Alarm)).await;
+    assert_eq!(http::get(node.http(), "/api/v1/things").await.1["total"], 0);
+    node.stop().await;
+}
+
+#[e2e]
+async fn after_an_upgrade_retained_descriptions_are_adopted_as_advised_and_raise_no_event() {
+    let node = TestNode::start_with(secured(Discovery::Off), Hooks::default()).await;
+    let house = Client::connect(node.mqtt(), Options::v5("esp").login("house", PASSWORD)).await;
+    house.retain(CONFIG, &battery("cellar"), 1).await;
+    house.retain("cellar/cell", "50", 1).await;
+    let node = node.restart_with(secured(Discovery::default())).await;
+    let api = node.http();
+    let advice = "outpost fleet adopt '#' --as LOGIN";
+    until("the advice is given", async || at(api, &["fleet"]).await.stdout.contains(advice)).await;
+    expect(
+        &at(api, &["fleet", "adopt", "#", "--as", "guest"]).await,
+        0,
+        &["adopted 0", "refused 1"],
+    );
+    expect(&at(api, &["fleet", "adopt", "#", "--as", "house"]).await, 0, &["adopted 1"]);
+    until("the retained value is read", async || {
+        thing(api, "cellar@house").await["value"]["value"] == 50
+    })
+    .await;
+    becomes(api, "cellar@house", "unknown never_seen").await;
+    let house = Client::connect(node.mqtt(), Options::v5("esp").login("house", PASSWORD)).await;
+    house.publish("cellar/cell", "9", 1).await;
+    becomes(api, "cellar@house", "degraded check").await;
+    let stored = async || thing(api, "cellar@house").await["events"][0]["health"] == "degraded";
+    until("the change is stored", stored).await;
+    assert_eq!(http::get(api, "/api/v1/stats").await.1["fleet"]["events_total"], 0);
+
+    let (status, _) = http::ask(api, "PUT", "/api/v1/watches/all", r#"{"title":"*"}"#).await;
+    assert_eq!(status, 200);
+    let raised = async || http::get(api, "/api/v1/stats").await.1["fleet"]["events_total"] == 1;
+    until("the watch turns its alarm on", raised).await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_leaf_posts_its_alarms_without_its_hub_and_the_cloud_shows_the_device_later() {
+    let (fleet, hook) = (Fleet::start().await, Hook::new().await);
+    let change = |config: &mut Config| {
+        impatient(config);
+        config.fleet.discovery = Discovery::Alarm;
+    };
+    let leaf = fleet.leaf_with("site-7", json!({}), change).await;
+    let name = "site-7:cellar@anonymous";
+    let fleet = fleet
+        .without_hub(Box::pin(async {
+            let target = json!({ "url": hook.secret_url(), "format": "slack" });
+            let put =
+                http::ask(leaf.http(), "PUT", "/api/v1/notifications/chat", &target.to_string())
+                    .await;
+            assert!(put.0 == 200 && !put.1.to_string().contains("secret"), "{put:?}");
+            let sensor = Client::connect(leaf.mqtt(), Options::v5("esp")).await;
+            sensor.publish(CONFIG, &battery("cellar").replace("The", "<!here>"), 1).await;
+            sensor.publish("cellar/cell", "9", 1).await;
+            let text =
+                "&lt;!here&gt; cellar is degraded: Fails the check battery: reported.battery is 9";
+            until("the chat has the alarm", async || {
+                Value::from(hook.requests()).to_string().contains(text)
+            })
+            .await;
+        }))
+        .await;
+    let cloud = fleet.hub.http();
+    let row =
+        async || http::get(cloud, "/api/v1/things?search=CELLAR+here").await.1["things"][0].take();
+    until("the cloud has the value", async || row().await["value"]["unit"] == "%").await;
+    let row = row().await;
+    assert_eq!((&row["name"], &row["title"]), (&json!(name), &json!("<!here> cellar")));
+    assert_eq!(thing(cloud, name).await["readings"][0]["value"], 9);
+    let alarm =
+        async || http::get(cloud, "/api/v1/alarms").await.1["alarms"].to_string().contains(name);
+    until("the cloud lists the alarm", alarm).await;
+}
+
+#[e2e]
+async fn a_flood_of_large_readings_costs_only_its_client() {
+    let node = TestNode::start().await;
+    let (api, mqtt) = (node.http(), node.mqtt());
+    for (body, cause) in [
+        (r#"{"preset":"zwave"}"#, "zigbee2mqtt"),
+        (r#"{"topic":"a/+"}"#, "{name}"),
+        ("{}", "exactly one"),
+    ] {
+        let (status, answer) = http::ask(api, "PUT", "/api/v1/watches/a", body).await;
+        assert!(status == 400 && answer["message"].to_string().contains(cause), "{answer}");
+    }
+    assert_eq!(http::ask(api, "PUT", "/api/v1/watches/a", r#"{"topic":"a/{name}"}"#).await.0, 200);
+    let (flood, quiet) = (
+        Client::connect(mqtt, Options::v5("flood")).await,
+        Client::connect(mqtt, Options::v5("quiet")).await,
+    );
+    let payload = "x".repeat(65_000);
+    for number in 0..1_200 {
+        flood.publish(&format!("a/{}", number % 300), &payload, 0).await;
+    }
+    flood.publish("end", "", 1).await;
+    quiet.publish("a/quiet", r#"{"n":1}"#, 1).await;
+    assert_eq!(becomes(api, "quiet", "ok").await["value"]["value"], 1);
+    assert_eq!(http::get(api, "/api/v1/stats").await.1["fleet"]["signs_lost_total"], 0);
+    node.stop().await;
+}
