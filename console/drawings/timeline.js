@@ -118,7 +118,9 @@ function dragged() {
 
 function selection() {
   const [from, to] = dragged() ?? [0, 0];
-  return to > from && h("span.shade.selected", { style: { left: `${from}%`, width: `${to - from}%` } });
+  return (
+    to > from && h("span.shade.selected", { style: { left: `${from}%`, width: `${to - from}%` } })
+  );
 }
 
 function onkeydown(event) {
@@ -229,7 +231,14 @@ function plot({ name, topic, all }, index, axis) {
       { "aria-hidden": "true" },
       ticks.map(([, text]) => h("span", {}, text)),
     ),
-    h("div.canvas", { class: main.kind }, failures.map(shade), selection(), picture, crosshair(main, y, axis)),
+    h(
+      "div.canvas",
+      { class: main.kind },
+      failures.map(shade),
+      selection(),
+      picture,
+      crosshair(main, y, axis),
+    ),
   );
 }
 

@@ -286,7 +286,10 @@ function picker(title, names) {
 
 function row(thing, { units }) {
   const { name, health, folded, since_ms, last_message_ms } = thing;
-  const about = [...Object.values(thing.labels).slice(0, 2), thing.title ? name : PROTOCOLS[thing.protocol]];
+  const about = [
+    ...Object.values(thing.labels).slice(0, 2),
+    thing.title ? name : PROTOCOLS[thing.protocol],
+  ];
   const behind =
     folded > 0 && ui.link(`${counted(folded, "device")} behind it ›`, "devices", { parent: name });
   const title = [
@@ -298,7 +301,8 @@ function row(thing, { units }) {
   return h(
     "tr",
     { key: `${thing.kind} ${name}`, class: folded > 0 && "folded" },
-    hasRole("operator") && h("td.pick", {}, !folded && picker(`Select ${thing.title ?? name}`, [name])),
+    hasRole("operator") &&
+      h("td.pick", {}, !folded && picker(`Select ${thing.title ?? name}`, [name])),
     h("td.name", {}, title),
     h("td.verdict", {}, h("p", {}, stateLabel(health), lasting), h("p.cause", {}, cause)),
     h("td.wide", {}, dayStrip(thing.day)),
@@ -309,19 +313,21 @@ function row(thing, { units }) {
   );
 }
 
-/** The newest value of its messages has a unit. Without one, the history's choice stands in. */
-function value({ name, health, value }, unit) {
+/** Of a client without a description, the history knows the topics better than health does. */
+function value({ name, health, protocol, value }, unit) {
   const found = sparks.byName.get(name);
-  const isKnown = Boolean(value?.unit || value?.title);
+  const isKnown = Boolean(value && (value.unit || value.title || protocol === "topic"));
   const series = found && (!isKnown || isSeriesOf(found, value)) && found;
   const field = series?.field === "value" ? series.topic.split("/").at(-1) : series?.field;
   const last = series && (series.kind === "flag" ? series.last > 0 : series.last);
-  const shown = series && !isKnown ? { name: field.replace(/^reported\./, ""), value: last } : value;
+  const shown =
+    series && !isKnown ? { name: field.replace(/^reported\./, ""), value: last } : value;
   return h(
     "div.value",
     { class: health === "down" || health === "unknown" ? "stale" : "accent" },
     series && sparkline(series, sparks.since_ms, sparks.until_ms),
-    mainSwitch(unit) ?? (shown && h("p", {}, valueText(shown), h("small", {}, shown.title ?? shown.name))),
+    mainSwitch(unit) ??
+      (shown && h("p", {}, valueText(shown), h("small", {}, shown.title ?? shown.name))),
   );
 }
 

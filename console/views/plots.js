@@ -17,7 +17,11 @@ export async function load(params, previous) {
   if (!hasRole("operator")) return { status };
   try {
     const history = topic ? await loadSeries({ topic, field }, params, previous?.history) : null;
-    const { fields, more } = await get("history/fields", { topic, since: history?.since_ms, until });
+    const { fields, more } = await get("history/fields", {
+      topic,
+      since: history?.since_ms,
+      until,
+    });
     return { status, history, fields, more };
   } catch (error) {
     if (!(error instanceof Error && "status" in error && error.status === 400)) throw error;

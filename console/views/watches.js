@@ -139,7 +139,12 @@ function checksIn(text) {
     if (!name) throw new Error(`Write "${line}" with a name, like dry: reported.leak = false`);
     return [name, condition.trim()];
   };
-  return Object.fromEntries(text.split(/\r?\n/).filter((line) => line.trim()).map(pair));
+  return Object.fromEntries(
+    text
+      .split(/\r?\n/)
+      .filter((line) => line.trim())
+      .map(pair),
+  );
 }
 
 /** Runs each check on the newest values of all devices, and saves nothing. */

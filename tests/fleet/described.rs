@@ -29,7 +29,7 @@ fn secured(discovery: Discovery) -> impl Fn(&mut Config) {
         config.security.acl = vec![
             allow("user:house", "#"),
             allow("user:guest", "homeassistant/#"),
-            allow("everyone", "alarm"),
+            allow("anonymous", "alarm"),
         ];
     }
 }

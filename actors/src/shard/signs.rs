@@ -48,6 +48,10 @@ const WANTED: u8 = 1;
 const DESCRIBING: u8 = 2;
 const DESCRIBED: u8 = 4;
 
+/// One client may describe the topics of another one. Until the reader has asked for those topics, it gets the messages of all
+/// clients, while less than this waits.
+const GUESSES_BYTES: usize = 256 << 10;
+
 /// The cost of a sign with names, beside their length.
 const NAMED_SIGN_BYTES: usize = 160;
 
@@ -154,6 +158,8 @@ pub(crate) struct Collector {
     followed: Vec<u8>,
     /// The connections with [`DESCRIBING`] or [`DESCRIBED`].
     describers: Vec<u32>,
+    /// See [`GUESSES_BYTES`].
+    rounds_to_guess: u8,
     /// The bytes of the waiting messages of each connection.
     shares: HashMap<Option<u32>, usize>,
     left_out: u64,
@@ -180,6 +186,17 @@ impl Collector {
         let mut interest = is_description.then_some(Interest::Descriptions);
         self.wanted.topics.matches(topic, |found| interest = interest.max(Some(*found)));
         interest
+    }
+
+    /// For a message on a topic that the reader has not asked for.
+    fn interest_in_client(&self, conn: Option<ConnId>) -> Option<Interest> {
+        let may_be_described = self.rounds_to_guess > 0 && self.bytes < GUESSES_BYTES;
+        match conn.and_then(|conn| self.followed.get(conn.index() as usize)) {
+            None | Some(0) => may_be_described.then_some(Interest::Newest),
+            Some(&WANTED) => Some(Interest::Newest),
+            // The reader has not said yet whether a newly described topic has only changes.
+            Some(_) => Some(Interest::Changes),
+        }
     }
 
     /// `reason` is the name of a reason code.
@@ -262,6 +279,7 @@ impl Collector {
             *why = *why & WANTED | if *why & DESCRIBING == 0 { 0 } else { DESCRIBED };
             *why & DESCRIBED != 0
         });
+        self.rounds_to_guess = self.rounds_to_guess.saturating_sub(1);
     }
 
     /// The waiting message that a further one of this topic and connection replaces.
@@ -382,18 +400,11 @@ impl Shard {
     pub(crate) fn sign_sensor(&mut self, message: &Message, from: Option<u32>, is_will: bool) {
         let conn = from.and_then(|from| self.sessions.get(from)?.conn).filter(|_| !is_will);
         // The requests of a client to the node, for example to its shadow, are no readings.
-        let is_followed =
-            conn.is_some_and(|conn| self.signs.follows(conn)) && !message.topic.starts_with('$');
-        let interest = self.router.interest_in(&message.topic, &self.scheduler);
-        // The reader has not said yet whether a newly described topic has only changes.
-        let is_new = conn.is_some_and(|conn| {
-            is_followed && self.signs.followed[conn.index() as usize] != WANTED
-        });
-        let Some(interest) = interest.or(is_followed.then_some(if is_new {
-            Interest::Changes
-        } else {
-            Interest::Newest
-        })) else {
+        let guess =
+            || self.signs.interest_in_client(conn).filter(|_| !message.topic.starts_with('$'));
+        let Some(interest) =
+            self.router.interest_in(&message.topic, &self.scheduler).or_else(guess)
+        else {
             return;
         };
         let Some(place) = self.signs.waiting.as_ref().map(Vec::len) else { return };
@@ -422,6 +433,7 @@ impl Shard {
         *share += bytes;
         if let Some(index) = index.filter(|_| is_description) {
             self.signs.follow(index, DESCRIBING);
+            self.signs.rounds_to_guess = 2;
         }
         let publisher = from
             .zip(conn)

@@ -83,7 +83,8 @@ export function limitOf({ limit }) {
   if (limit.trim() === "") return null;
   const [, count, unit] = limit.match(/^\s*(\d+(?:[.,]\d+)?)\s*([a-z]*)\s*$/i) ?? [];
   const [, size] = UNITS.find(([name]) => name[0] === (unit?.[0]?.toLowerCase() ?? "s")) ?? [];
-  if (!count || !size || /^(ms|mo)/i.test(unit)) throw new Error(`"${limit}" is no time like 25 h.`);
+  if (!count || !size || /^(ms|mo)/i.test(unit))
+    throw new Error(`"${limit}" is no time like 25 h.`);
   return Math.ceil(Number(count.replace(",", ".")) * size);
 }
 

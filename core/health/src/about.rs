@@ -88,6 +88,9 @@ impl Health {
         if about.parent != self.about(id).parent && self.at(id).is_own() {
             self.set_parent(id, OWN); // its next message finds the new parent
         }
+        if self.is_only_listed(id) && !about.is_quiet {
+            self.announce_line(id);
+        }
         self.keep_about(id, about);
         self.added.push(id);
         self.publish(id);
@@ -202,6 +205,11 @@ impl Health {
         !self.abouts.is_empty()
             && is_possible(id)
             && (self.at(id).children == 0 || !others.any(|other| self.is_at_or_below(other, id)))
+    }
+
+    /// A device raises events from now on, also for a failure that it or a parent has already.
+    pub(crate) fn announce_line(&mut self, id: Id) {
+        self.line_of(id).collect::<Vec<_>>().into_iter().for_each(|id| self.mark_dirty(id));
     }
 
     pub(crate) fn is_only_listed(&self, id: Id) -> bool {

@@ -216,6 +216,9 @@ impl Health {
             self.release(id);
             self.forget_values(id);
         }
+        if profile.is_watched && self.is_only_listed(id) {
+            self.announce_line(id);
+        }
         if *old != profile {
             self.at_mut(id).profile = shared(&mut self.profiles, profile);
             self.touch(id);

@@ -91,7 +91,7 @@ impl Thing<'_> {
                 "Look at its report in the rollout, and retry the update or roll back."
             }
             Cause::Check if self.failing_checks().eq([BATTERY]) => "Replace its battery.",
-            Cause::Check => "Look at the device, or change the check in its [[watch]].",
+            Cause::Check => "Look at the device, or change the check in its watch.",
             Cause::ManyDown => {
                 "Check what these devices share: power, network, access point or cable."
             }

@@ -80,6 +80,8 @@ fn ranked<'a>(
             Some(Field { class: Some(class), .. }) => rank(&name).min(rank(class)),
             _ => rank(&name),
         };
+        // The word `ON` of a relay called `POWER` is no measurement of power.
+        let place = if value.is_string() { place.max(DIAGNOSTIC - 1) } else { place };
         let order = (
             name == SINGLE,
             place,
