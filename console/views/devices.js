@@ -288,7 +288,7 @@ function row(thing, { units }) {
   const { name, health, folded, since_ms, last_message_ms } = thing;
   const about = [
     ...Object.values(thing.labels).slice(0, 2),
-    thing.title ? name : PROTOCOLS[thing.protocol],
+    thing.title && thing.title !== name ? name : PROTOCOLS[thing.protocol],
   ];
   const behind =
     folded > 0 && ui.link(`${counted(folded, "device")} behind it ›`, "devices", { parent: name });

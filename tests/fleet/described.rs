@@ -129,24 +129,22 @@ async fn a_leaf_posts_its_alarms_without_its_hub_and_the_cloud_shows_the_device_
     };
     let leaf = fleet.leaf_with("site-7", json!({}), change).await;
     let name = "site-7:cellar@anonymous";
-    let fleet = fleet
-        .without_hub(Box::pin(async {
-            let target = json!({ "url": hook.secret_url(), "format": "slack" });
-            let put =
-                http::ask(leaf.http(), "PUT", "/api/v1/notifications/chat", &target.to_string())
-                    .await;
-            assert!(put.0 == 200 && !put.1.to_string().contains("secret"), "{put:?}");
-            let sensor = Client::connect(leaf.mqtt(), Options::v5("esp")).await;
-            sensor.publish(CONFIG, &battery("cellar").replace("The", "<!here>"), 1).await;
-            sensor.publish("cellar/cell", "9", 1).await;
-            let text =
-                "&lt;!here&gt; cellar is degraded: Fails the check battery: reported.battery is 9";
-            until("the chat has the alarm", async || {
-                Value::from(hook.requests()).to_string().contains(text)
-            })
-            .await;
-        }))
+    let fleet = Box::pin(fleet.without_hub(Box::pin(async {
+        let target = json!({ "url": hook.secret_url(), "format": "slack" });
+        let put =
+            http::ask(leaf.http(), "PUT", "/api/v1/notifications/chat", &target.to_string()).await;
+        assert!(put.0 == 200 && !put.1.to_string().contains("secret"), "{put:?}");
+        let sensor = Client::connect(leaf.mqtt(), Options::v5("esp")).await;
+        sensor.publish(CONFIG, &battery("cellar").replace("The", "<!here>"), 1).await;
+        sensor.publish("cellar/cell", "9", 1).await;
+        let text =
+            "&lt;!here&gt; cellar is degraded: Fails the check battery: reported.battery is 9";
+        until("the chat has the alarm", async || {
+            Value::from(hook.requests()).to_string().contains(text)
+        })
         .await;
+    })))
+    .await;
     let cloud = fleet.hub.http();
     let row =
         async || http::get(cloud, "/api/v1/things?search=CELLAR+here").await.1["things"][0].take();

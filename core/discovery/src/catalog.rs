@@ -167,6 +167,55 @@ impl Catalog {
             .collect()
     }
 
+    /// Empties the descriptions that the new one on this topic outdates. A renamed ESPHome device leaves its old ones behind,
+    /// and a new Tasmota device takes the topics of a broken one. Each stays known, so that no retained copy brings it back.
+    pub fn supersede(&mut self, (owner, id): &Key, topic: &str) {
+        let Some((holding, new)) = self.owners.get(owner).zip(self.description(owner, topic))
+        else {
+            return;
+        };
+        let words = |it: &Description| -> BTreeSet<String> {
+            it.entities.iter().flat_map(|it| &it.availability).map(|it| it.topic.clone()).collect()
+        };
+        let new_words = words(new);
+        let is_renamed = |old: &Description| {
+            let has_other_title =
+                old.title.as_ref().zip(new.title.as_ref()).is_some_and(|(a, b)| a != b);
+            has_other_title
+                && (new.parent.is_none() || old.parent.is_none())
+                && words(old).is_disjoint(&new_words)
+                && !words(old).is_empty()
+                && !new_words.is_empty()
+        };
+        let own = holding.devices.get(id).into_iter().flat_map(|it| &it.descriptions);
+        let rivals = new_words.iter().filter(|_| new.usual_topic.is_some());
+        let rivals =
+            rivals.flat_map(|word| holding.availability.of(word)).filter(|other| *other != id);
+        let replaced = rivals.filter_map(|other| holding.devices.get(other));
+        let replaced =
+            replaced.filter(|it| it.fact(|it| &it.usual_topic) == new.usual_topic.as_deref());
+        let old =
+            own.filter(|(_, old)| is_renamed(old)).chain(replaced.flat_map(|it| &it.descriptions));
+        let emptied: Vec<(String, Description)> = old
+            .map(|(topic, old)| {
+                let (device, login) = (old.device.clone(), old.login.clone());
+                (
+                    topic.clone(),
+                    Description {
+                        device,
+                        login,
+                        is_retained: old.is_retained,
+                        ..Description::default()
+                    },
+                )
+            })
+            .collect();
+        for (topic, empty) in emptied {
+            // It is smaller than the description before it, so it meets no limit.
+            _ = self.insert(owner, &topic, empty);
+        }
+    }
+
     /// Arranges a stale device, and returns the topics that it has begun to read.
     pub fn arrange(&mut self, key: &Key) -> Vec<String> {
         let Some(holding) = self.owners.get_mut(&key.0) else { return Vec::new() };
@@ -244,7 +293,7 @@ impl Catalog {
         Some(())
     }
 
-    fn description(&self, owner: &str, topic: &str) -> Option<&Description> {
+    pub fn description(&self, owner: &str, topic: &str) -> Option<&Description> {
         let holding = self.owners.get(owner)?;
         holding.devices.get(&holding.places.get(topic)?.0)?.descriptions.get(topic)
     }

@@ -18,6 +18,12 @@ pub const DEVICE_FIELDS_MAX: usize = 256;
 /// (`outpost_fleet_descriptions_refused_total`).
 pub const DESCRIBED_TOPICS_MAX: usize = 256;
 
+/// Stands in for a measurement that no longer comes. A check keeps its result, and says that it cannot use the value.
+const UNAVAILABLE: &str = "unavailable";
+
+/// A measurement is unavailable after so many failed readings in a row. Many probes fail once now and then.
+const FAILED_READINGS: u8 = 3;
+
 #[derive(Debug, Default)]
 pub(crate) struct Device {
     /// By the topics on which they came.
@@ -35,6 +41,12 @@ pub(crate) struct Device {
     /// `bdSeq` of the last birth.
     session: Option<String>,
     surplus_fields: usize,
+    /// For the path of each measurement that has come: its failed readings in a row.
+    failures: BTreeMap<Vec<String>, u8>,
+    /// The paths of measurements that the descriptions no longer have.
+    gone: BTreeSet<Vec<String>>,
+    /// For each topic with `expire_after` that has had a message: when its values expire, on the monotonic clock.
+    expiries: BTreeMap<String, u64>,
 }
 
 #[derive(Debug)]
@@ -134,6 +146,12 @@ impl Device {
         }
         (self.channels, self.presences, self.surplus_fields) =
             (channels, presences, surplus_fields);
+        let paths: BTreeSet<Vec<String>> = self.fields().map(|it| it.path.clone()).collect();
+        self.gone.extend(
+            self.failures.extract_if(.., |path, _| !paths.contains(path)).map(|(path, _)| path),
+        );
+        self.gone.retain(|path| !paths.contains(path));
+        self.expiries.retain(|topic, _| self.channels.contains_key(topic));
     }
 
     /// A device is offline when all its entities are. `None`: no word has come.
@@ -160,11 +178,31 @@ impl Device {
             let values = heard.values.get_or_insert_default();
             for field in fields {
                 if let Source::Template(template) = &field.source {
-                    field.put(template.read(payload), values);
+                    let has_value = field.put(template.read(payload), values);
+                    if field.unit.is_some() && (has_value || template.finds_no_number(payload)) {
+                        let failures = self.failures.entry(field.path.clone()).or_default();
+                        *failures = if has_value { 0 } else { failures.saturating_add(1) };
+                        if *failures >= FAILED_READINGS {
+                            put_at(&field.path, UNAVAILABLE.into(), values);
+                        }
+                    }
                 }
             }
         }
         heard
+    }
+
+    /// Adds to the values of a live message those that have expired, or whose description is gone.
+    pub fn mark_stale(&mut self, topic: &str, at_ms: u64, values: &mut Map<String, Value>) {
+        let of_topic = self.entities().filter(|entity| entity.topic == topic);
+        if let Some(seconds) = of_topic.filter_map(|entity| entity.expire_after_s).max() {
+            self.expiries.insert(topic.to_owned(), at_ms + u64::from(seconds) * 1_000);
+        }
+        let expired = self.expiries.extract_if(.., |_, end_ms| *end_ms < at_ms);
+        let fields = expired.filter_map(|(topic, _)| self.channels.get(&topic)).flatten();
+        for path in fields.map(|field| field.path.clone()).chain(std::mem::take(&mut self.gone)) {
+            put_at(&path, UNAVAILABLE.into(), values);
+        }
     }
 
     fn read_sparkplug(&mut self, topic: &str, payload: &[u8]) -> Heard {
@@ -238,7 +276,8 @@ impl Field {
             && (self.on.is_some() || self.unit.as_deref() == Some("%"))
     }
 
-    fn put(&self, value: Option<Value>, mut values: &mut Map<String, Value>) {
+    /// Returns whether there was a value.
+    fn put(&self, value: Option<Value>, values: &mut Map<String, Value>) -> bool {
         let value = match (value, &self.on) {
             (Some(value), Some(on)) if self.is_battery() => Some(equals(&value, on).into()),
             // A probe that has failed sends `nan` or `unavailable`.
@@ -247,14 +286,18 @@ impl Field {
             }
             (value, _) => value,
         };
-        let (Some(value), Some((last, above))) = (value, self.path.split_last()) else { return };
-        for key in above {
-            let part = values.entry(key).or_insert_with(|| Map::new().into());
-            let Some(part) = part.as_object_mut() else { return };
-            values = part;
-        }
-        values.insert(last.clone(), value);
+        value.map(|value| put_at(&self.path, value, values)).is_some()
     }
+}
+
+fn put_at(path: &[String], value: Value, mut values: &mut Map<String, Value>) {
+    let Some((last, above)) = path.split_last() else { return };
+    for key in above {
+        let part = values.entry(key).or_insert_with(|| Map::new().into());
+        let Some(part) = part.as_object_mut() else { return };
+        values = part;
+    }
+    values.insert(last.clone(), value);
 }
 
 /// The one battery of a device has the same name at all devices. Two fields with the same path get their ids instead.

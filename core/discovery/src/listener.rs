@@ -6,7 +6,7 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_health::readings::Meaning;
-use outpost_health::{About, Health, Id, Kind, Opened, Published, Values};
+use outpost_health::{About, Health, Id, Kind, Opened, Published, Thing, Values};
 use serde_json::Value;
 
 use crate::catalog::{Catalog, Key, UNKNOWN};
@@ -61,6 +61,8 @@ pub struct Listener {
     /// Described topics whose retained message was not looked at.
     pub(crate) unread: BTreeSet<String>,
     pub(crate) has_new_topics: bool,
+    /// The owners and topics of deleted descriptions, and when each of them ends.
+    pub(crate) deleted: BTreeMap<(String, String), u64>,
 }
 
 impl Listener {
@@ -88,6 +90,9 @@ impl Listener {
         let is_known =
             |name: &str, key| health.named(name).is_some_and(|thing| thing.has_watch(key));
         let watched = Watched::of(&self.watches, message.topic, text, &is_known);
+        if let Some((watched, login)) = watched.as_ref().zip(message.will_of) {
+            hear_will(health, watched, login, host);
+        }
         let (is_watched, watched) =
             (watched.is_some(), watched.filter(|_| message.will_of.is_none()));
         let watched = watched.and_then(|it| Some((add_watched(health, &it, message, host)?, it)));
@@ -174,13 +179,16 @@ impl Listener {
             keys = self.matching(message.topic);
         }
         let sender = sender.as_ref().map(Login::owner);
+        // A device that has got a new login does not keep its earlier entry alive.
+        let has_own = keys.iter().any(|key| Some(&key.0) == sender.as_ref());
         keys.retain(|key| {
             let login = self.catalog.device(key).and_then(|it| it.descriptions.values().next());
             let may_use = |login| {
                 host.may_publish(login, message.topic) && host.may_receive(login, message.topic)
             };
             key.0 != UNKNOWN
-                && (Some(&key.0) == sender.as_ref() || login.is_some_and(|it| may_use(&it.login)))
+                && (Some(&key.0) == sender.as_ref()
+                    || (!has_own && login.is_some_and(|it| may_use(&it.login))))
         });
         keys
     }
@@ -201,7 +209,10 @@ impl Listener {
         let id = health.find(device.name.as_deref()?)?;
         let watched = watched.filter(|(watched, _)| *watched == id).map(|(_, watched)| watched);
         let keys = watched.map_or(&[][..], |watched| &watched.keys);
-        let Heard { is_online, values } = device.read(message.topic, payload);
+        let Heard { is_online, mut values } = device.read(message.topic, payload);
+        if let Some(values) = &mut values {
+            device.mark_stale(message.topic, message.at_ms, values);
+        }
         let (is_judged, is_birth) =
             (device.is_behind_gateway, device.is_sparkplug() && is_online == Some(true));
         let has_client_checks = device.is_merged && !health.thing(id)?.profile().checks.is_empty();
@@ -316,6 +327,17 @@ impl<'a> Message<'a> {
     }
 }
 
+/// The connection of a device that shares a credential belongs to that credential, so only the will shows its end.
+fn hear_will(health: &mut Health, watched: &Watched<'_>, login: &Login, host: &dyn Host) {
+    let user = login.user.as_deref().filter(|user| host.has_credential(user));
+    let device = health.named(watched.name).filter(|it| !it.about().is_described);
+    let is_behind = |it: &Thing<'_>| user.is_some() && it.parent().map(Thing::name) == user;
+    let is_offline = matches!(watched.meaning, Meaning::Presence { is_online: false, .. });
+    if let Some(id) = device.filter(|it| is_offline && is_behind(it)).map(|it| it.id) {
+        health.handle_shared_will(id);
+    }
+}
+
 fn add_watched(
     health: &mut Health,
     watched: &Watched<'_>,
@@ -362,7 +384,8 @@ fn hear_watched(
         .wakeup_s
         .map(|seconds| seconds.saturating_mul(WAKEUP_TENTHS) / 10)
         .or(old.silent_after_s);
-    let title = sample.title.unwrap_or_else(|| old.title.clone());
+    let known = if old.title.is_empty() { watched.name } else { &old.title };
+    let title = sample.title.unwrap_or_else(|| known.to_owned());
     let about = About {
         title,
         has_battery: has_battery || old.has_battery,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use outpost_health::{ANCESTORS_MAX, About, Health, Source};
+use outpost_health::readings::Meaning;
+use outpost_health::{ANCESTORS_MAX, About, Health, Published, Source, Values};
+use serde_json::Value;
 
 use crate::catalog::{Key, UNKNOWN};
 use crate::device::Device;
@@ -41,19 +43,23 @@ impl Listener {
         }
         while !self.catalog.stale.is_empty() {
             let stale = std::mem::take(&mut self.catalog.stale);
+            let mut moved = Vec::new();
             for key in &stale {
                 let before = self.catalog.readers.len();
                 let new = self.catalog.arrange(key);
                 self.has_new_topics |= !new.is_empty() || self.catalog.readers.len() != before;
                 self.unread
                     .extend(new.into_iter().filter(|it| key.0 != UNKNOWN && !it.contains('+')));
-                self.rename(key, health, host);
+                moved.extend(self.rename(key, health, host));
             }
             for key in &stale {
                 self.describe_to(health, key);
                 self.catalog.drop_if_empty(key);
             }
             host.profile_added(health);
+            for (name, state) in moved {
+                carry_values(health, &name, &state, host);
+            }
         }
     }
 
@@ -75,6 +81,18 @@ impl Listener {
         let orphans: Vec<_> =
             described.filter(|it| !self.names.contains_key(it.name())).map(|it| it.id).collect();
         orphans.into_iter().for_each(|id| health.undescribe(id));
+        for (name, key) in &self.names {
+            let has_will = self
+                .catalog
+                .device(key)
+                .is_some_and(|it| it.has_presence() && !it.is_behind_gateway);
+            if let Some(id) = health
+                .find(name)
+                .filter(|_| has_will && *name != key.0 && host.has_credential(&key.0))
+            {
+                health.await_online(id);
+            }
+        }
         host.profile_added(health);
     }
 
@@ -125,28 +143,37 @@ impl Listener {
         family
     }
 
-    fn rename(&mut self, key: &Key, health: &mut Health, host: &dyn Host) {
+    /// Returns the new name of a device that had values under another one, and those values.
+    fn rename(
+        &mut self,
+        key: &Key,
+        health: &mut Health,
+        host: &dyn Host,
+    ) -> Option<(String, Value)> {
         let chosen = self.choose_name(key, health, host);
-        let Some(holding) = self.catalog.owners.get_mut(&key.0) else { return };
+        let holding = self.catalog.owners.get_mut(&key.0)?;
         holding.has_credential = host.has_credential(&key.0);
-        let Some(device) = holding.devices.get_mut(&key.1) else { return };
+        let device = holding.devices.get_mut(&key.1)?;
         device.is_merged = chosen.as_ref().is_some_and(|(_, is_merged)| *is_merged);
         let name = chosen.map(|(name, _)| name);
         if device.name == name {
-            return;
+            return None;
         }
+        let mut state = None;
         if let Some(old) = std::mem::replace(&mut device.name, name.clone()) {
             self.names.remove(&old);
             if let Some(id) = health.find(&old) {
+                state = health.payload_state(id);
                 health.undescribe(id);
             }
         }
         let topics = device.topics().into_iter().filter(|topic| !topic.contains('+'));
         self.unread.extend(topics.filter(|_| name.is_some()));
-        self.names.extend(name.map(|name| (name, key.clone())));
+        self.names.extend(name.clone().map(|name| (name, key.clone())));
         self.has_new_topics = true;
         let children = self.children_of(key);
         self.catalog.stale.extend(children);
+        name.zip(state)
     }
 
     /// The name, and whether a credential or a watch has that name too. `None`: the device is not listed.
@@ -194,15 +221,20 @@ impl Listener {
             let parent =
                 self.line_of(key).get(1).and_then(|it| self.catalog.device(it)?.name.clone());
             let is_sparkplug = device.is_sparkplug();
+            let is_parent = self.catalog.owners[&key.0].children.of(&key.1).len() > 0;
+            let sleeps = device.descriptions.values().any(|description| description.sleeps);
+            // Only Tasmota says that it does not sleep.
+            let is_tasmota = device.fact(|description| &description.usual_topic).is_some();
             About {
                 title,
                 parent,
+                stays_awake: !sleeps && (is_tasmota || (is_parent && device.has_presence())),
                 silent_after_s: device.entities().filter_map(|entity| entity.expire_after_s).max(),
                 has_battery: device.has_battery(),
-                sleeps: device.descriptions.values().any(|description| description.sleeps),
+                sleeps,
                 is_judged: device.is_behind_gateway && device.has_presence(),
                 reports_changes: is_sparkplug,
-                is_parent: self.catalog.owners[&key.0].children.of(&key.1).len() > 0,
+                is_parent,
                 is_described: true,
                 has_own_name: !device.is_merged,
                 is_quiet: self.options.mode != Mode::Alarm,
@@ -216,5 +248,24 @@ impl Listener {
     /// Without `alarm`, a description must not change the alarms that a watched device had before.
     pub(crate) fn is_only_titled(&self, device: &Device) -> bool {
         device.is_merged && self.options.mode != Mode::Alarm
+    }
+}
+
+/// The values count under the new name until the device is heard.
+fn carry_values(health: &mut Health, name: &str, state: &Value, host: &dyn Host) {
+    let Some((id, values)) = health.find(name).zip(state["reported"].as_object()) else { return };
+    let stored = Published {
+        topic: "",
+        topic_id: 0,
+        payload: Some(b" "),
+        meaning: Meaning::Data,
+        values: Values::Read(values),
+        is_watched: true,
+        is_retained: true,
+        publisher: None,
+        at_ms: 0,
+    };
+    if let Some(state) = health.handle_stored(id, stored) {
+        host.check(health, id, &state, &[], true);
     }
 }

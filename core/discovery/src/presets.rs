@@ -126,6 +126,10 @@ fn shelly(topic: &str, json: &Value) -> Sample {
             values[name] = value;
         }
     }
+    // On USB power, a device without batteries reports a charge of 0.
+    if values["devicepower_0"]["external"]["present"] == true {
+        (values[BATTERY], values[BATTERY_LOW]) = ("external".into(), false.into());
+    }
     Sample {
         title: None,
         values: values.as_object().cloned(),

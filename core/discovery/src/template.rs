@@ -101,10 +101,7 @@ impl Template {
 
     /// A number, a flag or a short text. `None`: the payload lacks the value.
     pub fn read(&self, payload: &Payload<'_>) -> Option<Value> {
-        let found = self.path.iter().try_fold(payload.value()?, |value, key| match value {
-            Value::Array(items) => items.get(key.parse::<usize>().ok()?),
-            _ => value.get(key),
-        });
+        let found = self.find(payload.value()?);
         if let [Step::IsDefined, steps @ ..] = &self.steps[..] {
             return steps.iter().try_fold(found.is_some().into(), |value, step| step.apply(&value));
         }
@@ -113,6 +110,21 @@ impl Template {
             other => other.is_number() || other.is_boolean(),
         });
         self.steps.iter().try_fold(value?.clone(), |value, step| step.apply(&value))
+    }
+
+    /// Whether the payload has null or a word such as `nan` in place of the number.
+    pub fn finds_no_number(&self, payload: &Payload<'_>) -> bool {
+        let found = payload.value().and_then(|value| self.find(value));
+        found.is_some_and(|value| {
+            value.is_null() || (value.is_string() && number_in(value).is_none())
+        })
+    }
+
+    fn find<'a>(&self, whole: &'a Value) -> Option<&'a Value> {
+        self.path.iter().try_fold(whole, |value, key| match value {
+            Value::Array(items) => items.get(key.parse::<usize>().ok()?),
+            _ => value.get(key),
+        })
     }
 }
 

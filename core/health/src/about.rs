@@ -59,6 +59,9 @@ pub struct About {
     /// The device raises no events, unless an operator watches it.
     #[n(10)]
     pub is_quiet: bool,
+    /// The device is no sleeper, however often its connection breaks.
+    #[n(11)]
+    pub stays_awake: bool,
 }
 
 impl Health {
@@ -92,6 +95,7 @@ impl Health {
             self.announce_line(id);
         }
         self.keep_about(id, about);
+        self.note_sleeper(id);
         self.added.push(id);
         self.publish(id);
         self.touch(id);
@@ -116,6 +120,47 @@ impl Health {
             self.at_mut(id).set(OFFLINE | OWN_WORD, true);
             self.touch(id);
         }
+    }
+
+    /// The will of a device that shares its credential with others. The end of a short visit only takes back its `online`.
+    pub fn handle_shared_will(&mut self, id: Id) {
+        let online_at = self.sensors.get(&id).map(|sensor| sensor.presence_at);
+        let Some(online_at) = online_at.filter(|_| self.at(id).is(ONLINE)) else { return };
+        if self.about(id).sleeps || self.now - online_at < self.settings.silent_after_ms_min {
+            self.at_mut(id).set(ONLINE, false);
+            self.touch(id);
+        } else {
+            self.expect_online(id);
+        }
+    }
+
+    /// A restart of this node has ended the connection of such a device without its will.
+    pub fn await_online(&mut self, id: Id) {
+        if self.at(id).is(ONLINE) && self.at(id).is(STEADY) {
+            self.expect_online(id);
+        }
+    }
+
+    /// A login that serves only one sleeper sleeps too.
+    pub(crate) fn note_sleeper(&mut self, id: Id) {
+        let parent = self.at(id).parent;
+        let is_its_login =
+            || self.at(parent).children == 1 && self.at(parent).profile.has_credential;
+        if self.about(id).sleeps
+            && parent != NONE
+            && is_its_login()
+            && !self.about(parent).is_parent
+        {
+            self.at_mut(parent).naps = crate::sessions::NAPS;
+        }
+    }
+
+    /// The news of a device show that its declared parents live. Only a limit of an operator asks for that.
+    pub(crate) fn hear_parents(&mut self, id: Id, at_ms: u64) {
+        let has_limit =
+            |it: &Id| self.about(*it).is_parent && self.at(*it).profile.silent_after_s.is_some();
+        let parents: Vec<Id> = self.line_of(id).skip(1).filter(has_limit).collect();
+        parents.into_iter().for_each(|parent| self.handle_message(parent, at_ms));
     }
 
     /// A retained message from before the description says `online` in the device's own name. That is no sign of life, but the
@@ -149,6 +194,7 @@ impl Health {
             is_described: false,
             has_own_name: false,
             is_quiet: false,
+            stays_awake: false,
         };
         self.abouts.get(&id).unwrap_or(&NOTHING)
     }

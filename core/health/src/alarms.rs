@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::checks::UNCHECKED;
 use crate::entry::{DIRTY, HAS_ROW, HUSHED};
 use crate::table::NONE;
 use crate::{Cause, Health, Id, Kind, Ms, Second, State, Verdict};
@@ -47,6 +48,8 @@ impl Alarm {
             (self.title.as_ref().unwrap_or(&self.device), self.verdict.state.word());
         match &*self.text {
             "Is ok again" => format!("{name} is ok again"),
+            // Such a device may still be at fault.
+            text if text.starts_with("Is no longer") => format!("{name} is{}", &text[2..]),
             text if self.gave_up => format!("{name} is still {state}: {text}"),
             text => format!("{name} is {state}: {text}"),
         }
@@ -124,6 +127,9 @@ impl Health {
         let (repeats, reset_ms) = (self.settings.repeats, self.settings.give_up_after_ms);
         let news = self.take_check_news(id);
         let entry = self.at_mut(id);
+        let removal =
+            news.as_ref().map(|(text, _)| text).filter(|it| it.starts_with(UNCHECKED)).cloned();
+        let removal = removal.filter(|_| entry.is_own() && entry.sources != 0);
         let news = news.filter(|_| entry.is_own() && verdict.is_failure());
         let was = std::mem::replace(&mut entry.announced, verdict);
         let is_hushed =
@@ -153,7 +159,11 @@ impl Health {
         }
         self.schedule_repeat(id);
         let thing = self.view(id);
-        let text = if verdict == Verdict::OK { thing.recovery() } else { thing.text() };
+        let text = if verdict == Verdict::OK {
+            removal.unwrap_or_else(|| thing.recovery())
+        } else {
+            thing.text()
+        };
         let (cause, text) = match news {
             Some((news, _)) if was == verdict => (Some(Cause::Check), news),
             Some((news, _)) if verdict.cause != Some(Cause::Check) => {

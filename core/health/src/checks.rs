@@ -11,6 +11,9 @@ const NO_KEY: u32 = 0;
 /// Failing checks of a device that other nodes get.
 const REPORTED_CHECKS: usize = 16;
 
+/// Begins the text of an alarm that ends although its device may still be at fault.
+pub(crate) const UNCHECKED: &str = "Is no longer judged by the check";
+
 /// Bytes of a text about one check.
 const FAILURE_BYTES: usize = 240;
 
@@ -52,6 +55,9 @@ pub(crate) struct Check {
     /// The result comes from another node. The watch of the check may name the device here only with its next message.
     #[n(5)]
     is_reported: bool,
+    /// The check has ceased to apply while it failed.
+    #[cbor(skip)]
+    is_removed: bool,
 }
 
 impl Check {
@@ -63,6 +69,7 @@ impl Check {
             is_announced: false,
             blind_spot: None,
             is_reported: false,
+            is_removed: false,
         }
     }
 
@@ -108,13 +115,14 @@ impl Health {
             let known = same.or_else(|| checks.iter().position(is_edited));
             let at = known.unwrap_or(checks.len());
             checks.extend(known.is_none().then(|| Check::new(key)));
-            (checks[at].key, checks[at].is_reported) = (key, false);
+            (checks[at].key, checks[at].is_reported, checks[at].is_removed) = (key, false, false);
             if checks[at].take(name, outcome, same.is_none()) {
                 has_news = true;
                 checks[..=at].rotate_right(1);
             }
         }
         for removed in checks.iter_mut().filter(|check| !keys.contains(&check.key)) {
+            removed.is_removed = true;
             has_news |= removed.take("", Outcome::Passes, false);
         }
         checks.retain(|check| check.is_announced || keys.contains(&check.key));
@@ -174,11 +182,13 @@ impl Health {
         let checks = self.checks.get_mut(&id)?;
         let began = failures(checks.iter().filter(|check| !check.is_announced));
         let ended = checks.iter().filter(|check| check.is_announced && check.failure.is_none());
+        let is_removal = ended.clone().all(|check| check.is_removed);
         let ended: Vec<&str> = ended.map(|check| &*check.name).collect();
         let ended = ended.join(" and the check ");
         checks.iter_mut().for_each(|check| check.is_announced = check.failure.is_some());
         Some(match (began, &*ended) {
             (None, "") => return None,
+            (None, _) if is_removal => (format!("{UNCHECKED} {ended}"), false),
             (None, _) => (format!("No longer fails the check {ended}"), false),
             (Some(began), "") => (format!("Fails the check {began}"), true),
             (Some(began), _) => {

@@ -184,14 +184,17 @@ impl Health {
 
     /// Notes that a connection has held for long, and that flapping has ended.
     fn watch_connection(&mut self, id: Id) {
-        let (entry, now, stays_awake) = (self.at(id), self.now, !self.about(id).sleeps);
-        let is_stream = stays_awake
+        let (entry, now, about) = (self.at(id), self.now, self.about(id));
+        // A parent is missed from its first connection on, also without being steady.
+        let is_proven = about.stays_awake && !about.is_parent;
+        let steady_after_ms = if is_proven { 0 } else { self.settings.steady_after_ms };
+        let is_stream = !about.sleeps
             && matches!(entry.protocol, Some(Protocol::Mqtt | Protocol::MqttSn | Protocol::Topic));
         // The wills of a device at another broker show its connection there.
         let is_elsewhere =
-            stays_awake && entry.sessions == 0 && entry.is(ONLINE) && entry.is(OWN_WORD);
+            !about.sleeps && entry.sessions == 0 && entry.is(ONLINE) && entry.is(OWN_WORD);
         if let Some(sensor) = self.sensors.get(&id).filter(|_| is_elsewhere && !entry.is(STEADY)) {
-            let steady_at = sensor.presence_at + self.settings.steady_after_ms;
+            let steady_at = sensor.presence_at + steady_after_ms;
             if now >= steady_at {
                 self.at_mut(id).set(STEADY, true);
                 self.mark_dirty(id);
@@ -201,7 +204,7 @@ impl Health {
         }
         let entry = self.at(id);
         if entry.sessions > 0 && is_stream && !(entry.is(STEADY) && entry.is(EXPECTED)) {
-            let steady_at = entry.changed + self.settings.steady_after_ms;
+            let steady_at = entry.changed + steady_after_ms;
             if entry.is(STEADY) || now >= steady_at {
                 self.at_mut(id).set(STEADY | EXPECTED, true);
                 self.mark_dirty(id);

@@ -138,6 +138,8 @@ impl Health {
         }
         if !is_replay && !self.at(id).is(OFFLINE) {
             self.handle_on_topic(id, message.topic_id, message.at_ms);
+            self.hear_parents(id, message.at_ms);
+            self.note_sleeper(id);
         }
     }
 
@@ -166,6 +168,7 @@ impl Health {
         // The connection of such a device is not known here, so only its words show whether it is steady.
         let is_elsewhere = message.publisher.is_some_and(|publisher| publisher.is_bridge)
             || (self.about(id).is_described && !is_own && !self.has_own_connections(id));
+        let may_nap = !self.about(id).stays_awake;
         let (entry, settings) = (self.entries.at_mut(id), &self.settings);
         entry.set(INTRODUCED, entry.is(INTRODUCED) || (is_own && is_online && !is_judged));
         entry.set(UNSAVED, true);
@@ -177,7 +180,7 @@ impl Health {
         // The will of a sleeper says `offline` after each visit.
         let is_will = is_elsewhere && !is_judged;
         if is_will && entry.is(ONLINE) {
-            let is_nap = held_ms < settings.silent_after_ms_min;
+            let is_nap = may_nap && held_ms < settings.silent_after_ms_min;
             entry.naps = if is_nap { entry.naps.saturating_add(1) } else { 0 };
             entry.set(STEADY, entry.is(STEADY) && entry.naps < NAPS);
         }
@@ -255,7 +258,9 @@ impl Health {
             && (entry.sessions > 0 || entry.is(STEADY) || entry.protocol == Some(Protocol::Mqtt));
         let topics = self.sensors.get(&id).map_or(&[][..], |sensor| &sensor.payloads[..]);
         let is_new = !topics.is_empty() && topics.iter().all(|(known, _)| *known != topic);
-        !is_own && connects_itself && is_new
+        // A description has named the topic, and the device may have a new client id.
+        let has_returned = self.about(id).has_own_name && entry.sessions == 0;
+        !is_own && connects_itself && is_new && !has_returned
     }
 
     /// Returns whether the payload equals the last one on its topic.

@@ -300,7 +300,9 @@ impl Health {
         if entry.is(OFFLINE) && entry.protocol == Some(Protocol::Topic) {
             return;
         }
-        let (now, is_nap) = (self.now, entry.has_fault(Cause::Lost) && entry.is_missed());
+        let may_nap = !self.about(id).stays_awake || entry.is(SIGNED_OFF);
+        let (now, is_nap) =
+            (self.now, may_nap && entry.has_fault(Cause::Lost) && entry.is_missed());
         let hold_until = Second::of(now + self.settings.silent_after_ms_min);
         self.unfold(id);
         self.clear_fault(id, Cause::Lost);

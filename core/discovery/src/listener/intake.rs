@@ -13,6 +13,10 @@ use crate::{Login, conventions};
 /// The start of the client ids with which this node exports its hardware, whose devices have a health already.
 const OWN_EXPORTS: &str = "$bridge/hardware/";
 
+/// The deleted description of a device behind a gateway stays for this long. When Zigbee2MQTT renames a device, it deletes the
+/// descriptions for two seconds.
+const RENAMING_MS: u64 = 4_000;
+
 impl Listener {
     /// Loads a row whose key begins with [`crate::DESCRIPTION_ROWS`]. `false`: the row is damaged.
     pub fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
@@ -89,12 +93,16 @@ impl Listener {
         let owner = login.owner();
         let taken = match payload {
             None => Err("it is too long (DESCRIPTION_BYTES_MAX)".to_owned()),
-            Some(b"") => self.delete(&owner, topic).map(|()| None),
+            Some(b"") => self.delete(&owner, topic, message.at_ms).map(|()| None),
             Some(payload) => self.take_description(&login, topic, payload, is_retained, host),
         };
         match taken {
             Ok(device) => {
                 self.catalog.pardon(&owner, topic);
+                if let Some(id) = &device {
+                    self.deleted.remove(&(owner.clone(), topic.to_owned()));
+                    self.catalog.supersede(&(owner.clone(), id.clone()), topic);
+                }
                 let sample = payload.and_then(|payload| conventions::sample(topic, payload));
                 let device = device.and_then(|id| self.catalog.device(&(owner, id)));
                 let usual = device.and_then(|it| it.fact(|it| &it.usual_topic)).map(str::to_owned);
@@ -166,7 +174,9 @@ impl Listener {
         let exact: BTreeSet<&String> =
             found.topics().filter(|topic| !topic.contains('+')).collect();
         if let Some(topic) = exact.iter().find(|topic| !host.may_publish(login, topic)) {
-            return Err(format!("its owner may not publish on {topic:?}"));
+            return Err(format!(
+                "its owner may not publish on {topic:?}; allow that, and then restart the device or use `outpost fleet adopt`"
+            ));
         }
         let id = found.device.clone();
         self.catalog.insert(
@@ -178,8 +188,24 @@ impl Listener {
         Ok(Some(id))
     }
 
-    fn delete(&mut self, owner: &str, topic: &str) -> Result<(), String> {
+    /// The time of the next [`Listener::handle_timeout`], on the monotonic clock.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        self.deleted.values().min().copied()
+    }
+
+    /// Call [`Listener::settle`] afterwards.
+    pub fn handle_timeout(&mut self, now_ms: u64) {
+        for ((owner, topic), _) in self.deleted.extract_if(.., |_, end_ms| *end_ms <= now_ms) {
+            self.catalog.remove(&owner, &topic);
+        }
+    }
+
+    fn delete(&mut self, owner: &str, topic: &str, at_ms: u64) -> Result<(), String> {
         self.catalog.remove(UNKNOWN, topic);
+        if self.catalog.description(owner, topic).is_some_and(|it| it.parent.is_some()) {
+            self.deleted.entry((owner.to_owned(), topic.to_owned())).or_insert(at_ms + RENAMING_MS);
+            return Ok(());
+        }
         match (self.catalog.remove(owner, topic), self.catalog.owner_of(topic)) {
             (None, Some(other)) => Err(format!(
                 "only its owner {other} deletes it, or an operator with `outpost fleet forget`"

@@ -55,7 +55,7 @@ fn a_renamed_sensor_keeps_its_name_and_a_removed_one_ends_its_alarm() {
     for key in ["temperature", "battery"] {
         node.retain(Z2M, &format!("homeassistant/sensor/shed/{key}/config"), "");
     }
-    assert_eq!(node.events_in(2), ["Shed: ok"]);
+    assert_eq!(node.events_in(6), ["Shed: ok"]);
     node.restart();
     assert_eq!(node.names(), ["bridge@z2m", "hall@z2m"]);
 }

@@ -1,6 +1,7 @@
 //! Devices with the habits of real programs, under a virtual clock. The payloads follow the source or the documentation of
 //! each program. `bench/house` has the traffic of the programs themselves.
 
+mod changes;
 mod conventions;
 mod house;
 mod node;

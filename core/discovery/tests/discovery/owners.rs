@@ -38,7 +38,7 @@ fn a_client_describes_only_what_it_may_use_and_changes_only_its_own() {
         (json!({ "air": 7 }), json!(null))
     );
     let expected = [
-        "its owner may not publish on \"Garage/sensor/air/state\"",
+        "its owner may not publish on \"Garage/sensor/air/state\"; allow that, and then restart the device or use `outpost fleet adopt`",
         "only its owner house deletes it, or an operator with `outpost fleet forget`",
     ];
     assert_eq!(reasons(&node), expected);

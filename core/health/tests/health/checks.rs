@@ -52,7 +52,7 @@ fn a_check_has_no_result_until_it_reads_a_value_and_a_removed_one_ends_its_alarm
     node.wait(1);
     let spots = node.health.named("sink").unwrap().blind_spots();
     assert_eq!(spots, ["The check charge has read nothing: it needs a value"]);
-    assert_eq!(check(&mut node, "?"), ["Is ok again []"]);
+    assert_eq!(check(&mut node, "?"), ["Is no longer judged by the check dry []"]);
 }
 
 /// Cuts the field off each row that earlier releases do not write.

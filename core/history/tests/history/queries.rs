@@ -63,6 +63,7 @@ fn a_device_has_what_it_sent_and_the_topics_with_its_name() {
     let of = |devices: &[&str]| Selection {
         topic: None,
         devices: devices.iter().map(|name| (*name).to_owned()).collect(),
+        described: Vec::new(),
         since_ms: START,
         until_ms: START + 2 * HOUR,
     };

@@ -223,6 +223,7 @@ impl Supervisor {
             listener.expire(health);
             health.save_times();
         }
+        listener.handle_timeout(now_ms);
         listener.settle(health, &around);
         for outpost_model::Message { topic, payload, .. } in retained {
             let (topic_id, payload) = (
@@ -249,7 +250,8 @@ impl Supervisor {
         self.send_frames(health);
         rounds.log_limits(health, listener, now_ms);
         let recheck_ms = if is_deaf { now_ms + 1_000 } else { rounds.save_ms };
-        (health.poll_timeout().unwrap_or(u64::MAX).min(recheck_ms), self.profiles.take_newcomers())
+        let due = [health.poll_timeout(), listener.poll_timeout()].into_iter().flatten();
+        (due.fold(recheck_ms, u64::min), self.profiles.take_newcomers())
     }
 
     fn has_overview(&self, config: &Config) -> bool {

@@ -74,6 +74,7 @@ fn ranked<'a>(
         let field = described.map(|(_, field)| field);
         let unit =
             field.map_or_else(|| preset?.unit(&name).map(str::to_owned), |it| it.unit.clone());
+        let unit = unit.filter(|_| !value.is_string());
         let place = match field {
             Some(field) if field.is_diagnostic => DIAGNOSTIC,
             // The name of a described value is free text, so its class counts too.
