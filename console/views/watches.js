@@ -33,11 +33,15 @@ const DISCOVERY = {
 const path = (name) => `watches/${encodeURIComponent(name)}`;
 
 export async function load() {
-  const [watches, clients] = await Promise.all([get("watches"), loadClients().catch(optional)]);
-  return { ...watches, clients };
+  const [watches, clients, sites] = await Promise.all([
+    get("watches"),
+    loadClients().catch(optional),
+    get("sites", { limit: 1 }).catch(optional),
+  ]);
+  return { ...watches, clients, hasSites: sites?.sites?.length > 0 };
 }
 
-export function render({ watches, discovery, described, clients }) {
+export function render({ watches, discovery, described, clients, hasSites }) {
   const hasPreset = (preset) => watches.some(({ watch }) => watch.preset === preset);
   const quick = Object.entries(PRESETS)
     .filter(([preset]) => !hasPreset(preset))
@@ -51,6 +55,7 @@ export function render({ watches, discovery, described, clients }) {
         ? h("ul.settings", {}, watches.map(line))
         : ui.empty("A watch makes topics or clients devices, and gives them limits and checks."),
       hasRole("admin") && ui.row(quick),
+      hasSites && ui.hint("These watches do not apply at a site. Add those in the site's console."),
     ),
     ui.card(
       `Devices that describe themselves: ${number(described)}`,

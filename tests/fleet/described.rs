@@ -137,6 +137,12 @@ async fn a_leaf_posts_its_alarms_without_its_hub_and_the_cloud_shows_the_device_
         let sensor = Client::connect(leaf.mqtt(), Options::v5("esp")).await;
         sensor.publish(CONFIG, &battery("cellar").replace("The", "<!here>"), 1).await;
         sensor.publish("cellar/cell", "9", 1).await;
+        let shed = Client::connect(leaf.mqtt(), Options::v5("shed")).await;
+        shed.publish("homeassistant/sensor/shed/config", &battery("shed"), 1).await;
+        for (charge, news) in [("9", "The shed is degraded"), ("90", "The shed is ok again")] {
+            shed.publish("shed/cell", charge, 1).await;
+            until(news, async || Value::from(hook.requests()).to_string().contains(news)).await;
+        }
         let text =
             "&lt;!here&gt; cellar is degraded: Fails the check battery: reported.battery is 9";
         until("the chat has the alarm", async || {
@@ -155,6 +161,18 @@ async fn a_leaf_posts_its_alarms_without_its_hub_and_the_cloud_shows_the_device_
     let alarm =
         async || http::get(cloud, "/api/v1/alarms").await.1["alarms"].to_string().contains(name);
     until("the cloud lists the alarm", alarm).await;
+    let alarms = http::get(cloud, "/api/v1/alarms").await.1["alarms"].take();
+    let of_shed = alarms.as_array().unwrap().iter().filter(|it| it["title"] == "The shed");
+    assert_eq!(of_shed.map(|it| &it["health"]).collect::<Vec<_>>(), ["ok", "degraded"]);
+
+    let watched = http::ask(cloud, "PUT", "/api/v1/watches/all", r#"{"title":"*"}"#).await.1;
+    assert_eq!(watched["watches"][0]["devices"], 0);
+    let shed = "site-7:shed@anonymous";
+    assert_eq!(act(leaf.http(), "pause", &json!({ "names": [shed] })).await.0, 200);
+    Client::connect(leaf.mqtt(), Options::v5("shed")).await.publish("shed/cell", "3", 1).await;
+    let listed =
+        async || http::get(cloud, "/api/v1/things?search=shed").await.1["things"][0].take();
+    until("the cloud lists the failure", async || listed().await["health"] == "degraded").await;
 }
 
 #[e2e]

@@ -76,19 +76,31 @@ pub async fn exchange(
     let answer = String::from_utf8(answer).expect("the node speaks UTF-8");
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status line");
-    assert!(
-        !head.to_lowercase().contains("transfer-encoding: chunked")
-            || is_event_stream(answer.as_bytes())
-            || binary_head.is_some(),
-        "chunks are not understood here"
-    );
-    let body = serde_json::from_str(body).unwrap_or_else(|_| Value::String(body.to_owned()));
+    let is_chunked = head.to_lowercase().contains("transfer-encoding: chunked")
+        && !is_event_stream(answer.as_bytes())
+        && binary_head.is_none();
+    let body = if is_chunked { joined(body) } else { body.to_owned() };
+    let body = serde_json::from_str(&body).unwrap_or(Value::String(body));
     if body.is_object()
         && let Err(mistake) = api_document::check(method, path, status, &body)
     {
         panic!("{method} {path}: {mistake}; see core/api");
     }
     Answer { status, head: head.to_owned(), body }
+}
+
+/// The text of a body in chunks, which must be complete.
+fn joined(mut chunks: &str) -> String {
+    let mut text = String::new();
+    loop {
+        let (size, rest) = chunks.split_once("\r\n").expect("a chunk");
+        let size = usize::from_str_radix(size, 16).expect("the size of a chunk");
+        if size == 0 {
+            return text;
+        }
+        text += &rest[..size];
+        chunks = &rest[size + 2..];
+    }
 }
 
 /// Such an answer never ends, so only its head counts.

@@ -89,12 +89,14 @@ impl Listener {
         let text = message.payload.unwrap_or(b" ");
         let is_known =
             |name: &str, key| health.named(name).is_some_and(|thing| thing.has_watch(key));
-        let watched = Watched::of(&self.watches, message.topic, text, &is_known);
+        let watched =
+            Watched::of(&self.watches, &self.options.prefix, message.topic, text, &is_known);
         if let Some((watched, login)) = watched.as_ref().zip(message.will_of) {
             hear_will(health, watched, login, host);
         }
         let (is_watched, watched) =
             (watched.is_some(), watched.filter(|_| message.will_of.is_none()));
+        let watched = watched.filter(|it| !self.is_of_other_owner(it, message, host));
         let watched = watched.and_then(|it| Some((add_watched(health, &it, message, host)?, it)));
         let mut reached = Vec::new();
         if is_on && !text.is_empty() {
@@ -111,6 +113,10 @@ impl Listener {
             None if !is_watched => hear_client(health, message, &reached, host),
             _ => {}
         }
+    }
+
+    pub fn prefix(&self) -> &str {
+        &self.options.prefix
     }
 
     /// Topics whose retained message belongs to [`Listener::handle_stored`].
@@ -152,6 +158,30 @@ impl Listener {
                 self.pass_on_word(health, &key, message.at_ms);
             }
         }
+    }
+
+    /// One watch may find the same name in the topics of two owners. The name stays with the described device that has it.
+    fn is_of_other_owner(
+        &mut self,
+        watched: &Watched<'_>,
+        message: Message<'_>,
+        host: &dyn Host,
+    ) -> bool {
+        let key = self.names.get(&*watched.name).filter(|_| self.options.mode == Mode::Alarm);
+        let login = key.and_then(|key| self.catalog.device(key)?.descriptions.values().next());
+        let Some((login, sender)) = login.map(|it| &it.login).zip(message.publisher) else {
+            return false;
+        };
+        let sender = Login::of(sender).owner();
+        let is_foreign = sender != login.owner() && !host.may_publish(login, message.topic);
+        if is_foreign && watched.meaning == Meaning::Data {
+            let why = format!(
+                "a device of another owner has the name {:?}; rename one of the two",
+                watched.name
+            );
+            self.catalog.refuse(&sender, message.topic, why);
+        }
+        is_foreign
     }
 
     fn matching(&self, topic: &str) -> BTreeSet<Key> {
@@ -330,7 +360,7 @@ impl<'a> Message<'a> {
 /// The connection of a device that shares a credential belongs to that credential, so only the will shows its end.
 fn hear_will(health: &mut Health, watched: &Watched<'_>, login: &Login, host: &dyn Host) {
     let user = login.user.as_deref().filter(|user| host.has_credential(user));
-    let device = health.named(watched.name).filter(|it| !it.about().is_described);
+    let device = health.named(&watched.name).filter(|it| !it.about().is_described);
     let is_behind = |it: &Thing<'_>| user.is_some() && it.parent().map(Thing::name) == user;
     let is_offline = matches!(watched.meaning, Meaning::Presence { is_online: false, .. });
     if let Some(id) = device.filter(|it| is_offline && is_behind(it)).map(|it| it.id) {
@@ -344,7 +374,7 @@ fn add_watched(
     message: Message<'_>,
     host: &dyn Host,
 ) -> Option<Id> {
-    let Watched { name, meaning, keys, .. } = watched;
+    let (Watched { meaning, keys, .. }, name) = (watched, &*watched.name);
     // No other client decides which watches apply to a device with a credential.
     if message.publisher.and_then(|client| client.user) != Some(name) && host.has_credential(name) {
         return None;
@@ -384,7 +414,7 @@ fn hear_watched(
         .wakeup_s
         .map(|seconds| seconds.saturating_mul(WAKEUP_TENTHS) / 10)
         .or(old.silent_after_s);
-    let known = if old.title.is_empty() { watched.name } else { &old.title };
+    let known = if old.title.is_empty() { watched.level } else { &old.title };
     let title = sample.title.unwrap_or_else(|| known.to_owned());
     let about = About {
         title,

@@ -199,12 +199,14 @@ impl Listener {
         }
         // A filter with a wildcard was not compared with the rights of the owner.
         let exact = device.data_topics().filter(|topic| !topic.contains('+'));
-        let mut watched =
-            exact.filter_map(|topic| self.watches.iter().find_map(|it| it.name_in(topic)));
+        let mut watched = exact.filter_map(|topic| {
+            self.watches.iter().find_map(|it| it.name_in(topic, &self.options.prefix))
+        });
         if let Some(name) = watched.find(|name| {
-            is_free(name) && (!is_login(name) || name == owner) && !health.is_reserved(name)
+            // A name with `@` may be the one that another owner needs later.
+            is_free(name) && (!is_login(name) || name == owner) && !name.contains('@')
         }) {
-            return Some((name.to_owned(), true));
+            return Some((name.into_owned(), true));
         }
         let name = format!("{}{}@{owner}", self.options.prefix, id.replace('@', "_"));
         (is_free(&name) && !is_login(&name)).then_some((name, false))

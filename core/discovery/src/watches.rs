@@ -1,5 +1,7 @@
 //! The watches that name devices by a level of their topics.
 
+use std::borrow::Cow;
+
 use outpost_health::TopicPattern;
 use outpost_health::readings::Meaning;
 
@@ -15,7 +17,9 @@ pub struct TopicWatch {
 
 /// The device that the watches find in a message.
 pub(crate) struct Watched<'a> {
-    pub name: &'a str,
+    pub name: Cow<'a, str>,
+    /// The name as the topic has it.
+    pub level: &'a str,
     pub meaning: Meaning,
     /// Those of all watches that give this name.
     pub keys: Vec<u32>,
@@ -34,16 +38,25 @@ impl TopicWatch {
         self.patterns.iter().flat_map(TopicPattern::filters)
     }
 
-    /// The first filter of one device.
-    pub fn topic_of(&self, name: &str) -> Option<String> {
-        Some(self.patterns.first()?.topic_of(name))
+    /// The first filter of one device. `prefix` is [`crate::Options::prefix`].
+    pub fn topic_of(&self, name: &str, prefix: &str) -> Option<String> {
+        let level = name.strip_prefix(prefix).filter(|_| self.preset.is_some());
+        Some(self.patterns.first()?.topic_of(level.unwrap_or(name)))
     }
 
     /// The device whose data come on this topic.
-    pub(crate) fn name_in<'a>(&self, topic: &'a str) -> Option<&'a str> {
-        self.read(topic, b" ")
-            .filter(|(_, meaning)| *meaning == Meaning::Data)
-            .map(|(name, _)| name)
+    pub(crate) fn name_in<'a>(&self, topic: &'a str, prefix: &str) -> Option<Cow<'a, str>> {
+        let data = self.read(topic, b" ").filter(|(_, meaning)| *meaning == Meaning::Data);
+        data.map(|(level, _)| self.name_of(level, prefix))
+    }
+
+    /// The devices of a preset lie within the share of a leaf, as described devices do.
+    fn name_of<'a>(&self, level: &'a str, prefix: &str) -> Cow<'a, str> {
+        if self.preset.is_none() || level.starts_with(prefix) {
+            level.into()
+        } else {
+            format!("{prefix}{level}").into()
+        }
     }
 
     fn read<'a>(&self, topic: &'a str, payload: &[u8]) -> Option<(&'a str, Meaning)> {
@@ -56,20 +69,29 @@ impl<'a> Watched<'a> {
     /// has named a device before.
     pub fn of(
         watches: &[TopicWatch],
+        prefix: &str,
         topic: &'a str,
         payload: &[u8],
         is_known: &dyn Fn(&str, u32) -> bool,
     ) -> Option<Self> {
         let mut all = watches.iter().filter_map(|watch| {
             let (name, meaning) = watch.read(topic, payload)?;
-            let is_foreign =
-                |preset: Preset| !preset.shows_device(name, topic) && !is_known(name, watch.key);
+            let is_foreign = |preset: Preset| {
+                !preset.shows_device(name, topic)
+                    && !is_known(&watch.name_of(name, prefix), watch.key)
+            };
             (!watch.preset.is_some_and(is_foreign)).then_some((watch, name, meaning))
         });
         let (first, name, meaning) = all.next()?;
         let same = all.filter(|(_, other, _)| *other == name).map(|(watch, ..)| watch);
         let watches: Vec<&TopicWatch> = std::iter::once(first).chain(same).collect();
         let preset = watches.iter().find_map(|watch| watch.preset);
-        Some(Self { name, meaning, keys: watches.iter().map(|watch| watch.key).collect(), preset })
+        Some(Self {
+            name: first.name_of(name, prefix),
+            level: name,
+            meaning,
+            keys: watches.iter().map(|watch| watch.key).collect(),
+            preset,
+        })
     }
 }

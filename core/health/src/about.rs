@@ -134,6 +134,14 @@ impl Health {
         }
     }
 
+    /// The connection belongs to a device that has a new login, and with that a new entry.
+    pub fn handle_new_login(&mut self, old: Id, connection: u32) {
+        if self.device_at(connection) == Some(old) && self.adopted.contains(&connection) {
+            self.detach(old, connection);
+            self.expect_online(old);
+        }
+    }
+
     /// A restart of this node has ended the connection of such a device without its will.
     pub fn await_online(&mut self, id: Id) {
         if self.at(id).is(ONLINE) && self.at(id).is(STEADY) {

@@ -247,7 +247,8 @@ impl Health {
         };
         let wall_ms = self.wall(now);
         let entry = self.at_mut(id);
-        if std::mem::replace(&mut entry.known, known) != known {
+        let has_news = std::mem::replace(&mut entry.known, known) != known;
+        if has_news {
             entry.known_since = Second::of(now);
         }
         let was = std::mem::replace(&mut entry.verdict, verdict);
@@ -259,6 +260,9 @@ impl Health {
             if !entry.is_remote() || entry.kind == Kind::Node {
                 self.mark_dirty(id);
             }
+            self.publish(id);
+        } else if has_news && verdict.state == State::Paused {
+            // A hub does not know the pauses of its leaf.
             self.publish(id);
         }
         if self.at(id).is_own() && self.at(id).is(UNSUPERVISED) == self.is_supervised(id) {

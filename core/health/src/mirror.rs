@@ -89,6 +89,8 @@ pub(crate) struct Report {
     unread_values: Option<String>,
     #[n(11)]
     title: Option<String>,
+    #[n(12)]
+    has_failed_lately: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -361,6 +363,7 @@ impl Health {
             unread_values: Some(self.view(id).unread_values().join(". "))
                 .filter(|it| !it.is_empty()),
             title: self.view(id).title().map(str::to_owned),
+            has_failed_lately: self.view(id).has_failed_lately().then_some(true),
         }
     }
 
@@ -430,6 +433,11 @@ impl Health {
         entry.set(UNCONFIRMED, false);
         entry.set(UNSUPERVISED, report.is_unsupervised == Some(true));
         self.take_reported_title(id, report.title.as_deref().unwrap_or_default());
+        if report.has_failed_lately == Some(true) {
+            self.failed_elsewhere.insert(id, came);
+        } else {
+            self.failed_elsewhere.remove(&id);
+        }
         self.set_note(id, None, &report.text);
         self.set_note(
             id,

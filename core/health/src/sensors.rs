@@ -223,7 +223,10 @@ impl Health {
         let topics = self.sensors.get(&id).map_or(&[][..], |sensor| &sensor.payloads[..]);
         let has_topic = topics.iter().any(|(topic, _)| *topic == short(message.topic_id));
         let last = message.topic.rsplit('/').next().unwrap_or_default();
-        if !has_topic || (*last != *self.at(id).name && last != "LWT") {
+        // At a leaf, a preset puts the name of the leaf in front.
+        let name = &*self.at(id).name;
+        let is_named = last == name || name.split_once(':').is_some_and(|(_, own)| own == last);
+        if !has_topic || (!is_named && last != "LWT") {
             return;
         }
         if sender == Some(id) && self.adopted.contains(&publisher.connection) {

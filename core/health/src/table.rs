@@ -77,6 +77,8 @@ pub struct Health {
     /// The sensor or gateway of each such client, by [`Sensor::client`].
     pub(crate) clients: BTreeMap<u64, Id>,
     pub(crate) abouts: BTreeMap<Id, About>,
+    /// Devices of other nodes, each with the time of a report that it has failed within a day. Links miss short failures.
+    pub(crate) failed_elsewhere: BTreeMap<Id, Ms>,
     pub(crate) sensors: BTreeMap<Id, Sensor>,
     pub(crate) channels: BTreeMap<Id, Vec<Channel>>,
     pub(crate) checks: BTreeMap<Id, Vec<Check>>,
@@ -120,6 +122,7 @@ impl Health {
             adopted: BTreeSet::new(),
             clients: BTreeMap::new(),
             abouts: BTreeMap::new(),
+            failed_elsewhere: BTreeMap::new(),
             sensors: BTreeMap::new(),
             channels: BTreeMap::new(),
             checks: BTreeMap::new(),
@@ -506,6 +509,7 @@ impl Health {
             self.notes.extract_if((id, None)..=(id, Some(Cause::Paused)), |_, _| true).count();
             self.columns.iter_mut().for_each(|column| column.set(id, None));
             self.abouts.remove(&id);
+            self.failed_elsewhere.remove(&id);
             self.wishes.remove(&id);
             self.buses.remove(&id);
             self.forget_sensor(id);

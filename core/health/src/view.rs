@@ -208,7 +208,10 @@ impl<'a> Thing<'a> {
 
     /// Whether the device is failing, or has failed within the last day.
     pub fn has_failed_lately(self) -> bool {
-        self.verdict().is_failure() || self.entry.day.has_failure(self.health.wall(self.health.now))
+        let reported_at = self.health.failed_elsewhere.get(&self.id);
+        reported_at.is_some_and(|at| self.health.now - at < 86_400_000)
+            || self.verdict().is_failure()
+            || self.entry.day.has_failure(self.health.wall(self.health.now))
     }
 
     /// The usual time between two messages.

@@ -70,7 +70,9 @@ impl Listener {
         if !host.may_publish(login, topic) {
             return Err(format!("{} may not publish there", login.owner()));
         }
-        self.take_description(login, topic, payload, true, host).map(|device| device.is_some())
+        let device = self.take_description(login, topic, payload, true, host)?;
+        self.catalog.pardon(&login.owner(), topic);
+        Ok(device.is_some())
     }
 
     pub(super) fn handle_description(
@@ -102,6 +104,7 @@ impl Listener {
                 if let Some(id) = &device {
                     self.deleted.remove(&(owner.clone(), topic.to_owned()));
                     self.catalog.supersede(&(owner.clone(), id.clone()), topic);
+                    self.leave_old_login(health, message, (&owner, id));
                 }
                 let sample = payload.and_then(|payload| conventions::sample(topic, payload));
                 let device = device.and_then(|id| self.catalog.device(&(owner, id)));
@@ -118,6 +121,22 @@ impl Listener {
                 }
             }
             Err(why) => self.catalog.refuse(&owner, topic, why),
+        }
+    }
+
+    /// A device says `online` before it describes itself, so its entry of an earlier login has taken the connection.
+    fn leave_old_login(
+        &self,
+        health: &mut Health,
+        message: Message<'_>,
+        (owner, id): (&str, &str),
+    ) {
+        let Some(connection) = message.publisher.map(|it| it.connection) else { return };
+        let Some(holder) = health.device_at(connection).and_then(|it| health.thing(it)) else {
+            return;
+        };
+        if self.names.get(holder.name()).is_some_and(|key| key.0 != owner && key.1 == id) {
+            health.handle_new_login(holder.id, connection);
         }
     }
 

@@ -150,7 +150,11 @@ fn a_plug_that_is_replaced_or_gets_a_new_login_is_not_heard_twice() {
     node.close("old/plug", Ending::Broken);
     freezer(&mut node, "new/plug", "DS18B20");
     node.publish("new/plug", "tele/Freezer/SENSOR", r#"{"DS18B20":{"Temperature":-2}}"#);
-    node.events_in(5);
+    assert_eq!(node.events_in(90), ["Freezer: lost"]);
+    assert_eq!(
+        (node.verdict("freezer@old"), node.verdict("freezer@new")),
+        ("down lost".into(), "ok".into())
+    );
     assert_eq!(node.values("freezer@old")["DS18B20"]["Temperature"], -20);
     let config = node.retained["tasmota/discovery/freezer/config"].clone();
     node.close("new/plug", Ending::Broken);

@@ -1,6 +1,6 @@
 //! Who may describe what, and within which bounds.
 
-use outpost_discovery::{Login, Mode, OWNER_DEVICES_MAX};
+use outpost_discovery::{Login, Mode, OWNER_DEVICES_MAX, Preset};
 use outpost_health::Source;
 use serde_json::json;
 
@@ -133,4 +133,43 @@ fn retained_descriptions_wait_for_an_operator_unless_the_node_allows_everything(
             (vec!["bridge@z2m", "hall@z2m", "shed@z2m"], 0)
         );
     }
+}
+
+#[test]
+fn a_watch_joins_no_devices_of_two_owners() {
+    let mut node = Node::new(Mode::Alarm);
+    node.watch(Some("+/sensors/{name}"), None);
+    node.rules.limited.insert("anna".to_owned(), vec!["anna/#"]);
+    ["anna/1", "bob/1"].iter().for_each(|client| node.connect(client, None));
+    node.publish("anna/1", "homeassistant/sensor/a/config", sensor("a", "anna/sensors/door"));
+    node.publish("bob/1", "homeassistant/sensor/b/config", sensor("b", "bob/sensors/hall@anna"));
+    node.publish("anna/1", "anna/sensors/door", "4");
+    node.publish("bob/1", "bob/sensors/door", "95");
+    node.publish("anna/1", "homeassistant/sensor/hall/config", sensor("hall", "anna/hall"));
+    node.step(1);
+    assert_eq!(
+        (node.names(), &node.values("door")["value"]),
+        (vec!["b@bob", "door", "hall@anna"], &json!(4))
+    );
+    assert_eq!(
+        reasons(&node),
+        ["a device of another owner has the name \"door\"; rename one of the two"]
+    );
+}
+
+#[test]
+fn the_devices_of_a_preset_lie_within_the_share_of_a_leaf() {
+    let (mut node, client) = (Node::new(Mode::Alarm), "z2m/1");
+    node.options.prefix = "site-7:".to_owned();
+    node.watch(None, Some(Preset::Zigbee2Mqtt));
+    start_zigbee(&mut node, client);
+    zigbee_bridge(&mut node, client);
+    zigbee_sensor(&mut node, client, ("Hall", "Hall"), &["battery"]);
+    ["Hall", "Shed"]
+        .iter()
+        .for_each(|name| node.publish(client, &format!("zigbee2mqtt/{name}"), r#"{"battery":5}"#));
+    assert_eq!(node.events_in(2), ["Hall: check", "Shed: check"]);
+    node.retain(client, "zigbee2mqtt/Shed", "");
+    node.step(1);
+    assert_eq!(node.names(), ["site-7:Hall", "site-7:bridge@z2m"]);
 }

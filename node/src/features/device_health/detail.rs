@@ -94,6 +94,7 @@ impl Supervisor {
         let given_up = children.filter(|child| child.has_given_up()).take(NAMES_SHOWN);
         let readings = health.payload_state(thing.id).map(|state| self.readings(thing, &state));
         let facts = self.listener.lock().facts_of(name).into_iter();
+        let prefix = self.listener.lock().prefix().to_owned();
         let detail = ThingDetail {
             thing: self.describe(&health, thing),
             readings: readings.unwrap_or_default(),
@@ -114,7 +115,7 @@ impl Supervisor {
             children: thing.children(),
             given_up: given_up.map(|child| child.name().to_owned()).collect(),
             client_ids: thing.client_ids().into_iter().take(NAMES_SHOWN).collect(),
-            topic: watches.of_thing(thing).find_map(|watch| watch.topic_of(name)),
+            topic: watches.of_thing(thing).find_map(|watch| watch.topic_of(name, &prefix)),
             has_shadow: thing.has_source(Source::Shadow),
             waiting_since_ms: thing.waiting_since_ms(),
             ..ThingDetail::default()

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use outpost_cluster::{BoxFuture, LinkFull, LinkHandle};
-use outpost_health::{Health, LeafShare};
+use outpost_health::{Health, Kind, LeafShare};
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tracing::{debug, warn};
 
 use super::Supervisor;
+use super::alarms::ALARMS_LISTED_MAX;
 use crate::cluster::links::LinkPart;
 use crate::cluster::queries::Responder;
 use crate::leaves::{Leaf, Role};
@@ -29,6 +30,8 @@ pub(super) enum Question {
     Values(Vec<String>),
     /// The page of a device that this node judges.
     Detail(String),
+    /// For each name: its stored changes.
+    Events(Vec<String>),
 }
 
 impl Supervisor {
@@ -158,6 +161,10 @@ impl Responder for Supervisor {
                 Ok(Question::Detail(name)) => {
                     let detail = self.own_detail(&name).await;
                     json!(detail.filter(|detail| detail.thing.node.as_ref() == Some(&self.name)))
+                }
+                Ok(Question::Events(names)) => {
+                    let events = |name: &String| self.failures(name, Kind::Device);
+                    json!(names.iter().take(ALARMS_LISTED_MAX).map(events).collect::<Vec<_>>())
                 }
                 Err(_) => Value::Null,
             }

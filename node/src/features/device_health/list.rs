@@ -40,6 +40,8 @@ const TURN: Duration = Duration::from_millis(10);
 /// The wait for the times of other nodes' devices. The list is complete without them.
 const TIMES_WAIT: Duration = Duration::from_secs(1);
 
+const REMOTE_VALUES: &str = "Of a device at another node, a condition reads only the shadow. Ask at that node for the values of its messages.";
+
 /// A page, and the rows on it that need a value from the hub or times from another node.
 struct Draft {
     page: ThingPage,
@@ -106,19 +108,24 @@ impl Supervisor {
             self.catch_up_profiles().await;
             None
         };
+        let reads_values = condition.is_some_and(|text| text.contains("reported"));
         let supervisor = Arc::clone(self);
         let draft = spawn_blocking(move || supervisor.draft(&query, ids, &paging, order));
         let Draft { mut page, shadowed, remote } = draft.await.map_err(ApiError::unavailable)?;
         let keys = shadowed.iter().map(|at| ShadowKey::classic(&page.things[*at].name)).collect();
+        let names: Vec<&str> = page.things.iter().map(|thing| &*thing.name).collect();
         let (glances, times, values) = tokio::join!(
             self.look(Look::At(keys)),
-            self.ask_judges::<(Option<u64>, bool)>(Question::Times, &page.things, &remote),
-            self.ask_judges::<ThingValue>(Question::Values, &page.things, &remote),
+            self.ask_judges::<(Option<u64>, bool)>(Question::Times, &names, &remote),
+            self.ask_judges::<ThingValue>(Question::Values, &names, &remote),
         );
         values.into_iter().for_each(|(at, value)| page.things[at].value = Some(value));
         for (at, glance) in shadowed.into_iter().zip(glances.unwrap_or_default()) {
             let row = &mut page.things[at];
             row.value = row.value.take().or_else(|| first_value(&glance.state));
+        }
+        if reads_values && page.nodes.iter().any(|node| *node != self.name) {
+            page.notes.push(REMOTE_VALUES.to_owned());
         }
         let now_ms = clock::now().wall_ms;
         for (at, (age_ms, is_connected)) in times {
@@ -240,15 +247,21 @@ impl Supervisor {
     fn summary(&self, health: &Health) -> ThingPage {
         let (mut census, mut new) = (Census::default(), [0; 5]);
         let (mut nodes, mut unreachable) = (BTreeSet::new(), BTreeSet::new());
+        let (leaf, mut unshared) = (self.leaves.own(), 0);
         for thing in health.things() {
             census.count(thing);
             if thing.kind() == Kind::Node {
                 nodes.insert(thing.name());
             } else if thing.kind() == Kind::Device {
                 new[thing.verdict().state as usize] += u64::from(thing.since_s() < 3_600);
+                unshared +=
+                    u64::from(leaf.as_ref().is_some_and(|it| !it.share.has_thing(thing.name())));
                 unreachable.extend(thing.hidden_by().map(|parent| parent.id));
             }
         }
+        let unshared = (unshared > 0).then(|| {
+            format!("Devices outside the share of this leaf, which the cloud does not show: {unshared}. By default, the share has the names that begin with {}:", self.name)
+        });
         let counts = |[down, degraded, unknown, ok, paused]: [u64; 5]| HealthCounts {
             down,
             degraded,
@@ -268,22 +281,21 @@ impl Supervisor {
                 .into_iter()
                 .filter_map(|id| Some(health.thing(id)?.name().to_owned()))
                 .collect(),
-            notes: self.notes(),
+            notes: self.notes().into_iter().chain(unshared).collect(),
             ..ThingPage::default()
         }
     }
 
     /// Asks the nodes that judge the devices of a page. Returns their answers by row.
-    async fn ask_judges<T: DeserializeOwned>(
+    pub(super) async fn ask_judges<T: DeserializeOwned>(
         &self,
         question: fn(Vec<String>) -> Question,
-        rows: &[api::Thing],
+        names: &[&str],
         remote: &BTreeMap<String, Vec<usize>>,
     ) -> Vec<(usize, T)> {
         let mut asked = Vec::new();
         for (node, places) in remote {
-            let question =
-                json!(question(places.iter().map(|at| rows[*at].name.clone()).collect()));
+            let question = json!(question(places.iter().map(|at| names[*at].to_owned()).collect()));
             let node = BTreeSet::from([node.clone()]);
             asked.push(async move {
                 tokio::time::timeout(TIMES_WAIT, self.peers.ask(node, SUBJECT, &question)).await

@@ -2,6 +2,7 @@
 
 use outpost_api::features::devices::Removal;
 use outpost_api::features::things::{WatchDefinition, WatchEntry, Watches as WatchList};
+use outpost_health::Thing;
 use outpost_security::identity::is_node_name;
 use serde_json::json;
 
@@ -32,12 +33,19 @@ impl Supervisor {
     pub(super) async fn list_watches(&self) -> WatchList {
         self.catch_up_profiles().await;
         let (watches, health) = (self.watches(), self.health());
+        // A leaf judges its devices by its own watches.
+        let is_at_leaf = |thing: Thing<'_>| {
+            thing.is_remote()
+                && thing.node().is_some_and(|node| self.leaves.get(node.name()).is_some())
+        };
         let entry = |watch: &Watch| WatchEntry {
             name: watch.name.clone(),
             watch: serde_json::from_value(json!(watch.keys)).unwrap_or_default(),
             devices: health
                 .things()
-                .filter(|thing| watch.applies(*thing, &thing.profile().roles))
+                .filter(|thing| {
+                    watch.applies(*thing, &thing.profile().roles) && !is_at_leaf(*thing)
+                })
                 .count() as u64,
         };
         WatchList {
