@@ -153,7 +153,7 @@ async fn a_leaf_posts_its_alarms_without_its_hub_and_the_cloud_shows_the_device_
     .await;
     let cloud = fleet.hub.http();
     let row =
-        async || http::get(cloud, "/api/v1/things?search=CELLAR+here").await.1["things"][0].take();
+        async || http::get(cloud, "/api/v1/things?search=CELLAR+here").await.1["things"][0].clone();
     until("the cloud has the value", async || row().await["value"]["unit"] == "%").await;
     let row = row().await;
     assert_eq!((&row["name"], &row["title"]), (&json!(name), &json!("<!here> cellar")));
@@ -171,7 +171,7 @@ async fn a_leaf_posts_its_alarms_without_its_hub_and_the_cloud_shows_the_device_
     assert_eq!(act(leaf.http(), "pause", &json!({ "names": [shed] })).await.0, 200);
     Client::connect(leaf.mqtt(), Options::v5("shed")).await.publish("shed/cell", "3", 1).await;
     let listed =
-        async || http::get(cloud, "/api/v1/things?search=shed").await.1["things"][0].take();
+        async || http::get(cloud, "/api/v1/things?search=shed").await.1["things"][0].clone();
     until("the cloud lists the failure", async || listed().await["health"] == "degraded").await;
 }
 
