@@ -151,6 +151,10 @@ impl Device {
             self.failures.extract_if(.., |path, _| !paths.contains(path)).map(|(path, _)| path),
         );
         self.gone.retain(|path| !paths.contains(path));
+        // Only a live message empties the set, and a device may be described again and again without one.
+        while self.gone.len() > DEVICE_FIELDS_MAX {
+            self.gone.pop_first();
+        }
         self.expiries.retain(|topic, _| self.channels.contains_key(topic));
     }
 
