@@ -10,7 +10,7 @@ use crate::access::matrix::{PASSWORD, allow, user};
 use crate::commands::command_line::{at, expect};
 use crate::sinks::webhook::Hook;
 use crate::support::client::{Client, Options};
-use crate::support::leaves::Fleet;
+use crate::support::leaves::{Fleet, Stopped};
 use crate::support::node::TestNode;
 use crate::support::{http, until};
 
@@ -173,6 +173,34 @@ async fn a_leaf_posts_its_alarms_without_its_hub_and_the_cloud_shows_the_device_
     let listed =
         async || http::get(cloud, "/api/v1/things?search=shed").await.1["things"][0].clone();
     until("the cloud lists the failure", async || listed().await["health"] == "degraded").await;
+}
+
+#[e2e]
+async fn the_cloud_keeps_the_devices_and_alarms_of_a_replaced_gateway_until_they_are_forgotten() {
+    let (fleet, name) = (Fleet::start_with(impatient).await, "site-7:cellar@anonymous");
+    let cloud = fleet.hub.http();
+    let old =
+        fleet.leaf_with("site-7", json!({}), |it| it.fleet.discovery = Discovery::Alarm).await;
+    let sensor = Client::connect(old.mqtt(), Options::v5("esp")).await;
+    sensor.publish(CONFIG, &battery("cellar").replace(r#""ids""#, r#""sw":"1.2","ids""#), 1).await;
+    sensor.publish("cellar/cell", "9", 1).await;
+    becomes(cloud, name, "degraded check").await;
+    let listed = async |path: &str| http::get(cloud, &format!("/api/v1/{path}")).await.1;
+    assert_eq!(listed("things?search=cellar").await["things"][0]["firmware"], "1.2");
+    old.stop().await;
+
+    let line = fleet.ask("POST", "site-7/line", Value::Null).await.1["line"].take();
+    let spare = fleet.paste(line.as_str().unwrap(), "spare").await.unwrap();
+    let spare = Stopped(spare).start().await;
+    becomes(cloud, "site-7", "down many_down").await;
+    becomes(cloud, name, "unknown parent").await;
+    let alarms = listed("alarms").await["alarms"].take();
+    let alarm = alarms.as_array().unwrap().iter().find(|it| it["name"] == name).unwrap();
+    assert_eq!((&alarm["cause"], &alarm["open"]), (&json!("check"), &json!(true)));
+
+    assert_eq!(act(cloud, "forget", &json!({ "names": [name] })).await.0, 200);
+    until("the site's alarm ends", async || listed("things").await["parents_down"] == 0).await;
+    spare.stop().await;
 }
 
 #[e2e]

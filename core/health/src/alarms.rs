@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::checks::UNCHECKED;
+use crate::checks::Turn;
 use crate::entry::{DIRTY, HAS_ROW, HUSHED};
 use crate::table::NONE;
+use crate::words::with_subject;
 use crate::{Cause, Health, Id, Kind, Ms, Second, State, Verdict};
 
 /// An event on `$events/device_health`.
@@ -44,14 +45,13 @@ pub struct Batch {
 impl Alarm {
     /// One line for a person, such as "Hall is down: Is reported offline".
     pub fn message(&self) -> String {
-        let (name, state) =
-            (self.title.as_ref().unwrap_or(&self.device), self.verdict.state.word());
-        match &*self.text {
-            "Is ok again" => format!("{name} is ok again"),
-            // Such a device may still be at fault.
-            text if text.starts_with("Is no longer") => format!("{name} is{}", &text[2..]),
-            text if self.gave_up => format!("{name} is still {state}: {text}"),
-            text => format!("{name} is {state}: {text}"),
+        let (name, text) = (self.title.as_ref().unwrap_or(&self.device), &self.text);
+        let state = self.verdict.state.word();
+        match self.verdict.state {
+            // The text says why the alarm ends. A device that is no longer watched may still be at fault.
+            State::Ok => with_subject(name, text),
+            _ if self.gave_up => format!("{name} is still {state}: {text}"),
+            _ => format!("{name} is {state}: {text}"),
         }
     }
 }
@@ -115,6 +115,7 @@ impl Health {
                 Some(Verdict::OK)
             }
             State::Unknown | State::Paused => None,
+            _ if self.is_deserted_site(id) => Some(entry.verdict),
             _ if !entry.is_own() && entry.verdict.cause != Some(Cause::Lost) => Some(Verdict::OK),
             State::Down | State::Degraded if self.is_quiet(id) => None,
             _ => Some(entry.verdict),
@@ -127,8 +128,7 @@ impl Health {
         let (repeats, reset_ms) = (self.settings.repeats, self.settings.give_up_after_ms);
         let news = self.take_check_news(id);
         let entry = self.at_mut(id);
-        let removal =
-            news.as_ref().map(|(text, _)| text).filter(|it| it.starts_with(UNCHECKED)).cloned();
+        let removal = news.clone().filter(|(_, turn)| *turn == Turn::Removed);
         let removal = removal.filter(|_| entry.is_own() && entry.sources != 0);
         let news = news.filter(|_| entry.is_own() && verdict.is_failure());
         let was = std::mem::replace(&mut entry.announced, verdict);
@@ -145,7 +145,7 @@ impl Health {
             return None;
         }
         // A further failing check is a new alarm, with repeats of its own.
-        if was.is_failure() && news.as_ref().is_some_and(|(_, has_begun)| *has_begun) {
+        if was.is_failure() && news.as_ref().is_some_and(|(_, turn)| *turn == Turn::Began) {
             entry.attempt = 0;
         }
         if was == Verdict::OK && now - entry.announced_at.ms() >= reset_ms {
@@ -160,7 +160,7 @@ impl Health {
         self.schedule_repeat(id);
         let thing = self.view(id);
         let text = if verdict == Verdict::OK {
-            removal.unwrap_or_else(|| thing.recovery())
+            removal.map_or_else(|| thing.recovery(), |(text, _)| text)
         } else {
             thing.text()
         };

@@ -11,9 +11,6 @@ const NO_KEY: u32 = 0;
 /// Failing checks of a device that other nodes get.
 const REPORTED_CHECKS: usize = 16;
 
-/// Begins the text of an alarm that ends although its device may still be at fault.
-pub(crate) const UNCHECKED: &str = "Is no longer judged by the check";
-
 /// Bytes of a text about one check.
 const FAILURE_BYTES: usize = 240;
 
@@ -34,6 +31,15 @@ pub struct CheckResult<'a> {
     pub key: u32,
     pub name: &'a str,
     pub outcome: Outcome,
+}
+
+/// How the checks of a device have changed since its last event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Turn {
+    Began,
+    Ended,
+    /// The failing checks no longer apply, so the device may still be at fault.
+    Removed,
 }
 
 /// A check of a device. The one that began to fail last comes first.
@@ -133,7 +139,7 @@ impl Health {
         if has_news {
             self.publish(id);
         } else if blind_now != blind_before {
-            self.note_blind_spots(id);
+            self.report_again(id);
         }
     }
 
@@ -157,13 +163,6 @@ impl Health {
         self.set_checks(id, checks);
     }
 
-    /// Other nodes must learn them. A row for this alone is not needed, because each start judges the device again.
-    pub(crate) fn note_blind_spots(&mut self, id: Id) {
-        if self.at(id).is_own() {
-            self.number_change(id);
-        }
-    }
-
     fn set_checks(&mut self, id: Id, checks: Vec<Check>) {
         match failures(checks.iter()) {
             Some(note) => self.set_fault(id, Cause::Check, &note),
@@ -177,8 +176,8 @@ impl Health {
         self.hushed
     }
 
-    /// The sentence about the checks that have changed since the last event, and whether one of them has begun to fail.
-    pub(crate) fn take_check_news(&mut self, id: Id) -> Option<(String, bool)> {
+    /// The sentence about the checks that have changed since the last event.
+    pub(crate) fn take_check_news(&mut self, id: Id) -> Option<(String, Turn)> {
         let checks = self.checks.get_mut(&id)?;
         let began = failures(checks.iter().filter(|check| !check.is_announced));
         let ended = checks.iter().filter(|check| check.is_announced && check.failure.is_none());
@@ -188,11 +187,13 @@ impl Health {
         checks.iter_mut().for_each(|check| check.is_announced = check.failure.is_some());
         Some(match (began, &*ended) {
             (None, "") => return None,
-            (None, _) if is_removal => (format!("{UNCHECKED} {ended}"), false),
-            (None, _) => (format!("No longer fails the check {ended}"), false),
-            (Some(began), "") => (format!("Fails the check {began}"), true),
+            (None, _) if is_removal => {
+                (format!("Is no longer judged by the check {ended}"), Turn::Removed)
+            }
+            (None, _) => (format!("No longer fails the check {ended}"), Turn::Ended),
+            (Some(began), "") => (format!("Fails the check {began}"), Turn::Began),
             (Some(began), _) => {
-                (format!("Fails the check {began}; no longer fails the check {ended}"), true)
+                (format!("Fails the check {began}; no longer fails the check {ended}"), Turn::Began)
             }
         })
     }

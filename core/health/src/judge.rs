@@ -170,7 +170,7 @@ impl Health {
                 if self.entries.iter().any(|it| it.site == id && it.kind != Kind::Node) {
                     return self.wake_by(id, self.now + TOGETHER_MS);
                 }
-                self.end_site(id);
+                self.release(id); // a site without devices needs no entry
             }
             self.set_source(id, Source::Parent, false);
         } else if entry.has_source(Source::Hardware) && entry.wire.is_none() {
@@ -238,10 +238,11 @@ impl Health {
             NONE => Verdict::NEVER_SEEN,
             _ => entry.known,
         };
-        let is_site_lost = self.is_lost_site(id);
+        let (is_site_lost, is_deserted) = (self.is_lost_site(id), self.is_deserted_site(id));
         let verdict = match self.pause(id) {
             Some(cause) => Verdict::new(State::Paused, cause),
             None if is_site_lost => Verdict::new(State::Down, Cause::Lost),
+            None if is_deserted => Verdict::new(State::Down, Cause::ManyDown),
             None if is_hidden => Verdict::BEHIND_PARENT,
             None => known,
         };
@@ -267,7 +268,7 @@ impl Health {
         }
         if self.at(id).is_own() && self.at(id).is(UNSUPERVISED) == self.is_supervised(id) {
             self.at_mut(id).flags ^= UNSUPERVISED;
-            self.note_blind_spots(id);
+            self.report_again(id);
         }
         self.schedule_repeat(id);
         let hides = self.is_out(id);

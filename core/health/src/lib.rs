@@ -26,6 +26,7 @@ mod rows;
 mod sensors;
 mod sessions;
 mod settings;
+mod sites;
 mod table;
 mod tree;
 mod values;

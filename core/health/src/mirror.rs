@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, VecDeque};
 use minicbor::{Decode, Encode};
 
 use crate::checks::Check;
-use crate::entry::{CONTESTED, UNCONFIRMED, UNSUPERVISED};
+use crate::entry::{CONTESTED, FOLDED, UNCONFIRMED, UNSUPERVISED};
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
 use crate::words::REPORTED_BLIND_SPOTS;
-use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
+use crate::{Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
 
 /// Reports in one frame, and devices in one notice.
 pub(crate) const FRAME_REPORTS: usize = 250;
@@ -45,6 +45,9 @@ pub(crate) enum Frame {
         /// No further changes wait.
         #[n(3)]
         is_last: bool,
+        /// See [`Health::set_store`]. Earlier releases do not say.
+        #[n(4)]
+        store: Option<u64>,
     },
     /// Each name with the age of the later contact. `None`: an operator has asked to forget the device.
     #[n(2)]
@@ -91,6 +94,8 @@ pub(crate) struct Report {
     title: Option<String>,
     #[n(12)]
     has_failed_lately: Option<bool>,
+    #[n(13)]
+    firmware: Option<String>,
 }
 
 #[derive(Debug)]
@@ -210,12 +215,14 @@ impl Health {
                 moved.iter().for_each(|(name, age_ms)| self.handle_moved(name, *age_ms));
             }
             Frame::Reports { .. } if !self.mirror.has_overview => peer.is_asked = false,
-            Frame::Reports { upto, reports, withdrawn, is_last } => {
-                let begins_anew = std::mem::replace(&mut peer.has, upto).life != upto.life;
-                let ends_resending = is_last && (begins_anew || peer.is_resending);
-                (peer.is_asked, peer.is_resending) =
-                    (false, !is_last && (begins_anew || peer.is_resending));
-                self.handle_reports(node, reports, &withdrawn, (begins_anew, ends_resending));
+            Frame::Reports { upto, reports, withdrawn, is_last, store } => {
+                let begins_again = std::mem::replace(&mut peer.has, upto).life != upto.life;
+                let is_resent = begins_again || peer.is_resending;
+                (peer.is_asked, peer.is_resending) = (false, is_resent && !is_last);
+                self.handle_reports(node, reports, &withdrawn, begins_again);
+                if is_last && let Some(site) = self.find_as(node, true) {
+                    self.handle_last_report(site, store, is_resent);
+                }
             }
         }
     }
@@ -225,6 +232,13 @@ impl Health {
         if self.at(id).is_own() {
             self.number_change(id);
             self.mark_dirty(id);
+        }
+    }
+
+    /// As [`Health::publish`], for news that need no row because each start finds them again.
+    pub(crate) fn report_again(&mut self, id: Id) {
+        if self.at(id).is_own() {
+            self.number_change(id);
         }
     }
 
@@ -270,40 +284,8 @@ impl Health {
         }
     }
 
-    pub(crate) fn add_site(&mut self, node: &str) -> Option<Id> {
-        let id = self.add_as(node, Kind::Node, Source::Parent).filter(|id| *id != OWN)?;
-        if self.at(id).site == NONE {
-            let now = self.now;
-            let entry = self.at_mut(id);
-            (entry.site, entry.known, entry.changed) = (id, Verdict::OK, now);
-            self.touch(id);
-        }
-        Some(id)
-    }
-
-    /// A site without devices needs no entry.
-    pub(crate) fn end_site(&mut self, id: Id) {
-        self.release(id);
-    }
-
-    pub(crate) fn is_lost_site(&self, id: Id) -> bool {
-        let entry = self.at(id);
-        entry.kind == Kind::Node && entry.has_fault(Cause::Lost)
-    }
-
-    /// A site is lost when its link has been down for some seconds.
-    pub(crate) fn watch_site(&mut self, id: Id) {
-        let entry = self.at(id);
-        let lost_at = (entry.changed + self.settings.settle_ms()).max(entry.hold_until.ms());
-        if entry.sources == 0
-            || self.mirror.peers.get(&entry.name).is_some_and(|peer| peer.is_linked)
-        {
-            self.clear_fault(id, Cause::Lost);
-        } else if self.now >= lost_at {
-            self.set_fault(id, Cause::Lost, "");
-        } else {
-            self.wake_by(id, lost_at);
-        }
+    pub(crate) fn is_linked(&self, node: &str) -> bool {
+        self.mirror.peers.get(node).is_some_and(|peer| peer.is_linked)
     }
 
     fn next_seq(&mut self) -> u32 {
@@ -339,6 +321,7 @@ impl Health {
             reports: changed.into_iter().map(|(_, id)| self.report(id)).collect(),
             withdrawn: withdrawn.map(|(_, name)| name.to_string()).collect(),
             is_last: upto == self.mirror.head,
+            store: self.stores.get(&OWN).copied(),
         }
     }
 
@@ -364,6 +347,7 @@ impl Health {
                 .filter(|it| !it.is_empty()),
             title: self.view(id).title().map(str::to_owned),
             has_failed_lately: self.view(id).has_failed_lately().then_some(true),
+            firmware: self.view(id).firmware().map(str::to_owned),
         }
     }
 
@@ -372,11 +356,11 @@ impl Health {
         node: &str,
         reports: Vec<Report>,
         withdrawn: &[String],
-        (begins_anew, ends_resending): (bool, bool),
+        begins_again: bool,
     ) {
         let site = self.find_as(node, true).unwrap_or(OWN);
-        if begins_anew && site != OWN {
-            let theirs = self.entries.iter_mut().filter(|entry| entry.site == site);
+        if begins_again && site != OWN {
+            let theirs = self.entries.iter_mut().filter(|it| it.site == site && !it.is(FOLDED));
             theirs.for_each(|entry| entry.set(UNCONFIRMED, entry.kind != Kind::Node));
             self.at_mut(site).known = Verdict::OK;
             self.touch(site);
@@ -388,9 +372,6 @@ impl Health {
             }
         }
         reports.into_iter().for_each(|report| self.handle_report_of(node, report, self.now));
-        if ends_resending && site != OWN {
-            self.drop_reports(|entry| entry.site == site && entry.is(UNCONFIRMED));
-        }
     }
 
     /// `came` is the time at which the report arrived.
@@ -422,6 +403,7 @@ impl Health {
             let parent = parent.and_then(|(name, kind)| self.add_as(name, *kind, Source::Peer));
             self.at_mut(id).sources |= 1 << Source::Peer as u8;
             self.at_mut(id).site = site;
+            self.unfold(id);
             self.set_parent(id, parent.filter(|parent| *parent != id).unwrap_or(site));
         }
         let entry = self.at_mut(id);
@@ -433,6 +415,7 @@ impl Health {
         entry.set(UNCONFIRMED, false);
         entry.set(UNSUPERVISED, report.is_unsupervised == Some(true));
         self.take_reported_title(id, report.title.as_deref().unwrap_or_default());
+        self.set_version(id, report.firmware.as_deref(), false);
         if report.has_failed_lately == Some(true) {
             self.failed_elsewhere.insert(id, came);
         } else {

@@ -71,6 +71,8 @@ pub struct Health {
     pub(crate) outages: BTreeMap<Id, Outage>,
     pub(crate) buses: BTreeMap<Id, Bus>,
     pub(crate) mirror: Mirror,
+    /// The store of this node and of each site, as in [`Health::set_store`].
+    pub(crate) stores: BTreeMap<Id, u64>,
     pub(crate) columns: Vec<Column>,
     /// Connections that count as a sensor's own, because they have served only its name.
     pub(crate) adopted: BTreeSet<u32>,
@@ -118,6 +120,7 @@ impl Health {
             outages: BTreeMap::new(),
             buses: BTreeMap::new(),
             mirror: Mirror::new(seed),
+            stores: BTreeMap::new(),
             columns: Vec::new(),
             adopted: BTreeSet::new(),
             clients: BTreeMap::new(),
@@ -442,6 +445,7 @@ impl Health {
             if let Some(old) = old.filter(|old| Arc::strong_count(old) == 2) {
                 self.versions.remove(&old);
             }
+            self.report_again(id);
         }
     }
 
@@ -510,6 +514,7 @@ impl Health {
             self.columns.iter_mut().for_each(|column| column.set(id, None));
             self.abouts.remove(&id);
             self.failed_elsewhere.remove(&id);
+            self.stores.remove(&id);
             self.wishes.remove(&id);
             self.buses.remove(&id);
             self.forget_sensor(id);

@@ -18,7 +18,7 @@ const BUS_WAIT_MS: Ms = 1_800_000;
 pub(crate) struct Outage {
     pub missing: u32,
     peak: u32,
-    began: Ms,
+    pub began: Ms,
     /// The last time at which a child has returned.
     improved: Ms,
 }
@@ -238,7 +238,7 @@ impl Health {
     }
 
     fn drop_unannounced_absence(&mut self, id: Id) {
-        if self.at(id).announced.cause.is_some_and(Cause::is_absence) {
+        if self.at(id).announced.cause.is_some_and(Cause::is_absence) || self.at(id).is_remote() {
             return;
         }
         let note = self.note(id, Some(Cause::Quarantined)).to_owned();

@@ -159,7 +159,7 @@ impl Health {
     fn set_unreadable(&mut self, id: Id, is_unreadable: bool) {
         if self.at(id).is(UNREADABLE) != is_unreadable {
             self.at_mut(id).set(UNREADABLE, is_unreadable);
-            self.note_blind_spots(id);
+            self.report_again(id);
         }
     }
 

@@ -169,7 +169,8 @@ impl<'a> Thing<'a> {
 
     /// The devices that an alarm about this entry stands for.
     pub fn affected(self) -> u32 {
-        if let Some(outage) = self.health.outages.get(&self.id) {
+        let outage = self.health.outages.get(&self.id);
+        if let Some(outage) = outage.filter(|_| !self.health.is_lost_site(self.id)) {
             return outage.missing;
         }
         if self.entry.kind != Kind::Node || self.id == OWN {
@@ -206,11 +207,16 @@ impl<'a> Thing<'a> {
         self.entry.day.letters(self.entry.verdict.state, self.health.wall(self.health.now))
     }
 
+    /// Whether the device is failing, or was failing when its parent became unreachable.
+    pub fn has_open_alarm(self) -> bool {
+        self.verdict().is_failure() || self.was().is_some_and(|state| state <= State::Degraded)
+    }
+
     /// Whether the device is failing, or has failed within the last day.
     pub fn has_failed_lately(self) -> bool {
         let reported_at = self.health.failed_elsewhere.get(&self.id);
         reported_at.is_some_and(|at| self.health.now - at < 86_400_000)
-            || self.verdict().is_failure()
+            || self.has_open_alarm()
             || self.entry.day.has_failure(self.health.wall(self.health.now))
     }
 

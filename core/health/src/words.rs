@@ -16,12 +16,10 @@ impl Thing<'_> {
     pub fn sentence(self) -> String {
         let (name, state) = (self.shown_name(), self.entry.verdict.state.word());
         let (text, time) = (self.text(), duration(self.since_s() * 1_000));
-        let mut letters = text.chars();
-        match letters.next() {
-            Some(first) => {
-                format!("{name} {}{} ({state} for {time}).", first.to_lowercase(), letters.as_str())
-            }
-            None => format!("{name} has been {state} for {time}."),
+        if text.is_empty() {
+            format!("{name} has been {state} for {time}.")
+        } else {
+            format!("{} ({state} for {time}).", with_subject(name, &text))
         }
     }
 
@@ -92,6 +90,9 @@ impl Thing<'_> {
             }
             Cause::Check if self.failing_checks().eq([BATTERY]) => "Replace its battery.",
             Cause::Check => "Look at the device, or change the check in its watch.",
+            Cause::ManyDown if self.health.is_deserted_site(self.id) => {
+                "Connect these devices to the site again, or remove them with `outpost fleet forget`."
+            }
             Cause::ManyDown => {
                 "Check what these devices share: power, network, access point or cable."
             }
@@ -115,8 +116,10 @@ impl Thing<'_> {
         let Some(cause) = verdict.cause else { return String::new() };
         let (entry, health) = (self.entry, self.health);
         let is_lost_site = health.is_lost_site(self.id);
-        let is_hidden = health.is_parent_out(self.id);
-        if entry.is_remote() && verdict == entry.known && !is_lost_site && !is_hidden {
+        let (is_hidden, is_deserted) =
+            (health.is_parent_out(self.id), health.is_deserted_site(self.id));
+        let is_judged_here = is_lost_site || is_hidden || is_deserted || self.is_folded();
+        if entry.is_remote() && verdict == entry.known && !is_judged_here {
             return health.note(self.id, None).to_owned();
         }
         let note = health.note(self.id, Some(cause));
@@ -146,6 +149,12 @@ impl Thing<'_> {
                 with_note("Does not answer", note)
             }
             Cause::Quarantined => with_note("Is quarantined", note) + &behind,
+            Cause::ManyDown if is_deserted => match self.affected() {
+                1 => "Was replaced or restored, and 1 device has not shown up since".to_owned(),
+                count => {
+                    format!("Was replaced or restored, and {count} devices have not shown up since")
+                }
+            },
             Cause::ManyDown => with_note(
                 &format!("Has lost {} of {} devices together", self.affected(), entry.children),
                 note,
@@ -204,7 +213,9 @@ impl Thing<'_> {
         let parent = if self.entry.is_remote() { self.node() } else { self.parent() };
         let parent = parent.map_or("", Thing::shown_name);
         let was = self.was().map(|state| format!("; was {}", state.word())).unwrap_or_default();
-        if self.is_folded() {
+        if self.is_folded() && self.entry.is_remote() {
+            format!("Has not shown up since {parent} was replaced or restored{was}")
+        } else if self.is_folded() {
             format!("Went missing with most devices of {parent}{was}")
         } else if is_hidden {
             format!("Is behind {parent}, which is unreachable{was}")
@@ -212,6 +223,12 @@ impl Thing<'_> {
             format!("Has not shown up since {parent} came back{was}")
         }
     }
+}
+
+/// Makes "Hall is ok again" of "Hall" and "Is ok again".
+pub(crate) fn with_subject(name: &str, text: &str) -> String {
+    let (first, rest) = text.split_at(text.ceil_char_boundary(1));
+    format!("{name} {}{rest}", first.to_lowercase())
 }
 
 /// A length of time, rounded to its largest unit of which it has two.

@@ -22,14 +22,18 @@ pub struct Node {
     /// When each publisher has connected.
     joined: BTreeMap<String, u64>,
     starts: u64,
+    store: u64,
 }
 
 impl Node {
     pub fn new(name: &'static str) -> Self {
         let now = Now { mono_ms: 0, wall_ms: 1_800_000_000_000 };
+        let mut health = Health::new(name, Settings::default(), 0, now);
+        health.set_store(0);
         Self {
             name,
-            health: Health::new(name, Settings::default(), 0, now),
+            health,
+            store: 0,
             now,
             disk: BTreeMap::new(),
             alarms: Vec::new(),
@@ -158,11 +162,18 @@ impl Node {
             assert!(self.health.restore(key, value));
         }
         self.health.handle_restored();
+        self.health.set_store(self.store);
         self.joined.clear();
         self.profiles
             .clone()
             .into_iter()
             .for_each(|(name, profile)| self.set_profile(&name, profile));
+    }
+
+    /// Another machine starts under the same name, with an empty disk.
+    pub fn replace(&mut self) {
+        (self.store, self.disk) = (self.store + 1, BTreeMap::new());
+        self.crash(1);
     }
 
     pub fn restart(&mut self, down_s: u64) {

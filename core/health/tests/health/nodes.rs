@@ -156,3 +156,70 @@ fn forgotten_devices_and_sites_leave_the_overview() {
     assert_eq!(cluster.cloud.events(), ["quarry down lost", "quarry ok"]);
     assert_eq!((cluster.cloud.health.things().count(), cluster.cloud.disk.len()), (1, 0));
 }
+
+#[test]
+fn devices_that_do_not_return_to_a_replaced_machine_stay_listed_and_raise_one_alarm() {
+    let mut cluster = Cluster::new();
+    ["pump", "valve", "cart", "dead"].iter().for_each(|name| cluster.sites[0].connect(name));
+    cluster.wait(601);
+    cluster.sites[0].close("dead", Ending::Broken);
+    cluster.wait(70);
+    cluster.link(0, false);
+    cluster.wait(20);
+    assert!(cluster.cloud.health.named("dead").unwrap().has_open_alarm());
+    let restart_cloud = |cluster: &mut Cluster| {
+        cluster.cloud.crash(5);
+        cluster.cloud.health.set_overview(true);
+        (0..2).for_each(|site| cluster.link(site, true));
+    };
+    cluster.sites[0].replace();
+    cluster.sites[0].connect("pump");
+    restart_cloud(&mut cluster);
+    cluster.wait(70);
+    assert_eq!(cluster.cloud.events(), ["quarry down lost", "quarry ok", "quarry down many_down"]);
+    assert_eq!(
+        cluster.cloud.text("quarry"),
+        "Was replaced or restored, and 3 devices have not shown up since"
+    );
+    assert_eq!(cluster.cloud.verdict("pump"), "ok");
+
+    cluster.sites[0].restart(1);
+    restart_cloud(&mut cluster);
+    cluster.wait(5);
+    assert_eq!(
+        cluster.cloud.text("dead"),
+        "Has not shown up since quarry was replaced or restored; was down"
+    );
+    cluster.sites[0].connect("valve");
+    cluster.sites[1].connect("cart");
+    cluster.wait(5);
+    assert_eq!([cluster.cloud.verdict("valve"), cluster.cloud.verdict("cart")], ["ok", "ok"]);
+    assert_eq!(
+        cluster.cloud.text("quarry"),
+        "Was replaced or restored, and 1 device has not shown up since"
+    );
+    assert_eq!(cluster.cloud.events(), NONE);
+
+    let id = cluster.cloud.health.find("dead").unwrap();
+    cluster.cloud.health.forget(id);
+    cluster.wait(2);
+    assert_eq!(cluster.cloud.events(), ["quarry ok"]);
+    assert!(cluster.cloud.health.named("dead").is_none());
+}
+
+#[test]
+fn devices_that_return_soon_to_a_replaced_machine_raise_no_alarm_and_show_their_firmware() {
+    let mut cluster = Cluster::new();
+    cluster.sites[0].connect("pump");
+    cluster.wait(5);
+    cluster.sites[0].replace();
+    cluster.link(0, true);
+    cluster.wait(30);
+    cluster.sites[0].connect("pump");
+    cluster.wait(70);
+    assert_eq!(cluster.cloud.events(), NONE);
+    let id = cluster.sites[0].id("pump");
+    cluster.sites[0].health.set_described_version(id, Some("1.2"));
+    cluster.wait(1);
+    assert_eq!(cluster.cloud.health.named("pump").unwrap().firmware(), Some("1.2"));
+}

@@ -65,16 +65,14 @@ impl Supervisor {
         let health = self.health();
         let mut things: Vec<Thing<'_>> =
             health.things().filter(|thing| thing.has_failed_lately()).collect();
-        things.sort_unstable_by_key(|thing| {
-            (!thing.verdict().is_failure(), Reverse(thing.since_ms()))
-        });
+        things.sort_unstable_by_key(|thing| (!thing.has_open_alarm(), Reverse(thing.since_ms())));
         let has_more = things.len() > ALARMS_LISTED_MAX;
         let head = |thing: &Thing<'_>| {
             let entry = AlarmEntry {
                 name: thing.name().to_owned(),
                 title: thing.title().map(str::to_owned),
                 node: thing.node().map(|node| node.name().to_owned()),
-                open: thing.verdict().is_failure(),
+                open: thing.has_open_alarm(),
                 event: ThingEvent::default(),
             };
             (entry, thing.kind())

@@ -154,11 +154,13 @@ impl Feature for DeviceHealthFeature {
             self.supervisor.restore();
             let wanted = self.supervisor.signs_wanted();
             // After a failure the first round asks again.
-            _ = self
-                .supervisor
-                .shard
-                .with(move |shard, now| shard.collect_signs(wanted, now))
-                .await;
+            let asked = self.supervisor.shard.with(move |shard, now| {
+                shard.collect_signs(wanted, now);
+                shard.store_id()
+            });
+            if let Ok(store) = asked.await {
+                self.supervisor.health().set_store(store);
+            }
         })
     }
 
