@@ -1,24 +1,23 @@
-//! Brings each message to the devices that it concerns. `intake` has the messages that are descriptions.
+//! Brings each message to the devices that it concerns. `intake` has the messages that are descriptions, and `watched` those
+//! whose device a watch names.
 
 mod intake;
 mod views;
+mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_health::readings::Meaning;
-use outpost_health::{About, Health, Id, Kind, Opened, Published, Thing, Values};
+use outpost_health::{Health, Id, Kind, Opened, Published, Values};
 use serde_json::Value;
 
+use self::watched::{add_watched, hear_watched, hear_will};
 use crate::catalog::{Catalog, Key, UNKNOWN};
 use crate::description::Description;
 use crate::device::Heard;
-use crate::presets::has_battery;
 use crate::template::Payload;
 use crate::watches::Watched;
 use crate::{Login, Mode, Options, TopicWatch, conventions};
-
-/// A sleeper is silent after so many tenths of the time between its reports. One lost report raises no alarm.
-const WAKEUP_TENTHS: u32 = 22;
 
 /// The node around the listener.
 pub trait Host {
@@ -158,30 +157,6 @@ impl Listener {
                 self.pass_on_word(health, &key, message.at_ms);
             }
         }
-    }
-
-    /// One watch may find the same name in the topics of two owners. The name stays with the described device that has it.
-    fn is_of_other_owner(
-        &mut self,
-        watched: &Watched<'_>,
-        message: Message<'_>,
-        host: &dyn Host,
-    ) -> bool {
-        let key = self.names.get(&*watched.name).filter(|_| self.options.mode == Mode::Alarm);
-        let login = key.and_then(|key| self.catalog.device(key)?.descriptions.values().next());
-        let Some((login, sender)) = login.map(|it| &it.login).zip(message.publisher) else {
-            return false;
-        };
-        let sender = Login::of(sender).owner();
-        let is_foreign = sender != login.owner() && !host.may_publish(login, message.topic);
-        if is_foreign && watched.meaning == Meaning::Data {
-            let why = format!(
-                "a device of another owner has the name {:?}; rename one of the two",
-                watched.name
-            );
-            self.catalog.refuse(&sender, message.topic, why);
-        }
-        is_foreign
     }
 
     fn matching(&self, topic: &str) -> BTreeSet<Key> {
@@ -354,79 +329,6 @@ impl<'a> Message<'a> {
         let is_early =
             |bridge: Opened<'_>| self.at_ms < bridge.at_ms + outpost_health::REPLAY_MS as u64;
         self.is_retained && self.publisher.is_some_and(|it| it.is_bridge && is_early(it))
-    }
-}
-
-/// The connection of a device that shares a credential belongs to that credential, so only the will shows its end.
-fn hear_will(health: &mut Health, watched: &Watched<'_>, login: &Login, host: &dyn Host) {
-    let user = login.user.as_deref().filter(|user| host.has_credential(user));
-    let device = health.named(&watched.name).filter(|it| !it.about().is_described);
-    let is_behind = |it: &Thing<'_>| user.is_some() && it.parent().map(Thing::name) == user;
-    let is_offline = matches!(watched.meaning, Meaning::Presence { is_online: false, .. });
-    if let Some(id) = device.filter(|it| is_offline && is_behind(it)).map(|it| it.id) {
-        health.handle_shared_will(id);
-    }
-}
-
-fn add_watched(
-    health: &mut Health,
-    watched: &Watched<'_>,
-    message: Message<'_>,
-    host: &dyn Host,
-) -> Option<Id> {
-    let (Watched { meaning, keys, .. }, name) = (watched, &*watched.name);
-    // No other client decides which watches apply to a device with a credential.
-    if message.publisher.and_then(|client| client.user) != Some(name) && host.has_credential(name) {
-        return None;
-    }
-    let id = match meaning {
-        Meaning::Command | Meaning::Description => None,
-        _ if message.payload.is_some_and(<[u8]>::is_empty) => {
-            health.find(name).filter(|_| !health.is_reserved(name))
-        }
-        _ => keys.iter().filter_map(|key| health.add_watched(name, *key)).last(),
-    };
-    host.profile_added(health);
-    id
-}
-
-fn hear_watched(
-    health: &mut Health,
-    id: Id,
-    message: Message<'_>,
-    watched: &Watched<'_>,
-    host: &dyn Host,
-) {
-    let Some(preset) = watched.preset else {
-        take(health, id, message.published(watched.meaning, Values::Payload), &watched.keys, host);
-        return;
-    };
-    let sample = preset.read(message.topic, message.payload.unwrap_or_default());
-    let values = sample.values.as_ref().map_or(Values::Payload, Values::Read);
-    let state = take(health, id, message.published(watched.meaning, values), &watched.keys, host);
-    let Some(old) =
-        health.thing(id).map(|thing| thing.about().clone()).filter(|it| !it.is_described)
-    else {
-        return;
-    };
-    let has_battery = state.as_ref().is_some_and(|state| has_battery(&state["reported"]));
-    let silent_after_s = sample
-        .wakeup_s
-        .map(|seconds| seconds.saturating_mul(WAKEUP_TENTHS) / 10)
-        .or(old.silent_after_s);
-    let known = if old.title.is_empty() { watched.level } else { &old.title };
-    let title = sample.title.unwrap_or_else(|| known.to_owned());
-    let about = About {
-        title,
-        has_battery: has_battery || old.has_battery,
-        sleeps: silent_after_s.is_some(),
-        silent_after_s,
-        ..About::default()
-    };
-    if about != old {
-        health.set_about(id, about);
-        host.profile_added(health);
-        state.iter().for_each(|state| host.check(health, id, state, &watched.keys, true));
     }
 }
 

@@ -196,3 +196,30 @@ fn a_shelly_on_usb_has_no_weak_battery_and_its_login_sleeps_with_it() {
     }
     assert_eq!(node.events_in(900).len(), 1);
 }
+
+#[test]
+fn a_device_that_is_described_again_and_again_remembers_a_bounded_number_of_former_measurements() {
+    let (mut node, client) = (Node::new(Mode::Alarm), "house/well");
+    let describe = |node: &mut Node, entity: &str, topic: &str, key: &str| {
+        let template = format!("{{{{ value_json.{key} }}}}");
+        let config = json!({ "stat_t": topic, "val_tpl": template, "unit_of_meas": "V", "dev": { "ids": "well" } });
+        node.publish(
+            client,
+            &format!("homeassistant/sensor/well/{entity}/config"),
+            config.to_string(),
+        );
+    };
+    describe(&mut node, "live", "well/live", "live");
+    for round in 0..3 {
+        let (topic, keys) = (format!("well/{round}"), (0..100).map(|at| format!("v{round}_{at}")));
+        let values: serde_json::Map<_, _> = keys.clone().map(|key| (key, json!(1))).collect();
+        node.retain(client, &topic, json!(values).to_string());
+        keys.enumerate().for_each(|(at, key)| describe(&mut node, &at.to_string(), &topic, &key));
+        node.step(1);
+    }
+    (0..100).for_each(|at| describe(&mut node, &at.to_string(), "well/3", &format!("v3_{at}")));
+    node.publish(client, "well/live", r#"{"live":1}"#);
+    let values = node.values("well@house");
+    let gone = values.as_object().unwrap().values().filter(|it| *it == "unavailable");
+    assert_eq!(gone.count(), 256, "DEVICE_FIELDS_MAX");
+}
