@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::{DeviceConfig, DriverSpec, PortKind};
 
-/// `docs/guides/drivers.md` describes the keys.
+/// `docs/internals/writing_drivers.md` describes the keys.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Model {

@@ -1,4 +1,4 @@
-//! A driver from outside the crate, and its trial. `docs/guides/drivers.md` uses it as the example.
+//! A driver from outside the crate, and its trial. `docs/internals/writing_drivers.md` uses it as the example.
 
 use outpost_hardware::chips::sensor::{Measure, TEMPERATURE};
 use outpost_hardware::chips::{Chip, Fault, Wiring};

@@ -20,7 +20,7 @@ pub fn readable(name: &str, expression: &str, constant: &dyn Fn(&str) -> Option<
     };
     let name = name.to_uppercase();
     let units = match () {
-        () if duration.is_some() || name.ends_with("MS_MAX") => MILLISECONDS,
+        () if duration.is_some() || name.ends_with("_MS_MAX") => MILLISECONDS,
         () if name.ends_with("BYTES_MAX") => BYTES,
         () => &[],
     };

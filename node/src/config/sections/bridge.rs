@@ -8,8 +8,8 @@ use crate::config::schema::{choice, section};
 section! {
     /// A bridge to another MQTT broker.
     pub struct Bridge {
-        /// Name of the bridge: 1 to 63 of a-z, 0-9 and -. The bridge's queue belongs to this name. After a change the
-        /// old queue is dropped.
+        /// Name of the bridge: 1 to 63 of a-z, 0-9 and -. The bridge's queue belongs to this name. After a change, the
+        /// old queue stays on disk until you drop it.
         pub name: String = String::new(), if Required;
         /// Address of the other broker: `mqtt://host:1883` or, with TLS, `mqtts://host:8883`. The port may be left out.
         pub address: String = String::new(), if Required;
