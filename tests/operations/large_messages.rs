@@ -14,7 +14,7 @@ use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::{http, until};
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn routes_refuse_a_large_array_without_building_it() {
     let objects = large_array(r#"{"v":1}"#);
     let names: Vec<_> = (0..LARGE_BYTES / 9).map(|n| format!("{n:06}")).collect();
@@ -44,7 +44,7 @@ async fn routes_refuse_a_large_array_without_building_it() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn services_on_topics_answer_a_large_array_without_building_it() {
     let array = large_array(r#"{"v":1}"#);
     let lamp = "[[hardware.device]]\nname = 'lamp'\ndriver = 'led'\nboard = 'simulated'\nline = 1";
@@ -73,7 +73,7 @@ async fn services_on_topics_answer_a_large_array_without_building_it() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn dynsec_refuses_one_large_command_and_takes_many_small_ones() {
     const REQUESTS: &str = "$CONTROL/dynamic-security/v1";
     let folder = tempfile::tempdir().expect("a folder");
@@ -96,7 +96,7 @@ async fn dynsec_refuses_one_large_command_and_takes_many_small_ones() {
     assert_eq!(admin.next().await.payload.matches("\"acls\"").count(), 1_000);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_large_retained_message_does_not_end_the_exporter_at_each_start() {
     let mut site = Site::with_sections("hardware.home_assistant.enabled = true").await;
     let topic = "homeassistant/device/outpost-edge/gone/config";
@@ -111,7 +111,7 @@ async fn a_large_retained_message_does_not_end_the_exporter_at_each_start() {
         .stays_below(topic, COPIES_MAX);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn coap_and_lwm2m_refuse_a_large_array_without_building_it() {
     let coap: SocketAddr = free_port();
     let listener = format!("[[listener]]\nname = 'coap'\ntransport = 'coap'\nbind = '{coap}'");
@@ -138,7 +138,7 @@ async fn coap_and_lwm2m_refuse_a_large_array_without_building_it() {
     peak.stays_below("a command of LwM2M", COPIES_MAX);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn the_views_of_a_large_message_take_a_few_copies() {
     let site = Site::with_sections("").await;
     let away = Client::connect(site.mqtt, Options::v5("away").kept(600)).await;
@@ -163,7 +163,7 @@ async fn the_views_of_a_large_message_take_a_few_copies() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn outpost_sub_prints_a_large_array_with_a_few_copies() {
     let site = Site::with_sections("").await;
     let client = Client::connect(site.mqtt, Options::v5("device")).await;

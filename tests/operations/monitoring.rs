@@ -69,7 +69,7 @@ async fn requests_count_by_pattern_and_never_by_the_text_of_a_client() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_alert_fires_for_its_fault_only() {
     let mut promtool = tool("promtool");
     promtool.args(["test", "rules"]).arg(deployed("alerts_test.yml"));

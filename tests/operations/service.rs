@@ -57,17 +57,17 @@ async fn a_service_says_when_it_serves_reloads_lives_and_stops() {
     assert!(stopped.success(), "{id}");
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn clients_wait_through_a_restart_and_a_crash() {
     restart_story("clients_wait").await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn all_waiting_clients_are_served_except_those_that_gave_up() {
     restart_story("crowd").await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_removed_changed_or_broken_listener_closes_its_stored_socket() {
     restart_story("changed_listeners").await;
 }

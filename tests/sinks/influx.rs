@@ -14,12 +14,12 @@ use crate::support::tls::Pki;
 use crate::support::tools::tool;
 use crate::support::until;
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_message_is_one_point() {
     each_message_is_stored_once(&mut Influx::new().await).await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_conflict_of_types_costs_only_its_message_and_a_missing_database_none() {
     let influx = Influx::new().await;
     influx.query("DROP DATABASE plant").await;
@@ -51,7 +51,7 @@ async fn a_conflict_of_types_costs_only_its_message_and_a_missing_database_none(
     );
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_plain_payload_and_a_key_of_an_object_do_not_conflict() {
     let influx = Influx::new().await;
     let site = Site::start(&influx.keys(influx.addr)).await;
@@ -68,7 +68,7 @@ async fn a_plain_payload_and_a_key_of_an_object_do_not_conflict() {
     assert_eq!(influx.query(counts).await, Some(json!([[0, 2, 1, 1, 1, 1]])));
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_server_of_another_authority_gets_nothing() {
     let (influx, stranger) = (Influx::new().await, Pki::new());
     let [own, other] = [&influx.pki, &stranger].map(|pki| pki.path("ca.pem").display().to_string());
@@ -81,7 +81,7 @@ async fn a_server_of_another_authority_gets_nothing() {
     assert_eq!(influx.stored().await, ["on"]);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn all_messages_wait_when_tls_is_switched_on_and_a_reload_follows_it() {
     let mut influx = Influx::with_tls(false).await;
     let plain = format!(
@@ -102,7 +102,7 @@ async fn all_messages_wait_when_tls_is_switched_on_and_a_reload_follows_it() {
     assert_eq!(BTreeSet::from_iter(influx.stored().await), acknowledged);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_topic_has_its_measurement_with_its_own_types() {
     let influx = Influx::new().await;
     let site = Site::start(&(influx.keys(influx.addr) + "measurement = '${topic(3)}'")).await;

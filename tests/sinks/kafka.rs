@@ -15,7 +15,7 @@ const PRODUCE: u32 = 0;
 const MESSAGE_TOO_LARGE: u32 = 10;
 const NOT_ENOUGH_REPLICAS: u32 = 19;
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_key_keeps_its_order_over_leader_changes_an_outage_and_a_kill() {
     const TOPICS: [&str; 3] = ["plant/1", "plant/2", "plant/3"];
     let mut kafka = Cluster::start(None).await;
@@ -64,7 +64,7 @@ async fn each_key_keeps_its_order_over_leader_changes_an_outage_and_a_kill() {
     assert_eq!(partitions, expected.collect());
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn messages_wait_for_a_missing_topic_and_bad_ones_become_dead_letters() {
     let mut kafka = Cluster::start(None).await;
     let site = Site::start(&format!("{}\nkafka_topic = 'typo'", kafka.keys)).await;
@@ -102,7 +102,7 @@ async fn messages_wait_for_a_missing_topic_and_bad_ones_become_dead_letters() {
     assert_eq!(kafka.read("site.oven").await[0]["key"], "device");
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn tls_and_each_mechanism_log_in_and_a_wrong_password_is_a_problem() {
     let (pki, stranger) = (Pki::new(), Pki::new());
     pki.issue_client("edge");

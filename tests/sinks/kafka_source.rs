@@ -16,7 +16,7 @@ use crate::support::{http, until};
 const FETCH: u32 = 1;
 const METADATA: u32 = 3;
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_record_is_published_once_over_a_full_queue_an_outage_and_kills() {
     let mut kafka = Cluster::start(None).await;
     kafka.create("orders", 3).await;
@@ -66,7 +66,7 @@ async fn each_record_is_published_once_over_a_full_queue_an_outage_and_kills() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn gaps_and_unusable_records_are_reported_and_the_others_go_on() {
     let mut kafka = Cluster::start(None).await;
     let keys = format!("{}\nretain = true\nstart = 'latest'", source(&kafka, "in/${key}"));
@@ -113,7 +113,7 @@ async fn gaps_and_unusable_records_are_reported_and_the_others_go_on() {
     assert!(mentions(&shown["last_gap"], "created again"), "{shown}");
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn records_fire_rules_and_form_no_loop_with_a_sink() {
     let mut kafka = Cluster::start(None).await;
     kafka.create("orders", 1).await;
@@ -144,7 +144,7 @@ async fn records_fire_rules_and_form_no_loop_with_a_sink() {
     assert_eq!(kafka.values("orders").await, [r#"{"n":1}"#, "on"]);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_new_partition_is_read_from_its_first_record() {
     // The mock cannot add partitions. Without the ids of topics, a new topic looks like the old one with more of them.
     let mut kafka = Cluster::start(None).await;
@@ -160,7 +160,7 @@ async fn a_new_partition_is_read_from_its_first_record() {
     assert_eq!(site.source_shows("the record", |source| source["published"] == 1).await["gaps"], 0);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_silent_broker_is_named_and_holds_up_no_other() {
     let mut kafka = Cluster::start(None).await;
     kafka.create("orders", 3).await;
@@ -183,7 +183,7 @@ async fn a_silent_broker_is_named_and_holds_up_no_other() {
     .await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_batch_that_takes_longer_than_the_timeout_arrives_over_a_slow_link() {
     let mut kafka = Cluster::start(None).await;
     kafka.create("orders", 1).await;
@@ -199,7 +199,7 @@ async fn a_batch_that_takes_longer_than_the_timeout_arrives_over_a_slow_link() {
     assert_eq!(site.reaches("idle").await["delivered"], 1);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_batch_that_is_too_large_stops_only_its_partition() {
     let mut kafka = Cluster::start(None).await;
     kafka.create("orders", 2).await;
@@ -220,7 +220,7 @@ async fn a_batch_that_is_too_large_stops_only_its_partition() {
     site.source_shows("the large record", |source| source["published"] == 2).await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn headers_and_user_properties_cross_in_both_directions() {
     let mut kafka = Cluster::start(None).await;
     for topic in ["orders", "copies"] {
@@ -265,7 +265,7 @@ async fn headers_and_user_properties_cross_in_both_directions() {
     );
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_restored_source_does_not_publish_the_records_since_the_backup_again() {
     let mut kafka = Cluster::start(None).await;
     kafka.create("orders", 1).await;
@@ -324,7 +324,7 @@ fn each_mistake_has_its_key_and_a_remedy() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn an_old_record_switches_no_relay_directly_or_through_a_rule() {
     let mut kafka = Cluster::start(None).await;
     kafka.create("orders", 1).await;

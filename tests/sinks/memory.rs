@@ -8,7 +8,7 @@ use super::site::Site;
 use super::webhook::Hook;
 use crate::support::memory::{COPIES_MAX, large_array};
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_large_array_takes_a_few_copies_on_its_way_to_each_server() {
     let (hook, influx, nats) = (Hook::new().await, Influx::new().await, Nats::new().await);
     nats.create_stream().await;

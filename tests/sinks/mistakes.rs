@@ -52,7 +52,7 @@ fn each_mistake_has_its_key_and_a_remedy() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_silent_server_times_out_and_does_not_delay_the_stop() {
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let keys = format!("kind = 'webhook'\nurl = 'http://{}'", silent.local_addr().expect("bound"));
@@ -65,7 +65,7 @@ async fn a_silent_server_times_out_and_does_not_delay_the_stop() {
     assert_eq!(site.fails_with("no answer in 1 s").await["queued"], 1);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn delivery_goes_on_after_a_restart_of_the_shard() {
     let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", server.local_addr().expect("bound"));

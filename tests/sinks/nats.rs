@@ -16,14 +16,14 @@ use crate::support::port::free_port;
 use crate::support::tls::Pki;
 use crate::support::tools::tool;
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_message_is_in_the_stream_once() {
     let mut nats = Nats::new().await;
     nats.create_stream().await;
     each_message_is_stored_once(&mut nats).await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn messages_wait_for_a_missing_or_full_stream_and_oversized_ones_are_kept_aside() {
     let nats = Nats::new().await;
     let site = Site::start(&nats.keys(nats.addr)).await;
@@ -63,7 +63,7 @@ async fn messages_wait_for_a_missing_or_full_stream_and_oversized_ones_are_kept_
     site.fails_with("Permissions Violation").await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_subject_outside_the_stream_does_not_block_the_others() {
     let nats = Nats::new().await;
     let narrow = Config { subjects: vec!["mqtt.plant.*".into()], ..stream() };
@@ -75,7 +75,7 @@ async fn a_subject_outside_the_stream_does_not_block_the_others() {
     assert_eq!(site.dead("topic").await, ["plant/1/deep"]);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_credentials_file_or_a_seed_logs_in() {
     let (operator, user) = (KeyPair::new_operator(), KeyPair::new_user());
     let [account, system] = [(); 2].map(|()| KeyPair::new_account());

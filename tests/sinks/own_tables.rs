@@ -15,7 +15,7 @@ const READINGS: &str = "CREATE TABLE readings (time timestamptz NOT NULL, device
 const COLUMNS: &str =
     "table = 'readings'\ncolumns = { time = 'time', device = 'topic(2)', temp = 'payload.temp' }\n";
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
     let postgres = Postgres::new().await;
     let columns = r#"table = 'readings'
@@ -63,7 +63,7 @@ async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
 }
 
 /// Two sinks on each of two nodes write equal readings of one device into the table of the guide.
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_message_of_a_burst_is_a_row() {
     let postgres = Postgres::new().await;
     postgres.query(READINGS).await.expect("created");
@@ -84,7 +84,7 @@ async fn each_message_of_a_burst_is_a_row() {
 }
 
 /// After a start, the sink cannot know which waiting messages it has sent. Only their times tell equal readings apart.
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_restart_takes_no_reading_of_a_burst_for_a_repeat() {
     let postgres = Postgres::new().await;
     postgres.query(READINGS).await.expect("created");
@@ -116,7 +116,7 @@ async fn a_restart_takes_no_reading_of_a_burst_for_a_repeat() {
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_key_with_whole_milliseconds_gets_each_reading_of_a_burst() {
     let postgres = Postgres::new().await;
     let list = format!(r#"{{"list": {:?}}}"#, vec![1; 900]);
@@ -144,7 +144,7 @@ async fn a_key_with_whole_milliseconds_gets_each_reading_of_a_burst() {
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_backlog_with_a_bad_message_hides_no_lost_row_behind_a_restart() {
     let postgres = Postgres::new().await;
     let reading = |n: usize| format!(r#"{{"at": {}, "temp": {}}}"#, 1_700_000_000 + n / 2, n % 2);
@@ -169,7 +169,7 @@ async fn a_backlog_with_a_bad_message_hides_no_lost_row_behind_a_restart() {
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_row_moves_to_a_free_time_and_its_repeat_finds_it_there() {
     let postgres = Postgres::new().await;
     postgres.query(READINGS).await.expect("created");
@@ -202,7 +202,7 @@ async fn a_row_moves_to_a_free_time_and_its_repeat_finds_it_there() {
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_later_row_stays_in_a_table_of_latest_values_with_milliseconds() {
     let postgres = Postgres::new().await;
     let table = "CREATE TABLE readings (device text PRIMARY KEY, ms bigint, temp real); \
@@ -219,7 +219,7 @@ async fn a_later_row_stays_in_a_table_of_latest_values_with_milliseconds() {
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_table_keeps_the_first_value_and_counts_the_others_or_keeps_the_latest() {
     let postgres = Postgres::new().await;
     postgres
@@ -276,7 +276,7 @@ async fn a_table_keeps_the_first_value_and_counts_the_others_or_keeps_the_latest
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn urls_of_libpq_reach_the_server() {
     let postgres = Postgres::new().await;
     let table = "CREATE SCHEMA plant; CREATE TABLE plant.own (v text, app text DEFAULT current_setting('application_name'), \
@@ -324,7 +324,7 @@ async fn urls_of_libpq_reach_the_server() {
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn pgbouncer_passes_each_message_once_and_no_setting_to_other_programs() {
     let mut pooler = Pooler { addr: free_port(), postgres: Postgres::new().await, process: None };
     pooler.start().await;

@@ -19,14 +19,14 @@ use crate::support::until;
 const NOBODY: u32 = 65_534;
 
 /// The server's own setting would lose the last commits at a kill.
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn each_message_is_one_row_even_without_synchronous_commit() {
     let mut postgres = Postgres::new().await;
     each_message_is_stored_once(&mut postgres).await;
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn any_payload_is_stored_and_a_constraint_costs_only_its_message() {
     let postgres = Postgres::new().await;
     let table = "CREATE SCHEMA plant; CREATE TABLE plant.\"Log\" (time timestamptz, node text, seq bigint, topic text, \
@@ -62,7 +62,7 @@ async fn any_payload_is_stored_and_a_constraint_costs_only_its_message() {
     postgres.stop().await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_missing_partition_costs_no_message_and_an_escape_that_jsonb_refuses_is_raw() {
     let postgres = Postgres::with_encoding("SQL_ASCII").await;
     let table = "CREATE TABLE messages (time timestamptz, node text, seq bigint, topic text, client_id text, \

@@ -10,7 +10,7 @@ use super::webhook::Hook;
 use crate::support::burst::burst;
 use crate::support::{http, until};
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_new_sink_gets_each_later_message_and_the_results_of_rules() {
     let hook = Hook::new().await;
     let site = Site::with_sections("").await;
@@ -37,7 +37,7 @@ async fn a_new_sink_gets_each_later_message_and_the_results_of_rules() {
     assert_eq!(hook.stored().await[2..], [r#"{"n":2}"#]);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn changes_during_a_burst_lose_no_acknowledged_message() {
     let (old, new) = (Hook::new().await, Hook::new().await);
     let site = Site::start(&old.keys(old.addr())).await;
@@ -56,7 +56,7 @@ async fn changes_during_a_burst_lose_no_acknowledged_message() {
     assert_eq!((stored.len(), stored), (800, acknowledged));
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_saved_file_mends_a_failing_sink_and_a_cut_file_does_not_remove_it() {
     let hook = Hook::new().await;
     let mut site = Site::start(&hook.keys(hook.addr()).replace("'\ntoken", "/moved'\ntoken")).await;

@@ -17,14 +17,14 @@ use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::{http, until};
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_repeat_has_the_key_of_its_first_request() {
     let mut hook = Hook::new().await;
     each_message_is_stored_once(&mut hook).await;
     assert!(hook.requests().len() > 1_000, "the unanswered request was repeated");
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_result_has_the_time_of_its_message() {
     let hook = Hook::new().await;
     let site = Site::start(&hook.keys(hook.addr)).await;
@@ -38,7 +38,7 @@ async fn a_result_has_the_time_of_its_message() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn the_results_of_a_rule_wait_out_an_outage_and_a_crash() {
     let mut hook = Hook::new().await;
     let mut site = Site::start(&hook.keys(hook.addr)).await;
@@ -55,7 +55,7 @@ async fn the_results_of_a_rule_wait_out_an_outage_and_a_crash() {
     assert_eq!(hook.stored().await, [r#"{"n":1}"#, r#"{"n":3}"#]);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_kept_connection_that_the_server_closes_is_no_failure() {
     let hook = Hook::new().await;
     let site = Site::start(&hook.keys(hook.addr).replace("'\ntoken", "/impatient'\ntoken")).await;
@@ -65,7 +65,7 @@ async fn a_kept_connection_that_the_server_closes_is_no_failure() {
     assert_eq!(hook.stored().await, payloads);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn rejected_messages_are_kept_aside_and_can_be_retried_or_dropped() {
     let hook = Hook::new().await;
     let mut site = Site::start(&format!("{}dead_letters_max = 3", hook.keys(hook.addr))).await;
@@ -107,7 +107,7 @@ async fn rejected_messages_are_kept_aside_and_can_be_retried_or_dropped() {
     assert_eq!(hook.requests().last().expect("one")["idempotency-key"], ids[1]);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn all_messages_wait_while_the_server_rejects_all_and_its_answer_stays_private() {
     let hook = Hook::new().await;
     let keys = hook.keys(hook.addr).replace("'\ntoken", "/broken/k7Qm2vXp'\ntoken");
@@ -135,7 +135,7 @@ async fn all_messages_wait_while_the_server_rejects_all_and_its_answer_stays_pri
     );
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_message_that_crashes_the_server_does_not_block_the_others() {
     let hook = Hook::new().await;
     let site = Site::start(&hook.keys(hook.addr)).await;
@@ -145,7 +145,7 @@ async fn a_message_that_crashes_the_server_does_not_block_the_others() {
     assert_eq!(hook.stored().await, ["a", "b"]);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_message_that_looks_like_an_outage_is_singled_out_and_can_be_skipped() {
     let mut hook = Hook::new().await;
     hook.kill_9().await;
@@ -181,7 +181,7 @@ async fn a_message_that_looks_like_an_outage_is_singled_out_and_can_be_skipped()
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_removed_sink_keeps_its_queue_until_it_returns_or_is_deleted() {
     let hook = Hook::new().await;
     let moved = format!("kind = 'webhook'\nurl = 'http://{}/moved'", hook.addr);
@@ -218,7 +218,7 @@ async fn a_removed_sink_keeps_its_queue_until_it_returns_or_is_deleted() {
     assert!(site.sink("ls").await.expect("a list").starts_with("no sink"));
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_sink_gets_the_messages_of_its_own_node_or_of_all() {
     let (plant, own, all) = (messages::Site::new(), Hook::new().await, Hook::new().await);
     let token_file = own.folder.path().join("token");
@@ -254,7 +254,7 @@ async fn a_sink_gets_the_messages_of_its_own_node_or_of_all() {
     tokio::join!(a.stop(), b.stop());
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_url_has_parts_of_the_message_and_an_unknown_device_blocks_no_other() {
     let hook = Hook::new().await;
     let with_url =
@@ -287,7 +287,7 @@ async fn a_url_has_parts_of_the_message_and_an_unknown_device_blocks_no_other() 
     assert_eq!(accepted, expected);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_message_at_which_the_server_hangs_up_does_not_block_the_others() {
     let hook = Hook::new().await;
     let site = Site::start(&hook.keys(hook.addr)).await;
@@ -297,7 +297,7 @@ async fn a_message_at_which_the_server_hangs_up_does_not_block_the_others() {
     assert_eq!(hook.stored().await, ["a"]);
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_conflict_and_a_date_are_waited_out_and_a_result_confirms() {
     let hook = Hook::new().await;
     let site = Site::start(&hook.keys(hook.addr)).await;

@@ -60,3 +60,11 @@ pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
         .await
         .unwrap_or_else(|_| panic!("no answer in {DEADLINE:?}: {what}"))
 }
+
+/// Runs the body of a test with `#[e2e]`.
+pub fn block_on(
+    mut runtime: tokio::runtime::Builder,
+    test: std::pin::Pin<Box<dyn Future<Output = ()>>>,
+) {
+    runtime.enable_all().build().expect("a runtime").block_on(test);
+}

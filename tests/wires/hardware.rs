@@ -253,7 +253,7 @@ async fn the_simulated_board_has_a_lamp_a_button_and_a_thermometer() {
     assert!(dev.process.terminate().await.success());
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn the_blinking_lamp_has_ten_lines_and_mistakes_in_it_are_named() {
     let example = include_str!("../../examples/blink.toml");
     assert!(example.lines().count() <= 10);

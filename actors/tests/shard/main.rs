@@ -20,6 +20,7 @@ mod full_queues;
 mod handover;
 mod heap;
 mod idle_memory;
+mod io_queue;
 mod large_messages;
 mod leaf_distrust;
 mod leaf_retained;

@@ -7,7 +7,7 @@ use std::task::{Context, Waker};
 use outpost_node::registry::{Registry, RegistryError, VALUE_BYTES_MAX};
 use outpost_store::MemoryStore;
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_write_returns_only_after_its_sync() {
     let store = Arc::new(MemoryStore::new(1));
     let registry = Registry::open(&store).unwrap();
@@ -24,7 +24,7 @@ async fn a_write_returns_only_after_its_sync() {
     assert!(failed.is_err() && registry.get("b").is_none());
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_batch_with_an_oversized_value_changes_nothing() {
     let (registry, large) = (Registry::in_memory(), vec![0; VALUE_BYTES_MAX + 1]);
     let batch = vec![("a".into(), Some("1".into())), ("b".into(), Some(large.into()))];

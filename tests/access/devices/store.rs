@@ -8,7 +8,7 @@ use crate::support::http;
 use crate::support::node::TestNode;
 use crate::support::outpost::{Dev, outpost};
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_configuration_with_stored_devices_needs_no_user() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (role, code) in [("device", 0), ("devcie", 3)] {

@@ -161,7 +161,7 @@ async fn each_node_verifies_with_its_own_keys_and_limits() {
         .await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn the_example_module_is_built_from_its_source() {
     Scratch::with(r#"cd "$REPOSITORY/examples/vibration"; sha256sum --check SHA256SUMS"#).await;
 }

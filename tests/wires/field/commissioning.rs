@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Node, meter, unit};
 use crate::support::outpost::outpost_in;
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_unit_is_found_read_and_written_without_a_node() {
     let folder = tempfile::tempdir().unwrap();
     for (kind, flags) in [("tcp", ""), ("rtu", " --baud 115200"), ("rtu-over-tcp", " --rtu")] {
@@ -38,7 +38,7 @@ async fn a_unit_is_found_read_and_written_without_a_node() {
     }
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_node_that_owns_the_line_carries_requests_and_audits_writes() {
     let ((_unit, port), folder) = (unit("rtu").await, tempfile::tempdir().unwrap());
     let (folder, config) = (folder.path(), meter(&port, ""));
@@ -75,7 +75,7 @@ async fn a_node_that_owns_the_line_carries_requests_and_audits_writes() {
     );
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn an_imported_map_gives_the_values_of_the_unit() {
     let ((_unit, port), folder) = (unit("tcp").await, tempfile::tempdir().unwrap());
     let map = include_str!("../../../hardware/register_map/samples/meter.csv");

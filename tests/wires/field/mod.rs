@@ -34,17 +34,17 @@ const MORE: &str = "
 
 const SPARKPLUG: &str = "[hardware.sparkplug]\ngroup = 'plant'\nedge_node = 'edge'\nprimary_host = 'scada'\ncommands = true\n";
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn registers_are_read_and_written_over_tcp() {
     read_and_write("tcp", "").await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn registers_are_read_and_written_over_a_serial_line() {
     read_and_write("rtu", "").await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn registers_are_read_and_written_through_a_serial_server() {
     read_and_write("rtu-over-tcp", "framing = 'rtu'").await;
 }
@@ -97,7 +97,7 @@ async fn read_and_write(kind: &str, keys: &str) {
     );
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_write_without_a_confirmation_is_reported_when_the_connection_ends() {
     use tokio::io::AsyncReadExt;
     let (gateway, folder) =
@@ -111,7 +111,7 @@ async fn a_write_without_a_confirmation_is_reported_when_the_connection_ends() {
     node.process.logs("not confirmed").await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn edgex_files_start_beside_a_fault_and_are_followed() {
     let ((_unit, port), folder) = (unit("tcp").await, tempfile::tempdir().unwrap());
     let (res, profile) =
@@ -136,7 +136,7 @@ async fn edgex_files_start_beside_a_fault_and_are_followed() {
     node.shows("hw/boiler/Pump", "OFF").await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn home_assistant_loses_a_device_that_was_deleted_while_the_node_was_down() {
     const ENABLED: &str = "hardware.home_assistant.enabled = true\n";
     const LAMP: &str =
@@ -166,7 +166,7 @@ async fn home_assistant_loses_a_device_that_was_deleted_while_the_node_was_down(
     until("the device is removed", async || !is_retained(&node).await).await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_sparkplug_host_on_the_node_reads_and_writes() {
     let ((unit, port), folder) = (unit("tcp").await, tempfile::tempdir().unwrap());
     let node = Node::start(folder.path(), &(meter(&port, "") + SPARKPLUG)).await;
@@ -178,7 +178,7 @@ async fn a_sparkplug_host_on_the_node_reads_and_writes() {
     host.says("NDEATH qos=1 seq=None {'bdSeq': 0}").await;
 }
 
-#[e2e(flavor = "current_thread")]
+#[e2e(current_thread)]
 async fn a_sparkplug_host_at_another_broker_gets_the_will_and_the_next_birth() {
     let ((_unit, port), folder) = (unit("tcp").await, tempfile::tempdir().unwrap());
     let broker = Mosquitto::start(OPEN).await;
