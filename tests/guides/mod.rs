@@ -29,7 +29,7 @@ guides! {
     login_service single_sign_on
     jobs
     hawkbit esp
-    health discovery leaves chaos
+    health discovery leaves chaos tutorial
     rules
     embedding failover one_broker seed_names
 }

@@ -1,12 +1,6 @@
 page README.md
 skip_block 'cargo run' 'builds the program and runs this test'
-export BROWSER=true
-start_node outpost
-start 'outpost sub'
-subscribed plant/7/temp
-run 'outpost pub'
-eventually grep -q 'plant/7/temp 21.5' "$JOB_OUT"
-run 'shadow get' true
-skip 'lab cut' 'tests/commands/lab.rs runs it'
-stop_node
-run 'device add' 'BEGIN CERTIFICATE'
+# The commands of the four uses stand in a table. tests/commands and tests/console run them, so here they only have to exist.
+uses=$(sed -n 's/^| [^|]* | `\(outpost [^`]*\)` |.*/\1/p' "$REPO/README.md")
+[ "$(wc -l <<<"$uses")" = 4 ] || fail 'the table has no four commands'
+while read -ra words; do prints '^Usage: ' "${words[@]}" --help; done <<<"$uses"

@@ -10,6 +10,7 @@ use crate::support::repository;
 mod doc_tests;
 mod install;
 mod limits;
+mod links;
 mod modules;
 mod openapi;
 mod reference;
