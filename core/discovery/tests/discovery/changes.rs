@@ -209,6 +209,7 @@ fn a_device_that_is_described_again_and_again_remembers_a_bounded_number_of_form
             config.to_string(),
         );
     };
+    node.connect(client, None);
     describe(&mut node, "live", "well/live", "live");
     for round in 0..3 {
         let (topic, keys) = (format!("well/{round}"), (0..100).map(|at| format!("v{round}_{at}")));
