@@ -59,6 +59,8 @@ pub(crate) struct Catalog {
     pub readers: TopicTable<Key>,
     /// The owners and topics of descriptions whose rows are out of date.
     unsaved: BTreeSet<(String, String)>,
+    /// The owners and topics of deleted descriptions that still count, and when each of them ends. They have no row.
+    pub deleted: BTreeMap<(String, String), u64>,
     bytes: usize,
     pub refusals: VecDeque<Refusal>,
     pub refused: u64,
@@ -155,6 +157,17 @@ impl Catalog {
         let old = holding.devices.get_mut(&id)?.descriptions.remove(topic)?;
         self.count(owner, topic, &old, -1);
         Some(old)
+    }
+
+    /// Deletes the row of a description at once, and the description itself at this time.
+    pub fn remove_at(&mut self, place: (String, String), end_ms: u64) {
+        self.deleted.entry(place.clone()).or_insert(end_ms);
+        self.unsaved.insert(place);
+    }
+
+    /// Takes [`Catalog::remove_at`] back.
+    pub fn keep(&mut self, place: (String, String)) {
+        self.unsaved.extend(self.deleted.remove(&place).map(|_| place));
     }
 
     /// Removes all descriptions of a device, and returns them.
@@ -270,10 +283,15 @@ impl Catalog {
     /// The rows that are out of date. They count as saved from now on, unless `keeps` them for another write.
     pub fn rows(&mut self, count_max: usize, keeps: bool) -> Vec<Row> {
         let places: Vec<_> = self.unsaved.iter().take(count_max).cloned().collect();
-        let row = |(owner, topic): &(String, String)| {
+        let row = |place @ (owner, topic): &(String, String)| {
             // The byte 0xff is in no name.
             let key = [DESCRIPTION_ROWS, owner.as_bytes(), &[0xff], topic.as_bytes()].concat();
-            (key, self.description(owner, topic).map(encoded))
+            (
+                key,
+                self.description(owner, topic)
+                    .filter(|_| !self.deleted.contains_key(place))
+                    .map(encoded),
+            )
         };
         let rows = places.iter().map(row).collect();
         places.iter().filter(|_| !keeps).for_each(|place| _ = self.unsaved.remove(place));

@@ -60,8 +60,6 @@ pub struct Listener {
     /// Described topics whose retained message was not looked at.
     pub(crate) unread: BTreeSet<String>,
     pub(crate) has_new_topics: bool,
-    /// The owners and topics of deleted descriptions, and when each of them ends.
-    pub(crate) deleted: BTreeMap<(String, String), u64>,
 }
 
 impl Listener {

@@ -76,6 +76,7 @@ impl Health {
             }
             batch.alarms.extend(alarm);
         }
+        self.save_store(&mut batch);
         self.free_all(&unused);
         if self.dirty.is_empty() {
             self.dirty.shrink_to(64);

@@ -78,9 +78,21 @@ pub(crate) const MIGRATED: u32 = 1 << 23;
 pub(crate) const HUSHED: u32 = 1 << 24;
 /// Its present connection has said `online` in the device's own name.
 pub(crate) const INTRODUCED: u32 = 1 << 25;
+/// Its verdict and its values are those of a backup.
+pub(crate) const RESTORED: u32 = 1 << 26;
+/// Another node reports it as unknown, and had reported a failure before.
+pub(crate) const WAS_FAILING: u32 = 1 << 27;
 /// The flags that a row keeps in a field that earlier releases skip.
-pub(crate) const YOUNGER_FLAGS: u32 =
-    ONLINE | OFFLINE | OWN_WORD | NO_KEEP_ALIVE | SIGNED_OFF | UNSUPERVISED | UNREADABLE | MIGRATED;
+pub(crate) const YOUNGER_FLAGS: u32 = ONLINE
+    | OFFLINE
+    | OWN_WORD
+    | NO_KEEP_ALIVE
+    | SIGNED_OFF
+    | UNSUPERVISED
+    | UNREADABLE
+    | MIGRATED
+    | RESTORED
+    | WAS_FAILING;
 
 #[derive(Debug)]
 pub(crate) struct Entry {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::entry::{
-    AWAITED, EXPECTED, FOLDED, HIDES, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD, STEADY,
+    AWAITED, EXPECTED, FOLDED, HIDES, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD, RESTORED, STEADY,
     UNSUPERVISED,
 };
 use crate::table::{NONE, OWN, TICK_MS};
@@ -228,7 +228,7 @@ impl Health {
         let (now, hid_children) = (self.now, self.at(id).is(HIDES));
         let entry = self.at(id);
         let is_hidden = entry.is(FOLDED) || self.is_parent_out(id);
-        let is_hidden = is_hidden || (entry.is(AWAITED) && !entry.is_absent());
+        let is_hidden = is_hidden || (entry.is(AWAITED | RESTORED) && !entry.is_absent());
         let known = match entry.site {
             OWN if is_hidden => entry.known,
             OWN => self.own_verdict(id),

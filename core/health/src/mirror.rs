@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use minicbor::{Decode, Encode};
 
 use crate::checks::Check;
-use crate::entry::{CONTESTED, FOLDED, UNCONFIRMED, UNSUPERVISED};
+use crate::entry::{CONTESTED, FOLDED, UNCONFIRMED, UNSUPERVISED, WAS_FAILING};
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
 use crate::words::REPORTED_BLIND_SPOTS;
@@ -407,6 +407,8 @@ impl Health {
             self.set_parent(id, parent.filter(|parent| *parent != id).unwrap_or(site));
         }
         let entry = self.at_mut(id);
+        let was_failing = entry.known.is_failure() || entry.is(WAS_FAILING);
+        entry.set(WAS_FAILING, was_failing && report.verdict == Verdict::BEHIND_PARENT);
         (entry.known, entry.known_since) = (report.verdict, Second::of(since.max(NEVER / 2)));
         (entry.heard, entry.seen, entry.protocol) = (heard, contact, report.protocol);
         if id != site {

@@ -85,7 +85,7 @@ struct Row {
     /// Missing in the rows of earlier releases.
     #[n(15)]
     messages: Option<Messages>,
-    /// The store of another node.
+    /// The store of a node.
     #[n(16)]
     store: Option<u64>,
 }
@@ -184,7 +184,7 @@ impl Health {
         entry.day = Day { bits: row.day.0, slot: row.day.1 };
         entry.flaps.calm_from = kept;
         row.notes.iter().for_each(|(cause, note)| self.set_note(id, *cause, note));
-        self.stores.extend(row.store.filter(|_| id != OWN).map(|store| (id, store)));
+        self.stores.extend(row.store.map(|store| (id, store)));
         if let Some(messages) = &row.messages {
             self.restore_messages(id, messages);
         } else {
@@ -304,7 +304,7 @@ impl Health {
             notes: notes.map(|((_, cause), note)| (*cause, note.to_string())).collect(),
             is_judged: entry.site != NONE,
             messages: Some(self.messages_of(id)),
-            store: self.stores.get(&id).copied().filter(|_| id != OWN),
+            store: self.stores.get(&id).copied(),
         };
         batch.rows.push((key(STATE_ROWS, &entry.name, entry.kind), Some(encoded(&row))));
         let entry = self.at_mut(id);

@@ -2,7 +2,7 @@
 
 use crate::entry::{
     AWAITED, CONTESTED, EXPECTED, FOLDED, INTRODUCED, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD,
-    ROW_HAS_SILENCE, SIGNED_OFF, SLEEPER, STEADY, UNHEARD, UNSAVED, WISHED,
+    RESTORED, ROW_HAS_SILENCE, SIGNED_OFF, SLEEPER, STEADY, UNHEARD, UNSAVED, WISHED,
 };
 use crate::table::NONE;
 use crate::{Cause, Health, Id, Kind, Ms, Protocol, Second};
@@ -237,8 +237,9 @@ impl Health {
     pub fn handle_message(&mut self, id: Id, at_ms: u64) {
         let at = at_ms as Ms;
         let entry = self.at(id);
-        let is_news = CONTESTED | FOLDED | AWAITED | ROW_HAS_SILENCE | WISHED;
+        let is_news = CONTESTED | FOLDED | AWAITED | RESTORED | ROW_HAS_SILENCE | WISHED;
         if !entry.is_own() || entry.is(is_news) || entry.faults != 0 {
+            self.end_restored(id, true);
             self.handle_return(id, at);
         }
         let floor_ms = self.settings.silent_after_ms_min;

@@ -6,11 +6,6 @@ use crate::table::{NONE, OWN};
 use crate::{Cause, Health, Id, Kind, Source, Verdict};
 
 impl Health {
-    /// A number that stays over restarts, and changes when this node begins with an empty store or a restored one.
-    pub fn set_store(&mut self, store: u64) {
-        self.stores.insert(OWN, store);
-    }
-
     pub(crate) fn add_site(&mut self, node: &str) -> Option<Id> {
         let id = self.add_as(node, Kind::Node, Source::Parent).filter(|id| *id != OWN)?;
         if self.at(id).site == NONE {

@@ -73,6 +73,7 @@ pub struct Health {
     pub(crate) mirror: Mirror,
     /// The store of this node and of each site, as in [`Health::set_store`].
     pub(crate) stores: BTreeMap<Id, u64>,
+    pub(crate) is_store_unsaved: bool,
     pub(crate) columns: Vec<Column>,
     /// Connections that count as a sensor's own, because they have served only its name.
     pub(crate) adopted: BTreeSet<u32>,
@@ -121,6 +122,7 @@ impl Health {
             buses: BTreeMap::new(),
             mirror: Mirror::new(seed),
             stores: BTreeMap::new(),
+            is_store_unsaved: false,
             columns: Vec::new(),
             adopted: BTreeSet::new(),
             clients: BTreeMap::new(),
@@ -335,6 +337,7 @@ impl Health {
 
     /// This node has heard the device, and judges it from now on.
     pub(crate) fn claim(&mut self, id: Id) {
+        self.end_restored(id, false);
         if self.at(id).is(CONTESTED) {
             self.keep_contested(id);
         }

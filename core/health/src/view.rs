@@ -1,6 +1,6 @@
 //! An entry as lists, queries and pages see it.
 
-use crate::entry::{Entry, FOLDED, HIDES, STEADY, UNSUPERVISED};
+use crate::entry::{Entry, FOLDED, HIDES, STEADY, UNSUPERVISED, WAS_FAILING};
 use crate::table::{NONE, OWN};
 use crate::{Cause, Health, Id, Kind, Profile, Protocol, Source, State, Verdict, Wire};
 
@@ -207,9 +207,11 @@ impl<'a> Thing<'a> {
         self.entry.day.letters(self.entry.verdict.state, self.health.wall(self.health.now))
     }
 
-    /// Whether the device is failing, or was failing when its parent became unreachable.
+    /// Whether the device is failing, or was failing when it became unknown.
     pub fn has_open_alarm(self) -> bool {
-        self.verdict().is_failure() || self.was().is_some_and(|state| state <= State::Degraded)
+        let is_hidden = self.verdict() == Verdict::BEHIND_PARENT;
+        self.verdict().is_failure()
+            || (is_hidden && (self.entry.known.is_failure() || self.entry.is(WAS_FAILING)))
     }
 
     /// Whether the device is failing, or has failed within the last day.

@@ -1,6 +1,6 @@
 //! The sentences about a device: its cause, and the remedy.
 
-use crate::entry::{NO_KEEP_ALIVE, OFFLINE, SIGNED_OFF, UNREADABLE};
+use crate::entry::{NO_KEEP_ALIVE, OFFLINE, RESTORED, SIGNED_OFF, UNREADABLE};
 use crate::{BATTERY, Cause, Kind, Limit, NEVER, Protocol, State, Thing, Verdict};
 
 /// The place among a device's notes for the sentences of another node about values that it cannot read.
@@ -106,6 +106,9 @@ impl Thing<'_> {
                 "Wait for its first message. Only its description has arrived."
             }
             Cause::NeverSeen => "Connect the device. If it has tried, look for its refused login.",
+            Cause::Parent if self.entry.is(RESTORED) => {
+                "Wait for its next message. Its values are those of the backup."
+            }
             Cause::Parent => "Look at its parent first.",
             Cause::Disabled => "Enable the device to let it log in again.",
             Cause::Paused => "Resume the device to get its alarms again.",
@@ -219,6 +222,8 @@ impl Thing<'_> {
             format!("Went missing with most devices of {parent}{was}")
         } else if is_hidden {
             format!("Is behind {parent}, which is unreachable{was}")
+        } else if self.entry.is(RESTORED) {
+            "Has not reported since its node was restored from a backup".to_owned()
         } else {
             format!("Has not shown up since {parent} came back{was}")
         }

@@ -102,7 +102,7 @@ impl Listener {
             Ok(device) => {
                 self.catalog.pardon(&owner, topic);
                 if let Some(id) = &device {
-                    self.deleted.remove(&(owner.clone(), topic.to_owned()));
+                    self.catalog.keep((owner.clone(), topic.to_owned()));
                     self.catalog.supersede(&(owner.clone(), id.clone()), topic);
                     self.leave_old_login(health, message, (&owner, id));
                 }
@@ -209,12 +209,13 @@ impl Listener {
 
     /// The time of the next [`Listener::handle_timeout`], on the monotonic clock.
     pub fn poll_timeout(&self) -> Option<u64> {
-        self.deleted.values().min().copied()
+        self.catalog.deleted.values().min().copied()
     }
 
     /// Call [`Listener::settle`] afterwards.
     pub fn handle_timeout(&mut self, now_ms: u64) {
-        for ((owner, topic), _) in self.deleted.extract_if(.., |_, end_ms| *end_ms <= now_ms) {
+        let ended = self.catalog.deleted.extract_if(.., |_, end_ms| *end_ms <= now_ms);
+        for ((owner, topic), _) in ended.collect::<Vec<_>>() {
             self.catalog.remove(&owner, &topic);
         }
     }
@@ -222,7 +223,7 @@ impl Listener {
     fn delete(&mut self, owner: &str, topic: &str, at_ms: u64) -> Result<(), String> {
         self.catalog.remove(UNKNOWN, topic);
         if self.catalog.description(owner, topic).is_some_and(|it| it.parent.is_some()) {
-            self.deleted.entry((owner.to_owned(), topic.to_owned())).or_insert(at_ms + RENAMING_MS);
+            self.catalog.remove_at((owner.to_owned(), topic.to_owned()), at_ms + RENAMING_MS);
             return Ok(());
         }
         match (self.catalog.remove(owner, topic), self.catalog.owner_of(topic)) {

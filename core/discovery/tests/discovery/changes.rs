@@ -224,3 +224,21 @@ fn a_device_that_is_described_again_and_again_remembers_a_bounded_number_of_form
     let gone = values.as_object().unwrap().values().filter(|it| *it == "unavailable");
     assert_eq!(gone.count(), 256, "DEVICE_FIELDS_MAX");
 }
+
+#[test]
+fn a_restart_right_after_a_deletion_keeps_the_device_only_if_it_was_described_again() {
+    for is_renamed in [false, true] {
+        let mut node = with_zigbee();
+        let has_hall = |node: &Node| node.names().contains(&"hall@z2m");
+        node.retain(Z2M, "homeassistant/sensor/hall/battery/config", "");
+        node.step(1);
+        if is_renamed {
+            zigbee_sensor(&mut node, Z2M, ("Hall", "Hall"), &["battery"]);
+            node.step(1);
+        }
+        assert!(has_hall(&node));
+        node.restart();
+        node.step(1);
+        assert_eq!(has_hall(&node), is_renamed);
+    }
+}

@@ -55,16 +55,16 @@ fn a_check_has_no_result_until_it_reads_a_value_and_a_removed_one_ends_its_alarm
     assert_eq!(check(&mut node, "?"), ["Is no longer judged by the check dry []"]);
 }
 
-/// Cuts the field off each row that earlier releases do not write.
+/// Cuts the fields off each row that earlier releases do not write.
 fn from_earlier_release(node: &mut Node) {
     node.wait(1);
     for (_, row) in node.disk.iter_mut().filter(|(key, _)| key.starts_with(STATE_ROWS)) {
         let mut decoder = minicbor::Decoder::new(row);
-        assert_eq!(decoder.array().unwrap(), Some(16));
+        assert!(matches!(decoder.array().unwrap(), Some(16 | 17)));
         (0..15).for_each(|_| decoder.skip().unwrap());
         let end = decoder.position();
         row.truncate(end);
-        row[0] -= 1;
+        row[0] = 0x80 | 15;
     }
     node.crash(5);
 }

@@ -172,7 +172,11 @@ impl Node {
 
     /// Another machine starts under the same name, with an empty disk.
     pub fn replace(&mut self) {
-        (self.store, self.disk) = (self.store + 1, BTreeMap::new());
+        self.restore(BTreeMap::new());
+    }
+
+    pub fn restore(&mut self, backup: BTreeMap<Vec<u8>, Vec<u8>>) {
+        (self.store, self.disk) = (self.store + 1, backup);
         self.crash(1);
     }
 

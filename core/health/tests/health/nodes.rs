@@ -1,6 +1,6 @@
 //! A cloud with an overview, and sites.
 
-use outpost_health::Ending;
+use outpost_health::{CheckResult, Ending, Outcome};
 
 use crate::node::{NONE, Node, STEP_MS};
 
@@ -154,7 +154,12 @@ fn forgotten_devices_and_sites_leave_the_overview() {
     cluster.cloud.health.forget_nodes(&|name| name == "quarry");
     cluster.wait(1);
     assert_eq!(cluster.cloud.events(), ["quarry down lost", "quarry ok"]);
-    assert_eq!((cluster.cloud.health.things().count(), cluster.cloud.disk.len()), (1, 0));
+    assert_eq!(cluster.cloud.health.things().count(), 1);
+    assert_eq!(
+        cluster.cloud.disk.keys().collect::<Vec<_>>(),
+        [b"health/state/ncloud"],
+        "its own row"
+    );
 }
 
 #[test]
@@ -222,4 +227,63 @@ fn devices_that_return_soon_to_a_replaced_machine_raise_no_alarm_and_show_their_
     cluster.sites[0].health.set_described_version(id, Some("1.2"));
     cluster.wait(1);
     assert_eq!(cluster.cloud.health.named("pump").unwrap().firmware(), Some("1.2"));
+}
+
+fn freezer_is_cold(site: &mut Node, is_cold: bool) {
+    let (id, name) = (site.id("freezer"), "cold");
+    let outcome = if is_cold { Outcome::Passes } else { Outcome::Fails("8".into()) };
+    site.publish("radio", "freezer", if is_cold { "-20" } else { "8" });
+    site.health.handle_checks(id, vec![CheckResult { key: 7, name, outcome }], false);
+}
+
+#[test]
+fn a_restored_site_neither_ends_a_later_alarm_nor_brings_an_earlier_one_back() {
+    for was_cold in [true, false] {
+        let mut cluster = Cluster::new();
+        cluster.sites[0].connect("lamp");
+        freezer_is_cold(&mut cluster.sites[0], was_cold);
+        cluster.wait(5);
+        let backup = cluster.sites[0].disk.clone();
+        freezer_is_cold(&mut cluster.sites[0], !was_cold);
+        cluster.wait(5);
+        cluster.sites[0].events();
+
+        cluster.sites[0].restore(backup);
+        cluster.sites[0].wait(1);
+        cluster.sites[0].crash(1);
+        cluster.link(0, true);
+        cluster.sites[0].connect("lamp");
+        cluster.sites[0].join("radio");
+        cluster.wait(5);
+        assert_eq!(
+            [cluster.cloud.verdict("freezer"), cluster.cloud.verdict("lamp")],
+            ["unknown parent", "ok"]
+        );
+        assert_eq!(
+            cluster.cloud.text("freezer"),
+            "Has not reported since its node was restored from a backup"
+        );
+        assert_eq!(cluster.cloud.health.named("freezer").unwrap().has_open_alarm(), was_cold);
+        assert_eq!(cluster.sites[0].events(), NONE);
+
+        freezer_is_cold(&mut cluster.sites[0], !was_cold);
+        cluster.wait(5);
+        let now = if was_cold { "degraded check" } else { "ok" };
+        assert_eq!(cluster.cloud.verdict("freezer"), now);
+        assert_eq!(cluster.sites[0].events(), [format!("freezer {now}")]);
+    }
+}
+
+#[test]
+fn the_alarm_of_a_remote_device_stays_open_while_its_gateway_is_lost() {
+    let mut cluster = Cluster::new();
+    cluster.sites[0].publish("radio", "door", "1");
+    freezer_is_cold(&mut cluster.sites[0], false);
+    cluster.wait(601);
+    cluster.sites[0].close("radio", Ending::Broken);
+    cluster.wait(70);
+    let cloud = &cluster.cloud;
+    assert_eq!(["freezer", "door"].map(|name| cloud.verdict(name)), ["unknown parent"; 2]);
+    let is_open = |name| cloud.health.named(name).unwrap().has_open_alarm();
+    assert_eq!(["freezer", "door"].map(is_open), [true, false]);
 }
