@@ -10,7 +10,7 @@ const UNTRIED_BYTES_MAX: u64 = 1 << 20;
 /// Longest wait for workers that are behind. A worker without progress in this time counts as stalled: its clients become
 /// slow receivers, and all others go on. Shorter: a busy machine drops QoS 0 messages; longer: a stalled worker holds up
 /// publishers for longer.
-pub const WORKER_WAIT_MS_MAX: u64 = 500;
+pub(super) const WORKER_WAIT_MS_MAX: u64 = 500;
 
 /// All counts are bytes since the start of the worker.
 #[derive(Debug, Default)]

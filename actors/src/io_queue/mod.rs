@@ -12,9 +12,10 @@
 mod backlog;
 mod batch;
 mod shard_end;
+#[cfg(test)]
+mod tests;
 mod worker_end;
 
-pub use backlog::WORKER_WAIT_MS_MAX;
 pub use batch::{Arrival, Batch, ToShard, ToWorker};
 pub use shard_end::{ShardEnd, Tally};
 pub use worker_end::{Order, WorkerEnd};

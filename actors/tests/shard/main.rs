@@ -20,7 +20,6 @@ mod full_queues;
 mod handover;
 mod heap;
 mod idle_memory;
-mod io_queue;
 mod large_messages;
 mod leaf_distrust;
 mod leaf_retained;

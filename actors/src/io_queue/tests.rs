@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use outpost_actors::io_queue::{
-    Arrival, INPUT_CREDIT_BYTES, Order, ShardEnd, WORKER_WAIT_MS_MAX, WorkerEnd,
-    output_window_bytes,
-};
-use outpost_actors::ports::{OpenGate, Origin};
-use outpost_actors::shard::{ConnId, Event, Shard, ShardConfig};
 use outpost_flow::fair_share::TURN_PACKETS_MAX;
 use outpost_model::{NodeId, Now};
 use outpost_store::MemoryStore;
+
+use super::backlog::WORKER_WAIT_MS_MAX;
+use super::*;
+use crate::ports::{OpenGate, Origin};
+use crate::shard::{ConnId, Event, Shard, ShardConfig};
 
 const OUT_BYTES_MAX: usize = 16_384;
 const CONNACK: &[u8] = b"\x20\x02\x00\x00";
