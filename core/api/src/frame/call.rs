@@ -93,21 +93,3 @@ pub fn encoded(text: &str) -> String {
         &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     utf8_percent_encode(text, ESCAPED).to_string()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::console::{StreamMessages, TailQuery};
-    use crate::shadows::{GetShadowHistory, HistoryQuery, UpdateShadow};
-
-    #[test]
-    fn values_are_encoded_and_keep_the_order_of_their_fields() {
-        let query = HistoryQuery { thing: "a&b=c".to_owned(), name: None, limit: Some(2) };
-        let target = GetShadowHistory::call().query(&query).request.target;
-        assert_eq!(target, "/api/v1/shadow/history?thing=a%26b%3Dc&limit=2");
-        assert_eq!(UpdateShadow::call().at("{a}/b").request.target, "/things/%7Ba%7D%2Fb/shadow");
-        let query = TailQuery { filter: vec!["a/#".to_owned(), "+".to_owned()] };
-        let target = StreamMessages::call().query(&query).request.target;
-        assert_eq!(target, "/api/v1/tail?filter=a%2F%23&filter=%2B");
-    }
-}

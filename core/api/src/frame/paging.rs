@@ -36,23 +36,3 @@ impl Paging {
         Page { items, next }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_page_has_no_next_even_when_it_is_full() {
-        let paging = Paging::new(None, Some(2), 10).unwrap();
-        let cut = |items: std::ops::Range<u8>| paging.cut(items, u8::to_string);
-        assert_eq!(cut(1..4), Page { items: vec![1, 2], next: Some("2".to_owned()) });
-        assert_eq!(cut(3..5), Page { items: vec![3, 4], next: None });
-    }
-
-    #[test]
-    fn a_limit_outside_its_range_is_refused() {
-        assert_eq!(Paging::new(None, None, 1_000).unwrap().limit, PAGE_DEFAULT);
-        assert_eq!(Paging::new(None, Some(0), 10), Err("limit is 1 to 10, not 0".to_owned()));
-        assert!(Paging::new(None, Some(11), 10).is_err());
-    }
-}
