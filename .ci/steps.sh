@@ -21,6 +21,10 @@ install_needed() {
     wanted=()
 }
 
+# Unoptimized, the jitter source of aws-lc takes a twelfth of the CPU time of the end-to-end tests, which start thousands of
+# processes. Without that source, random numbers come from the operating system alone. Packages keep it.
+without_jitter() { export AWS_LC_SYS_NO_JITTER_ENTROPY=1; }
+
 # step COMMAND...: runs the command and notes its times. A failure is noted too, and the next step still runs.
 step() {
     local TIMEFORMAT="%0R %0U %0S $*"
