@@ -67,7 +67,6 @@ pub(crate) trait Receivers {
     fn interest_in(&self, topic: &str) -> Option<Interest>;
     /// Whether a feed reads only the messages that this node has accepted.
     fn is_local_feed(&self, feed: u32) -> bool;
-    fn is_rule_feed(&self, feed: u32) -> bool;
     /// Whether a feed here reads the changes of shadows that another node makes.
     fn reads_for(&self, node: NodeId, feed: u32) -> bool;
     fn has_hub(&self) -> bool;
@@ -129,12 +128,10 @@ impl Channel {
                 Recipient::Group(_) => node.has_hub(), // the groups of a leaf are its own
                 Recipient::ClusterGroup(_) | Recipient::Peer { .. } => false,
             }),
-            Source::Leaf(leaf) => select(all, |recipient| match recipient {
-                // The rules of members do not run at a leaf, so they get its messages here.
-                Recipient::Feed(feed) => !node.is_local_feed(*feed) || node.is_rule_feed(*feed),
-                Recipient::LeafLink { peer, .. } => *peer != leaf,
-                _ => true,
-            }),
+            // The rules and sinks of members do not run at a leaf, so they get its messages here.
+            Source::Leaf(leaf) => {
+                select(all, |it| !matches!(it, Recipient::LeafLink { peer, .. } if *peer == leaf))
+            }
         }
     }
 

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use outpost_api::Route as _;
+use outpost_api::features::sites::{ActAtSite, ReadAtSite, SiteAnswer, SiteRequestQuery};
 use outpost_node::config::first_line;
 use serde_json::Value;
 
@@ -36,6 +38,25 @@ pub struct Api {
     /// Trusted CA certificates for https://; left out: those of the system
     #[arg(long, value_name = "FILE", env = "OUTPOST_CAFILE", hide_env_values = true)]
     pub cafile: Option<PathBuf>,
+    /// The leaf to which the node passes each request on. See [`SiteApi`].
+    #[arg(skip)]
+    pub site: Option<String>,
+}
+
+// The node to ask, or a leaf behind that node.
+#[derive(Debug, Clone, Args)]
+pub struct SiteApi {
+    /// Ask this leaf, over its link to the cloud
+    #[arg(long, value_name = "NAME")]
+    site: Option<String>,
+    #[command(flatten)]
+    node: Api,
+}
+
+impl SiteApi {
+    pub fn api(&self) -> Api {
+        Api { site: self.site.clone(), ..self.node.clone() }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -62,6 +83,9 @@ pub type Answer = (u16, Value);
 impl Api {
     /// Sends a request. Returns any JSON answer, whatever its status.
     pub fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
+        if let Some(site) = &self.site {
+            return self.ask_site(site, method, path);
+        }
         let endpoint = self.endpoint()?;
         let (status, mut body) = endpoint.ask(method, path)?;
         // The token of the configuration on disk may not be in force yet.
@@ -78,6 +102,20 @@ impl Api {
         {
             message.extend(["\n", why]);
         }
+        Ok((status, body))
+    }
+
+    fn ask_site(&self, site: &str, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
+        let member = Self { site: None, ..self.clone() };
+        let query = |method| SiteRequestQuery { target: path.to_owned(), method };
+        let SiteAnswer { status, body } = match method {
+            Method::Get => member.call(ReadAtSite::call().at(site).query(&query(None)))?,
+            Method::Post([]) => member.call(ActAtSite::call().at(site).query(&query(None)))?,
+            Method::Delete => {
+                member.call(ActAtSite::call().at(site).query(&query(Some("DELETE".into()))))?
+            }
+            _ => return Err(Failure::usage("this does not work with --site")),
+        };
         Ok((status, body))
     }
 

@@ -10,10 +10,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
+use outpost_api::Route as _;
+use outpost_api::node::RunDoctor;
 use outpost_node::config::{Config, Issue, Sources};
 use serde_json::json;
 
-use crate::api::Api;
+use crate::api::{Api, SiteApi};
 use crate::failure::Failure;
 use crate::finding::{self, Finding, Level};
 use crate::local;
@@ -56,21 +58,28 @@ pub struct Doctor {
     #[arg(value_name = "CHECK", value_parser = PossibleValuesParser::new(CHECKS.map(|(name, _)| name)))]
     only: Vec<String>,
     /// Set a key, as at the node's start
-    #[arg(long, value_name = "KEY=VALUE")]
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with = "site")]
     set: Vec<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    node: SiteApi,
 }
 
 impl Doctor {
     pub fn run(self) -> Result<(), Failure> {
-        let installation = Installation::read(&self.api, self.set)?;
+        let api = self.node.api();
         let is_chosen = |name| self.only.is_empty() || self.only.iter().any(|only| only == name);
-        let chosen = CHECKS.into_iter().filter(|(name, _)| is_chosen(*name));
-        let findings: Vec<_> = chosen.flat_map(|(_, check)| check(&installation)).collect();
+        let findings: Vec<_> = if api.site.is_some() {
+            let found = api.call(RunDoctor::call())?;
+            let all = found["findings"].as_array().into_iter().flatten().map(of_site);
+            all.filter(|finding| is_chosen(finding.subject)).collect()
+        } else {
+            let installation = Installation::read(&api, self.set.clone())?;
+            let chosen = CHECKS.into_iter().filter(|(name, _)| is_chosen(*name));
+            chosen.flat_map(|(_, check)| check(&installation)).collect()
+        };
         output::print(&if self.json {
             format!("{:#}\n", json!({ "level": finding::worst(&findings), "findings": findings }))
         } else {
@@ -129,6 +138,23 @@ impl Installation {
     fn issues_of(&self, subject: &str) -> Vec<Finding> {
         self.issues.iter().filter(|issue| issue.subject == subject).cloned().collect()
     }
+}
+
+/// A finding in the JSON of a site. The findings of `status` have further subjects, and belong to the check `node`.
+fn of_site(sent: &serde_json::Value) -> Finding {
+    let text = |key: &str| sent[key].as_str().map(str::to_owned);
+    let level = match sent["level"].as_str() {
+        Some("ok") => Level::Ok,
+        Some("warning") => Level::Warning,
+        _ => Level::Error,
+    };
+    let (subject, message) =
+        (text("subject").unwrap_or_default(), text("message").unwrap_or_default());
+    let (subject, message) = match CHECKS.into_iter().find(|(name, _)| *name == subject) {
+        Some((name, _)) => (name, message),
+        None => ("node", format!("{subject}: {message}")),
+    };
+    Finding { level, subject, message, remedy: text("remedy") }
 }
 
 /// A warning about a part that cannot start counts as an error.

@@ -29,6 +29,11 @@ impl Failure {
         Self { code: 27, message: "timed out".to_owned() }
     }
 
+    /// The code on which the systemd unit starts the node again.
+    pub fn restart() -> Self {
+        Self { code: 75, message: "ending, so that systemd starts the node again".to_owned() }
+    }
+
     /// Appends advice.
     pub fn and(self, advice: &str) -> Self {
         Self { message: format!("{}; {advice}", self.message), ..self }

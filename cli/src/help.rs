@@ -9,12 +9,15 @@ use crate::missing::Build;
 const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Run a node",
-        &["dev", "init", "import", "node", "config", "drain", "backup", "restore", "store"],
+        &[
+            "dev", "init", "import", "node", "config", "restart", "drain", "backup", "restore",
+            "store",
+        ],
     ),
     ("Messages and shadows", &["pub", "sub", "retained", "shadow", "client", "lwm2m"]),
     (
         "Find a problem",
-        &["status", "fleet", "console", "doctor", "why", "trace", "ledger", "actors"],
+        &["status", "fleet", "console", "doctor", "why", "trace", "logs", "ledger", "actors"],
     ),
     ("Access", &["device", "passwd", "key", "cert", "audit"]),
     ("Several nodes and brokers", &["cluster", "leaf", "ca", "bridge", "lab"]),

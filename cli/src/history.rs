@@ -13,7 +13,7 @@ use outpost_api::features::history::{
 use outpost_history::{Csv, HISTORY_PAGE_MAX, utc};
 use serde_json::json;
 
-use crate::api::Api;
+use crate::api::SiteApi;
 use crate::failure::Failure;
 use crate::output::{self, Paint, one_line};
 
@@ -57,7 +57,7 @@ pub struct History {
     #[arg(long, conflicts_with_all = ["csv", "replay"])]
     json: bool,
     /// Publish the messages again below this prefix, without the retain flag
-    #[arg(long, value_name = "PREFIX", group = "form")]
+    #[arg(long, value_name = "PREFIX", group = "form", conflicts_with = "site")]
     replay: Option<String>,
     /// List the last message of each topic
     #[arg(long, group = "form", conflicts_with_all = ["since", "until", "limit"])]
@@ -66,7 +66,7 @@ pub struct History {
     #[arg(long, group = "form", conflicts_with = "limit")]
     summary: bool,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 type Pages<'a> = &'a mut dyn FnMut(&[RecordedMessage]) -> Result<(), Failure>;
@@ -90,7 +90,7 @@ impl History {
                 output::print(&page.iter().map(|one| line(one, is_json)).collect::<String>())
             })
         } else {
-            let reply = self.api.fetch(ShowHistory::call())?;
+            let reply = self.asked.api().fetch(ShowHistory::call())?;
             if self.json { reply.print() } else { output::print(&status(&reply.read()?)) }
         }
     }
@@ -122,10 +122,12 @@ impl History {
         let mut query =
             RecordedQuery { topic, device, since, until, node, ..RecordedQuery::default() };
         let (mut left, mut said, mut is_whole) = (self.limit.unwrap_or(u64::MAX), Vec::new(), true);
-        let mut gaps = Vec::new();
+        let (mut gaps, mut length) = (Vec::new(), HISTORY_PAGE_MAX);
         loop {
-            query.limit = Some(left.min(HISTORY_PAGE_MAX as u64) as usize);
-            let mut page = self.api.call(ListRecorded::call().query(&query))?;
+            let mut page = self.fitting(&mut length, |length| {
+                query.limit = Some(left.min(length as u64) as usize);
+                ListRecorded::call().query(&query)
+            })?;
             take(&page.messages)?;
             let note = page.coverage.note.clone().filter(|_| query.after.is_none());
             std::mem::take(&mut page.coverage.gaps)
@@ -152,12 +154,30 @@ impl History {
         }
     }
 
+    /// Asks for ever shorter pages until one fits the link of a site.
+    fn fitting<R: Route<Answer: serde::de::DeserializeOwned>>(
+        &self,
+        length: &mut usize,
+        mut call: impl FnMut(usize) -> outpost_api::Call<R>,
+    ) -> Result<R::Answer, Failure> {
+        loop {
+            let reply = self.asked.api().attempt(call(*length))?;
+            if reply.status != 413 || *length == 1 {
+                return reply.accepted()?.read();
+            }
+            *length = length.div_ceil(3);
+        }
+    }
+
     fn print_last_values(&self) -> Result<(), Failure> {
         let (topic, device, node) = (self.topic.clone(), self.device.clone(), self.node.clone());
-        let mut query =
-            LastValuesQuery { topic, device, node, after: None, limit: Some(HISTORY_PAGE_MAX) };
+        let mut query = LastValuesQuery { topic, device, node, after: None, limit: None };
+        let mut length = HISTORY_PAGE_MAX;
         loop {
-            let page = self.api.call(ListLastValues::call().query(&query))?;
+            let page = self.fitting(&mut length, |length| {
+                query.limit = Some(length);
+                ListLastValues::call().query(&query)
+            })?;
             let mut text = String::new();
             for value in &page.values {
                 let payload = shown(value.payload.as_deref(), value.payload_hex.as_deref());
@@ -193,7 +213,7 @@ impl History {
             until: self.until.clone(),
             node,
         };
-        let reply = self.api.fetch(ListHistoryFields::call().query(&query))?;
+        let reply = self.asked.api().fetch(ListHistoryFields::call().query(&query))?;
         let found = reply.read()?;
         let row = |one: &PlottedField| {
             let [min, mean, max, last] =

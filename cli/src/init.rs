@@ -18,6 +18,9 @@ use super::failure::Failure;
 use super::local::{self, CONFIG_FILE, SYSTEM_DATA, SYSTEM_FOLDER, shell_word};
 use super::{output, service_user};
 
+/// The sections that show a node in use.
+const SET_UP: [&str; 5] = ["node", "listen", "listener", "security", "cluster"];
+
 /// Relative, so that the folder can be moved or copied.
 const OWN_DATA: &str = "data";
 const TEMPLATE: &str = include_str!("init/outpost.toml");
@@ -63,7 +66,7 @@ pub(super) fn create(
     with_next_steps: bool,
 ) -> Result<(), Failure> {
     let folder = Folder::lock(dir)?;
-    let is_sample = is_sample(dir);
+    let is_sample = is_unused(dir);
     if folder.has(CONFIG_FILE) && !is_sample {
         return output::print(&unchanged(&folder, dir));
     }
@@ -90,10 +93,33 @@ pub(super) fn check_machine(dir: &Path) -> Result<(), Failure> {
 
 /// Whether the folder has only the configuration of the packages, which names nothing but the data directory.
 pub(super) fn is_sample(dir: &Path) -> bool {
-    let has_drop_ins = std::fs::read_dir(dir.join(DROP_INS)).is_ok_and(|all| all.count() > 0);
+    drop_ins(dir).is_empty() && has_sample_file(dir)
+}
+
+/// Like [`is_sample`], but a prepared image may have files in `conf.d`, unless these set up a node.
+pub(super) fn is_unused(dir: &Path) -> bool {
+    let is_addition = |file: &PathBuf| {
+        let table =
+            std::fs::read_to_string(file).ok().and_then(|it| it.parse::<toml::Table>().ok());
+        table.is_some_and(|table| SET_UP.iter().all(|section| !table.contains_key(*section)))
+    };
+    has_sample_file(dir) && drop_ins(dir).iter().all(is_addition)
+}
+
+/// Whether the configuration still has the access rule for devices that [`create`] writes.
+pub(super) fn has_device_rule(dir: &Path) -> bool {
+    std::fs::read_to_string(dir.join(CONFIG_FILE)).is_ok_and(|text| text.contains("\"dev/%u/#\""))
+}
+
+fn drop_ins(dir: &Path) -> Vec<PathBuf> {
+    let all = std::fs::read_dir(dir.join(DROP_INS)).into_iter().flatten().flatten();
+    all.map(|entry| entry.path()).collect()
+}
+
+fn has_sample_file(dir: &Path) -> bool {
     let text = std::fs::read_to_string(dir.join(CONFIG_FILE)).unwrap_or_default();
     let sample = format!("node.data_dir = {SYSTEM_DATA:?}");
-    !has_drop_ins && text.parse::<toml::Table>().ok() == sample.parse().ok()
+    text.parse::<toml::Table>().ok() == sample.parse().ok()
 }
 
 fn check_clock(wall_ms: u64) -> Result<(), Failure> {

@@ -70,6 +70,7 @@ mod mqtt;
 mod node;
 mod output;
 mod passwd;
+mod process;
 mod proxy;
 mod prune;
 #[cfg(feature = "tools")]
@@ -179,6 +180,10 @@ enum Verb {
     Trace(trace::Trace),
     #[cfg(feature = "api-commands")]
     Why(why::Why),
+    #[cfg(feature = "api-commands")]
+    Logs(process::Log),
+    #[cfg(feature = "api-commands")]
+    Restart(process::Restart),
     #[cfg(all(feature = "rules", feature = "api-commands"))]
     Rule(rule::Rule),
     #[cfg(all(feature = "hardware", feature = "api-commands"))]
@@ -284,6 +289,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Trace(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]
         Some(Verb::Why(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
+        Some(Verb::Logs(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
+        Some(Verb::Restart(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]
         Some(Verb::Fleet(verb)) => verb.run(),
         #[cfg(all(feature = "rules", feature = "api-commands"))]

@@ -22,6 +22,8 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("history", &[API]),
     ("trace", &[API]),
     ("why", &[API]),
+    ("logs", &[API]),
+    ("restart", &[API]),
     ("fleet", &[API]),
     ("key", &[API]),
     ("audit", &[API]),

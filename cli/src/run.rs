@@ -1,6 +1,11 @@
 //! Runs a node until a signal, for `dev` and `node`.
 
 use std::net::TcpListener;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
 
 use outpost_node::config::{Config, Sources};
 use outpost_node::mqtt::listen::descriptors;
@@ -14,6 +19,9 @@ use super::failure::Failure;
 /// Status for `systemctl status`.
 const SERVING: &str = "serving clients";
 const WAITING: &str = "no listener is open yet, and clients are not served: see /healthz";
+
+/// Time for the answer to a request for a restart to leave, also over the link of a site.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Shown at the start of a node from a plain `cargo run`.
 pub(super) const UNOPTIMIZED: Option<&str> = if cfg!(debug_assertions) {
@@ -32,7 +40,8 @@ pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> R
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
         runtime.map_err(|why| Failure::new(format!("cannot start the runtime: {why}")))?;
-    runtime.block_on(async {
+    let doctor = doctor(&sources);
+    let restarts = runtime.block_on(async {
         // Without handlers, a signal during the start would kill the process. With them, it waits for the end of the start.
         let hang_up = signal(SignalKind::hangup())?;
         let stop = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
@@ -42,12 +51,47 @@ pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> R
         systemd::ready(if node.listeners().all().is_empty() { WAITING } else { SERVING });
         node.feed_watchdog();
         node.own_process();
-        told_to_stop(&node, stop, hang_up).await;
-        tracing::info!("stopping");
+        let program = node.reloader().program().clone();
+        program.attach(doctor);
+        let restarts = tokio::select! {
+            () = told_to_stop(&node, stop, hang_up) => false,
+            () = async { program.restart_wanted().await; tokio::time::sleep(ANSWER_TIME).await } => true,
+        };
+        tracing::info!("{}", if restarts { "stopping for a restart" } else { "stopping" });
         systemd::stopping();
         node.shutdown().await;
-        Ok(())
+        Ok::<_, Failure>(restarts)
+    })?;
+    if !restarts {
+        return Ok(());
+    }
+    // systemd holds the listening sockets, and gives them only to a process that it starts.
+    if std::env::var_os("NOTIFY_SOCKET").is_some() {
+        return Err(Failure::restart());
+    }
+    let why = Command::new(own_file()?).args(std::env::args_os().skip(1)).exec();
+    Err(Failure::new(format!("cannot start again: {why}")))
+}
+
+/// `outpost doctor` for the node of these sources, in a process of its own, because its checks open ports and devices.
+fn doctor(sources: &Sources) -> outpost_node::system::program::Doctor {
+    let (file, set) = (sources.file.clone(), sources.set.clone());
+    Arc::new(move || {
+        let mut command = Command::new(own_file().map_err(|why| why.to_string())?);
+        command.args(["doctor", "--json"]).env_remove("OUTPOST_URL").stdin(Stdio::null());
+        command.args(file.iter().flat_map(|file| ["-c".as_ref(), file.as_os_str()]));
+        command.args(set.iter().flat_map(|assignment| ["--set", assignment]));
+        let done = command.output().map_err(|why| format!("cannot run doctor: {why}"))?;
+        serde_json::from_slice(&done.stdout).map_err(|_| {
+            format!("doctor has failed: {}", String::from_utf8_lossy(&done.stderr).trim())
+        })
     })
+}
+
+/// After an upgrade this is the new program, at the path of the running one.
+fn own_file() -> std::io::Result<PathBuf> {
+    let file = std::env::current_exe()?;
+    Ok(file.to_str().and_then(|it| it.strip_suffix(" (deleted)")).map_or(file.clone(), Into::into))
 }
 
 /// Checks the ports before the node starts, and suggests another one. Only for interactive use: a service waits for its

@@ -13,7 +13,7 @@ use outpost_api::features::things::{ListThings, ThingPage, ThingsQuery};
 use outpost_api::node::{GetHealth, GetStats, Health};
 use serde_json::{Value, json};
 
-use crate::api::Api;
+use crate::api::{Api, SiteApi};
 use crate::call::read;
 use crate::cluster;
 use crate::failure::Failure;
@@ -27,6 +27,7 @@ const DEVICES_SHOWN: usize = 10;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost status
+  outpost status --site site-7
   outpost status --json | jq '.findings[].message'
 
 Exit code 1 when the node does not answer or a finding is an error.")]
@@ -35,13 +36,13 @@ pub struct Status {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    node: SiteApi,
 }
 
 impl Status {
     pub fn run(self) -> Result<(), Failure> {
-        let node =
-            Snapshot::fetch(&self.api).map_err(|why| why.and("see also `outpost doctor`"))?;
+        let node = Snapshot::fetch(&self.node.api())
+            .map_err(|why| why.and("see also `outpost doctor`"))?;
         let findings = node.findings();
         output::print(&if self.json {
             let Snapshot { stats, as_sent: [health, cluster], .. } = node;

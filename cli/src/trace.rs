@@ -10,7 +10,7 @@ use outpost_api::tracing::{
 };
 use outpost_node::system::clock::utc;
 
-use super::api::Api;
+use super::api::{Api, SiteApi};
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -60,7 +60,7 @@ struct StartArgs {
     #[arg(short = 'f', long)]
     follow: bool,
     #[command(flatten)]
-    api: Api,
+    node: SiteApi,
 }
 
 /// List running and finished traces
@@ -71,7 +71,7 @@ struct Ls {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    node: SiteApi,
 }
 
 /// End a trace early; its file stays
@@ -81,7 +81,7 @@ struct Stop {
     /// Number of the trace
     id: u64,
     #[command(flatten)]
-    api: Api,
+    node: SiteApi,
 }
 
 /// Print a trace, one JSON object a line
@@ -94,7 +94,7 @@ struct Show {
     #[arg(short = 'f', long)]
     follow: bool,
     #[command(flatten)]
-    api: Api,
+    node: SiteApi,
 }
 
 fn seconds(text: &str) -> Result<u64, &'static str> {
@@ -110,7 +110,7 @@ impl Trace {
             Verb::Start(Start::Topic(args)) => args.run("topic"),
             Verb::Ls(verb) => verb.run(),
             Verb::Stop(verb) => verb.run(),
-            Verb::Show(verb) => print(&verb.api, verb.id, verb.follow),
+            Verb::Show(verb) => print(&verb.node.api(), verb.id, verb.follow),
         }
     }
 }
@@ -120,7 +120,7 @@ impl StartArgs {
         let of = |kind: &str| (what == kind).then(|| self.of.clone());
         let (for_s, payload) = (Some(self.for_s), self.payload);
         let query = StartTraceQuery { client: of("client"), topic: of("topic"), for_s, payload };
-        let TraceStarted { id, file } = self.api.call(StartTrace::call().query(&query))?;
+        let TraceStarted { id, file } = self.node.api().call(StartTrace::call().query(&query))?;
         if !self.follow {
             return output::print(&format!("{id}\n")).map(|()| {
                 eprintln!("tracing {what} {} for {} s into {file}", self.of, self.for_s);
@@ -130,7 +130,7 @@ impl StartArgs {
             "tracing {what} {} for {} s; `outpost trace stop {id}` ends it",
             self.of, self.for_s
         );
-        print(&self.api, id, true)
+        print(&self.node.api(), id, true)
     }
 }
 
@@ -161,7 +161,7 @@ fn print(api: &Api, id: u64, follow: bool) -> Result<(), Failure> {
 
 impl Ls {
     fn run(self) -> Result<(), Failure> {
-        let reply = self.api.fetch(ListTraces::call())?;
+        let reply = self.node.api().fetch(ListTraces::call())?;
         if self.json {
             return reply.print();
         }
@@ -181,7 +181,7 @@ impl Ls {
 
 impl Stop {
     fn run(self) -> Result<(), Failure> {
-        self.api.fetch(StopTrace::call().query(&TraceQuery { id: self.id }))?;
+        self.node.api().fetch(StopTrace::call().query(&TraceQuery { id: self.id }))?;
         output::print(&format!("{}: ended\n", self.id))
     }
 }

@@ -9,7 +9,7 @@ use outpost_api::why::{
 };
 use outpost_node::system::clock::utc;
 
-use super::api::Api;
+use super::api::SiteApi;
 use super::client::{printable, recent, shown};
 use super::cluster::path::{owed, path};
 use super::failure::Failure;
@@ -31,7 +31,7 @@ pub struct Why {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    node: SiteApi,
 }
 
 impl Why {
@@ -41,8 +41,8 @@ impl Why {
     /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         let query = ExplainQuery { name: self.name, topic: self.topic };
-        let mut reply = self.api.fetch(Explain::call().query(&query))?;
-        let device = fleet::find(&self.api, &query.name);
+        let mut reply = self.node.api().fetch(Explain::call().query(&query))?;
+        let device = fleet::find(&self.node.api(), &query.name);
         if self.json {
             if let Some(device) = &device {
                 reply.json["device"] = outpost_api::to_json(device);

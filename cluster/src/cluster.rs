@@ -232,6 +232,9 @@ impl Cluster {
 
     /// Seeds whose last attempt failed, with the reason.
     pub fn failing_seeds(&self) -> BTreeMap<String, String> {
+        if self.context.has_uplink() {
+            return BTreeMap::new();
+        }
         let linked: Vec<SocketAddr> = {
             let peers = self.context.links.lock();
             peers.values().filter_map(|peer| Some(peer.link.as_ref()?.peer().addr)).collect()

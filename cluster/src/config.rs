@@ -20,7 +20,7 @@ pub struct ClusterConfig {
     pub cluster: String,
     /// Name of this node, as in its certificate.
     pub name: String,
-    /// Name of the hub, if this node is a leaf. A leaf links to that node only, and accepts no connection.
+    /// Name of the first hub, if this node is a leaf. A leaf links to one member at a time, and accepts no connection.
     pub hub: Option<String>,
     /// UDP address to listen at.
     pub bind: SocketAddr,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use outpost_flow::backoff::exponential_ms;
 use outpost_flow::liveness::KEEP_ALIVE_MS;
-use outpost_flow::redial::{Demand, Pauses, Redial, Step};
+use outpost_flow::redial::{DIAL_PAUSE_MS_MAX, Demand, Pauses, Redial, Step};
 use outpost_model::NodeId;
 use quinn::ConnectionError;
 use tokio::sync::watch;
@@ -42,6 +42,8 @@ const EVICTED_PAUSES_MS: (u64, u64) = (1_000, 60_000);
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// Attempts through a proxy are this many times rarer, because each is a login and a line in the log of that proxy.
 const PROXY_PAUSE_FACTOR: u64 = 5;
+/// Longest pause of a leaf between dials of a member that refuses it. Shorter: more bytes on a metered line.
+const LEAF_REFUSED_PAUSE_MS: u64 = 15 * 60_000;
 /// Longest wait for the answer to a probe.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -158,7 +160,7 @@ impl Dialler {
     }
 
     fn demand(&self) -> Demand {
-        let is_urgent = self.context.links.is_isolated() || self.findings.borrow().is_legacy;
+        let is_urgent = self.context.is_searching() || self.findings.borrow().is_legacy;
         Demand { is_urgent, sharers: self.target.sharers(&self.context) }
     }
 
@@ -171,7 +173,14 @@ impl Dialler {
             urgent_ms: ms(config.limits.redial_max) * factor,
             probe_ms: match transport {
                 Transport::Udp => keep_alive_ms * 3 / 2,
+                // The tunnel may be the only way of a leaf.
+                Transport::Tls if config.hub.is_some() && factor == 1 => keep_alive_ms * 5 / 2,
                 Transport::Tls => keep_alive_ms * 6,
+            },
+            refused_ms: if config.hub.is_some() {
+                LEAF_REFUSED_PAUSE_MS
+            } else {
+                DIAL_PAUSE_MS_MAX
             },
         }
     }
@@ -228,7 +237,7 @@ impl Dialler {
             Reach::Linked
         } else if findings.is_own {
             Reach::Own
-        } else if self.target.is_spare(context) {
+        } else if self.target.is_spare(context) || context.has_uplink() {
             Reach::Spare
         } else {
             Reach::Unlinked

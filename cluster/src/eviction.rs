@@ -158,7 +158,7 @@ pub(crate) fn guard(
     if !link.peer().legacy && !matches!(link.peer().role, Role::Leaf(_)) {
         context.is_evicted.store(false, Ordering::Relaxed);
     }
-    send(&link, sent.all());
+    send(&context, &link, sent.all());
     let mut task = JoinSet::new();
     task.spawn(async move {
         loop {
@@ -167,7 +167,7 @@ pub(crate) fn guard(
             if current.revokes(&peer) {
                 return close(&connection);
             }
-            send(&link, current.since(&sent));
+            send(&context, &link, current.since(&sent));
             sent = current;
             if changes.changed().await.is_err() {
                 return;
@@ -243,14 +243,14 @@ fn note_replacement(context: &Context, peer: &Identity, connection: &Connection)
     }
 }
 
-fn send<'a>(link: &LinkHandle, evictions: impl Iterator<Item = &'a Eviction>) {
+fn send<'a>(context: &Context, link: &LinkHandle, evictions: impl Iterator<Item = &'a Eviction>) {
     if link.peer().legacy {
         return;
     }
-    // A leaf gets no name of another site. It needs the eviction of a former hub with its hub's name.
+    // A leaf gets no name of another site. It needs the evictions of members, because any member could take it.
     let is_due = |eviction: &&Eviction| match &link.peer().role {
         Role::Member => true,
-        Role::Leaf(leaf) => eviction.name() == leaf.hub,
+        Role::Leaf(_) => !context.sink.was_leaf(eviction.name()),
         Role::Hub(_) => false,
     };
     for eviction in evictions.filter(is_due) {

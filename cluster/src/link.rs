@@ -13,6 +13,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use outpost_flow::redial::Search;
 use outpost_membership::Lane;
 use outpost_membership::deflate::{COMPRESSED, Inflater};
 use outpost_membership::leaf::Role;
@@ -68,7 +69,8 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
     if !eviction::admits(&context, &identity, &connection, dialled).await {
         return Ended::Refused;
     }
-    let Some((role, turn)) = leaf::link::admit(&context, &identity, &connection, dialled).await
+    let Some(leaf::link::Admitted { role, turn, claim: _claim }) =
+        leaf::link::admit(&context, &identity, &connection, dialled).await
     else {
         return Ended::Refused;
     };
@@ -177,6 +179,9 @@ impl Drop for Up {
             .map_or_else(|| "its task ended".to_owned(), |reason| cluster::reason(&reason));
         connection.close(CLOSED_BY_NODE, b"the link's task ended");
         self.link.close_flow(DIRECT);
+        if matches!(peer.role, Role::Hub(_)) {
+            self.context.with_search(|search, now_ms| *search = Search::new(now_ms));
+        }
         self.context.links_of(&peer.role).set(peer.id, None);
         bump(&self.context.counters.links_lost);
         tracing::info!(peer = %peer.name, %why, "link is down");

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use outpost_membership::leaf::placement::{Greeting, Welcome};
 use outpost_membership::leaf::{self, Leaf, Role};
 use outpost_membership::wire;
 use outpost_membership::{Lane, PeerFrame};
@@ -47,8 +48,29 @@ pub trait PeerSink: Send + Sync + 'static {
         None
     }
 
+    /// Whether a name is or was that of a leaf. Other leaves are not told of its eviction.
+    fn was_leaf(&self, name: &str) -> bool {
+        self.leaf(NodeId::from_name(name)).is_some()
+    }
+
+    /// A leaf wants a link, and may become a leaf of this node. A leaf of an earlier release has no greeting. Returns
+    /// [`Welcome::is_handed_over`], or the reason why the leaf should knock again.
+    fn take_leaf(&self, _id: NodeId, _: Option<Greeting>) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
+    /// At a leaf: the first words on a connection.
+    fn greeting(&self) -> Greeting {
+        Greeting::default()
+    }
+
+    /// At a leaf: `host:port` of the members that take leaves. They are dialled like seeds.
+    fn hub_addresses(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// At a leaf: the hub has sent this node's row. The link comes up when the future is done, and only after `true`.
-    fn take_own_row(&self, _row: Arc<Leaf>) -> BoxFuture<'_, bool> {
+    fn take_welcome(&self, _welcome: Welcome) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(true))
     }
 

@@ -55,6 +55,9 @@ pub(crate) fn start(
         let name = format!("seed-{}", index + 1);
         supervise(&name, context, move |context| dial::seed(context, seed.clone()));
     }
+    if context.config.hub.is_some() {
+        supervise("hubs", context, crate::leaf::uplink::dial_hubs);
+    }
     if let Some(file) = context.config.addresses_file.clone() {
         supervise("addresses", context, move |context| {
             stale_links::announce_start(context, file.clone())

@@ -29,6 +29,8 @@ use crate::config::ClusterConfig;
 
 /// ALPN for links between nodes.
 pub(crate) const ALPN_LINK: &[u8] = b"outpost/2";
+/// The same protocol, which a leaf begins with a greeting. A leaf or a hub of an earlier release does not offer it.
+const ALPN_LEAF_LINK: &[u8] = b"outpost-leaf/2";
 /// ALPN of link protocol 1, see [`crate::PeerInfo::legacy`].
 pub(crate) const ALPN_LINK_LEGACY: &[u8] = b"outpost/1";
 /// ALPN for a newcomer and the node that holds the CA.
@@ -124,6 +126,15 @@ pub(crate) fn peer_certificate(connection: &quinn::Connection) -> Option<Certifi
 }
 
 pub(crate) fn protocol(connection: &quinn::Connection) -> Option<Vec<u8>> {
+    negotiated(connection).map(|it| if it == ALPN_LEAF_LINK { ALPN_LINK.to_vec() } else { it })
+}
+
+/// Whether the link begins with the greeting of a leaf.
+pub(crate) fn has_greeting(connection: &quinn::Connection) -> bool {
+    negotiated(connection).is_some_and(|it| it == ALPN_LEAF_LINK)
+}
+
+fn negotiated(connection: &quinn::Connection) -> Option<Vec<u8>> {
     connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
 }
 
@@ -174,6 +185,7 @@ fn server_config(
         .with_single_cert(chain, key)?;
     config.alpn_protocols = vec![ALPN_LINK.to_vec(), ALPN_LINK_LEGACY.to_vec()];
     if of.hub.is_none() {
+        config.alpn_protocols.insert(0, ALPN_LEAF_LINK.to_vec());
         config.alpn_protocols.push(ALPN_LEAF_JOIN.to_vec());
     }
     if of.ca_key.is_some() {
@@ -198,6 +210,9 @@ fn client_config(
         .with_custom_certificate_verifier(verifier)
         .with_client_auth_cert(chain, key)?;
     config.alpn_protocols = vec![ALPN_LINK.to_vec(), ALPN_LINK_LEGACY.to_vec()];
+    if of.hub.is_some() {
+        config.alpn_protocols.insert(0, ALPN_LEAF_LINK.to_vec());
+    }
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
     Ok(config)

@@ -44,9 +44,8 @@ async fn only_its_hub_accepts_a_leaf_and_the_leaf_learns_of_no_other_node() {
         until(reason, || node.failing_seeds().values().any(|why| why.contains(reason))).await;
         assert!(notes.history("hub").is_empty() && notes.history("other").is_empty());
     }
-    let (misled, _) = start(config(&plant, "astray", "other", hub.local_addr())).await;
-    until("the leaf refuses another node", || misled.status().counters.refused_handshakes > 0)
-        .await;
+    let (_moved, at_moved) = start(config(&plant, "astray", "other", hub.local_addr())).await;
+    until("the row decides, and not the leaf's first hub", || at_moved.linked("hub")).await;
     assert_eq!([&leaf, &hub, &other].map(members), [["hub"], ["other"], ["hub"]]);
     assert_eq!(leaf.status().links.len(), 0, "a leaf gets no routes");
 }

@@ -51,6 +51,11 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Node {{ $labels.peer }} is out of reach. Its messages wait on disk."}
+      - alert: OutpostSiteNotOk
+        expr: outpost_sites_sites{state=~"away|failing|behind"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $value }} sites of this hub are {{ $labels.state }}. Run `outpost leaf ls`."}
       - alert: OutpostCertificateExpiring
         expr: outpost_certificate_seconds_left < 14 * 86400
         labels: {severity: warning}

@@ -29,6 +29,9 @@ tests:
       - {series: 'outpost_memory_pressure{instance="bad"}', values: 2x40}
       - {series: 'outpost_cluster_reachable{instance="good", peer="cloud"}', values: 1x25 0x15}
       - {series: 'outpost_cluster_reachable{instance="bad", peer="cloud"}', values: 0x40}
+      - {series: 'outpost_sites_sites{instance="good", state="ok"}', values: 9x40}
+      - {series: 'outpost_sites_sites{instance="good", state="away"}', values: 0x25 1x15}
+      - {series: 'outpost_sites_sites{instance="bad", state="failing"}', values: 1x40}
       - {series: 'outpost_certificate_seconds_left{instance="good", part="cluster"}', values: 1300000x40}
       - {series: 'outpost_certificate_seconds_left{instance="bad", part="cluster"}', values: 1200000x40}
     promql_expr_test:
@@ -45,4 +48,5 @@ tests:
           - {labels: '{alertname="OutpostDropping", instance="bad"}', value: 1}
           - {labels: '{alertname="OutpostMemoryShort", instance="bad"}', value: 1}
           - {labels: '{alertname="OutpostPeerUnreachable", instance="bad"}', value: 1}
+          - {labels: '{alertname="OutpostSiteNotOk", instance="bad"}', value: 1}
           - {labels: '{alertname="OutpostCertificateExpiring", instance="bad"}', value: 1}

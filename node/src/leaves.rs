@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use outpost_cluster::Cluster;
 pub use outpost_cluster::leaf::LeafLink;
+use outpost_flow::token_bucket::{Rate, TokenBucket, TooFast};
 pub use outpost_membership::leaf::{Leaf, Role};
 use outpost_model::{Meter, NodeId, Observe, ThingOwners};
 use parking_lot::Mutex;
@@ -24,6 +25,9 @@ const WARN_EVERY_MS: u64 = 60_000;
 /// Rows by the ids of their leaves.
 pub type LeafTable = BTreeMap<NodeId, Arc<Leaf>>;
 
+/// Returns the problems of this node as part and cause, for the report of a leaf.
+pub(crate) type OwnProblems = Box<dyn Fn() -> Vec<(String, String)> + Send + Sync>;
+
 /// Clones share it.
 #[derive(Clone)]
 pub struct Leaves(Arc<Inner>);
@@ -38,15 +42,19 @@ struct Inner {
     cluster: Mutex<Weak<Cluster>>,
     outside: Mutex<BTreeMap<NodeId, Outside>>,
     outside_total: AtomicU64,
+    slowed_total: AtomicU64,
+    own_problems: OnceLock<OwnProblems>,
     audit: Audit,
     reapply: Notify,
 }
 
-/// The drops of one leaf since the start.
+/// The drops of one leaf since the start, and its pace.
 #[derive(Default)]
 struct Outside {
     count: u64,
     next_warning_ms: u64,
+    work: TokenBucket,
+    next_slowed_warning_ms: u64,
 }
 
 impl Leaves {
@@ -60,6 +68,8 @@ impl Leaves {
             cluster: Mutex::default(),
             outside: Mutex::default(),
             outside_total: AtomicU64::new(0),
+            slowed_total: AtomicU64::new(0),
+            own_problems: OnceLock::new(),
             audit: audit.clone(),
             reapply: Notify::new(),
         }))
@@ -137,6 +147,32 @@ impl Leaves {
         }
     }
 
+    /// Takes work of a leaf from its budget, which outlasts its links.
+    pub(crate) fn take_work(&self, leaf: NodeId, rate: Rate, work: u64) -> Result<(), TooFast> {
+        let Some(row) = self.by_id(leaf) else { return Ok(()) };
+        let (mut all, now_ms) = (self.0.outside.lock(), clock::now().mono_ms);
+        let one = all.entry(leaf).or_default();
+        one.work.take(rate, work, now_ms).inspect_err(|_| {
+            self.0.slowed_total.fetch_add(1, Relaxed);
+            if now_ms >= one.next_slowed_warning_ms {
+                one.next_slowed_warning_ms = now_ms + WARN_EVERY_MS;
+                warn!(
+                    "cluster.leaf_work_per_s is reached by leaf {}: its link is read more slowly",
+                    row.name
+                );
+            }
+        })
+    }
+
+    /// `None` until the node has started.
+    pub(crate) fn own_problems(&self) -> Option<Vec<(String, String)>> {
+        self.0.own_problems.get().map(|read| read())
+    }
+
+    pub(crate) fn set_own_problems(&self, read: OwnProblems) {
+        _ = self.0.own_problems.set(read);
+    }
+
     /// The drops of a leaf since the start.
     pub fn outside(&self, leaf: NodeId) -> u64 {
         self.0.outside.lock().get(&leaf).map_or(0, |outside| outside.count)
@@ -188,6 +224,7 @@ impl Observe for Leaves {
         meter.set("cluster.leaves_linked", counts.linked);
         meter.set("cluster.leaves_waiting", counts.waiting);
         meter.set("cluster.leaves_refused_total", counts.refused);
+        meter.set("cluster.leaves_slowed_total", self.0.slowed_total.load(Relaxed));
         meter.set("cluster.leaves_outside_share_total", self.0.outside_total.load(Relaxed));
     }
 }

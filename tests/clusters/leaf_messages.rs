@@ -10,13 +10,13 @@ async fn client(at: &Station, id: &str) -> Client {
     Client::connect(at.mqtt(), Options::v5(id).kept(3_600)).await
 }
 
-async fn reaches(at: &Station, group: &str, name: &str, value: u64) {
+pub async fn reaches(at: &Station, group: &str, name: &str, value: u64) {
     let what = format!("{group}.{name} of {} is {value}", at.name);
     until(&what, async || at.figure(group, name).await == value).await;
 }
 
 /// Returns when the hub has the subscription: it is the first one that gets a message from the hub.
-async fn subscribe_at_leaf(fleet: &Fleet, device: &mut Client, filter: &str, probe: &str) {
+pub async fn subscribe_at_leaf(fleet: &Fleet, device: &mut Client, filter: &str, probe: &str) {
     device.subscribe(filter, 2).await;
     let cloud = client(&fleet.hub, "probe").await;
     let mut number = 0;

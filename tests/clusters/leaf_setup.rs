@@ -76,7 +76,7 @@ async fn a_wrong_leaf_is_refused_with_the_reason() {
     refused(&fleet, "POST", "site-9", json!({}), "hub cloud-1 is full with 2 leaves").await;
     refused(&fleet, "PUT", "site-8", json!({ "things": ["site-*"] }), "overlaps").await;
 
-    let other = fleet.member("cloud-2").await;
+    let other = fleet.member_with("cloud-2", |no_standby| no_standby.leaves_max = 0).await;
     until("the rows are there", async || leaf_at(&other, "site-7").await["hub"] == "cloud-1").await;
     let elsewhere = line.replace(&fleet.hub.address().to_string(), &other.address().to_string());
     for (line, reason) in [
@@ -166,7 +166,7 @@ async fn a_member_becomes_a_leaf_gets_a_hub_without_the_key_and_is_a_member_agai
         until(&format!("{} lists one member", node.name), async || count().await == Some(1)).await;
     }
 
-    let line = line_of(&fleet, "PUT", json!({ "hub": "cloud-2" })).await;
+    let line = line_of(&fleet, "PUT", json!({ "hub": "cloud-2", "valid_h": 1 })).await;
     until("the row is there", async || leaf_at(&second, "edge").await["next_hub"] == "cloud-2")
         .await;
     crosses(&leaf, &fleet.hub, "edge/before").await;

@@ -3,6 +3,7 @@
 pub mod drain;
 pub mod eviction;
 mod failing_path;
+mod hub_change;
 pub mod leaf_messages;
 mod leaf_setup;
 pub mod messages;
@@ -15,5 +16,6 @@ pub mod renewal;
 pub mod roaming;
 pub mod setup;
 pub mod share_groups;
+mod site_care;
 pub mod sites;
 pub mod views;

@@ -54,7 +54,7 @@ async fn update_shadow(api: SocketAddr, name: &str, state: &Value) {
 }
 
 /// Adds a rule that publishes each event, and returns a durable subscriber of them.
-async fn alarms(api: SocketAddr, mqtt: SocketAddr) -> Client {
+pub async fn alarms(api: SocketAddr, mqtt: SocketAddr) -> Client {
     let client = Client::connect(mqtt, Options::v5("on-call").kept(3_600)).await;
     client.subscribe("alarm", 1).await;
     let rule = json!({

@@ -11,6 +11,8 @@ on gw
 ssh site systemctl start outpost
 run 'device add' 'in the share of the leaf site-1'
 retry 'leaf ls' '^9 new, 1 ok'
+run 'status --site' 'a leaf of cloud-1'
+run 'logs --site' 'the node is up'
 retry 'leaf show' '^rule +hot +1 +running'
 shown sessions_max >north.toml
 run 'config push' 'applied at 1 of 1 sites'

@@ -10,6 +10,7 @@ use outpost_node::config::{Cluster, Config};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::client::{Client, Options};
 use super::node::config;
 use super::port::free_port;
 use super::{http, until};
@@ -128,6 +129,32 @@ impl Fleet {
         let mut config = member_config(&self.ca, self.folder.path(), name);
         cluster(&mut config).seeds = vec![self.hub.address().to_string()];
         config
+    }
+
+    /// Waits until a running leaf knows both members as hubs, and the second member keeps copies for it.
+    pub async fn has_standby(&self, leaf: &Station, standby: &Station) {
+        let office = Client::connect(self.hub.mqtt(), Options::v5("standby-probe")).await;
+        let before = standby.figure("messages", "accepted_total").await;
+        until("the standby gets the messages for the leaf", async || {
+            office.publish(&format!("cmd/{}/probe", leaf.name), "", 1).await;
+            standby.figure("messages", "accepted_total").await > before
+        })
+        .await;
+        // The rows of hubs go down before this rule.
+        let rule = format!(
+            "rule add probe --site {} --dialect aws --sql SELECT*FROM'probe' --publish none",
+            leaf.name
+        );
+        let added = super::api::run(standby.http(), &rule).await;
+        assert_eq!(added.code, Some(0), "{added:?}");
+        until("the leaf has the rows", async || {
+            http::get(leaf.http(), "/api/v1/rules/probe").await.0 == 200
+        })
+        .await;
+        until("the copies are deleted", async || {
+            standby.figure("peers", "leaf_outboxes").await == 0
+        })
+        .await;
     }
 
     /// A path in the folder that has `ca` and one folder for each node.

@@ -59,6 +59,8 @@ pub struct ShardConfig {
     pub leaf_outboxes_messages_max: u64,
     /// Bytes of these messages. A message for several leaves counts for each.
     pub leaf_outboxes_bytes_max: u64,
+    /// At a leaf: QoS 0 messages for the hub wait through a cut.
+    pub keeps_qos0: bool,
     /// Messages held for one lost store. Unlike those of an outbox, each has an entry in memory.
     pub held_messages_max: u64,
     /// Replaces some of the limits in bytes above.
@@ -177,6 +179,7 @@ impl ShardConfig {
             outbox_bytes_max: 256 << 20,
             leaf_outboxes_messages_max: 4_000_000,
             leaf_outboxes_bytes_max: 1 << 30,
+            keeps_qos0: false,
             held_messages_max: 1_000_000,
             disk_share: None,
             paging: Paging::default(),

@@ -60,7 +60,9 @@ pub use cluster::peers::custody::{CustodyStats, FORMER_IDS_MAX, HELD_MS_MAX, SHA
 pub use cluster::peers::identity::{
     DRILL, EARLIER_IDS_MAX, LAST_RESTORE_KEY, LIVES_MAX, RESTORED_KEY,
 };
-pub use cluster::peers::leaves::{LEAF_FILTERS_MAX, LeafSpec, LeafStats, LeafTotals};
+pub use cluster::peers::leaves::{
+    LEAF_COPIES_MAX, LEAF_FILTERS_MAX, LeafSpec, LeafStats, LeafTotals, UNCONFIRMED_BYTES_MAX,
+};
 pub use cluster::peers::links::{Forgotten, GONE_PEERS_MAX, PEER_EARLY_MAX, STALLED_BYTES_MAX};
 pub use cluster::peers::nodes::{NODE_AWAY_MS_MAX, NodeView, NodesView};
 pub use cluster::peers::send_window::{SEND_WINDOW_BYTES_MAX, SEND_WINDOW_MAX};
@@ -497,6 +499,7 @@ impl Shard {
         self.continue_presence();
         self.review_timeout();
         self.custody_timeout();
+        self.leaves_timeout();
         self.sessions.expire_full(&mut self.journal, self.now);
         self.journal.sweep_bodies(now.mono_ms);
         self.peers.delete_dropped(&mut self.journal, &self.config, self.now);
@@ -527,6 +530,7 @@ impl Shard {
         look_at(self.presence.due_ms());
         look_at(self.takeover.review_due_ms(self.now));
         look_at(self.peers.custody_due_ms(&self.takeover));
+        look_at(self.peers.leaves_due_ms());
         look_at(self.sessions.expire_due_ms());
         look_at(self.journal.body_sweep_due_ms());
         look_at(self.peers.feed_due_ms());

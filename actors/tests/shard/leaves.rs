@@ -128,6 +128,9 @@ fn leaves_that_are_online_by_turns_lose_and_repeat_nothing_under_crashes() {
             world.take_down(B);
         }
         assert_eq!(got, sent);
+        // The leaf keeps its copies until it hears that the messages have left the hub.
+        world.relink(A, &[HUB]);
+        (0..5).for_each(|_| world.skip(1_000));
         assert!([HUB, MEMBER, A].iter().all(|node| world.shard(*node).stats().bodies == 0));
     }
 }
@@ -240,7 +243,7 @@ fn rules_of_the_hub_and_sinks_of_the_cluster_get_a_leafs_message_with_its_origin
     let mut world = fleet(|_| {});
     let feeds = [
         (HUB, "rule/r", false, 1),
-        (HUB, "sink/own", false, 0),
+        (HUB, "sink/own", false, 1),
         (HUB, "sink/all", true, 1),
         (MEMBER, "rule/r", false, 0),
         (MEMBER, "sink/all", true, 1),

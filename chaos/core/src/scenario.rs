@@ -155,10 +155,10 @@ impl Scenario {
         self.nodes.iter().filter(|node| node.role == Role::Leaf { hub }).count()
     }
 
-    /// A member that leaves needs an heir, and must not be a hub.
+    /// A member that leaves needs an heir, which also takes its leaves.
     pub fn can_leave(&self, node: NodeIndex) -> bool {
         let has_heir = (0..self.nodes.len()).any(|it| it != node && self.can_be_dialled(it));
-        self.nodes[node].role == Role::Member && has_heir && self.leaves_of(node) == 0
+        self.nodes[node].role == Role::Member && has_heir
     }
 
     /// A hub gets the list of its leaves back from another member.

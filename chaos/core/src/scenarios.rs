@@ -7,8 +7,8 @@ macro_rules! scenarios {
 }
 
 /// The name and the text of each scenario.
-pub const SCENARIOS: [(&str, &str); 7] =
-    scenarios!["partition", "cpu", "lossy-path", "sites", "maintenance", "leaves", "turns"];
+pub const SCENARIOS: [(&str, &str); 8] =
+    scenarios!["partition", "cpu", "lossy-path", "sites", "maintenance", "leaves", "hubs", "turns"];
 
 /// The error lists the names.
 pub fn find(name: &str) -> Result<&'static str, String> {

@@ -166,8 +166,8 @@ impl Draw<'_> {
         let scenario = self.scenario;
         let node = self.node(&|node| match card {
             Card::Readdress => !scenario.can_be_dialled(node),
-            Card::Leave => scenario.can_leave(node),
-            // The manual asks for a replicated volume at a hub.
+            // The scenario `hubs` has these two faults for a hub.
+            Card::Leave => scenario.can_leave(node) && scenario.leaves_of(node) == 0,
             Card::LoseDisk => scenario.leaves_of(node) == 0,
             _ => true,
         })?;

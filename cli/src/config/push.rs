@@ -23,6 +23,8 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 /// exit code is 3 when nothing was pushed because of a mistake, and 1 when a reachable node has not applied the push.
 ///
 /// A leaf gets only pushes with --site. Each selector has a push of its own, and the narrowest one gives a site a section.
+/// A site that has joined with --allow-push also takes hardware, sink, watch or history, from a file without other sections
+/// of a single node.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  outpost config push shared.toml\n  outpost config push --withdraw\n  outpost config push north.toml --site region=north"
@@ -90,7 +92,11 @@ impl Push {
     }
 
     fn send(&self) -> Result<Pushed, Failure> {
-        let pushable = self.file.as_deref().map(Pushable::read).transpose();
+        let pushable = self
+            .file
+            .as_deref()
+            .map(|file| Pushable::read(file, !self.selectors.sites.is_empty()))
+            .transpose();
         let pushable = pushable.map_err(|error| Failure::config(error.to_string()))?;
         if let Some(pushable) = pushable.as_ref().filter(|one| !one.left_out.is_empty()) {
             eprintln!("left out, as each node has its own: {}", pushable.left_out.join(", "));

@@ -35,7 +35,7 @@ impl History {
                         })?
                     }
                 };
-                self.api.call(Publish::call().query(&query).bytes(payload))?;
+                self.asked.api().call(Publish::call().query(&query).bytes(payload))?;
                 count += 1;
             }
             Ok(())

@@ -59,6 +59,9 @@ pub(super) struct Join {
     /// A further host name or address for the certificate of a new node's listeners; may be repeated
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
+    /// Further sections that `outpost config push --site` may set here; with sink, the cloud can read the node's files
+    #[arg(long, value_name = "SECTION,...", value_delimiter = ',', value_parser = outpost_node::config::SITE_SECTIONS)]
+    allow_push: Vec<String>,
     /// Only write the files
     #[arg(long)]
     no_start: bool,
@@ -70,7 +73,8 @@ impl Join {
     pub(super) fn run(self) -> Result<(), Failure> {
         let dir = self.folder()?;
         let file = dir.join(CONFIG_FILE);
-        let is_fresh = !file.exists() || init::is_sample(&dir);
+        // An image may have the files of `conf.d` already, such as the key for firmware.
+        let is_fresh = !file.exists() || init::is_unused(&dir);
         let is_empty = std::fs::read_dir(&dir).map_or(true, |mut all| all.next().is_none());
         self.check(&file, is_fresh).map_err(|why| why.and("the line was not used"))?;
         let (joined, leaf) = self.fetch(&dir.join(FOLDER))?;
@@ -79,7 +83,18 @@ impl Join {
         }
         if is_fresh {
             init::create(&dir, &self.name, self.host.clone(), false)?;
-            write_drop_in(&file, "leaf-access.toml", &access_rules(&leaf))?;
+        }
+        // A former member keeps its rules, and so does a gateway that joins again.
+        if config::load(Some(file.clone()), Vec::new())?.cluster.is_none() {
+            if init::has_device_rule(&dir) {
+                write_drop_in(&file, "leaf-access.toml", &access_rules(&leaf))?;
+            } else {
+                let up = leaf.share.up().join(" ");
+                eprintln!(
+                    "warning: the listeners and access rules of {} stay as they are; check that devices can connect, and may publish to {up}",
+                    file.display()
+                );
+            }
         }
         give(&file, &dir.join(FOLDER), &[NODE_FILES.as_slice(), &[LEAF_FILE]].concat())?;
         write_drop_in(&file, DROP_IN, &(self.section(&joined, &leaf) + &self.proxy.section()?))?;
@@ -187,12 +202,16 @@ impl Join {
         let any = if self.at.starts_with('[') { "[::]" } else { "0.0.0.0" };
         let mut text = format!(
             "# Written by `outpost leaf join`. The share is set at the hub: outpost leaf set {name}\n\
-             [node]\nname = {name:?}\n\n[cluster]\nname = {:?}\nhub = {:?}\nseeds = [{}]\nbind = \"{any}:0\"\n",
+             [node]\nname = {name:?}\n\n[cluster]\nname = {:?}\nhub = {:?}\nseeds = [{}]\nbind = \"{any}:0\"\n\
+             keep_qos0 = true\n",
             joined.cluster,
             leaf.hub,
             toml::Value::from(self.at.as_str()),
             name = leaf.name,
         );
+        if !self.allow_push.is_empty() {
+            let _ = writeln!(text, "allow_push = {:?}", self.allow_push);
+        }
         if let Some(port) = self.tls_port {
             let _ = writeln!(text, "tls_port = {port}");
         }

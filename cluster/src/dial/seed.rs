@@ -37,8 +37,8 @@ pub(crate) async fn seed(context: Arc<Context>, name: String) {
         if current != standing {
             (standing, standing_since) = (current, Instant::now());
         }
-        let is_isolated = context.links.is_isolated();
-        let pause = look_up_pause(standing, standing_since.elapsed(), is_isolated);
+        let pause = look_up_pause(standing, standing_since.elapsed(), context.is_searching());
+        let pause = pause.filter(|_| !context.has_uplink());
         if looked_up.is_none_or(|at| pause.is_some_and(|pause| at.elapsed() >= pause)) {
             let config = &context.config;
             let found = crate::proxy::addresses(&config.dialer, &name, config.tls_port).await;

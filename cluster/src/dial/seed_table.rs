@@ -119,6 +119,10 @@ impl SeedTable {
         }
     }
 
+    pub(crate) fn remove(&self, name: &str) {
+        self.lock().remove(name);
+    }
+
     pub(super) fn report(&self, name: &str, addr: SocketAddr, report: Report) {
         let mut seeds = self.lock();
         if let Some(address) = seeds.get_mut(name).and_then(|seed| seed.addresses.get_mut(&addr)) {

@@ -120,6 +120,9 @@ impl Target {
             Self::Seed { .. } => findings.node.and_then(link_to),
         };
         let link = answered.or_else(|| self.member(context).and_then(link_to));
+        if link.is_none() && context.has_uplink() {
+            return false;
+        }
         if self.proxied(context).is_some() {
             return transport == Transport::Tls && link.is_none();
         }

@@ -1,17 +1,19 @@
 //! The admission of a link between a hub and a leaf, and the frames that such a link does not carry.
 //!
 //! ```text
-//!   leaf ── connects ──► hub: is there a row that names this hub? then the leaf waits for its turn
+//!   leaf ── its greeting ──► member: is it the hub, or does it become the hub? then the leaf waits for its turn
 //!        ◄── the leaf's row, on a stream of its own
 //!        ◄── the lanes, as on any link
 //! ```
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use outpost_flow::redial::Search;
 use outpost_membership::Lane;
-use outpost_membership::leaf::{LEAF_ROW_BYTES_MAX, Leaf, Role};
+use outpost_membership::leaf::placement::{Greeting, Welcome};
+use outpost_membership::leaf::{Leaf, Role};
 use outpost_membership::wire::{DUPLICATE, EVICTION};
 use outpost_mesh::SIGNAL;
 use outpost_security::identity::{Identity, IdentityKind};
@@ -20,6 +22,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::uplink::{self, Claim};
 use crate::cluster::{self, Context};
 use crate::sink::LinkHandle;
 use crate::stats::bump;
@@ -27,54 +30,89 @@ use crate::tls;
 
 /// The reason of this close is shown at the leaf.
 const CLOSED_LEAF_REFUSED: VarInt = VarInt::from_u32(20);
+/// Likewise, from a member that may take the leaf later.
+const CLOSED_LEAF_WAITS: VarInt = VarInt::from_u32(21);
+/// A greeting has the names of a few members.
+const GREETING_BYTES: usize = 16 << 10;
 /// Longest wait of a leaf for its turn. Then the hub closes the connection, and the leaf dials again.
-const TURN_WAIT: Duration = Duration::from_mins(1);
+pub(super) const TURN_WAIT: Duration = Duration::from_mins(1);
 /// Time for the row to reach the leaf.
-const ROW_WAIT: Duration = Duration::from_secs(10);
+pub(super) const ROW_WAIT: Duration = Duration::from_secs(10);
 /// A turn ends after this time, also when the leaf has more to exchange. A slow line thus delays the others only briefly.
 const TURN_TIME: Duration = Duration::from_secs(5);
 /// A turn ends when the lane of shadows and retained messages was silent for this long, or for three round trips.
 const QUIET: Duration = Duration::from_millis(100);
 /// Pause of a refused leaf before its next dial, which costs the hub a handshake.
-const REFUSED_PAUSE: Duration = Duration::from_secs(3);
+pub(super) const REFUSED_PAUSE: Duration = Duration::from_secs(3);
 /// Unacknowledged bytes that the hub keeps for one leaf: 5 MB a second at a round trip of 100 ms.
 const SEND_WINDOW_BYTES: u64 = 512 << 10;
 
 /// The place of one leaf among those in their first exchange.
 pub(crate) struct Turn(OwnedSemaphorePermit);
 
-/// The role of the peer, and the turn of a leaf. `None`: the connection is closed.
+/// A connection that may become a link.
+pub(crate) struct Admitted {
+    pub(crate) role: Role,
+    pub(crate) turn: Option<Turn>,
+    /// Must live as long as the link.
+    pub(crate) claim: Option<Claim>,
+}
+
+/// The code of the close, and the reason.
+struct Refused(VarInt, String);
+
+impl From<String> for Refused {
+    fn from(why: String) -> Self {
+        Self(CLOSED_LEAF_REFUSED, why)
+    }
+}
+
+/// `None`: the connection is closed.
 pub(crate) async fn admit(
     context: &Context,
     peer: &Identity,
     connection: &Connection,
     dialled: bool,
-) -> Option<(Role, Option<Turn>)> {
+) -> Option<Admitted> {
     let (name, is_leaf) = (&peer.name, peer.kind == IdentityKind::Leaf);
     let admitted = match &context.config.hub {
-        Some(hub) if is_leaf || name != hub => Err(format!(
-            "{name} answers at this address, but the hub of this leaf is {hub} (cluster.hub, cluster.seeds)"
-        )),
-        Some(_) => receive_row(context, connection).await.map(|row| (Role::Hub(row), None)),
-        None if is_leaf && dialled => Err(format!("{name} is a leaf, and only dials its hub")),
-        None if is_leaf => welcome(context, peer, connection).await,
-        None if context.sink.leaf(tls::node_id(peer)).is_some() => Err(format!(
-            "{name} is a leaf now; paste the line that `outpost leaf line {name}` prints at its hub"
-        )),
-        None => Ok((Role::Member, None)),
-    };
-    let why = match admitted {
-        Ok(admitted) => return Some(admitted),
-        Err(why) => why,
-    };
-    if connection.close_reason().is_none() {
-        context.leaves.refused.fetch_add(u64::from(is_leaf), Relaxed);
-        context.refuse(connection.remote_address(), &why);
-        connection.close(CLOSED_LEAF_REFUSED, why.as_bytes());
-        if dialled {
-            sleep(REFUSED_PAUSE).await;
+        Some(_) if is_leaf => {
+            Err(format!("{name} answers at this address, and is a leaf too").into())
         }
-    } else if dialled && is_refused(connection) {
+        Some(_) => uplink::greet(context, peer, connection)
+            .await
+            .map(|(row, claim)| Admitted { role: Role::Hub(row), turn: None, claim: Some(claim) })
+            .map_err(Refused::from),
+        None if is_leaf && dialled => {
+            Err(format!("{name} is a leaf, and only dials its hub").into())
+        }
+        None if is_leaf => welcome(context, peer, connection).await,
+        None if context.sink.leaf(tls::node_id(peer)).is_some() => Err(Refused::from(format!(
+            "{name} is a leaf now; paste the line that `outpost leaf line {name}` prints at its hub"
+        ))),
+        None => Ok(Admitted { role: Role::Member, turn: None, claim: None }),
+    };
+    let Refused(code, why) = match admitted {
+        Ok(admitted) => return Some(admitted),
+        Err(refused) => refused,
+    };
+    let code = match connection.close_reason() {
+        Some(ConnectionError::ApplicationClosed(close)) => close.error_code,
+        Some(_) => return None,
+        None => {
+            // Each leaf that looks for its hub knocks at the other members too.
+            if code == CLOSED_LEAF_REFUSED && !context.has_uplink() {
+                context.leaves.refused.fetch_add(u64::from(is_leaf), Relaxed);
+                context.refuse(connection.remote_address(), &why);
+            }
+            connection.close(code, why.as_bytes());
+            code
+        }
+    };
+    if dialled && code == CLOSED_LEAF_WAITS {
+        context.with_search(Search::handle_wait);
+    }
+    if dialled && [CLOSED_LEAF_REFUSED, CLOSED_LEAF_WAITS].contains(&code) {
         sleep(REFUSED_PAUSE).await;
     }
     None
@@ -136,37 +174,56 @@ impl Turn {
     }
 }
 
-fn is_refused(connection: &Connection) -> bool {
-    let reason = connection.close_reason();
-    matches!(reason, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == CLOSED_LEAF_REFUSED)
-}
-
 /// The hub's side.
 async fn welcome(
     context: &Context,
     peer: &Identity,
     connection: &Connection,
-) -> Result<(Role, Option<Turn>), String> {
+) -> Result<Admitted, Refused> {
     if tls::protocol(connection).as_deref() != Some(tls::ALPN_LINK) {
-        return Err(format!("leaf {} uses link protocol 1", peer.name));
+        return Err(format!("leaf {} uses link protocol 1", peer.name).into());
     }
+    // Each leaf has at most one place in the queue.
+    let _place = context.leaves.table.answered(tls::node_id(peer)).ok_or_else(|| {
+        format!("an earlier connection of leaf {} still waits for its turn", peer.name)
+    })?;
+    let has_greeting = tls::has_greeting(connection);
+    let greeting = if has_greeting { Some(greeting(peer, connection).await?) } else { None };
+    let taken = context.sink.take_leaf(tls::node_id(peer), greeting).await;
+    let is_handed_over = taken.map_err(|why| Refused(CLOSED_LEAF_WAITS, why))?;
     own_leaf(context, peer)?;
-    let turn = wait_for_turn(context, peer, connection).await?;
+    let turn = wait_for_turn(context, connection).await?;
     // Read again, because the row may have changed during the wait.
     let row = own_leaf(context, peer)?;
     if context.leaves.table.peer(row.id(), &row.name).is_none() {
         let (hub, max) = (&row.hub, context.config.limits.leaves_max);
-        return Err(format!("hub {hub} is full with {max} leaves (cluster.leaves_max)"));
+        return Err(format!("hub {hub} is full with {max} leaves (cluster.leaves_max)").into());
     }
     connection.set_send_window(SEND_WINDOW_BYTES);
+    let answer = if has_greeting {
+        let wall_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
+        let welcome = Welcome { row: Leaf::clone(&row), wall_ms, is_handed_over };
+        serde_json::to_vec(&welcome).expect("texts and numbers")
+    } else {
+        row.encode()
+    };
     let send = async {
         let (mut to, _) = connection.open_bi().await.ok()?;
-        to.write_all(&row.encode()).await.ok()?;
+        to.write_all(&answer).await.ok()?;
         to.finish().ok()
     };
     let sent = timeout(ROW_WAIT, send).await.ok().flatten();
     sent.ok_or_else(|| format!("leaf {} does not take its share", peer.name))?;
-    Ok((Role::Leaf(row), Some(turn)))
+    Ok(Admitted { role: Role::Leaf(row), turn: Some(turn), claim: None })
+}
+
+async fn greeting(peer: &Identity, connection: &Connection) -> Result<Greeting, String> {
+    let receive = async {
+        let (_, mut from) = connection.accept_bi().await.ok()?;
+        serde_json::from_slice(&from.read_to_end(GREETING_BYTES).await.ok()?).ok()
+    };
+    let greeting = timeout(ROW_WAIT, receive).await.ok().flatten();
+    greeting.ok_or_else(|| format!("leaf {} has sent no valid greeting", peer.name))
 }
 
 fn own_leaf(context: &Context, peer: &Identity) -> Result<Arc<Leaf>, String> {
@@ -181,16 +238,8 @@ fn own_leaf(context: &Context, peer: &Identity) -> Result<Arc<Leaf>, String> {
     }
 }
 
-/// Each leaf has at most one place in the queue.
-async fn wait_for_turn(
-    context: &Context,
-    peer: &Identity,
-    connection: &Connection,
-) -> Result<Turn, String> {
+async fn wait_for_turn(context: &Context, connection: &Connection) -> Result<Turn, String> {
     let leaves = &context.leaves;
-    let _place = leaves.table.answered(tls::node_id(peer)).ok_or_else(|| {
-        format!("an earlier connection of leaf {} still waits for its turn", peer.name)
-    })?;
     leaves.waiting.fetch_add(1, Relaxed);
     let permit = tokio::select! {
         permit = timeout(TURN_WAIT, Arc::clone(&leaves.turns).acquire_owned()) => permit.ok().and_then(Result::ok),
@@ -200,36 +249,4 @@ async fn wait_for_turn(
     permit.map(Turn).ok_or_else(|| {
         "the hub is busy with other leaves that have returned (cluster.leaf_syncs_max)".to_owned()
     })
-}
-
-/// The leaf's side.
-async fn receive_row(context: &Context, connection: &Connection) -> Result<Arc<Leaf>, String> {
-    let receive = async {
-        let (_, mut from) = connection.accept_bi().await.ok()?;
-        from.read_to_end(LEAF_ROW_BYTES_MAX).await.ok()
-    };
-    let (mut receive, began) = (std::pin::pin!(receive), Instant::now());
-    let bytes = loop {
-        if let Ok(bytes) = timeout(REFUSED_PAUSE, &mut receive).await {
-            break bytes;
-        }
-        // A hub that has restarted answers this ping with a reset. A hub that is gone acknowledges nothing.
-        let received = || connection.stats().udp_rx.datagrams;
-        let before = received();
-        let _ = connection.send_datagram(bytes::Bytes::new());
-        if let Ok(bytes) = timeout(REFUSED_PAUSE, &mut receive).await {
-            break bytes;
-        }
-        if received() == before || began.elapsed() > TURN_WAIT + ROW_WAIT {
-            break None;
-        }
-    };
-    let row = Leaf::decode(&bytes.ok_or("the hub has sent no share")?)
-        .map_err(|why| format!("the share from the hub cannot be used: {why}"))?;
-    if row.name != context.config.name || Some(&row.hub) != context.config.hub.as_ref() {
-        return Err(format!("the hub has sent the share of {} at {}", row.name, row.hub));
-    }
-    let row = Arc::new(row);
-    let is_taken = context.sink.take_own_row(Arc::clone(&row)).await;
-    is_taken.then_some(row).ok_or_else(|| "a part of this node is restarting".to_owned())
 }

@@ -4,11 +4,13 @@
 //!   join    a gateway gets its certificate from the hub, with the token of its line
 //!   issue   the node with the CA's key makes that token and signs the certificate
 //!   link    the admission of a link, and the frames that the link does not carry
+//!   uplink  a leaf's search for a hub
 //! ```
 
 mod issue;
 pub mod join;
 pub(crate) mod link;
+pub(crate) mod uplink;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,6 +36,8 @@ pub(crate) struct LeafLinks {
     joins: Semaphore,
     waiting: AtomicUsize,
     refused: AtomicU64,
+    /// At a leaf.
+    uplink: uplink::Uplink,
 }
 
 /// The link to one leaf, present or past.
@@ -69,6 +73,7 @@ impl LeafLinks {
             joins: Semaphore::new(join::LEAF_JOINS_MAX),
             waiting: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
+            uplink: uplink::Uplink::default(),
         }
     }
 }

@@ -19,7 +19,7 @@ routes! {
         errors: [409],
     }
     /// Change the share, the labels or the hub of a leaf.
-    /// Another hub needs a new line, and takes effect when that line is pasted.
+    /// Another hub takes effect at once. Only a leaf of release 0.1 needs a new line for that.
     SetLeaf = PUT "/api/v1/leaves/{name}" for Admin {
         body: LeafChange,
         answer: LeafChanged,

@@ -43,6 +43,22 @@ routes! {
     ListActorGroups = GET "/api/v1/actors/groups" for Viewer {
         answer: ActorGroups,
     }
+    /// Shows the latest lines of the node's log, the oldest first.
+    ReadLog = GET "/api/v1/log" for Operator {
+        query: LogQuery,
+        answer: LogLines,
+    }
+    /// Runs `outpost doctor` on the node's machine, and answers with its JSON.
+    RunDoctor = GET "/api/v1/doctor" for Operator {
+        answer: Value,
+        errors: [409],
+    }
+    /// Stops the node in order, and starts it again.
+    /// The answer comes before the stop. The node refuses while its configuration files have a mistake.
+    Restart = POST "/api/v1/restart" for Admin {
+        answer: Restarting,
+        errors: [409],
+    }
     /// Returns this document.
     GetOpenapiDocument = GET "/api/v1/openapi.json" for Anyone {
         answer: Value,
@@ -52,6 +68,11 @@ routes! {
 }
 
 queries! {
+    pub struct LogQuery {
+        /// Left out: 100.
+        pub limit: Option<usize>,
+    }
+
     pub struct ActorsQuery {
         /// For example `shard` or `session`.
         pub role: Option<String>,
@@ -68,6 +89,15 @@ forms! {
 }
 
 answers! {
+    pub struct LogLines {
+        pub lines: Vec<String>,
+    }
+
+    pub struct Restarting {
+        /// The name of the node.
+        pub restarting: String,
+    }
+
     pub struct Health {
         /// `ok`, or the most serious problem: `degraded`, `data_lost`, `part_down`, `disk_full`, `store_stalled`,
         /// `store_failed`, `draining` or `left`.

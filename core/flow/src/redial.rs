@@ -24,6 +24,8 @@ pub struct Pauses {
     pub urgent_ms: u64,
     /// Between probes in a long outage.
     pub probe_ms: u64,
+    /// The longest pause between probes of an address that answers them and refuses the link.
+    pub refused_ms: u64,
 }
 
 /// The circumstances of an attempt.
@@ -56,6 +58,36 @@ pub struct Redial {
     is_answered: bool,
     false_answers: u32,
     random: u32,
+}
+
+/// When a leaf without a link dials urgently. Outside these times the leaf only probes, because its line may be metered.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Search {
+    began_ms: u64,
+    /// Times that a member's request to knock again has renewed the search.
+    renewals: u32,
+}
+
+impl Search {
+    /// Long enough for the restart of a hub, and for another member to take the leaf.
+    const URGENT_MS: u64 = 120_000;
+
+    /// The link has ended.
+    pub fn new(now_ms: u64) -> Self {
+        Self { began_ms: now_ms, renewals: 0 }
+    }
+
+    pub fn is_urgent(&self, now_ms: u64) -> bool {
+        now_ms < self.began_ms + Self::URGENT_MS
+    }
+
+    /// A member takes the leaf if the leaf keeps knocking. A member that never does so causes ever rarer searches.
+    pub fn handle_wait(&mut self, now_ms: u64) {
+        let pause_ms = exponential_ms(Self::URGENT_MS / 2, DIAL_PAUSE_MS_MAX, self.renewals);
+        if now_ms >= self.began_ms + pause_ms {
+            *self = Self { began_ms: now_ms, renewals: self.renewals + 1 };
+        }
+    }
 }
 
 impl Redial {
@@ -130,7 +162,7 @@ impl Redial {
         let by_outage_ms = jittered_ms(by_outage_ms, self.random);
         let pause_ms = by_outage_ms.min(self.pauses.probe_ms * sharers).max(self.pauses.urgent_ms);
         let doublings = self.false_answers.saturating_sub(FALSE_ANSWERS);
-        exponential_ms(pause_ms, DIAL_PAUSE_MS_MAX * sharers, doublings)
+        exponential_ms(pause_ms, pause_ms.max(self.pauses.refused_ms * sharers), doublings)
     }
 }
 
@@ -138,7 +170,8 @@ impl Redial {
 mod tests {
     use super::*;
 
-    const PAUSES: Pauses = Pauses { first_ms: 100, urgent_ms: 1_000, probe_ms: 30_000 };
+    const PAUSES: Pauses =
+        Pauses { first_ms: 100, urgent_ms: 1_000, probe_ms: 30_000, refused_ms: DIAL_PAUSE_MS_MAX };
     const LINKED: Demand = Demand { is_urgent: false, sharers: 1 };
     const ISOLATED: Demand = Demand { is_urgent: true, sharers: 1 };
     const DAY_MS: u64 = 86_400_000;
@@ -166,6 +199,29 @@ mod tests {
         let mut redial = Redial::new(PAUSES, 0);
         run(&mut redial, LINKED, 0..DAY_MS, false);
         assert_eq!(run(&mut redial, ISOLATED, DAY_MS..DAY_MS + 60_000, false), (60, 0));
+    }
+
+    #[test]
+    fn a_leaf_that_reaches_no_member_sends_little_and_still_finds_one_that_returns() {
+        let (mut redial, search) = (Redial::new(PAUSES, 0), Search::new(0));
+        let urgent_ms = (0..DAY_MS).find(|now_ms| !search.is_urgent(*now_ms)).unwrap();
+        let first = run(&mut redial, ISOLATED, 0..urgent_ms, false);
+        let later = run(&mut redial, LINKED, urgent_ms..DAY_MS, false);
+        // An unanswered dial is four packets of 1,250 bytes.
+        let bytes = (first.0 + later.0) * 5_000 + (first.1 + later.1) * 80;
+        assert!(bytes < 1_000_000, "{bytes} bytes for one address on the first day");
+        assert_eq!(run(&mut redial, LINKED, DAY_MS..DAY_MS + 30_000, true), (1, 1));
+    }
+
+    #[test]
+    fn a_member_that_never_takes_the_leaf_causes_few_searches() {
+        let mut search = Search::new(0);
+        let is_urgent = |now_ms: &u64| {
+            search.handle_wait(*now_ms);
+            search.is_urgent(*now_ms)
+        };
+        let urgent_s = (0..DAY_MS).step_by(1_000).filter(is_urgent).count();
+        assert!((600..1_800).contains(&urgent_s), "{urgent_s}");
     }
 
     /// Dials and probes in a span of time in which all dials fail.

@@ -116,6 +116,10 @@ impl Health {
                 Some(Verdict::OK)
             }
             State::Unknown | State::Paused => None,
+            // This node only ends an alarm that it has raised as the hub.
+            _ if self.is_leaf_of_other(id) => (entry.verdict.cause != Some(Cause::Lost)
+                && !self.is_deserted_site(id))
+            .then_some(Verdict::OK),
             _ if self.is_deserted_site(id) => Some(entry.verdict),
             _ if !entry.is_own() && entry.verdict.cause != Some(Cause::Lost) => Some(Verdict::OK),
             State::Down | State::Degraded if self.is_quiet(id) => None,

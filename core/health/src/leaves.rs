@@ -48,11 +48,13 @@ impl Health {
                 self.refused += (all - reports.len()) as u64;
             }
         }
-        self.take_frame(share.leaf, frame);
+        if let Some(begins_again) = self.take_frame(share.leaf, frame.clone()) {
+            self.keep_for_members(share.leaf, &frame, begins_again);
+        }
         Ok(had_more)
     }
 
-    /// At a hub: the leaf has another share now. Its next link brings all its reports again.
+    /// At a member: the leaf has another share now. Its next link brings all its reports again.
     pub fn handle_new_share(&mut self, share: LeafShare<'_>) {
         self.start_over(share.leaf);
         if let Some(site) = self.find_as(share.leaf, true).filter(|site| *site != OWN) {

@@ -22,6 +22,7 @@ mod mirror;
 mod pace;
 mod publishers;
 pub mod readings;
+mod relay;
 mod restored;
 mod rows;
 mod sensors;

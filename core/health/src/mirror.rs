@@ -14,6 +14,7 @@ use minicbor::{Decode, Encode};
 
 use crate::checks::Check;
 use crate::entry::{CONTESTED, FOLDED, UNCONFIRMED, UNSUPERVISED, WAS_FAILING};
+use crate::relay::Part;
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
 use crate::words::REPORTED_BLIND_SPOTS;
@@ -23,13 +24,13 @@ use crate::{Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdic
 pub(crate) const FRAME_REPORTS: usize = 250;
 
 /// Devices that have left this node and are remembered for peers that catch up. Beyond that, peers get all reports again.
-const WITHDRAWN_KEPT: usize = 4_096;
+pub(crate) const WITHDRAWN_KEPT: usize = 4_096;
 
 /// A frame that does not follow the format. Frames of later releases count as such, and are skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameError;
 
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug, Clone, Encode, Decode)]
 pub(crate) enum Frame {
     #[n(0)]
     Want(#[n(0)] Cursor),
@@ -52,6 +53,15 @@ pub(crate) enum Frame {
     /// Each name with the age of the later contact. `None`: an operator has asked to forget the device.
     #[n(2)]
     Moved(#[n(0)] Vec<(String, Option<u64>)>),
+    /// The three frames of [`crate::relay`].
+    #[n(3)]
+    WantLeaves(#[n(0)] (u64, u64)),
+    /// The changes from the first place to the second.
+    #[n(4)]
+    Leaves(#[n(0)] [(u64, u64); 2], #[n(1)] Vec<Part>),
+    /// `Moved`, for a leaf of the receiver.
+    #[n(5)]
+    MovedAt(#[n(0)] String, #[n(1)] Vec<(String, Option<u64>)>),
 }
 
 /// A place in the changes of a node.
@@ -122,6 +132,13 @@ struct Peer {
     moved: Vec<(String, Option<Ms>)>,
 }
 
+impl Report {
+    pub fn older_by(self, time_ms: Ms) -> Self {
+        let older = |age_ms: u64| age_ms.saturating_add(time_ms.max(0) as u64);
+        Self { ages: self.ages.map(|age_ms| age_ms.map(older)), ..self }
+    }
+}
+
 impl Mirror {
     pub fn new(seed: u64) -> Self {
         Self {
@@ -141,6 +158,7 @@ impl Health {
         if !has_overview && self.has_sites() {
             self.drop_reports(|_| true);
             self.mirror.peers.values_mut().for_each(|peer| peer.has = Cursor::default());
+            self.relay.start_over();
         }
     }
 
@@ -162,11 +180,13 @@ impl Health {
             (entry.changed, entry.hold_until) = (now, Second::NEVER);
             self.touch(id);
         }
+        self.relay_link(node, is_linked);
     }
 
     /// The nodes for which `is_gone` holds have left the cluster for good.
     pub fn forget_nodes(&mut self, is_gone: &dyn Fn(&str) -> bool) {
         self.mirror.peers.retain(|name, peer| peer.is_linked || !is_gone(name));
+        self.forget_members(is_gone);
         let sites = (1..self.slots()).filter(|id| self.at(*id).kind == Kind::Node);
         let gone: Vec<Id> = sites.filter(|id| is_gone(&self.at(*id).name)).collect();
         self.drop_reports(|entry| gone.contains(&entry.site));
@@ -190,41 +210,66 @@ impl Health {
     }
 
     pub(crate) fn next_frame(&mut self, node: &str) -> Option<Frame> {
-        let (head, now) = (self.mirror.head, self.now);
+        let (head, has_overview) = (self.mirror.head, self.mirror.has_overview);
         let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked)?;
-        let frame = if !peer.moved.is_empty() {
-            let first = peer.moved.drain(..peer.moved.len().min(FRAME_REPORTS));
-            Frame::Moved(first.map(|(name, at)| (name, at.and_then(|at| age(at, now)))).collect())
-        } else if self.mirror.has_overview && !peer.is_asked {
+        if !peer.moved.is_empty() {
+            Some(Frame::Moved(self.take_moved(node)))
+        } else if has_overview && !peer.is_asked {
             peer.is_asked = true;
-            Frame::Want(peer.has)
+            Some(Frame::Want(peer.has))
+        } else if let Some(wants) = peer.wants.take_if(|wants| *wants != head) {
+            Some(self.reports(if wants.life == head.life { wants.seq } else { 0 }))
         } else {
-            let wants = peer.wants.take_if(|wants| *wants != head)?;
-            self.reports(if wants.life == head.life { wants.seq } else { 0 })
-        };
-        Some(frame)
+            self.next_relayed(node, has_overview)
+        }
     }
 
-    pub(crate) fn take_frame(&mut self, node: &str, frame: Frame) {
+    /// Returns whether the table has taken reports, and whether these begin again.
+    pub(crate) fn take_frame(&mut self, node: &str, frame: Frame) -> Option<bool> {
         let is_other = *self.at(OWN).name != *node;
-        let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked && is_other);
-        let Some(peer) = peer else { return };
+        let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked && is_other)?;
         match frame {
             Frame::Want(cursor) => peer.wants = Some(cursor),
             Frame::Moved(moved) => {
                 moved.iter().for_each(|(name, age_ms)| self.handle_moved(name, *age_ms));
             }
-            Frame::Reports { .. } if !self.mirror.has_overview => peer.is_asked = false,
-            Frame::Reports { upto, reports, withdrawn, is_last, store } => {
-                let begins_again = std::mem::replace(&mut peer.has, upto).life != upto.life;
-                let is_resent = begins_again || peer.is_resending;
-                (peer.is_asked, peer.is_resending) = (false, is_resent && !is_last);
-                self.handle_reports(node, reports, &withdrawn, begins_again);
-                if is_last && let Some(site) = self.find_as(node, true) {
-                    self.handle_last_report(site, store, is_resent);
+            Frame::WantLeaves(after) => self.handle_want_leaves(node, after),
+            Frame::MovedAt(leaf, moved) => {
+                for (name, age_ms) in moved {
+                    self.queue_moved(&leaf, name, age_ms.map(|_| time_of(age_ms, self.now)));
                 }
             }
+            Frame::Leaves(..) if !self.mirror.has_overview => self.relay.start_over(),
+            Frame::Leaves(span, parts) => self.handle_leaves(node, span, parts),
+            Frame::Reports { .. } if !self.mirror.has_overview => peer.is_asked = false,
+            Frame::Reports { upto, .. } => {
+                let begins_again = peer.has.life != upto.life;
+                self.take_reports(node, frame, begins_again);
+                return Some(begins_again);
+            }
         }
+        None
+    }
+
+    pub(crate) fn take_reports(&mut self, node: &str, frame: Frame, begins_again: bool) {
+        let Frame::Reports { upto, reports, withdrawn, is_last, store } = frame else { return };
+        let peer = self.mirror.peers.entry(node.into()).or_default();
+        let is_resent = begins_again || peer.is_resending;
+        (peer.has, peer.is_asked, peer.is_resending) = (upto, false, is_resent && !is_last);
+        self.handle_reports(node, reports, &withdrawn, begins_again);
+        if is_last && let Some(site) = self.find_as(node, true) {
+            self.handle_last_report(site, store, is_resent);
+        }
+    }
+
+    pub(crate) fn peers_with_moved(&self) -> impl Iterator<Item = &str> {
+        self.mirror.peers.iter().filter(|(_, it)| !it.moved.is_empty()).map(|(name, _)| &**name)
+    }
+
+    pub(crate) fn take_moved(&mut self, node: &str) -> Vec<(String, Option<u64>)> {
+        let (now, moved) = (self.now, &mut self.mirror.peers.entry(node.into()).or_default().moved);
+        let first = moved.drain(..moved.len().min(FRAME_REPORTS));
+        first.map(|(name, at)| (name, at.and_then(|at| age(at, now)))).collect()
     }
 
     /// Other nodes must learn the present state of this entry.

@@ -71,6 +71,7 @@ pub struct Health {
     pub(crate) outages: BTreeMap<Id, Outage>,
     pub(crate) buses: BTreeMap<Id, Bus>,
     pub(crate) mirror: Mirror,
+    pub(crate) relay: crate::relay::Relay,
     /// The store of this node and of each site, as in [`Health::set_store`].
     pub(crate) stores: BTreeMap<Id, u64>,
     pub(crate) is_store_unsaved: bool,
@@ -121,6 +122,7 @@ impl Health {
             outages: BTreeMap::new(),
             buses: BTreeMap::new(),
             mirror: Mirror::new(seed),
+            relay: crate::relay::Relay::new(seed),
             stores: BTreeMap::new(),
             is_store_unsaved: false,
             columns: Vec::new(),

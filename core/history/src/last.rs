@@ -56,6 +56,10 @@ impl LastValues {
         }
     }
 
+    pub fn stamp_of(&self, topic: &str) -> Option<u64> {
+        self.by_topic.get(topic).map(|last| last.stamp)
+    }
+
     /// In the order of their topics.
     pub fn after(&self, topic: Option<&str>) -> impl Iterator<Item = &Last> {
         let start = topic.map_or(Bound::Unbounded, Bound::Excluded);

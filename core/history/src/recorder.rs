@@ -132,8 +132,26 @@ impl History {
         let is_in_order = own > self.stamp || self.stamp - own > SMOOTHED_MS << ORDER_BITS;
         self.stamp = if is_in_order { own } else { self.stamp + 1 };
         self.enter_hour((self.stamp >> ORDER_BITS) / HOUR_MS, now);
-        let source = self.pending.add(message, self.stamp);
-        self.last.set(source, self.stamp, message.payload);
+        self.add(message, self.stamp, now);
+    }
+
+    /// Records a message that has waited at another node, under its own time. It goes into the file of the present hour.
+    pub fn record_late(&mut self, message: &Incoming<'_>, now: Now) {
+        let Settings { messages_days, summaries_days, .. } = self.files.settings;
+        let kept_ms = u64::from(messages_days.max(summaries_days)) * DAY_MS;
+        if message.wall_ms < now.wall_ms.saturating_sub(kept_ms) {
+            return; // retention would delete it at once
+        }
+        // A page ends at a stamp, so messages of one millisecond from several nodes should differ.
+        let own = (message.wall_ms << ORDER_BITS) + 256 + self.figures.recorded % 512;
+        let last = self.last.stamp_of(message.topic);
+        let follows = last.filter(|last| (last >> ORDER_BITS).wrapping_sub(message.wall_ms) < 100);
+        self.add(message, follows.map_or(own, |last| last + 1), now);
+    }
+
+    fn add(&mut self, message: &Incoming<'_>, stamp: u64, now: Now) {
+        let source = self.pending.add(message, stamp);
+        self.last.set(source, stamp, message.payload);
         self.figures.recorded += 1;
         self.began_ms.get_or_insert(message.wall_ms);
         self.flush_ms.get_or_insert(now.mono_ms + FLUSH_MS);

@@ -107,6 +107,8 @@ pub enum PeerFrame {
         /// The number of the barrier.
         number: u64,
     },
+    /// About the second copies of messages to and from leaves.
+    Custody(crate::leaf::CustodyNote),
     /// A frame of the shadow hub, in the hub's own format.
     Shadow(Bytes),
     /// The roles of the sender in the rules that run once in the cluster, in the format of the rule engine.
@@ -203,6 +205,7 @@ impl PeerFrame {
             | Self::StateHello { .. }
             | Self::Barrier { .. }
             | Self::BarrierPassed { .. }
+            | Self::Custody(_)
             | Self::EventAck { .. } => Lane::Control,
             Self::Event { seq: 0, message, .. } if message.qos == QoS::AtMostOnce => Lane::Express,
             Self::Query(bytes) if bytes.len() <= URGENT_QUERY_BYTES => Lane::Control,

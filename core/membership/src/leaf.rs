@@ -8,8 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::frame::{InterestSync, PeerFrame};
 
+mod custody;
+mod origins;
+pub mod placement;
 #[cfg(test)]
 mod tests;
+
+pub use custody::{CustodyNote, NOTE_LEAVES};
+pub use origins::{ORIGIN_IDS_MAX, Origins};
 
 /// Prefix of the rows of leaves in the registry. Only members hold them.
 pub const LEAF_PREFIX: &str = "leaf/";
@@ -184,6 +190,7 @@ pub fn crosses(frame: &PeerFrame) -> bool {
         | PeerFrame::InterestRemove(_)
         | PeerFrame::InterestSync(InterestSync::Check { .. } | InterestSync::Stored { .. })
         | PeerFrame::EventAck { .. }
+        | PeerFrame::Custody(CustodyNote::KeepsQos0 | CustodyNote::Released { .. })
         | PeerFrame::Retained { .. }
         | PeerFrame::RetainedSeen { .. }
         | PeerFrame::RetainedNote(_)
@@ -199,6 +206,7 @@ pub fn crosses(frame: &PeerFrame) -> bool {
         | PeerFrame::StateComplete
         | PeerFrame::Barrier { .. }
         | PeerFrame::BarrierPassed { .. }
+        | PeerFrame::Custody(CustodyNote::Ask { .. } | CustodyNote::Cleared { .. })
         | PeerFrame::RuleRoles(_) => false,
     }
 }

@@ -6,6 +6,7 @@
 //! A new field requires a new version of its type; both are read for one release. Another major number means that two
 //! nodes cannot communicate. Unknown types and versions are skipped and counted, so that a newer peer may send more.
 
+mod custody;
 mod interest;
 mod origin;
 mod overtaking;
@@ -249,6 +250,7 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         PeerFrame::StateComplete => raw(STATE_COMPLETE, &[]),
         PeerFrame::Barrier { number } => written(BARRIER, number),
         PeerFrame::BarrierPassed { number } => written(BARRIER_PASSED, number),
+        PeerFrame::Custody(note) => custody::encode(note),
         PeerFrame::Shadow(bytes) => raw(SHADOW, bytes),
         PeerFrame::Registry(bytes) => raw(REGISTRY, bytes),
         PeerFrame::RuleRoles(bytes) => raw(RULE_ROLES, bytes),
@@ -345,6 +347,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         STATE_COMPLETE => PeerFrame::StateComplete,
         BARRIER => PeerFrame::Barrier { number: read(kind, body)? },
         BARRIER_PASSED => PeerFrame::BarrierPassed { number: read(kind, body)? },
+        custody::CUSTODY => return Ok(custody::decode(body)?.map(PeerFrame::Custody)),
         SHADOW => PeerFrame::Shadow(body.clone()),
         REGISTRY => PeerFrame::Registry(body.clone()),
         RULE_ROLES => PeerFrame::RuleRoles(body.clone()),

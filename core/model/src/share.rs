@@ -159,6 +159,12 @@ impl Share {
         self.down.iter().any(|down| filters_overlap(down, pattern))
     }
 
+    /// Whether a subscription at a member can match a topic of `up`.
+    pub fn filter_meets_up(&self, filter: &str) -> bool {
+        let pattern = TopicFilter::pattern_of(filter);
+        self.up.iter().any(|up| filters_overlap(up, pattern))
+    }
+
     /// Whether a subscription at the leaf can match a topic that [`Share::goes_down`] for the shadow of a thing.
     pub fn filter_meets_things(&self, filter: &str) -> bool {
         let pattern = TopicFilter::pattern_of(filter);

@@ -10,6 +10,7 @@ mod address;
 pub mod report;
 mod rows;
 mod selector;
+pub mod trial;
 
 pub use address::{ADDRESS_ROWS, Address, Change, Kind};
 pub use rows::{DOWN, PUSH_ROWS, REPORT_ROWS, REPORTS, RULE_ROWS};

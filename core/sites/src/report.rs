@@ -59,7 +59,8 @@ pub fn problem(part: &str, cause: &str) -> SiteItem {
     SiteItem {
         kind: PROBLEM.to_owned(),
         name: part.to_owned(),
-        state: "failing".to_owned(),
+        // A busy minute is shown as the cause, and is no failure.
+        state: if part == "short_of_cpu" { "running" } else { "failing" }.to_owned(),
         error: Some(cause.to_owned()),
         ..SiteItem::default()
     }
@@ -109,6 +110,7 @@ pub fn judge(
         (None, ..) => (SiteState::Unknown, Some("its hub does not answer".to_owned())),
         (Some(false), ..) if !has_reported => (SiteState::New, None),
         (Some(false), ..) => (SiteState::Away, None),
+        _ if !has_reported => (SiteState::Behind, Some("it has not reported yet".to_owned())),
         (_, Some((item, why)), _) => (SiteState::Failing, cause(item, why)),
         (_, _, Some(item)) => (SiteState::Behind, cause(item, &item.state)),
         _ => (SiteState::Ok, errors.next().and_then(|(item, why)| cause(item, why))),
@@ -190,6 +192,8 @@ mod tests {
         assert_eq!(state(runs("2", None), Some(false)).0, SiteState::Away);
         assert_eq!(state(runs("2", None), None).0, SiteState::Unknown);
         assert_eq!(state(None, Some(false)).0, SiteState::New);
+        let silent = judge(&SiteReport::default(), false, Some(true));
+        assert_eq!(silent, (SiteState::Behind, Some("it has not reported yet".to_owned())));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use crate::config::{Config, Listener};
 use crate::health::VITAL;
 use crate::health::certificates::Certificates;
 use crate::health::retry::Starting;
+use crate::http::from_hub::{self, FromHub};
 use crate::http::live::Live;
 use crate::http::node::NodeBackend;
 use crate::http::node::views::LastSeen;
@@ -45,6 +46,8 @@ impl Node {
             let follower = Arc::clone(self.leaf_admin.follower());
             follower.apply().await; // before any client or link
             self.tasks.start("leaves", move || Arc::clone(&follower).run());
+            let admin = Arc::clone(&self.leaf_admin);
+            self.tasks.start("hub-offer", move || Arc::clone(&admin).offer());
         }
         self.reloader.follow_push().await;
         for feature in &*self.features {
@@ -104,6 +107,10 @@ impl Node {
         let (tokens, problems) = (self.tokens.clone(), self.problems.clone());
         self.tasks.start("jwt-keys", move || tokens.clone().follow(problems.clone()));
         let guard = self.guard(&clock);
+        if links.leaves().is_leaf() {
+            Peers::new(&links, &self.data_thread)
+                .serve(from_hub::SUBJECT, Arc::<FromHub>::downgrade(&guard.from_hub));
+        }
         let (sign_ins, live, problems) =
             (Arc::clone(&guard.sign_ins), self.reloader.live(), self.problems.clone());
         self.tasks.start("sign-in-provider", move || {
@@ -136,6 +143,10 @@ impl Node {
         };
         let backend = Arc::new(backend);
         backend.links.queries().set_responder(Arc::<NodeBackend>::downgrade(&backend));
+        let reporting = Arc::downgrade(&backend);
+        backend.links.leaves().set_own_problems(Box::new(move || {
+            reporting.upgrade().map(|backend| backend.site_problems()).unwrap_or_default()
+        }));
         let sampled = Arc::clone(&backend);
         self.tasks.start("live-data", move || sampler.clone().run(sampled.clone()));
         let _ = backend.read_drain().await; // for the first answer of /healthz

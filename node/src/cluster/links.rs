@@ -8,6 +8,8 @@ use outpost_actors::shard::Shard;
 use outpost_cluster::leaf::join::{LeafGrant, LeafRequest};
 use outpost_cluster::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink, Unsent};
 use outpost_membership::PeerFrame;
+use outpost_membership::leaf::LEAF_PREFIX;
+use outpost_membership::leaf::placement::{Greeting, Welcome};
 use outpost_model::NodeId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -452,8 +454,29 @@ impl PeerSink for NodeSink {
         self.leaves().by_id(id)
     }
 
-    fn take_own_row(&self, row: Arc<Leaf>) -> BoxFuture<'_, bool> {
-        Box::pin(self.admin.follower().take_own_row(row))
+    fn was_leaf(&self, name: &str) -> bool {
+        self.registry.read(|table| table.row(&format!("{LEAF_PREFIX}{name}")).is_some())
+    }
+
+    fn take_leaf(
+        &self,
+        id: NodeId,
+        greeting: Option<Greeting>,
+    ) -> BoxFuture<'_, Result<bool, String>> {
+        Box::pin(self.admin.take(id, greeting))
+    }
+
+    fn greeting(&self) -> Greeting {
+        self.admin.follower().greeting()
+    }
+
+    fn hub_addresses(&self) -> Vec<String> {
+        self.admin.follower().hub_addresses()
+    }
+
+    fn take_welcome(&self, welcome: Welcome) -> BoxFuture<'_, bool> {
+        self.admin.take_time(welcome.wall_ms);
+        Box::pin(self.admin.follower().take_welcome(welcome))
     }
 
     fn dropped_from_leaf(&self, leaf: NodeId, what: &str) {
@@ -516,6 +539,9 @@ impl PeerSink for NodeSink {
             };
             if !*known.borrow() && known.wait_for(|known| *known).await.is_err() {
                 return;
+            }
+            if !is_member {
+                self.admin.pace(peer, &frames).await;
             }
             if !self.pass_on(peer, is_member, frames).await {
                 self.links.close(peer, "a part of this node is restarting");

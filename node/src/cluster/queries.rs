@@ -28,7 +28,7 @@ pub const ANSWER_BYTES_MAX: usize = 512 << 10;
 /// Changes of links that the API shows. Lower: one unstable link hides the others.
 pub const LINK_CHANGES_MAX: usize = 256;
 /// A dead link ends within this time, so a missing answer is followed by the true state of the link.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) trait Responder: Send + Sync {
     /// Null for an unknown query.
@@ -97,9 +97,13 @@ impl Queries {
 
     /// Null without an answer.
     pub(crate) async fn ask(&self, peer: NodeId, query: Value) -> Value {
+        self.ask_within(peer, query, ANSWER_TIMEOUT).await
+    }
+
+    pub(super) async fn ask_within(&self, peer: NodeId, query: Value, time: Duration) -> Value {
         self.ping(peer);
         let Some(answer) = self.begin(peer, query) else { return Value::Null };
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
+        let answer = tokio::time::timeout(time, answer).await;
         answer.ok().and_then(Result::ok).unwrap_or_default()
     }
 

@@ -10,6 +10,7 @@ mod access_checks;
 mod api_access;
 mod certificate_checks;
 mod changes;
+mod cluster_keys;
 mod cross;
 mod digest;
 mod files;
@@ -59,6 +60,7 @@ pub use keys::{
     PolicyKind, QueueFullPolicy, QueueFullRule, Role, Security, ShadowPolicy, Shadows, Transport,
     User, UserFrom, UserNames,
 };
+pub(crate) use leaf_checks::is_host_port;
 pub(crate) use links::link_config;
 pub(crate) use listener_checks::HTTP_LISTENER;
 pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER, read_psk_file};
@@ -68,7 +70,7 @@ pub use login_service::{
 };
 pub use paths::has_store;
 pub use proxy::{OtherProxy, Proxy};
-pub use pushed::{PUSHED_SECTIONS, Pushable};
+pub use pushed::{PUSHED_SECTIONS, Pushable, SITE_SECTIONS};
 pub use reference::reference;
 pub use schema::{Applies, Field, Kind};
 pub use sections::bridge::{Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic};

@@ -11,7 +11,7 @@ use toml::{Table, Value};
 use super::files::File;
 use super::issue::{Issue, Origin, Places, closest};
 use super::schema::{Field, Kind};
-use super::{Config, PUSHED_SECTIONS, Sources, foreign};
+use super::{Config, PUSHED_SECTIONS, SITE_SECTIONS, Sources, foreign};
 
 /// Largest configuration file. Lower: long lists do not fit; higher: a wrong path makes the node read a huge file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -37,11 +37,15 @@ impl Tree {
         tree.drivers.clone_from(&sources.drivers);
         let preset = sources.preset.map(|text| File::of_text("preset", text));
         preset.iter().chain(files).for_each(|file| tree.read_file(file, &fields));
-        if let Some(pushed) = pushed {
-            tree.read_pushed(pushed, &fields);
-        }
+        let sections = pushed.map(|pushed| tree.read_pushed(pushed, &fields)).unwrap_or_default();
         tree.read_env(sources.env.iter().cloned(), &fields);
         sources.set.iter().for_each(|assignment| tree.read_set(assignment, &fields));
+        let cluster = tree.values.get("cluster").filter(|cluster| cluster.get("hub").is_some());
+        let allowed = cluster.map(|cluster| {
+            let allowed = cluster.get("allow_push").cloned();
+            allowed.and_then(|list| list.try_into::<Vec<String>>().ok()).unwrap_or_default()
+        });
+        tree.check_pushed(sections, allowed.as_deref());
         tree
     }
 
@@ -62,25 +66,38 @@ impl Tree {
         }
     }
 
-    /// Replaces each section that the pushed file has.
-    pub fn read_pushed(&mut self, file: &File, fields: &[Field]) {
+    /// Replaces each section that a push may have. Returns all sections of the file, for [`Tree::check_pushed`].
+    pub fn read_pushed(&mut self, file: &File, fields: &[Field]) -> Vec<(String, Origin)> {
         let mut alone = Self::default();
         alone.read_file(file, fields);
-        for section in alone.values.keys() {
-            if PUSHED_SECTIONS.contains(&section.as_str()) {
+        for section in PUSHED_SECTIONS.into_iter().chain(SITE_SECTIONS) {
+            if alone.values.contains_key(section) {
                 self.values.remove(section);
-                self.origins.retain(|key, _| key.split('.').next() != Some(section));
-            } else {
-                let help = format!("a push may have {}", PUSHED_SECTIONS.join(", "));
-                self.issue(
-                    alone.origin(section),
-                    section,
-                    "belongs to one node".into(),
-                    Some(help),
-                );
+                self.origins.retain(|key, _| key.split(['.', '[']).next() != Some(section));
             }
         }
         self.read_file(file, fields);
+        alone.values.keys().map(|section| (section.clone(), alone.origin(section))).collect()
+    }
+
+    /// `allowed` is `cluster.allow_push` of a leaf, and `None` at a member.
+    pub fn check_pushed(&mut self, sections: Vec<(String, Origin)>, allowed: Option<&[String]>) {
+        for (section, origin) in sections {
+            let (why, help) = match allowed.filter(|_| SITE_SECTIONS.contains(&&*section)) {
+                _ if PUSHED_SECTIONS.contains(&&*section) => continue,
+                Some(allowed) if allowed.contains(&section) => continue,
+                Some(_) => (
+                    "is not allowed in a push to this site",
+                    "name it in cluster.allow_push there, as `outpost leaf join --allow-push` does"
+                        .to_owned(),
+                ),
+                None => (
+                    "belongs to one node",
+                    format!("a push may have {}", PUSHED_SECTIONS.join(", ")),
+                ),
+            };
+            self.issue(origin, &section, why.into(), Some(help));
+        }
     }
 
     fn read_text(&mut self, path: &Path, text: &str, fields: &[Field]) {

@@ -33,6 +33,7 @@ use tracing::warn;
 
 use super::HttpError;
 use super::error::{self, ApiError};
+use super::from_hub::{FromHub, HubCaller};
 use super::local_token::{self, LocalToken};
 use super::policy::CONSOLE_FILES;
 use crate::audit::Audit;
@@ -70,6 +71,7 @@ pub struct Guard {
     pub(super) node: GuardParts,
     pub(super) sessions: Mutex<Sessions>,
     pub(crate) sign_ins: Arc<SignIns>,
+    pub(crate) from_hub: Arc<FromHub>,
     /// Held from a decision about people or rules until its rows are in force.
     pub(super) deciding: tokio::sync::Mutex<()>,
     pub(super) requests: request_counts::RequestCounts,
@@ -92,6 +94,7 @@ impl Guard {
             node,
             sessions: Mutex::default(),
             sign_ins: Arc::default(),
+            from_hub: Arc::default(),
             deciding: tokio::sync::Mutex::new(()),
             requests: request_counts::RequestCounts::default(),
             token_file: Mutex::default(),
@@ -135,7 +138,10 @@ impl Guard {
         request: &HttpRequest,
         policy: Result<&'static Policy, ApiError>,
     ) -> Result<(Caller, &'static Policy), ApiError> {
-        let head = request.head();
+        let (head, from_hub) = (request.head(), request.extensions().get::<HubCaller>().cloned());
+        if let Some(from_hub) = from_hub {
+            return self.authorize(from_hub.at(policy.as_ref().ok().copied())?, policy);
+        }
         if let Ok(policy) = policy
             && (CONSOLE_FILES.contains(&policy.path)
                 || self.node.features.iter().any(|feature| feature.is_public(policy, request)))

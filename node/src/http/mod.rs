@@ -9,6 +9,7 @@ pub mod backend;
 mod connection;
 pub(crate) mod convert;
 pub(crate) mod error;
+pub(crate) mod from_hub;
 mod guard;
 mod input;
 pub(crate) mod live;

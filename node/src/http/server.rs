@@ -6,7 +6,8 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use actix_web::dev::ServerHandle;
+use actix_service::{IntoServiceFactory as _, ServiceFactory as _};
+use actix_web::dev::{AppConfig, ServerHandle};
 use actix_web::middleware::from_fn;
 use actix_web::web::{Data, PayloadConfig, QueryConfig};
 use actix_web::{App, rt};
@@ -133,8 +134,9 @@ fn serve(
     started: &Started,
 ) {
     let body_max = config.body_max_bytes;
+    let from_hub = guard.config().hub().map(|_| Arc::clone(&guard.from_hub));
     let (guard, backend) = (Data::from(guard), Data::new(backend));
-    let server = transport.serve(move || {
+    let app = move || {
         App::new()
             .app_data(guard.clone())
             .app_data(backend.clone())
@@ -148,9 +150,14 @@ fn serve(
             .configure(|api| backend.routes(api))
             .configure(routes::all)
             .configure(|api| backend.last_routes(api))
-    });
-    let ended = match server {
+    };
+    let ended = match transport.serve(app.clone()) {
         Ok(server) => rt::System::new().block_on(async move {
+            if let Some(from_hub) = from_hub
+                && let Ok(app) = app().into_factory().new_service(AppConfig::default()).await
+            {
+                rt::spawn(async move { from_hub.serve(app).await });
+            }
             let _ = started.send(Ok(server.handle()));
             server.await
         }),

@@ -16,6 +16,7 @@ mod state;
 mod task;
 #[cfg(test)]
 mod tests;
+mod trial;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub use crate::config::LiveConfig;
 use crate::config::{Changes, Config, Layers, PartChecks};
 use crate::leaves::Leaves;
 use crate::registry::{Registry, RegistryError};
+use crate::system::program::Program;
 pub(crate) use parts::Parts;
 pub(crate) use site_push::site_report;
 pub(crate) use state::State;
@@ -52,6 +54,7 @@ pub struct Reloader {
     live: LiveConfig,
     status: watch::Receiver<Status>,
     hooks: ConfigHooks,
+    program: Program,
 }
 
 /// The result of a reload.
@@ -127,6 +130,11 @@ impl Reloader {
     /// Waits until this node has applied or rejected the push in its registry.
     pub(crate) async fn follow_push(&self) {
         self.ask(Request::FollowPush).await;
+    }
+
+    /// Some changes need a restart, which the program around the node carries out.
+    pub fn program(&self) -> &Program {
+        &self.program
     }
 
     pub fn live(&self) -> LiveConfig {

@@ -49,7 +49,11 @@ impl Reloader {
             changes.extend([Kind::Settings.change(name, &id, sites, &[]), (key, row.clone())]);
         }
         self.registry.replace(changes.into_iter().map(sites::change).collect()).await?;
-        let warnings = sites::warnings(&self.leaves, if row.is_some() { &selectors } else { &[] });
+        let mut warnings =
+            sites::warnings(&self.leaves, if row.is_some() { &selectors } else { &[] });
+        if sections.is_some_and(|all| all.iter().any(|section| section == "security")) {
+            warnings.push("[security] of this push replaces all users and access rules in the files of each site".to_owned());
+        }
         Ok(Pushed { push: id, warnings })
     }
 

@@ -5,10 +5,12 @@ mod pushed;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use outpost_sites::trial::Trial;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::candidate::{Candidate, Files, Snapshot, read_secrets, secret_paths};
+use super::trial::OnTrial;
 use super::{ConfigHooks, LiveConfig, Outcome, Parts, Status, confirmation};
 use crate::config::{Config, ConfigError, File, Layers, Sources, sha256};
 
@@ -36,6 +38,9 @@ pub(crate) struct State {
     watched: Vec<PathBuf>,
     live: watch::Sender<Arc<Config>>,
     pub(super) status: Status,
+    /// At a leaf: the push that is on trial or was taken back, and the times of its trial.
+    on_trial: Option<OnTrial>,
+    pub(super) trial: Option<Trial>,
 }
 
 impl State {
@@ -48,6 +53,9 @@ impl State {
             Some(file) => File::read_with_drop_ins(file),
             None => vec![File::of_text(NAME, &config.to_toml())],
         };
+        let on_trial = pushed::count_start(&config);
+        let open = on_trial.as_ref().filter(|trial| trial.taken_back.is_none());
+        let trial = open.map(|_| Trial::new(crate::system::clock::now().mono_ms));
         let (config, pushed) = match pushed::restore(&config, &config_files, &sources, hooks.check)
         {
             Some((config, pushed)) => (config, Some(pushed)),
@@ -59,7 +67,16 @@ impl State {
         let tried = if sources.file.is_some() { Files::default() } else { files.clone() };
         let running = Snapshot { config, files, pushed, hooks };
         let live = watch::Sender::new(Arc::new(running.resolved()));
-        let mut state = Self { sources, running, tried, watched, live, status: Status::default() };
+        let mut state = Self {
+            sources,
+            running,
+            tried,
+            watched,
+            live,
+            status: Status::default(),
+            on_trial,
+            trial,
+        };
         state.update_status(state.running.config.sha256());
         state.status.layers_at_start = Arc::clone(&state.status.layers);
         state

@@ -13,6 +13,7 @@ use super::candidate::Files;
 use super::push::{self, PUSH_KEY};
 use super::{LiveConfig, Outcome, Parts, Reloader, State, Status, Trigger, site_push};
 use crate::system::blocking::spawn_blocking;
+use crate::system::program::Program;
 use crate::system::tasks::Tasks;
 
 /// Requests for a reload that wait in its queue. Further senders wait for room.
@@ -33,6 +34,7 @@ struct Task {
     status: watch::Sender<Status>,
     /// Follows the files that differ from those of the last reload.
     follower: Follower<Option<Files>>,
+    program: Program,
 }
 
 impl Reloader {
@@ -47,9 +49,17 @@ impl Reloader {
             live: live.clone(),
             status: status.subscribe(),
             hooks: state.hooks(),
+            program: Program::default(),
         };
         let (state, parts) = (Arc::new(Mutex::new(state)), Arc::new(parts));
-        let task = Task { state, parts, live, status, follower: Follower::default() };
+        let task = Task {
+            state,
+            parts,
+            live,
+            status,
+            follower: Follower::default(),
+            program: reloader.program.clone(),
+        };
         let shared = Arc::new(tokio::sync::Mutex::new((task, queue)));
         tasks.start("reload", move || {
             let shared = Arc::clone(&shared);
@@ -67,7 +77,7 @@ impl Task {
         let mut pushes = self.parts.registry.watch(PUSH_KEY);
         let mut site_pushes = self.parts.registry.watch(outpost_sites::PUSH_ROWS);
         loop {
-            let polls = self.state.lock().has_files() || self.is_behind();
+            let polls = self.state.lock().has_files() || self.is_behind() || self.has_trial();
             tokio::select! {
                 request = queue.recv() => {
                     let Some(request) = request else { return };
@@ -105,12 +115,12 @@ impl Task {
         };
         let Some(push) = push else { return };
         let follow = move |state: &mut State, parts: &Parts| {
-            let mut report = state.follow_push(push, parts);
-            if is_leaf {
-                report.sha256.clone_from(&state.status.sha256);
-                report.files_error.clone_from(&state.status.error);
+            if !is_leaf {
+                return state.follow_push(push, parts);
             }
-            report
+            let report = state.follow_site_push(push, parts);
+            let (sha256, files_error) = (state.status.sha256.clone(), state.status.error.clone());
+            push::Report { sha256, files_error, ..report }
         };
         let report = self.blocking(follow).await;
         self.update_parts().await;
@@ -121,7 +131,27 @@ impl Task {
         }
     }
 
+    fn has_trial(&self) -> bool {
+        self.state.lock().trial.is_some()
+    }
+
+    async fn poll_trial(&mut self) {
+        let links = self.parts.leaves.cluster().map(|cluster| cluster.status().members);
+        let is_linked = links.is_some_and(|members| members.iter().any(|hub| hub.linked));
+        if self.blocking(move |state, _| state.look_at_trial(is_linked)).await == Some(true) {
+            self.follow_push().await;
+            // The node has started with the push, and a mistake in the files would keep it down.
+            let status = self.status.borrow();
+            if !status.disk.restart.is_empty() && status.error.is_none() {
+                self.program.want_restart();
+            }
+        }
+    }
+
     async fn poll(&mut self) {
+        if self.has_trial() {
+            self.poll_trial().await;
+        }
         let changed = self.blocking(|state, _| state.changed_files()).await.flatten();
         let is_due = self.follower.is_due(changed.clone());
         match changed.filter(|_| is_due) {

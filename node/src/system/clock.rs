@@ -15,6 +15,12 @@ static START: OnceLock<Instant> = OnceLock::new();
 /// longer: a changed clock is noticed later.
 const WALL_LOOK_EVERY_MS: u64 = 20;
 
+/// At a leaf without a time source: the hub's clock minus the monotonic clock, or 0. It belongs to the process, like the clock.
+static HUB_LESS_MONO_MS: AtomicU64 = AtomicU64::new(0);
+
+/// A machine's clock that is this close to the hub's stays in use.
+const HUB_TOLERANCE_MS: u64 = 10_000;
+
 thread_local! {
     /// The monotonic millisecond of this thread's last reading of the wall clock, and its result.
     static WALL: Cell<(u64, u64)> = const { Cell::new((u64::MAX, 0)) };
@@ -38,14 +44,47 @@ fn wall_ms(mono_ms: u64) -> u64 {
     if let Some(since_ms) = since_ms.filter(|since_ms| *since_ms < WALL_LOOK_EVERY_MS) {
         return wall_ms + since_ms;
     }
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let wall_ms = wall.as_millis() as u64;
+    let wall_ms = wall_us() / 1_000;
     WALL.set((mono_ms, wall_ms));
     wall_ms
 }
 
 /// Microseconds since 1970.
 pub fn wall_us() -> u64 {
+    let (own_us, hub_ms) = (machine_us(), HUB_LESS_MONO_MS.load(Ordering::Relaxed));
+    if hub_ms == 0 {
+        return own_us;
+    }
+    let hub_us = hub_ms * 1_000 + now_us();
+    // The machine's clock may have been set since.
+    if own_us.abs_diff(hub_us) <= HUB_TOLERANCE_MS * 500 { own_us } else { hub_us }
+}
+
+/// At a leaf: takes the time from the hub, if this machine's clock differs and nothing keeps it right. The machine's clock is not
+/// set. 0 comes from a hub of an earlier release.
+pub fn follow_hub(hub_ms: u64) {
+    let off_ms = (machine_us() / 1_000).abs_diff(hub_ms);
+    // A later time is that of no hub, and would overflow as microseconds.
+    if !(1..1 << 48).contains(&hub_ms) {
+        return;
+    }
+    let follows = off_ms > HUB_TOLERANCE_MS && !is_synchronized();
+    let less_mono_ms = if follows { hub_ms.saturating_sub(now_us() / 1_000) } else { 0 };
+    if HUB_LESS_MONO_MS.swap(less_mono_ms, Ordering::Relaxed) == 0 && follows {
+        let off_s = off_ms / 1_000;
+        tracing::warn!(
+            "this machine's clock is {off_s} s off and not synchronized; the node uses the time of its hub"
+        );
+    }
+}
+
+/// Whether systemd-timesyncd has set the clock. The kernel knows of every such service, but the filter of the systemd unit ends a
+/// process that calls `adjtimex`.
+fn is_synchronized() -> bool {
+    std::path::Path::new("/run/systemd/timesync/synchronized").exists()
+}
+
+fn machine_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
 }
 

@@ -6,6 +6,7 @@ pub mod clock;
 pub mod cpu;
 mod groups;
 pub mod memory;
+pub mod program;
 pub mod random;
 pub mod systemd;
 pub mod tasks;

@@ -1,8 +1,10 @@
 //! The log: one line for each record on standard error, as text or as JSON.
 
-use std::io::IsTerminal;
+use std::collections::VecDeque;
+use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
@@ -11,11 +13,47 @@ use crate::config::{Log, LogFormat};
 /// The filter of the one log that a process has.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
+/// The latest lines of the log, which `outpost logs` shows. Each is cut to 1,000 bytes. Higher: more memory.
+pub const LOG_LINES_MAX: usize = 300;
+const LINE_BYTES: usize = 1_000;
+
+static LATEST: Mutex<VecDeque<Box<str>>> = Mutex::new(VecDeque::new());
+
+/// Standard error, and the latest lines in memory. Each write is one record.
+struct Lines;
+
+impl Write for Lines {
+    fn write(&mut self, record: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(record);
+        // A colour begins with an escape and ends with `m`.
+        let mut parts = text.trim_end().split('\x1b');
+        let mut line = parts.next().unwrap_or_default().to_owned();
+        line.extend(parts.map(|part| part.split_once('m').map_or(part, |(_, rest)| rest)));
+        let mut latest = LATEST.lock();
+        if latest.len() == LOG_LINES_MAX {
+            latest.pop_front();
+        }
+        latest.push_back(line[..line.floor_char_boundary(LINE_BYTES)].into());
+        drop(latest);
+        io::stderr().write_all(record).map(|()| record.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Up to `count` of the latest lines, the oldest first. There are none unless [`init`] has started the log.
+pub(crate) fn latest(count: usize) -> Vec<String> {
+    let latest = LATEST.lock();
+    latest.iter().skip(latest.len().saturating_sub(count)).map(ToString::to_string).collect()
+}
+
 /// Starts the log. Later calls in one process have no effect, so that several nodes fit into it.
 pub fn init(config: &Log) {
     let (filter, handle) = reload::Layer::new(filter(config));
     let log = tracing_subscriber::registry().with(filter);
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let lines = tracing_subscriber::fmt::layer().with_writer(|| Lines);
     let started = match config.format {
         LogFormat::Text => log.with(lines.with_ansi(colour()).with_target(false)).try_init(),
         LogFormat::Json => log.with(lines.json().flatten_event(true).with_ansi(false)).try_init(),

@@ -21,6 +21,8 @@ struct Head {
     client_id: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     leaf: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    leaf_seq: Option<u64>,
     cause: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     via: String,
@@ -31,7 +33,10 @@ struct Head {
 impl DeadLetter {
     pub fn encode(self) -> Bytes {
         let Self {
-            record: Record { wall_ms, shift_ms, topic, client_id, leaf, payload, via, user, .. },
+            record:
+                Record {
+                    wall_ms, shift_ms, topic, client_id, leaf, leaf_seq, payload, via, user, ..
+                },
             cause,
         } = self;
         let head = serde_json::to_vec(&Head {
@@ -40,6 +45,7 @@ impl DeadLetter {
             topic,
             client_id,
             leaf,
+            leaf_seq,
             cause,
             via: via.to_string(),
             user,
@@ -50,10 +56,11 @@ impl DeadLetter {
     /// `None`: the row is damaged.
     pub fn decode(seq: u64, row: &Bytes) -> Option<Self> {
         let end = row.iter().position(|byte| *byte == b'\n')?;
-        let Head { wall_ms, shift_ms, topic, client_id, leaf, cause, via, user } =
+        let Head { wall_ms, shift_ms, topic, client_id, leaf, leaf_seq, cause, via, user } =
             serde_json::from_slice(&row[..end]).ok()?;
         let (payload, via) = (row.slice(end + 1..), Via::parse(&via));
-        let record = Record { seq, wall_ms, shift_ms, topic, client_id, leaf, payload, via, user };
+        let record =
+            Record { seq, wall_ms, shift_ms, topic, client_id, leaf, leaf_seq, payload, via, user };
         Some(Self { record, cause })
     }
 }

@@ -23,6 +23,8 @@ pub struct Record {
     pub client_id: Option<String>,
     /// The leaf that has accepted the message. `None` for the message of a member.
     pub leaf: Option<String>,
+    /// The message's number at that leaf, which is the same through each hub.
+    pub leaf_seq: Option<u64>,
     pub payload: Bytes,
     /// The Kafka topics from which the message has come.
     pub via: Via,
@@ -32,7 +34,8 @@ pub struct Record {
 
 impl Record {
     pub fn id(&self, node: &str) -> String {
-        format!("{node}:{}", self.seq)
+        let (node, seq) = self.leaf.as_deref().zip(self.leaf_seq).unwrap_or((node, self.seq));
+        format!("{node}:{seq}")
     }
 
     /// The payload's text, if it is JSON.

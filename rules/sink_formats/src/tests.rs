@@ -335,7 +335,8 @@ proptest! {
 
 #[test]
 fn the_leaf_of_a_message_is_in_its_line_its_parts_and_its_dead_letter() {
-    let record = Record { leaf: Some("site-7".into()), ..record("t", b"1") };
+    let record = Record { leaf: Some("site-7".into()), leaf_seq: Some(9), ..record("t", b"1") };
+    assert_eq!([record.id("cloud-1"), record.id("cloud-2")], ["site-7:9", "site-7:9"]);
     let mut line = Vec::new();
     record.write_line("n", &mut line);
     assert!(line.ends_with(b"\"leaf\":\"site-7\",\"payload\":1}\n"));

@@ -245,6 +245,7 @@ fn record(entry: &FeedEntry, leaf: Option<String>) -> Record {
         shift_ms: entry.shift_ms,
         topic: entry.message.topic.to_string(),
         client_id: entry.client_id.as_deref().map(str::to_owned),
+        leaf_seq: leaf.is_some().then(|| entry.message.origin().seq),
         leaf,
         payload: entry.message.payload.clone(),
         via: via(entry),

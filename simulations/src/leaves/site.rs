@@ -204,6 +204,7 @@ impl Site {
                 id: *id,
                 name: row.name.clone(),
                 share: share.clone(),
+                standby_for: None,
             }));
         }
         if let Some((shard, hub)) = node.cores() {

@@ -20,7 +20,7 @@ pub(super) const ACKED: &str = "$events/message_acked";
 pub(super) const DROPPED: &str = "$events/message_dropped";
 pub(super) const DELIVERY_DROPPED: &str = "$events/delivery_dropped";
 const QUARANTINED: &str = "$events/device_quarantined";
-const HEALTH: &str = "$events/device_health";
+pub(super) const HEALTH: &str = "$events/device_health";
 /// Those events of health that a person needs: all but the repeats. A feed gets them only if a filter names them without a wildcard.
 pub const ALARM: &str = "$events/device_alarm";
 /// The new state of the node follows.
@@ -133,12 +133,14 @@ impl Shard {
     ) {
         self.set_now(now);
         rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
-        for event in events {
-            if event["attempt"] == 0 || event["gave_up"] == true {
-                self.raise(ALARM, None, |_| event.clone());
-            }
-            self.raise(HEALTH, None, |_| event);
+        events.into_iter().for_each(|event| self.raise_health(event));
+    }
+
+    pub(super) fn raise_health(&mut self, event: Value) {
+        if is_alarm(&event) {
+            self.raise(ALARM, None, |_| event.clone());
         }
+        self.raise(HEALTH, None, |_| event);
     }
 
     pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
@@ -209,6 +211,11 @@ impl Shard {
             self.add_entry(*feed, entry, false);
         }
     }
+}
+
+/// See [`ALARM`].
+pub(super) fn is_alarm(event: &Value) -> bool {
+    event["attempt"] == 0 || event["gave_up"] == true
 }
 
 fn quarantine(device: &str, kind: &str, cause: &str) -> Value {

@@ -9,6 +9,7 @@
 mod client_events;
 mod events;
 mod forward;
+mod leaf_events;
 mod message_events;
 mod moments;
 mod read;
@@ -127,6 +128,10 @@ struct Feed {
 impl Feeds {
     pub(crate) fn contains(&self, session: u32) -> bool {
         self.by_session.contains_key(&session)
+    }
+
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = u32> {
+        self.by_session.keys().copied()
     }
 
     pub(crate) fn has_any(&self) -> bool {

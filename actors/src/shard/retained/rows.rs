@@ -80,7 +80,7 @@ impl Shard {
         need: Need,
     ) {
         // A hub has no flash card to spare, and its leaves would get old values.
-        let is_hub = self.peers.has_leaf_links() && self.peers.hub().is_none();
+        let is_hub = self.peers.leaf_count() > 0;
         let waits = need != Need::Now && !is_hub && self.stopping.is_none();
         self.note_shared_change(topic, old, waits);
         self.retained.write_row(topic, need, &mut self.journal);

@@ -79,10 +79,6 @@ impl Receivers for Shard {
         self.feeds.is_local(feed)
     }
 
-    fn is_rule_feed(&self, feed: u32) -> bool {
-        self.feeds.is_of_rule(feed)
-    }
-
     fn reads_for(&self, node: NodeId, feed: u32) -> bool {
         self.feeds.stands_in_for(node, feed, &self.peers, &self.cluster_state, &self.config)
     }

@@ -175,15 +175,19 @@ impl Shard {
                     self.enqueue_peer(*peer, *durable, target.clone(), waits, message);
                 }
                 Recipient::LeafLink { peer, .. } if *peer == message.origin().node => {}
+                Recipient::LeafLink { peer, .. }
+                    if message.qos == QoS::AtMostOnce
+                        && self.peers.standby_for(*peer).is_some() => {}
                 Recipient::LeafLink { peer, durable } => {
+                    let sent = message.id;
                     let message = if message.id.node == self.config.node {
                         message
                     } else {
                         &*for_leaves.get_or_insert_with(|| {
-                            self.message_ids.copy_for_leaves(message, &mut self.journal)
+                            self.message_ids.renumbered(message, &mut self.journal)
                         })
                     };
-                    self.enqueue_peer(*peer, *durable, None, waits, Arc::clone(message));
+                    self.enqueue_leaf_link((*peer, *durable), sent, waits, message);
                 }
                 Recipient::Local(subscription) => {
                     self.ledger.owed += 1;

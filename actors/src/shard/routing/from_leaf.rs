@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use outpost_membership::EventTarget;
 use outpost_membership::wire::{BODY_BYTES_MAX, USER_PROPERTIES_MAX};
-use outpost_model::{Message, NodeId, QoS};
+use outpost_model::{Message, MessageId, NodeId, QoS};
 
-use crate::channel::Source;
+use crate::channel::{Recipient, Source};
 use crate::ledger::DropReason;
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::{Events, MessageIds, NAME_BYTES_MAX, Peers, Shard, ShardConfig, ShardJournal};
@@ -52,7 +52,7 @@ impl Peers {
     ) -> Message {
         let mut message = Message { id: message_ids.next(journal), ..sent.clone() };
         let properties = message.properties.get_or_insert_default();
-        properties.origin = Some(sent.id);
+        properties.origin = Some(first_id(leaf, sent));
         let share = self.share_of(leaf);
         let is_shared = |to: &str| share.is_some_and(|it| it.is_up(to) || it.is_down(to));
         if let Some(to) = properties.response_topic.take_if(|to| !is_shared(to)) {
@@ -63,8 +63,9 @@ impl Peers {
 }
 
 impl MessageIds {
-    /// A member's message for the leaves of this hub. A leaf accepts only the numbers of its hub.
-    pub(super) fn copy_for_leaves(
+    /// A message under a new number of this node, with its first id as the origin. The other end of a leaf link accepts only the
+    /// numbers of this node, and only in order.
+    pub(crate) fn renumbered(
         &mut self,
         message: &Message,
         journal: &mut ShardJournal,
@@ -84,6 +85,9 @@ impl Shard {
         target: Option<&EventTarget>,
         numbered: bool,
     ) {
+        if self.raise_for_leaf(leaf, sent) {
+            return;
+        }
         if let Some(what) = self.peers.outside_share(leaf, sent, target, &self.config) {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
             return self.peers.note_outside(
@@ -91,6 +95,13 @@ impl Shard {
                 format!("{what} on {:?}", cut(&sent.topic)),
                 &mut self.events,
             );
+        }
+        if !numbered {
+            self.note_qos0(leaf, sent.id.seq);
+        }
+        let is_repeat = self.peers.is_repeat(first_id(leaf, sent));
+        if is_repeat && sent.qos == QoS::AtMostOnce {
+            return;
         }
         let mut message = self.peers.take_into_custody(
             leaf,
@@ -112,7 +123,20 @@ impl Shard {
                 self.now,
             );
         }
-        let to = self.address_event(&message.topic, Source::Leaf(leaf));
+        let mut to = self.address_event(&message.topic, Source::Leaf(leaf));
+        if is_repeat {
+            // The former hub has sent the message here, and may not have got further.
+            let is_left = |recipient: &&Recipient| match recipient {
+                Recipient::Feed(feed) => self.feeds.is_local(*feed),
+                Recipient::Peer { .. } | Recipient::Group(_) | Recipient::ClusterGroup(_) => true,
+                Recipient::Session { .. } | Recipient::LeafLink { .. } | Recipient::Local(_) => {
+                    false
+                }
+            };
+            to.recipients = to.recipients.iter().filter(is_left).cloned().collect();
+        } else {
+            self.record(&message, None);
+        }
         let has_receivers = !to.recipients.is_empty();
         self.span_accept_from_peer(&message);
         self.ledger.accept(has_receivers, message.retain, false);
@@ -123,8 +147,40 @@ impl Shard {
             let waits = numbered && message.qos == QoS::ExactlyOnce;
             self.publish_on(&to, &message, None, waits);
         }
+        if message.qos > QoS::AtMostOnce {
+            self.note_receivers(leaf, message.id.seq, &to.recipients);
+        }
+        self.peers.note_origin(message.origin());
         self.span_routed(&message, has_receivers);
     }
+
+    /// Routes an event of a member or of the hub, unless the message has come through another hub before.
+    pub(crate) fn route_once(
+        &mut self,
+        from: NodeId,
+        message: &Arc<Message>,
+        target: Option<&EventTarget>,
+        numbered: bool,
+    ) {
+        let origin = message.origin();
+        let has_crossed_hub = origin != message.id || self.peers.hub().is_some();
+        if !has_crossed_hub || target.is_some_and(|target| target.hops > 0) {
+            return self.route_from_peer(from, message, target, numbered);
+        }
+        if !self.peers.is_repeat(origin) {
+            self.route_from_peer(from, message, target, numbered);
+            self.peers.note_origin(origin);
+        } else if let Some(target) = target {
+            // The former hub may have chosen another node for the share groups.
+            let only_groups = EventTarget { hops: 1, ..target.clone() };
+            self.route_from_peer(from, message, Some(&only_groups), numbered);
+        }
+    }
+}
+
+/// A leaf gives a QoS 0 message a second number when the link ends before the confirmation.
+fn first_id(leaf: NodeId, sent: &Message) -> MessageId {
+    Some(sent.origin()).filter(|origin| origin.node == leaf).unwrap_or(sent.id)
 }
 
 /// Whether members and clients can read a message. One that they reject would be sent to them again and again.

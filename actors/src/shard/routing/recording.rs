@@ -42,11 +42,14 @@ struct Head {
     lengths: [u32; 4],
     qos: QoS,
     retain: bool,
+    is_of_leaf: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct Recorded<'a> {
     pub wall_ms: u64,
+    /// The message has come from a leaf. Its time is that of its arrival there, and may be long ago.
+    pub is_of_leaf: bool,
     pub topic: &'a str,
     /// Empty for a message of the node itself.
     pub client_id: &'a str,
@@ -75,8 +78,8 @@ impl Recording {
             });
             let payload;
             (payload, payloads) = payloads.split_at(head.lengths[3] as usize);
-            let Head { wall_ms, qos, retain, .. } = *head;
-            Recorded { wall_ms, topic, client_id, user, qos, retain, payload }
+            let Head { wall_ms, qos, retain, is_of_leaf, .. } = *head;
+            Recorded { wall_ms, is_of_leaf, topic, client_id, user, qos, retain, payload }
         })
     }
 
@@ -121,7 +124,12 @@ impl Shard {
         if !self.config.records(&message.topic) {
             return;
         }
-        let wall_ms = self.clocks.wall_now(self.now).wall_ms;
+        let is_of_leaf = message.origin() != message.id;
+        let wall_ms = if is_of_leaf {
+            self.clocks.to_wall(message.accepted_wall_ms)
+        } else {
+            self.clocks.wall_now(self.now).wall_ms
+        };
         let is_short =
             self.budget.pressure() >= Pressure::Shed || self.diagnostics.sheds(Step::History);
         let batch = &mut self.router.recording;
@@ -143,7 +151,7 @@ impl Shard {
         let lengths = [message.topic.len(), client_id.len(), user.len(), message.payload.len()];
         let (lengths, qos, retain) =
             (lengths.map(|length| length as u32), message.qos, message.retain);
-        batch.heads.push(Head { wall_ms, lengths, qos, retain });
+        batch.heads.push(Head { wall_ms, lengths, qos, retain, is_of_leaf });
         batch.texts.extend([&*message.topic, client_id, user]);
         batch.payloads.extend_from_slice(&message.payload);
     }

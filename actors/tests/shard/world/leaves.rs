@@ -21,9 +21,27 @@ impl World {
             id: node_id(*leaf),
             name: format!("leaf-{leaf}"),
             share: share.clone(),
+            standby_for: None,
         };
         self.nodes[hub].shard.set_leaves(leaves.iter().map(spec).collect(), self.now);
         self.sync();
+    }
+
+    /// Tells these members that one of them is the hub of a leaf. The others are standbys. The leaf is told nothing.
+    pub fn place(&mut self, leaf: usize, share: &Share, hub: usize, members: &[usize]) {
+        for member in members {
+            let (id, name) = (node_id(leaf), format!("leaf-{leaf}"));
+            let standby_for = (*member != hub).then(|| node_id(hub));
+            let spec = LeafSpec { id, name, share: share.clone(), standby_for };
+            self.nodes[*member].shard.set_leaves(vec![spec], self.now);
+        }
+        self.sync();
+    }
+
+    /// A leaf takes the row of a hub, and links to it.
+    pub fn attach(&mut self, leaf: usize, share: &Share, hub: usize) {
+        self.nodes[leaf].shard.set_hub(node_id(hub), "hub", share.clone(), self.now);
+        self.relink(leaf, &[hub]);
     }
 
     /// Nodes die at once, with what they have synced so far. Their links end.

@@ -10,6 +10,9 @@ pub(super) const RELINK: Micros = 15 * SECOND;
 /// The time before a fault in which data may still have been on its way to other nodes.
 pub(super) const TRANSIT: Micros = 3 * SECOND;
 
+/// Another member takes a leaf that has been without its hub for this long.
+const ADOPTION: Micros = 30 * SECOND;
+
 pub(super) struct Case<'a> {
     pub scenario: &'a Scenario,
     pub record: &'a Record,
@@ -66,7 +69,25 @@ impl<'a> Case<'a> {
         if from == to {
             return vec![from];
         }
-        [Some(from), self.hub(from), self.hub(to), Some(to)].into_iter().flatten().collect()
+        [vec![from], self.hubs(from), self.hubs(to), vec![to]].concat()
+    }
+
+    /// The members that may be the hub of a node at some time. A leaf moves when its hub drains, loses its disk, or stays away.
+    pub fn hubs(&self, node: NodeIndex) -> Vec<NodeIndex> {
+        let Some(first) = self.hub(node) else { return Vec::new() };
+        let moves = |it: &Episode| match it.fault {
+            Fault::Drain { node, .. } | Fault::LoseDisk { node } if node == first => true,
+            fault => {
+                let strikes_hub = fault.node() == first
+                    || fault.path().is_some_and(|path| path.to == Some(first));
+                strikes_hub
+                    && self.linked_again(&[node, first], it.began) > it.began + RELINK + ADOPTION
+            }
+        };
+        let has_moved = self.episodes.iter().any(moves);
+        let is_hub =
+            |it: &NodeIndex| *it == first || (has_moved && self.scenario.can_be_dialled(*it));
+        self.members.iter().copied().filter(is_hub).collect()
     }
 
     /// Whether an episode that `fits` held at some time from `from` to `until`.

@@ -128,7 +128,10 @@ fn by_loss(
     let ends = places(case, receiver, sent.at, loss.began.max(sent.at));
     let is_end = ends.contains(&node);
     let mut route = case.route(sent.node(), ends.first().copied().unwrap_or(sent.node()));
+    // With a standby, each message in custody has a second copy.
+    let is_alone = |it: &NodeIndex| *it == node || !case.scenario.can_be_dialled(*it);
     let is_hub = route.len() > 2
+        && case.members.iter().all(is_alone)
         && route[1..route.len() - 1].contains(&node)
         && (case.hub(sent.node()) == Some(node)
             || ends.iter().any(|it| case.hub(*it) == Some(node)));

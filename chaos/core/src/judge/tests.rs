@@ -77,10 +77,12 @@ fn a_lost_disk_excuses_only_what_that_disk_alone_held() {
 }
 
 #[test]
-fn the_disk_of_a_hub_has_the_only_copy_of_a_message_in_custody() {
+fn the_disk_of_a_hub_excuses_a_message_in_custody_only_without_a_standby() {
     let mut run = Run::new();
     run.flow(LEAF, B, 1);
     run.fault(Fault::LoseDisk { node: A }, 125, 126);
+    run.expect(Check::Delivery, 3, &[]);
+    [B, C].into_iter().for_each(|node| run.scenario.nodes[node].behind_nat = true);
     run.expect(Check::Delivery, 0, &[(Excuse::LostDisk, 3)]);
 }
 

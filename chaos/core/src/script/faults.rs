@@ -70,7 +70,7 @@ pub fn read(
         ("restart", [name]) => Fault::Restart { node: pick.any(name)? },
         ("drain", [name]) => Fault::Drain { node: pick.any(name)?, leave: false },
         ("drain", [name, "leave" | "--leave"]) => {
-            let unfit = "cannot leave; name a member that is no hub, beside another member that is not behind NAT";
+            let unfit = "cannot leave; name a member beside another member that is not behind NAT";
             Fault::Drain {
                 node: pick.node(name, &|it| scenario.can_leave(it), unfit)?,
                 leave: true,

@@ -133,7 +133,7 @@ fn a_mistake_has_its_line_and_a_remedy() {
         ("readdress edge", 1, "edge is not behind NAT"),
         ("kill any-leaf", 1, "no node fits `any-leaf`"),
         ("leaves 2 of edge\npartition leaf-1 leaf-2 for 1s", 2, "links only to its hub"),
-        ("leaves 1 of edge\ndrain edge leave", 2, "edge cannot leave"),
+        ("nodes edge\nleaves 1 of edge\ndrain edge leave", 3, "edge cannot leave"),
         ("nodes hub\nleaves 1 of hub\nlose-disk hub", 3, "add a second member"),
         ("nodes a\nnodes b behind nat\nleaves 1 of b", 3, "b cannot be a hub"),
         ("nodes a behind nat", 0, "add a line such as `nodes cloud`"),

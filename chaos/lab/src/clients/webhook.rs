@@ -61,6 +61,10 @@ fn body(bytes: &[u8]) -> Result<Option<std::ops::Range<usize>>, ()> {
 
 fn store(book: &Book, line: &[u8]) {
     let Ok(row) = serde_json::from_slice::<Value>(line) else { return };
+    // Each node has the sink. The judge follows the sink of a leaf, and not the further copy from its hub.
+    if row["leaf"].is_string() || row["payload"]["leaf"].is_string() {
+        return;
+    }
     let (row_id, payload) = (row["id"].as_str().unwrap_or_default().to_owned(), &row["payload"]);
     let message = id(payload);
     if message

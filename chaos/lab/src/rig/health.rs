@@ -84,16 +84,20 @@ impl Rig {
         let is_member = |it: NodeIndex| scenario.nodes[it].role == Role::Member;
         for peer in (0..self.nodes.len()).filter(|peer| *peer != node && is_member(*peer)) {
             let (row, peer_name) = (member(&status, scenario.name(peer)), scenario.name(peer));
-            if scenario.are_linked(node, peer) && row["linked"] != true {
+            if is_member(node) && scenario.are_linked(node, peer) && row["linked"] != true {
                 return Err(format!("{name} has no link to {peer_name}"));
             }
             if is_member(node) && (row.is_null() || row["reachable"] == false) {
                 return Err(format!("{name} does not reach {peer_name}"));
             }
         }
-        let (linked, all) =
-            (status["leaves"]["linked"].as_u64().unwrap_or(0), scenario.leaves_of(node));
-        if linked < all as u64 {
+        let has_hub = |it| member(&status, scenario.name(it))["linked"] == true;
+        if !is_member(node) && !(0..self.nodes.len()).any(has_hub) {
+            return Err(format!("{name} has no link to a hub"));
+        }
+        let [linked, all] =
+            ["linked", "all"].map(|key| status["leaves"][key].as_u64().unwrap_or(0));
+        if linked < all {
             return Err(format!("{name} has links to {linked} of its {all} leaves"));
         }
         let stats = self.view.get(node, "/api/v1/stats").await.map_err(silent)?;

@@ -14,9 +14,30 @@ routes! {
         answer: SiteDetails,
         errors: [404],
     }
+    /// Send a GET request to the API of a leaf, over its link.
+    /// The leaf serves only the routes for finding a problem, and applies the caller's role.
+    ReadAtSite = GET "/api/v1/sites/{name}/request" for Viewer {
+        query: SiteRequestQuery,
+        answer: SiteAnswer,
+        errors: [404],
+    }
+    /// Send a POST or DELETE request without a body to the API of a leaf, over its link.
+    /// The leaf serves only traces and the restart, and applies the caller's role.
+    ActAtSite = POST "/api/v1/sites/{name}/request" for Operator {
+        query: SiteRequestQuery,
+        answer: SiteAnswer,
+        errors: [404],
+    }
 }
 
 queries! {
+    pub struct SiteRequestQuery {
+        /// The path and the query, such as `/api/v1/why?name=pump`.
+        pub target: String,
+        /// `DELETE` instead of `POST`. Left out: the method of this request.
+        pub method: Option<String>,
+    }
+
     pub struct SitePageQuery {
         /// Only the sites that match this selector, such as `region=north` or `shop-*`.
         pub site: Option<String>,
@@ -47,6 +68,12 @@ choices! {
 }
 
 answers! {
+    /// The answer of a leaf, whatever its status.
+    pub struct SiteAnswer {
+        pub status: u16,
+        pub body: serde_json::Value,
+    }
+
     pub struct SitePage {
         pub sites: Vec<SiteSummary>,
         /// The number of sites in each state, among all that match `site`.

@@ -92,3 +92,77 @@ fn one_leaf_cannot_fill_the_table_of_its_hub() {
     assert!(hub.health.things().count() <= LEAF_DEVICES_MAX + 252);
     assert!(hub.health.refused() >= 750);
 }
+
+/// `cloud` is the hub of `mill`, and `office` is another member.
+fn with_member() -> (Node, Node, Node) {
+    let ((mut hub, leaf), mut office) = (linked(), Node::new("office"));
+    office.health.set_overview(true);
+    set_hub([&mut hub, &mut office], "cloud");
+    hub.health.handle_link("office", true);
+    office.health.handle_link("cloud", true);
+    (hub, leaf, office)
+}
+
+fn set_hub(members: [&mut Node; 2], hub: &str) {
+    for member in members {
+        member.health.set_hubs([("mill".to_owned(), hub.to_owned())].into());
+    }
+}
+
+fn relay(hub: &mut Node, office: &mut Node) {
+    loop {
+        let (asked, told) = (office.health.poll_frame("cloud"), hub.health.poll_frame("office"));
+        if asked.is_none() && told.is_none() {
+            return office.wait(1);
+        }
+        asked.inspect(|frame| hub.health.handle_frame("office", frame).unwrap());
+        told.inspect(|frame| office.health.handle_frame("cloud", frame).unwrap());
+    }
+}
+
+#[test]
+fn another_member_shows_the_devices_of_a_leaf_and_only_the_hub_raises_its_alarm() {
+    let (mut hub, mut leaf, mut office) = with_member();
+    (0..600).for_each(|number| leaf.connect(&format!("mill-{number}")));
+    exchange(&mut hub, &mut leaf, Some(SHARE), SHARE);
+    relay(&mut hub, &mut office);
+    assert_eq!([office.verdict("mill-0"), office.verdict("mill-599")], ["ok", "ok"]);
+    assert_eq!(office.health.named("mill-7").unwrap().node().unwrap().name(), "mill");
+
+    leaf.close("mill-7", outpost_health::Ending::Clean);
+    let id = office.health.find("mill-7").unwrap();
+    office.health.forget(id);
+    relay(&mut hub, &mut office);
+    exchange(&mut hub, &mut leaf, Some(SHARE), SHARE);
+    relay(&mut hub, &mut office);
+    assert!([&leaf, &hub, &office].iter().all(|node| node.health.named("mill-7").is_none()));
+
+    [&mut hub, &mut office].into_iter().for_each(|node| node.wait(601));
+    link(&mut hub, &mut leaf, false);
+    relay(&mut hub, &mut office);
+    assert_eq!(hub.events_in(70), ["mill down lost"]);
+    assert_eq!(office.events_in(70), NONE);
+    assert_eq!(office.verdict("mill-1"), "unknown parent");
+}
+
+#[test]
+fn a_leaf_that_outlives_its_hub_causes_no_alarm_about_itself() {
+    let (mut hub, mut leaf, mut office) = with_member();
+    leaf.connect("mill-1");
+    exchange(&mut hub, &mut leaf, Some(SHARE), SHARE);
+    relay(&mut hub, &mut office);
+    office.wait(601);
+    office.health.handle_link("cloud", false);
+    assert_eq!(office.events_in(70), ["cloud down lost"]);
+    assert_eq!(office.verdict("mill-1"), "unknown parent");
+
+    set_hub([&mut hub, &mut office], "office");
+    office.wait(1);
+    link(&mut hub, &mut leaf, false);
+    link(&mut office, &mut leaf, true);
+    exchange(&mut office, &mut leaf, Some(SHARE), SHARE);
+    assert_eq!(office.verdict("mill-1"), "ok");
+    assert!(office.events_in(20).iter().all(|event| !event.starts_with("mill")));
+    office.health.handle_link("mill", false);
+    assert!(office.events_in(70).contains(&"mill down lost".to_owned()));
+}

@@ -1,6 +1,6 @@
 //! Pages of messages: their order, their cursors, and the messages of a device.
 
-use outpost_history::{Question, Selection};
+use outpost_history::{Incoming, Question, Selection};
 
 use crate::bench::{Bench, HOUR, MINUTE, START, all_pages, ask, plots};
 use crate::disk::Dice;
@@ -80,4 +80,30 @@ fn a_device_has_what_it_sent_and_the_topics_with_its_name() {
     let lasts: Vec<_> =
         overview.devices.iter().map(|one| Some(one.series.as_ref()?.about.last)).collect();
     assert_eq!(lasts, [Some(5.0), None, Some(3.0)]);
+}
+
+#[test]
+fn the_backlog_of_a_leaf_keeps_its_times_and_its_order() {
+    let mut node = Bench::new();
+    node.pass(5 * HOUR);
+    for number in 0..600 {
+        let (wall_ms, payload) = (START + number / 200 * HOUR, number.to_string());
+        let late = Incoming {
+            wall_ms,
+            topic: "site/t",
+            payload: payload.as_bytes(),
+            ..Incoming::default()
+        };
+        node.send("plant/t", "1");
+        node.history.record_late(&late, node.now);
+    }
+    node.pass(2 * HOUR);
+    node.reopen();
+    assert_eq!(node.disk.names(".messages").len(), 1);
+    let found = all_pages(&[&node], &node.select("site/t"), 70, false);
+    let found: Vec<_> = found.into_iter().map(|it| (it.timestamp, it.payload.unwrap())).collect();
+    assert_eq!(
+        found,
+        (0..600).map(|n| (START + n / 200 * HOUR, n.to_string())).collect::<Vec<_>>()
+    );
 }

@@ -1,17 +1,19 @@
 //! Adds, changes and removes leaves.
 //!
-//! A member that becomes a leaf, and a leaf that gets another hub, keep their links until the new line is pasted. Until
-//! then the new row waits below [`NEXT_LEAF_PREFIX`].
+//! A member that becomes a leaf, and a leaf of an earlier release that gets another hub, keep their links until the new line is
+//! pasted. Until then the new row waits below [`NEXT_LEAF_PREFIX`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outpost_api::leaves::{LeafChange, LeafChanged, LeafInfo, LeafRemoved};
+use outpost_membership::leaf::placement::{Knocks, PLACEMENT_PREFIX};
 use outpost_membership::leaf::{LEAF_PREFIX, NEXT_LEAF_PREFIX, check_name, widens_default_share};
 use outpost_model::share::ShareError;
 use outpost_model::{NodeId, Share};
 
 use super::follow::Follower;
+use super::hubs::placement;
 use super::members::{Question, SUBJECT, Survey};
 use crate::cluster::peers::Peers;
 use crate::config::LiveConfig;
@@ -31,6 +33,7 @@ pub(crate) struct LeafAdmin {
     pub(super) deciding: tokio::sync::Mutex<()>,
     /// Gateways join one after the other, so that their questions to an issuer stay within `PEER_QUERIES_MAX`.
     pub(super) joining: tokio::sync::Mutex<()>,
+    pub(super) knocks: parking_lot::Mutex<BTreeMap<NodeId, Knocks>>,
 }
 
 /// A request that has changed nothing.
@@ -64,6 +67,7 @@ impl LeafAdmin {
             config: config.clone(),
             deciding: tokio::sync::Mutex::default(),
             joining: tokio::sync::Mutex::default(),
+            knocks: parking_lot::Mutex::default(),
         });
         peers.serve(SUBJECT, Arc::<Self>::downgrade(&admin));
         admin
@@ -75,6 +79,13 @@ impl LeafAdmin {
 
     pub fn leaves_max(&self) -> usize {
         self.config.borrow().cluster.as_ref().map_or(0, |cluster| cluster.leaves_max)
+    }
+
+    /// At a leaf: the hub's clock at the beginning of a link.
+    pub fn take_time(&self, hub_ms: u64) {
+        if self.config.borrow().cluster.as_ref().is_some_and(|cluster| cluster.hub_time) {
+            clock::follow_hub(hub_ms);
+        }
     }
 
     /// A leaf shows only itself.
@@ -147,7 +158,15 @@ impl LeafAdmin {
         let present_hub = present.as_ref().map(|present| present.hub.as_str());
         let (mut changed, mut waits) =
             (LeafChanged::default(), present_hub != Some(leaf.hub.as_str()));
-        if waits && change.hub.is_some() {
+        let wants_line = change.at.is_some() || change.valid_h.is_some();
+        let can_move = present.as_deref().is_some_and(|it| self.can_move(it)) && !wants_line;
+        if waits && change.hub.is_some() && can_move && self.is_standby(&leaf.hub) {
+            self.check_hub(&self.survey().await, &leaf)?;
+            if !change.force {
+                self.check_copies(name, present_hub.unwrap_or_default(), &leaf.hub).await?;
+            }
+            waits = false;
+        } else if waits && change.hub.is_some() {
             let survey = self.survey().await;
             self.check_hub(&survey, &leaf)?;
             if !change.force {
@@ -212,6 +231,8 @@ impl LeafAdmin {
             (format!("{prefix}{name}"), leaf.map(|leaf| leaf.encode().into()))
         };
         let rows = [(LEAF_PREFIX, present), (NEXT_LEAF_PREFIX, next)].into_iter().map(row);
+        let placed = present.filter(|leaf| self.can_move(leaf)).map(|it| placement(&it.hub, it));
+        let rows = rows.chain([placed.unwrap_or((format!("{PLACEMENT_PREFIX}{name}"), None))]);
         let rows = rows.filter(|(key, value)| self.registry.get(key) != *value).collect();
         self.registry.write(rows).await.map_err(|why| Refusal::Unavailable(why.to_string()))?;
         // The task repeats what cannot be done now.
@@ -333,9 +354,11 @@ impl LeafAdmin {
         }
         let is_first =
             !self.leaves.all().values().any(|other| other.hub == *hub && other.name != leaf.name);
-        if is_first && !about.has_replicated_disk {
+        let has_standby =
+            survey.answers.iter().any(|it| it.name != *hub && it.places > 0 && !it.is_guessed);
+        if is_first && !about.has_replicated_disk && !has_standby {
             warnings.push(format!(
-                "messages that wait for a leaf are stored only at {hub}; put its data on a replicated volume (cluster.replicated_disk)"
+                "messages that wait for a leaf are stored only at {hub}; add a second member, or put its data on a replicated volume (cluster.replicated_disk)"
             ));
         }
         warnings

@@ -9,12 +9,17 @@ use bytes::Bytes;
 use outpost_actors::shard::{Forgotten, LeafSpec, Shard};
 use outpost_cluster::leaf::join::LEAF_FILE;
 use outpost_membership::leaf::LEAF_PREFIX;
+use outpost_membership::leaf::placement::{
+    Greeting, HUB_PREFIX, HubRow, PLACEMENT_PREFIX, Placement, Welcome,
+};
 use outpost_model::{NodeId, Share};
+use outpost_registry::Down;
 use outpost_shadow::LeafShare;
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, Space, Store};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
+use super::hubs::hub_rows;
 use crate::cluster::links::Links;
 use crate::config::Config;
 use crate::leaves::{Leaf, LeafTable, Leaves};
@@ -40,8 +45,11 @@ pub(crate) struct Follower {
 
 #[derive(Clone)]
 struct Known {
-    value: Bytes,
+    /// The leaf's row and its placement.
+    values: (Bytes, Option<Bytes>),
+    /// With its present hub.
     leaf: Arc<Leaf>,
+    can_move: bool,
 }
 
 /// The row of a leaf at its start: from its last link, or from its joining. `None` at a member.
@@ -53,8 +61,7 @@ pub(crate) fn own_row(config: &Config, store: &DiskStore) -> Option<Leaf> {
     let rows = [joined.as_deref(), stored.as_deref()].into_iter().flatten();
     let rows = rows.filter_map(|row| Leaf::decode(row).ok());
     // Of two rows that were added at the same time, the stored row is the later one.
-    let latest =
-        rows.filter(|row| row.name == name && row.hub == hub).max_by_key(|row| row.added_wall_ms);
+    let latest = rows.filter(|row| row.name == name).max_by_key(|row| row.added_wall_ms);
     let (share, labels) = (Share::default(), std::collections::BTreeMap::new());
     Some(latest.unwrap_or(Leaf { name, hub, share, labels, added_wall_ms: 0 }))
 }
@@ -72,6 +79,7 @@ impl Follower {
         let note = Arc::new(move |leaf: NodeId, what: &str| counting.note_outside(leaf, what));
         shadows.on_outside(note.clone());
         registry.on_outside(note);
+        registry.send_down(Down::all(HUB_PREFIX));
         let rows = if leaves.is_leaf() { Vec::new() } else { read_rows(registry, &[]) };
         leaves.set_table(table(&rows));
         shadows.set_sites(match leaves.own() {
@@ -90,15 +98,19 @@ impl Follower {
     }
 
     pub async fn run(self: Arc<Self>) {
-        let mut changes = self.registry.watch(LEAF_PREFIX);
+        let mut changes =
+            [LEAF_PREFIX, PLACEMENT_PREFIX, HUB_PREFIX].map(|it| self.registry.watch(it));
         loop {
-            changes.mark_unchanged();
+            changes.iter_mut().for_each(tokio::sync::watch::Receiver::mark_unchanged);
+            let [rows, placements, hubs] = &mut changes;
             if !self.apply().await {
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
             tokio::select! {
-                _ = changes.changed() => {}
+                _ = rows.changed() => {}
+                _ = placements.changed() => {}
+                _ = hubs.changed() => {}
                 () = self.leaves.reapply().notified() => {}
             }
         }
@@ -108,17 +120,19 @@ impl Follower {
     pub async fn apply(&self) -> bool {
         let mut known = self.rows.lock().await;
         if let Some(own) = self.leaves.own() {
-            return self.set_hub(own).await;
+            return self.set_hub(own, false).await;
         }
         let rows = read_rows(&self.registry, &known);
         let me = self.leaves.node_name();
-        let own = rows.iter().map(|row| &row.leaf).filter(|leaf| leaf.hub == me);
-        let spec = |leaf: &Arc<Leaf>| LeafSpec {
+        let is_standby = self.registry.get(&format!("{HUB_PREFIX}{me}")).is_some();
+        let kept = rows.iter().filter(|row| row.leaf.hub == me || (is_standby && row.can_move));
+        let spec = |Known { leaf, .. }: &Known| LeafSpec {
             id: leaf.id(),
             name: leaf.name.clone(),
             share: leaf.share.clone(),
+            standby_for: (leaf.hub != me).then(|| leaf.hub_id()),
         };
-        let specs = own.map(spec).collect();
+        let specs = kept.map(spec).collect();
         let names = rows.iter().map(|row| (row.leaf.id(), row.leaf.name.clone())).collect();
         if self
             .data_thread
@@ -140,9 +154,30 @@ impl Follower {
         self.forget_former_members().await
     }
 
+    /// At a leaf: the first words on a connection.
+    pub fn greeting(&self) -> Greeting {
+        let hub = self.leaves.own().map(|own| own.hub.clone()).unwrap_or_default();
+        let known = self.other_hubs().map(|(name, row)| (name, row.store));
+        Greeting { hub, known: known.collect() }
+    }
+
+    /// At a leaf: the addresses of the members that take leaves.
+    pub fn hub_addresses(&self) -> Vec<String> {
+        self.other_hubs().map(|(_, row)| row.address).collect()
+    }
+
+    /// A former member still has its own row at its first start as a leaf.
+    fn other_hubs(&self) -> impl Iterator<Item = (String, HubRow)> {
+        hub_rows(&self.registry).into_iter().filter(|(name, _)| name != self.leaves.node_name())
+    }
+
     /// At a leaf: takes the row with which a link begins.
-    pub async fn take_own_row(&self, row: Arc<Leaf>) -> bool {
-        let _in_order = self.rows.lock().await;
+    pub async fn take_welcome(&self, welcome: Welcome) -> bool {
+        let (_in_order, row) = (self.rows.lock().await, Arc::new(welcome.row));
+        let former = self.leaves.own().filter(|own| own.hub != row.hub);
+        if let Some(former) = &former {
+            info!("the hub of this leaf is {} now, and was {}", row.hub, former.hub);
+        }
         if self.leaves.own().as_ref() != Some(&row) {
             let put = Op::Put(Space::Meta, OWN_ROW.into(), row.encode().into());
             if let Some(Err(why)) = self.store.upgrade().map(|store| store.submit(vec![put])) {
@@ -152,12 +187,15 @@ impl Follower {
             self.leaves.set_own(Arc::clone(&row));
             self.links.close_outdated();
         }
-        self.set_hub(row).await
+        self.set_hub(row, former.is_some() && welcome.is_handed_over).await
     }
 
-    async fn set_hub(&self, own: Arc<Leaf>) -> bool {
+    async fn set_hub(&self, own: Arc<Leaf>, is_handed_over: bool) -> bool {
         self.shadows.set_sites(Sites::Leaf(own.hub_id(), own.share.clone()));
         let set = move |shard: &mut Shard, now| {
+            if is_handed_over {
+                shard.trust_last_hub(now);
+            }
             shard.set_hub(own.hub_id(), &own.hub, own.share.clone(), now);
         };
         self.data_thread.with(set).await.is_ok()
@@ -172,7 +210,10 @@ impl Follower {
                 cluster.forget(*id); // it may have been a member once
             }
         }
-        for (_, leaf) in all.iter().filter(|(id, leaf)| before.get(id) != Some(leaf)) {
+        let is_new = |(id, leaf): &(&NodeId, &Arc<Leaf>)| {
+            before.get(id).is_none_or(|it| it.share != leaf.share)
+        };
+        for (_, leaf) in all.iter().filter(is_new) {
             if let Some(conflict) = all.values().find_map(|other| leaf.conflict(other)) {
                 error!("leaf {}: {conflict} (outpost leaf set)", leaf.name);
             }
@@ -197,11 +238,17 @@ fn read_rows(registry: &Registry, known: &[Known]) -> Vec<Known> {
         let name = &key[LEAF_PREFIX.len()..];
         let at = known.binary_search_by(|row| row.leaf.name.as_str().cmp(name));
         let before = at.ok().map(|at| &known[at]);
-        if let Some(same) = before.filter(|row| row.value == value) {
+        let values = (value, registry.get(&format!("{PLACEMENT_PREFIX}{name}")));
+        if let Some(same) = before.filter(|row| row.values == values) {
             return Some(same.clone());
         }
-        match Leaf::decode(&value) {
-            Ok(leaf) if leaf.name == name => return Some(Known { value, leaf: Arc::new(leaf) }),
+        match Leaf::decode(&values.0) {
+            Ok(leaf) if leaf.name == name => {
+                let placement = values.1.as_ref().and_then(|it| serde_json::from_slice(it).ok());
+                let placed = placement.and_then(|placement: Placement| placement.apply(&leaf));
+                let can_move = placed.is_some();
+                return Some(Known { values, leaf: Arc::new(placed.unwrap_or(leaf)), can_move });
+            }
             Ok(leaf) => error!("registry: skipped {key}, which describes {}", leaf.name),
             Err(why) => error!("registry: skipped {key}: {why}"),
         }

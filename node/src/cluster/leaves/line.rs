@@ -9,6 +9,7 @@ use outpost_cluster::tokens::TOKEN_VALID_MAX;
 
 use super::admin::{LeafAdmin, Refusal};
 use super::members::{Question, Survey};
+use crate::config::is_host_port;
 use crate::leaves::Leaf;
 use crate::system::clock;
 
@@ -50,11 +51,17 @@ impl LeafAdmin {
             return Err(Refusal::Invalid(text));
         }
         let silent = || Refusal::Unavailable(format!("hub {hub} does not answer"));
-        let about = survey.get(hub).ok_or_else(silent)?;
+        // Any standby can take the gateway.
+        let standby = || survey.answers.iter().find(|about| self.is_standby(&about.name));
+        let about = survey.get(hub).or_else(standby).ok_or_else(silent)?;
         let cluster = self.leaves.cluster().ok_or_else(silent)?.status();
         // An issuer has no record of the certificates of a member, or of those that another issuer has signed.
-        let has_certificate =
-            survey.has(name) || (self.leaves.get(name).is_some() && survey.issuers().len() > 1);
+        let has_linked = |present: &Leaf| {
+            self.can_move(present) || self.registry.get(&outpost_sites::report::key(name)).is_some()
+        };
+        let has_others = survey.issuers().len() > 1 || !survey.away.is_empty();
+        let has_certificate = survey.has(name)
+            || self.leaves.get(name).is_some_and(|present| has_others || has_linked(&present));
         let question = Question::Token { name: name.clone(), valid_s, has_certificate };
         let (_, token) = self.ask_issuers(survey, &question).await?;
         let address = at.unwrap_or(&about.address);
@@ -90,19 +97,25 @@ impl LeafAdmin {
         let (issuer, _) = self.ask_issuers(&survey, &Question::CheckToken(request.clone())).await?;
         let _deciding = self.deciding.lock().await;
         let (me, present) = (self.leaves.node_name(), self.leaves.get(&name));
-        let row = self.latest(&name).ok_or_else(|| {
+        let mut row = self.latest(&name).ok_or_else(|| {
             Refusal::Invalid(format!("{me} has no leaf {name}; it was removed, or is not here yet"))
         })?;
-        if row.hub != me {
+        let waits = present.as_deref() != Some(&row);
+        // The gateway may have come through a load balancer, or after its hub has changed.
+        let adopts = row.hub != me && !waits && self.is_standby(me);
+        if row.hub != me && !adopts {
             return Err(Refusal::Invalid(format!(
                 "the hub of {name} is {}, and this is {me}; check the address in the line",
                 row.hub
             )));
         }
-        let waits = present.as_deref() != Some(&row);
         if waits {
             let hub = present.as_ref().map(|present| present.hub.as_str());
             self.check_outboxes(&survey, &name, hub, false).await?;
+        }
+        if adopts {
+            self.adopt(&row).await.map_err(Refusal::Unavailable)?;
+            me.clone_into(&mut row.hub);
         }
         let cert_pem = self.ask_issuer(&issuer, &Question::Sign(request)).await?;
         if waits {
@@ -114,31 +127,5 @@ impl LeafAdmin {
     /// The row that a gateway gets for its line.
     fn latest(&self, name: &str) -> Option<Leaf> {
         self.next(name).or_else(|| self.leaves.get(name).as_deref().cloned())
-    }
-}
-
-/// The address becomes a word of a shell command, so it has no other signs than those of host names and IP addresses.
-fn is_host_port(text: &str) -> bool {
-    let is_sign = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
-    text.rsplit_once(':').is_some_and(|(host, port)| {
-        let is_host = (1..=253).contains(&host.len()) && !host.starts_with('-');
-        let is_port = matches!(port.parse::<u16>(), Ok(1..));
-        is_host && is_port && text.bytes().all(is_sign)
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_address_is_one_plain_word() {
-        for good in ["cloud.example.org:17447", "192.0.2.1:1", "[2001:db8::1]:443"] {
-            assert!(is_host_port(good), "{good}");
-        }
-        for bad in ["cloud", ":1", "a:0", "a:65536", "a b:1", "a;b:1", "$(a):1", "--dir:1", "a':1"]
-        {
-            assert!(!is_host_port(bad), "{bad}");
-        }
     }
 }

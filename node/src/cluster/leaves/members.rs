@@ -37,6 +37,13 @@ pub(super) enum Question {
     CheckToken(LeafRequest),
     Sign(LeafRequest),
     Revoke(String),
+    /// To a hub: pass a query on to this leaf, and wait so many milliseconds.
+    ForLeaf(String, Value, u16),
+}
+
+/// The query that makes a hub pass another query on to one of its leaves.
+pub(in crate::cluster) fn for_leaf(leaf: &str, query: Value, time: Duration) -> Value {
+    json!({ SUBJECT: Question::ForLeaf(leaf.to_owned(), query, time.as_millis() as u16) })
 }
 
 /// A member as a hub. Its JSON form is part of the wire between nodes.
@@ -174,6 +181,28 @@ impl LeafAdmin {
         )))
     }
 
+    /// Fails if the hub has more messages for a leaf than a standby has, because the standby is new. A silent hub has none.
+    pub(super) async fn check_copies(
+        &self,
+        name: &str,
+        hub: &str,
+        to: &str,
+    ) -> Result<(), Refusal> {
+        let (question, mut lacking) = (Question::Waiting(name.to_owned()), 0);
+        for _ in 0..OUTBOX_ATTEMPTS {
+            let copies = self.ask(to, &question).await[0].as_u64().unwrap_or(0);
+            let waiting = self.ask(hub, &question).await[0].as_u64().unwrap_or(0);
+            lacking = waiting.saturating_sub(copies);
+            if lacking == 0 {
+                return Ok(());
+            }
+            tokio::time::sleep(OUTBOX_PAUSE).await;
+        }
+        Err(Refusal::Conflict(format!(
+            "{to} has no copy of {lacking} messages that wait for {name} at {hub}; try again when they are delivered, or give them up with --force"
+        )))
+    }
+
     /// The messages for a node, and those at that node. `Err`: the name of a member without an answer.
     async fn count_waiting(
         &self,
@@ -216,6 +245,10 @@ impl LeafAdmin {
             }
             _ if self.leaves.is_leaf() => None,
             Question::About => Some(json!(self.about())),
+            Question::ForLeaf(leaf, query, time_ms) => {
+                self.leaves.is_hub_of(&leaf).then_some(())?;
+                Some(self.peers.ask_one(&leaf, query, Duration::from_millis(time_ms.into())).await)
+            }
             Question::Waiting(name) => {
                 let id = NodeId::from_name(&name);
                 let count = move |shard: &mut Shard, _| {
@@ -251,13 +284,13 @@ impl LeafAdmin {
         })
     }
 
-    fn about(&self) -> About {
+    pub(super) fn about(&self) -> About {
         let (config, running) = (self.config.borrow().clone(), self.leaves.cluster());
         let (Some(cluster), Some(running)) = (&config.cluster, running) else {
             return About::default();
         };
         let mut address = cluster.advertise.unwrap_or(running.local_addr());
-        let is_guessed = address.ip().is_unspecified();
+        let is_guessed = address.ip().is_unspecified() && cluster.leaf_address.is_none();
         if is_guessed {
             address.set_ip(first_address(address.is_ipv6()));
         }
@@ -266,7 +299,7 @@ impl LeafAdmin {
         About {
             name: config.node.name.clone(),
             has_ca_key: running.signs_leaves(),
-            address: address.to_string(),
+            address: cluster.leaf_address.clone().unwrap_or_else(|| address.to_string()),
             is_guessed,
             tls_port: running.tls_addr().map(|addr| addr.port()),
             places: cluster.leaves_max,

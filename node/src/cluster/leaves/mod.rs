@@ -3,12 +3,16 @@
 //! ```text
 //!  HTTP API ─▶ admin ─┬─▶ rows in the registry ─▶ follow ─▶ shard, shadow hub, `Leaves`, links
 //!  gateway's line ────┴─▶ members (releases, outboxes, the CA's key)
+//!  a leaf's knock, a drain ─▶ hubs ─▶ rows in the registry
 //! ```
 
 mod admin;
 mod follow;
+mod hubs;
 mod line;
 mod members;
+mod pace;
 
 pub(crate) use admin::{LeafAdmin, Refusal};
 pub(crate) use follow::{Follower, own_row};
+pub(super) use members::for_leaf;

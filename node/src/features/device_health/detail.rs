@@ -37,6 +37,7 @@ impl Supervisor {
         let mut nodes: BTreeSet<String> =
             self.links.lock().values().map(|link| link.peer().name.clone()).collect();
         if let Some(judge) = own.as_ref().and_then(|own| own.thing.node.as_ref()) {
+            nodes.extend(self.leaves.get(judge).map(|leaf| leaf.name.clone()));
             nodes.retain(|node| node == judge && name != judge);
         }
         let question = json!(Question::Detail(name.to_owned()));

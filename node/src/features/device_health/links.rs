@@ -39,15 +39,16 @@ impl Supervisor {
         self.links.lock().values().for_each(|link| self.send_to(link, health));
     }
 
-    /// Drops the reports of leaves that are gone, have another hub, or have lost a part of their share.
+    /// Tells the table the hub of each leaf. Drops the reports of leaves that are gone, or have lost a part of their share.
     pub(super) async fn follow_leaves(&self) {
-        let mut leaves = self.leaves.watch();
-        let mut before = leaves.borrow_and_update().clone();
+        let (mut leaves, mut before) = (self.leaves.watch(), self.leaves.all());
+        leaves.mark_changed();
         while leaves.changed().await.is_ok() {
             let after = leaves.borrow_and_update().clone();
             let health = &mut *self.health();
-            for (id, old) in before.iter().filter(|(_, old)| old.hub == self.name) {
-                match after.get(id).filter(|new| new.hub == self.name) {
+            health.set_hubs(after.values().map(|it| (it.name.clone(), it.hub.clone())).collect());
+            for (id, old) in &*before {
+                match after.get(id) {
                     Some(new) if new.share == old.share => {}
                     Some(new) => with_share(new, |share| health.handle_new_share(share)),
                     None => health.forget_nodes(&|name| name == old.name),
@@ -97,6 +98,10 @@ impl LinkPart for Supervisor {
         }
         self.is_dialled.fetch_or(!peer.dialled && peer.relay.is_none(), Relaxed);
         let mut health = self.health();
+        if let Role::Leaf(leaf) = &peer.role {
+            // The link may come before the task that follows the table.
+            health.set_hub(&leaf.name, &leaf.hub);
+        }
         health.handle_link(&peer.name, true);
         self.links.lock().insert(peer.id, link.clone());
         self.things.wake();

@@ -40,6 +40,7 @@ use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_cluster::LinkHandle;
 use outpost_discovery::Listener;
 use outpost_health::{Health, State};
+use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_model::{Meter, NodeId, Observe, TopicTable};
 use outpost_store::disk::DiskStore;
 use parking_lot::{Mutex, MutexGuard};
@@ -212,6 +213,11 @@ impl Supervisor {
         let mut health = self.health.lock();
         health.set_time(clock::now());
         health
+    }
+
+    /// Whether a member offers itself to leaves. Members of an earlier release never do.
+    fn is_hub(&self, member: &str) -> bool {
+        self.registry.get(&format!("{HUB_PREFIX}{member}")).is_some()
     }
 
     fn watches(&self) -> Arc<Watches> {

@@ -11,6 +11,7 @@ use outpost_actors::shard::{
 use outpost_discovery::{Listener, Message, Refusal};
 use outpost_flow::log_limit::LimitNotices;
 use outpost_health::{Ending, Health, Id, Kind, Opened, Protocol, Source};
+use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_model::NodeId;
 use tokio::time::sleep;
 use tracing::warn;
@@ -92,6 +93,7 @@ impl Supervisor {
         let mut rounds =
             Rounds { save_ms: clock::now().mono_ms + SAVE_EVERY_MS, ..Rounds::default() };
         let mut stored = self.registry.watch(stored_watches::ROWS);
+        let mut hubs = self.registry.watch(HUB_PREFIX);
         self.catch_up_profiles().await;
         loop {
             let due_ms = self.round(&mut rounds).await;
@@ -101,6 +103,7 @@ impl Supervisor {
                 () = self.things.woken() => {}
                 Ok(()) = live.changed() => {}
                 Ok(()) = stored.changed() => {}
+                Ok(()) = hubs.changed() => {}
                 () = sleep(Duration::from_millis(due_ms.saturating_sub(clock::now().mono_ms))) => {}
             }
         }
@@ -259,7 +262,9 @@ impl Supervisor {
             return false;
         };
         match config.fleet.overview {
-            Overview::Auto => cluster.seeds.is_empty() || self.is_dialled.load(Relaxed),
+            Overview::Auto => {
+                cluster.seeds.is_empty() || self.is_dialled.load(Relaxed) || self.is_hub(&self.name)
+            }
             choice => choice == Overview::Yes,
         }
     }

@@ -135,13 +135,16 @@ impl Supervisor {
         if !is_written {
             let mut rows = batch.rows.clone();
             rows.push((LAST_BATCH.to_vec(), Some(number.to_be_bytes().to_vec())));
-            let events = batch.alarms.iter().map(event).collect();
-            if self
-                .shard
-                .with_durable(move |shard, now| shard.write_health(rows, events, now))
-                .await
-                .is_err()
-            {
+            let events: Vec<_> = batch.alarms.iter().map(event).collect();
+            // A hub of an earlier release would take an event for a message outside the share.
+            let tells_hub = self.leaves.own().is_some_and(|own| self.is_hub(&own.hub));
+            let write = move |shard: &mut outpost_actors::shard::Shard, now| {
+                if tells_hub {
+                    shard.send_health_to_hub(&events, now);
+                }
+                shard.write_health(rows, events, now);
+            };
+            if self.shard.with_durable(write).await.is_err() {
                 return false;
             }
         }

@@ -121,11 +121,14 @@ fn brought_up_to_date(history: Option<History>, config: &Config, batch: &Recordi
         || History::open(Arc::new(DiskFolder::below(data_dir.clone())), settings.clone(), now);
     let mut history = history.unwrap_or_else(open);
     history.set_settings(settings, now);
-    for Recorded { wall_ms, topic, client_id, user, qos, retain, payload } in batch.messages() {
-        history.record(
-            &Incoming { wall_ms, topic, client_id, user, qos: qos as u8, retain, payload },
-            now,
-        );
+    for recorded in batch.messages() {
+        let Recorded { wall_ms, topic, client_id, user, qos, retain, payload, .. } = recorded;
+        let message = Incoming { wall_ms, topic, client_id, user, qos: qos as u8, retain, payload };
+        if recorded.is_of_leaf {
+            history.record_late(&message, now);
+        } else {
+            history.record(&message, now);
+        }
     }
     for (missed, cause) in [(batch.overload, Cause::Overload), (batch.too_large, Cause::TooLarge)] {
         if let Some(Missed { since_ms, until_ms, messages }) = missed {

@@ -109,12 +109,11 @@ impl RuleFeature {
         Some((found, unanswered))
     }
 
-    /// Each leaf of this hub gets the names of its own devices only.
+    /// Each leaf gets the names of its own devices only.
     async fn disconnect_at_leaves(&self, names: &BTreeSet<String>) -> Vec<(String, Value)> {
-        let node = self.0.live.borrow().node.name.clone();
         let mut by_leaf = BTreeMap::<String, Vec<String>>::new();
         for name in names {
-            if let Some(leaf) = self.0.leaves.owner_of(name).filter(|leaf| leaf.hub == node) {
+            if let Some(leaf) = self.0.leaves.owner_of(name) {
                 by_leaf.entry(leaf.name.clone()).or_default().push(name.clone());
             }
         }

@@ -7,6 +7,7 @@
 
 mod figures;
 mod reporting;
+mod requests;
 mod routes;
 
 use std::future::ready;
@@ -18,6 +19,7 @@ use outpost_api::features::sites::SiteState;
 use outpost_model::Meter;
 use parking_lot::Mutex;
 
+use crate::audit::Audit;
 use crate::cluster::peers::Peers;
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
@@ -44,6 +46,8 @@ struct Sites {
     registry: Registry,
     data_thread: DataThreadHandle,
     peers: Peers,
+    audit: Audit,
+    reads: Mutex<requests::Reads>,
 }
 
 impl Configured for SitesFeature {}
@@ -60,6 +64,8 @@ impl SitesFeature {
             registry: node.registry.clone(),
             data_thread: node.data_thread.clone(),
             peers: node.peers.clone(),
+            audit: node.audit.clone(),
+            reads: Mutex::default(),
         });
         node.peers.serve(figures::SUBJECT, Arc::<Sites>::downgrade(&sites));
         let (tasks, counted) = Default::default();

@@ -3,19 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use outpost_api::features::sites::SiteReport;
+use outpost_api::features::sites::{SiteItem, SiteReport};
 use outpost_membership::leaf::LEAF_PREFIX;
 use outpost_sites::{REPORT_ROWS, report};
 use tokio::time::sleep;
 
 use super::Sites;
 use crate::feature::Feature;
+use crate::system::clock;
 
 /// The wait for the first look after new orders of the hub. Each further wait is twice as long.
 const FIRST_LOOK: Duration = Duration::from_millis(250);
 
 /// The longest wait between two looks. An error whose text keeps changing costs one report in this time.
-const LAST_LOOK: Duration = Duration::from_secs(30);
+const LAST_LOOK: Duration = Duration::from_secs(15);
+
+/// A site that has dropped messages is `failing` for this long afterwards.
+const DROPS_SHOWN_MS: u64 = 24 * 3_600_000;
+
+/// The messages that this leaf's outbox has dropped.
+#[derive(Default)]
+struct Drops {
+    seen: u64,
+    recent: u64,
+    until_ms: u64,
+}
 
 impl Sites {
     pub(super) async fn report(&self, features: &[Arc<dyn Feature>]) {
@@ -23,9 +35,13 @@ impl Sites {
         let watch = |prefix| self.registry.watch(prefix);
         let (mut rules, mut releases) = (watch(outpost_sites::RULE_ROWS), watch("firmware/"));
         let mut settings = watch("config/");
+        let mut drops = Drops::default();
         loop {
             sleep(FIRST_LOOK).await;
-            let row = Some(report::encode(self.own_report(features).await).into());
+            let Some(problems) = self.leaves.own_problems() else { continue };
+            let mut own = self.own_report(features, problems).await;
+            own.items.extend(self.dropped(&mut drops).await);
+            let row = Some(report::encode(own).into());
             if self.registry.get(&key) != row {
                 // The registry logs a failure, and the next look tries again.
                 _ = self.registry.write(vec![(key.clone(), row)]).await;
@@ -62,14 +78,38 @@ impl Sites {
         }
     }
 
-    async fn own_report(&self, features: &[Arc<dyn Feature>]) -> SiteReport {
+    async fn dropped(&self, drops: &mut Drops) -> Option<SiteItem> {
+        let links = self.data_thread.with(|shard, _| shard.leaves()).await.ok()?;
+        let (count, now_ms) = (links.first()?.dropped, clock::now().mono_ms);
+        // The count begins again with another hub.
+        let new = count.checked_sub(std::mem::replace(&mut drops.seen, count)).unwrap_or(count);
+        if new > 0 {
+            drops.recent = if now_ms < drops.until_ms { drops.recent + new } else { new };
+            drops.until_ms = now_ms + DROPS_SHOWN_MS;
+        }
+        let cause = format!(
+            "{} messages for the hub were dropped; see limits.outbox_messages_max and outbox_bytes_max",
+            drops.recent
+        );
+        (now_ms < drops.until_ms).then(|| report::problem("outbox", &cause))
+    }
+
+    async fn own_report(
+        &self,
+        features: &[Arc<dyn Feature>],
+        problems: Vec<(String, String)>,
+    ) -> SiteReport {
         let (config_sha256, mut items) = crate::reload::site_report(&self.registry, &self.node);
         for feature in features {
             items.extend(feature.running().await);
-            for (part, cause) in feature.failing().await {
-                if !items.iter().any(|item| part == format!("{} {}", item.kind, item.name)) {
-                    items.push(report::problem(&part, &cause));
-                }
+        }
+        for (part, cause) in problems {
+            let is_it = |item: &SiteItem| {
+                part == format!("{} {}", item.kind, item.name)
+                    || item.error.as_ref() == Some(&cause)
+            };
+            if !items.iter().any(is_it) {
+                items.push(report::problem(&part, &cause));
             }
         }
         let version = env!("CARGO_PKG_VERSION").to_owned();

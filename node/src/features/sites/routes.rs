@@ -1,6 +1,7 @@
 //! `/api/v1/sites`: the list of all leaves, and the page of one.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
@@ -10,6 +11,7 @@ use outpost_sites::Selector;
 use outpost_sites::report::sort_key;
 
 use super::Sites;
+use super::requests::pass_on;
 use crate::http::error::{ApiError, method_not_allowed, within};
 use crate::http::typed::answer;
 use crate::leaves::Leaf;
@@ -20,7 +22,13 @@ pub const SITES_PAGE_MAX: usize = 2_000;
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
     api.service(web::resource("/api/v1/sites").get(list).default_service(only("GET")))
-        .service(web::resource("/api/v1/sites/{name}").get(show).default_service(only("GET")));
+        .service(web::resource("/api/v1/sites/{name}").get(show).default_service(only("GET")))
+        .service(
+            web::resource("/api/v1/sites/{name}/request")
+                .get(pass_on)
+                .post(pass_on)
+                .default_service(only("GET, POST")),
+        );
 }
 
 async fn list(sites: Data<Sites>, query: Query<SitePageQuery>) -> Result<HttpResponse, ApiError> {
@@ -47,17 +55,22 @@ async fn list(sites: Data<Sites>, query: Query<SitePageQuery>) -> Result<HttpRes
 }
 
 async fn show(sites: Data<Sites>, name: Path<String>) -> Result<HttpResponse, ApiError> {
-    let unknown = || {
-        ApiError::new(404, format!("there is no leaf {:?}; `outpost leaf ls` lists them", *name))
-    };
-    let own = || sites.leaves.own().filter(|own| own.name == *name);
-    let leaf = sites.leaves.get(&name).ok_or_else(|| match own() {
-        Some(own) => ApiError::new(404, format!("this node is that leaf; ask its hub {}", own.hub)),
-        None => unknown(),
-    })?;
+    let leaf = sites.find(&name)?;
     let figures = within(sites.figures(&[&*leaf])).await?;
     let (summary, report) = sites.describe(&leaf, figures.get(&leaf.id().0));
     let share = &leaf.share;
     let (up, down, things) = (share.up().to_vec(), share.down().to_vec(), share.things().to_vec());
     Ok(answer::<ShowSite>(&SiteDetails { summary, up, down, things, report }))
+}
+
+impl Sites {
+    pub(super) fn find(&self, name: &str) -> Result<Arc<Leaf>, ApiError> {
+        self.leaves.get(name).ok_or_else(|| {
+            let text = match self.leaves.own().filter(|own| own.name == name) {
+                Some(own) => format!("this node is that leaf; ask its hub {}", own.hub),
+                None => format!("there is no leaf {name:?}; `outpost leaf ls` lists them"),
+            };
+            ApiError::new(404, text)
+        })
+    }
 }

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::Caller;
 use crate::audit::{Act, Audit};
-use crate::config::PUSHED_SECTIONS;
+use crate::config::{PUSHED_SECTIONS, SITE_SECTIONS};
 use crate::http::error::ApiError;
 
 /// Bytes of a request's body in which the audit log looks for the object of the act. A longer body gives none. Higher:
@@ -97,6 +97,7 @@ fn object_in(body: &[u8]) -> Option<String> {
         return Some(named.collect::<Vec<_>>().join(" "));
     }
     let table: toml::Table = text.parse().ok()?;
-    let sections = PUSHED_SECTIONS.iter().filter(|name| table.contains_key(**name));
+    let sections =
+        PUSHED_SECTIONS.iter().chain(&SITE_SECTIONS).filter(|name| table.contains_key(**name));
     Some(sections.map(|name| format!("[{name}]")).collect::<Vec<_>>().join(" "))
 }

@@ -146,9 +146,9 @@ impl NodeBackend {
                 "the sessions of a leaf do not move; remove the leaf at its hub (outpost leaf rm)";
             return Err(AdminError::Refused(text.to_owned()));
         }
-        if let count @ 1.. = leaves.count_own() {
+        if let count @ 1.. = self.leaf_admin.count_bound() {
             let text = format!(
-                "this node is the hub of {count} leaves; move them first (outpost leaf set --hub)"
+                "this node is the hub of {count} leaves that cannot move by themselves: they have never linked, run release 0.1, or no other member takes leaves; move them first (outpost leaf set --hub)"
             );
             return Err(AdminError::Refused(text));
         }

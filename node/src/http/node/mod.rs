@@ -6,6 +6,7 @@ mod eviction;
 mod forget;
 mod paths;
 mod shadow_history;
+mod site_problems;
 mod stats;
 pub(crate) mod views;
 
@@ -99,6 +100,7 @@ impl Backend for NodeBackend {
     fn routes(&self, api: &mut ServiceConfig) {
         api.app_data(actix_web::web::Data::from(Arc::clone(&self.admin.gate)));
         super::routes::config::routes(api, &self.reloader);
+        super::routes::process::routes(api);
         self.features.iter().for_each(|feature| feature.routes(api));
         super::routes::leaves::routes(api, &self.leaf_admin);
         super::live::routes(api, &self.live);

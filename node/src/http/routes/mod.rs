@@ -9,6 +9,7 @@ mod keys;
 pub(super) mod leaves;
 pub(super) mod ledger;
 mod people;
+pub(super) mod process;
 mod provider;
 mod publish;
 pub(super) mod resend;

@@ -1,15 +1,38 @@
 //! The steps of a push on one node.
 
+use outpost_sites::trial::{Outcome, TRIAL_STARTS_MAX, Trial};
 use tracing::{info, warn};
 
 use super::{State, lines, summary};
 use crate::config::{Config, File, PUSHED_SECTIONS, PartChecks, Sources};
 use crate::reload::candidate::Files;
 use crate::reload::push::{self, Push, Report};
+use crate::reload::trial::{OnTrial, needs_trial};
 use crate::reload::{Parts, confirmation};
+use crate::system::clock;
 
 /// The part in the list of problems, and the place of issues in a push.
 const NAME: &str = "pushed configuration";
+
+/// Counts a start during the trial of a push, and takes the push back after too many.
+pub(super) fn count_start(own: &Config) -> Option<OnTrial> {
+    let mut trial = OnTrial::read(own).filter(|_| own.hub().is_some())?;
+    if trial.taken_back.is_none() {
+        trial.starts += 1;
+        let mut saved = Ok(());
+        if trial.starts > TRIAL_STARTS_MAX {
+            trial.taken_back =
+                Some(format!("the node started {} times (TRIAL_STARTS_MAX)", trial.starts));
+            let path = push::copy_path(own);
+            let text = trial.instead_of(File::read(&path).text().ok().as_deref());
+            saved = push::save_copy(&path, text.as_deref());
+        }
+        if let Err(why) = saved.and_then(|()| OnTrial::save(Some(&trial), own)) {
+            warn!("cannot save the trial of the {NAME}: {why}");
+        }
+    }
+    Some(trial)
+}
 
 /// The configuration for a start, with the last push that this node has accepted.
 pub(super) fn restore(
@@ -56,6 +79,72 @@ impl State {
             Some(reason) if !force => Err(vec![format!("{reason}; confirm it with --force")]),
             _ => Ok(()),
         }
+    }
+
+    /// At a leaf: like [`State::follow_push`], with a trial for a push that could cut the site off.
+    pub(in crate::reload) fn follow_site_push(&mut self, push: Push, parts: &Parts) -> Report {
+        let taken_back = self.on_trial.as_ref().filter(|trial| trial.id == push.id);
+        if let Some((trial, why)) = taken_back.and_then(|it| Some((it, it.taken_back.as_ref()?))) {
+            let error = format!(
+                "the site has taken it back, because {why}; push it again for another trial"
+            );
+            let text = trial.instead_of(push.text.as_deref());
+            let report = self.follow_push(Push { text, ..push }, parts);
+            return Report { error: report.error.clone().or(Some(error)), ..report };
+        }
+        let running = self.running.pushed.as_ref().and_then(|file| file.text().ok());
+        let (earlier, is_new) =
+            (self.on_trial.clone(), needs_trial(running.as_deref(), push.text.as_deref()));
+        let open = earlier.as_ref().filter(|trial| trial.taken_back.is_none());
+        let id = push.id.clone();
+        // On disk before the push takes effect, which may be the last act of this process.
+        let trial = match open {
+            Some(open) if !is_new => Some(OnTrial { id, ..open.clone() }),
+            _ => is_new.then(|| OnTrial {
+                id,
+                before: open.map_or(running, |it| it.before.clone()),
+                ..OnTrial::default()
+            }),
+        };
+        self.set_on_trial(trial);
+        let report = self.follow_push(push, parts);
+        if is_new && report.error.is_some() {
+            self.set_on_trial(earlier.map(|it| {
+                if it.taken_back.is_some() { it } else { OnTrial { id: report.id.clone(), ..it } }
+            }));
+        } else if is_new {
+            self.trial = Some(Trial::new(clock::now().mono_ms));
+        }
+        report
+    }
+
+    /// Goes on with the trial of a push. Returns whether the push is taken back now.
+    pub(in crate::reload) fn look_at_trial(&mut self, is_linked: bool) -> bool {
+        let length_s = self.running.config.cluster.as_ref().map_or(0, |it| it.push_trial_s);
+        let look =
+            |it: &mut Trial| it.look(is_linked, u64::from(length_s) * 1_000, clock::now().mono_ms);
+        let Some(outcome) = self.trial.as_mut().and_then(look) else { return false };
+        self.trial = None;
+        let Some(trial) = self.on_trial.clone() else { return false };
+        if outcome == Outcome::TakeBack {
+            let why = format!("its link was down for {length_s} s (cluster.push_trial_s)");
+            warn!("config.pushed: the site takes the last push back, because {why}");
+            self.set_on_trial(Some(OnTrial { taken_back: Some(why), ..trial }));
+        } else {
+            // The keys that need a restart get their trial after the next start.
+            let is_partial = !self.status.disk.restart.is_empty();
+            self.set_on_trial(is_partial.then_some(OnTrial { starts: 0, ..trial }));
+        }
+        outcome == Outcome::TakeBack
+    }
+
+    fn set_on_trial(&mut self, trial: Option<OnTrial>) {
+        if trial != self.on_trial
+            && let Err(why) = OnTrial::save(trial.as_ref(), &self.running.config)
+        {
+            warn!("cannot save the trial of the {NAME}: {why}");
+        }
+        self.on_trial = trial;
     }
 
     /// Applies the cluster's push to the accepted files, unless it is in force.

@@ -116,6 +116,9 @@ impl Peers {
                 self.remove_topic_cursors(journal, id, seq);
                 self.write_peer(id, journal);
                 journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq }));
+                if let Some(release) = self.release_at_once(id, seq) {
+                    journal.hold(AfterSync::Peer(id, release));
+                }
             }
         }
     }
@@ -144,7 +147,7 @@ impl Shard {
             if is_leaf {
                 self.route_from_leaf(id, &event.message, event.target.as_deref(), false);
             } else {
-                self.route_from_peer(id, &event.message, event.target.as_deref(), false);
+                self.route_once(id, &event.message, event.target.as_deref(), false);
             }
             return Ok(());
         }
@@ -241,7 +244,7 @@ impl Shard {
             _ if is_leaf => self.route_from_leaf(id, &event.message, event.target.as_deref(), true),
             Some(part) => self.receive_part(id, part, &event.message),
             None if self.receive_entry(&event.message) => {}
-            None => self.route_from_peer(id, &event.message, event.target.as_deref(), true),
+            None => self.route_once(id, &event.message, event.target.as_deref(), true),
         }
         if event.is_ahead {
             self.peers.advance_topic_cursor(&mut self.journal, id, &event.message.topic, event.seq);

@@ -200,6 +200,7 @@ impl Shard {
         );
         self.peers.send_interest(id, &mut self.events, self.now);
         self.peers.repeat_barrier(id, &mut self.events);
+        self.peers.ask_again(id, self.now);
     }
 
     /// While the link to a peer may move to another path, and for `REROUTE_MS_MAX` after that, QoS 1 and 2 are kept for all
@@ -388,6 +389,7 @@ impl Shard {
                 self.peers.peer_barrier(id, number, &self.message_ids, &mut self.journal)
             }
             PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
+            PeerFrame::Custody(note) => self.peers.handle_custody(id, note, self.now)?,
             PeerFrame::Shadow(_)
             | PeerFrame::Registry(_)
             | PeerFrame::Query(_)

@@ -2,6 +2,7 @@
 //! away.
 
 pub(crate) mod absent_interest;
+mod acked;
 pub(crate) mod backlog;
 pub(crate) mod barriers;
 pub(crate) mod cluster_state;

@@ -125,7 +125,7 @@ impl Peer {
         Some(owed)
     }
 
-    fn remove_owed(&mut self, index: usize, now_ms: u64) -> Option<Owed> {
+    pub(super) fn remove_owed(&mut self, index: usize, now_ms: u64) -> Option<Owed> {
         let owed = self.outbox.remove(index)?;
         self.overtaking.remove(owed.topic, owed.seq);
         if index < self.sent {
@@ -244,6 +244,7 @@ impl Shard {
         if !is_part {
             self.span_begin(Step::Forward(id), &message);
         }
+        let keeps_qos0 = message.qos == QoS::AtMostOnce && self.keeps_qos0_for(id, &message);
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         // A message that need not be kept may not overtake one that is.
         let behind_kept = peer.is_up() && peer.owed() > 0;
@@ -253,7 +254,7 @@ impl Shard {
         let kept = durable || behind_kept || may_move || target.is_some();
         // A stop waits for acknowledgements, so the last wills need one.
         let kept = kept || (self.stopping.is_some() && peer.is_up());
-        if message.qos == QoS::AtMostOnce || !kept {
+        if (message.qos == QoS::AtMostOnce && !keeps_qos0) || !kept {
             if waits && peer.is_up() {
                 self.journal.hold(AfterSync::Transient { peer: id, message });
             } else {
@@ -264,7 +265,8 @@ impl Shard {
         self.ledger.owed += 1;
         let seq = message.id.seq;
         let is_leaf = peer.leaf.as_ref().is_some_and(|link| !link.is_hub);
-        let is_cold = is_leaf && !(peer.is_up() && self.has_memory_for_leaves());
+        let is_unhurried = keeps_qos0 && !peer.is_up();
+        let is_cold = is_unhurried || (is_leaf && !(peer.is_up() && self.has_memory_for_leaves()));
         if (!is_part && !self.make_outbox_room(id, &message.topic))
             || (is_leaf && !self.make_room_among_leaves(id, &message.topic))
         {
@@ -294,6 +296,9 @@ impl Shard {
         if is_stranded {
             self.peers.watch_stranded(id, self.now);
         }
+        if is_unhurried {
+            return self.peers.note_unhurried(seq, &mut self.journal);
+        }
         let send = AfterSync::Outbox { peer: id, seq };
         if hot { self.journal.hold(send) } else { self.journal.hold_for_reading(send) }
     }
@@ -312,6 +317,9 @@ impl Shard {
         };
         peer.traffic.events_out += 1;
         peer.has_transient_in_flight |= message.qos > QoS::AtMostOnce;
+        if self.config.keeps_qos0 && self.peers.hub() == Some(id) {
+            self.peers.note_unconfirmed(&message);
+        }
         (self.ledger.owed, self.ledger.delivered) =
             (self.ledger.owed + 1, self.ledger.delivered + 1);
         self.span_end(Step::Forward(id), message.id);
@@ -451,48 +459,6 @@ impl Shard {
                 }
             },
         )
-    }
-
-    pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
-        // After a crash, the peer may have events that are in the tail again.
-        while self.remove_acked(id, seq) > 0
-            && self.peers.all.get(&id).is_some_and(|peer| peer.has_tail() && peer.owes_upto(seq))
-        {
-            self.refill_outbox(id);
-        }
-        self.pump(id);
-        if self.peers.contains(id) {
-            self.peers.pass_barriers(id, &mut self.journal);
-            self.takeover.recheck();
-        }
-    }
-
-    /// Removes the events up to `seq` from the window, and returns their number.
-    fn remove_acked(&mut self, id: NodeId, seq: u64) -> usize {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return 0 };
-        let (mut done, mut bytes) = (Vec::with_capacity(peer.sent.min(64)), 0);
-        // A message that is not durable was never sent, so the peer cannot have acknowledged it.
-        while peer.outbox.front().is_some_and(|owed| owed.seq <= seq && owed.durable) {
-            peer.has_transient_in_flight &= peer.sent == 0;
-            let Some(owed) = peer.remove_owed(0, self.now.mono_ms) else { break };
-            let cost = owed.message.as_ref().map_or(0, |m| m.cost_bytes());
-            self.budget.recharge(Class::Peers, cost as u64, 0);
-            bytes += u64::from(owed.bytes);
-            done.push(owed.seq);
-        }
-        peer.overtaking.handle_backlog_ack(seq);
-        if let Some(last) = done.last() {
-            peer.record.acked = peer.record.acked.max(Some(*last));
-            self.peers.identity.acked.insert(id);
-        }
-        self.release_outbox_quota(id, done.len() as u64, bytes);
-        for seq in &done {
-            self.span_end(Step::Forward(id), self.peers.own_message(*seq, &self.config));
-            self.ledger.delivered += 1;
-            self.journal.delete(Space::Outbox, outbox_key(id, *seq));
-            self.journal.release_body(self.peers.own_message(*seq, &self.config));
-        }
-        done.len()
     }
 
     /// Takes messages out of the window of a peer that has no link, or none with a hello yet. The caller settles the ledger

@@ -54,6 +54,7 @@ impl Shard {
                 self.events.log(LogLevel::Warn, text.to_owned());
             }
         })?;
+        self.recover_copies();
         for (id, tail) in tails {
             self.peers.all.entry(id).or_default();
             self.ledger.owed += tail.head.messages;

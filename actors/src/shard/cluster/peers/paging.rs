@@ -144,6 +144,8 @@ impl Peers {
             let key = Summary::Outbox.key(&[id.0]);
             match self.all.get(&id).and_then(|peer| peer.tail.as_ref().zip(peer.first_owed())) {
                 Some((tail, first)) => {
+                    // A start skips the rows before `first`, and must find a leaf's copies.
+                    let first = self.first_copy(id).unwrap_or(first);
                     let head = OutboxHead { by: journal.written_by(), first, ..tail.head };
                     journal.put(Space::Queues, key, record::encode(&head));
                 }

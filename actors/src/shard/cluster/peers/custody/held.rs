@@ -154,7 +154,9 @@ impl Peers {
         has_member: impl Fn(&str) -> bool,
     ) -> Vec<Recipient> {
         let (mut found, mut served) = (Vec::new(), BTreeSet::new());
-        for (node, former) in self.custody.former.iter().filter(|(_, it)| it.collects()) {
+        let of_members =
+            self.custody.former.iter().filter(|it| self.former_gateway(*it.0).is_none());
+        for (node, former) in of_members.filter(|(_, it)| it.collects()) {
             let mut groups = Vec::new();
             former.interest.shares(topic, |name, _| {
                 if !has_member(name) && groups.len() < EVENT_SHARES_MAX && served.insert(name) {

@@ -4,11 +4,13 @@
 //!  outbox ── the node is down ──▶ messages of share groups go to connected members                 (`share_groups`)
 //!     └── the node is forgotten, or comes with an empty store ──▶ held messages                    (`stores`, `held`)
 //!              ├─ a session of that node subscribes again and requests them ──▶ that session       (`heirs`)
+//!              ├─ the node is a leaf, and a device subscribes there again ──▶ the outbox            (`gateways`)
 //!              ├─ a share group has a member ──▶ that member
 //!              ├─ the store returns ──▶ the outbox
 //!              └─ after `HELD_MS_MAX` ──▶ dropped and counted
 //! ```
 
+mod gateways;
 mod heirs;
 mod held;
 mod share_groups;
@@ -216,6 +218,7 @@ impl Shard {
         for node in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
             self.index_held(node);
             self.hand_over_held_groups(node);
+            self.serve_gateway(node);
             self.expire_former(node);
         }
         self.serve_heirs();

@@ -28,8 +28,8 @@ pub const FORMER_IDS_MAX: usize = 8;
 const AFTER_START_MS: u64 = 300_000;
 
 /// The byte after the node id in the keys of `Space::Peers`. A filter or a client id follows, except for the record.
-const RECORD: u8 = 8;
-const FILTER: u8 = 9;
+pub(super) const RECORD: u8 = 8;
+pub(super) const FILTER: u8 = 9;
 pub(super) const CLIENT: u8 = 10;
 pub(super) const HEIR: u8 = 11;
 
@@ -52,7 +52,7 @@ impl Peers {
         })
     }
 
-    fn add_former_filter(
+    pub(super) fn add_former_filter(
         &mut self,
         id: NodeId,
         filter: &str,
@@ -176,7 +176,7 @@ impl Shard {
         self.trim_held(id);
     }
 
-    fn hold_owed(&mut self, id: NodeId, owed: &Owed, is_copy: bool) {
+    pub(super) fn hold_owed(&mut self, id: NodeId, owed: &Owed, is_copy: bool) {
         let target = self.peers.target_of_owed(id, owed, &self.journal, &self.config);
         let is_damaged = owed.has_target && target.is_none();
         let (bytes, topic_id, mark) = (owed.bytes, owed.topic, self.journal.mark());

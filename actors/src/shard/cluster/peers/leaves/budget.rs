@@ -53,7 +53,9 @@ impl Peers {
     ) -> bool {
         self.all.outer.get(&id).is_some_and(|peer| {
             let waits = !peer.is_up() || peer.sent < peer.owed();
-            (durable || peer.is_up())
+            // The leaf's hub holds publishers back.
+            self.standby_for(id).is_none()
+                && (durable || peer.is_up())
                 && (peer.quota.is_full() || (waits && self.are_leaf_outboxes_full(config)))
         })
     }

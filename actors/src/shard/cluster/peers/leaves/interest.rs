@@ -10,7 +10,7 @@ use outpost_membership::interest::LocalInterest;
 use outpost_membership::{Interest, PeerFrame};
 use outpost_model::Now;
 use outpost_model::share::thing_of_crossing_topic;
-use outpost_model::{NodeId, Share, TopicFilter, TopicTable};
+use outpost_model::{Message, MessageId, NodeId, Share, TopicFilter, TopicTable};
 
 use crate::channel::Recipient;
 use crate::shard::cluster::peers::peer::Peer;
@@ -39,7 +39,7 @@ pub(super) struct Routes {
 impl Peer {
     /// Whether a subscriber at a leaf wants a topic; `Some(true)`: even while the link is down. A share group of a leaf is a group
     /// of its own, so it counts like any other subscriber.
-    fn leaf_wants(&self, topic: &str) -> Option<bool> {
+    pub(in crate::shard::cluster::peers) fn leaf_wants(&self, topic: &str) -> Option<bool> {
         let mut found = self.interest.wants(topic);
         self.interest.shares(topic, |_, group| found = found.max(Some(group.durable)));
         found
@@ -63,9 +63,12 @@ impl Peers {
                 .extend(goes_up.then_some(Recipient::LeafLink { peer: hub, durable: true }));
         }
         for id in self.leaves_of(topic) {
-            if let Some(durable) = self.all.outer.get(&id).and_then(|peer| peer.leaf_wants(topic)) {
-                found.push(Recipient::LeafLink { peer: id, durable });
-            }
+            let Some(peer) = self.all.outer.get(&id) else { continue };
+            let wanted = match peer.leaf.as_deref() {
+                Some(link) if link.lacks_filters => link.share.is_down(topic).then_some(true),
+                _ => peer.leaf_wants(topic).or_else(|| self.was_wanted(id, topic).then_some(true)),
+            };
+            found.extend(wanted.map(|durable| Recipient::LeafLink { peer: id, durable }));
         }
     }
 
@@ -151,7 +154,11 @@ impl Peers {
         let Some(link) = self.leaf_link(id) else { return };
         let (share, is_hub) = (Arc::clone(&link.share), link.is_hub);
         router.receivers_changed();
-        retained.add_share(id, &share, is_hub);
+        if link.standby_for.is_some() {
+            self.leaves.standbys += 1;
+        } else {
+            retained.add_share(id, &share, is_hub);
+        }
         if is_hub {
             return;
         }
@@ -178,6 +185,7 @@ impl Peers {
         let Some(link) = self.leaf_link(id) else { return };
         let (share, is_hub) = (Arc::clone(&link.share), link.is_hub);
         router.receivers_changed();
+        self.leaves.standbys -= usize::from(link.standby_for.is_some());
         retained.remove_share(id);
         if is_hub {
             return;
@@ -283,7 +291,29 @@ impl Shard {
             &mut self.journal,
         )?;
         self.peers.announce_shadow_filters(id, &share, &mut self.events, self.now);
+        let has_all = self.peers.all.get(&id).is_some_and(|peer| peer.interest_received);
+        if let Some(link) = self.peers.leaf_link_mut(id).filter(|it| has_all && it.lacks_filters) {
+            link.lacks_filters = false;
+            self.peers.write_leaf_link(id, &mut self.journal);
+        }
+        self.peers.wake_gateway(id, self.now);
         Ok(())
+    }
+
+    /// Queues a message for a leaf or the hub. `sent` is its id at the member that it came from.
+    pub(crate) fn enqueue_leaf_link(
+        &mut self,
+        (id, durable): (NodeId, bool),
+        sent: MessageId,
+        waits: bool,
+        message: &Arc<Message>,
+    ) {
+        if self.peers.holds_for_gateway(id, message) {
+            self.hold_new(id, None, message);
+            return self.peers.wake_gateway(id, self.now);
+        }
+        self.enqueue_peer(id, durable, None, waits, Arc::clone(message));
+        self.peers.note_copy(id, Some(sent), self.now);
     }
 }
 

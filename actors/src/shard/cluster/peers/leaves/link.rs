@@ -5,6 +5,7 @@
 
 use outpost_flow::AdaptiveWindow;
 use outpost_membership::frame::InterestSync;
+use outpost_membership::leaf::CustodyNote;
 use outpost_membership::link_phase::LinkEvent;
 use outpost_membership::{Hello, PeerFrame, RetainedNote};
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
@@ -35,9 +36,14 @@ impl Peers {
             }
         }
         self.send_to_peer(id, PeerFrame::Hello(hello), events);
-        if self.hub().is_some() {
-            self.send_filters(id, events, now);
+        if self.hub().is_none() {
+            let first = CustodyNote::Released { seq: 0, qos0: 0 };
+            return self.send_to_peer(id, PeerFrame::Custody(first), events);
         }
+        if config.keeps_qos0 {
+            self.send_to_peer(id, PeerFrame::Custody(CustodyNote::KeepsQos0), events);
+        }
+        self.send_filters(id, events, now);
     }
 
     /// Counts something that a leaf has sent outside its share, and hands it to the audit log.
@@ -89,10 +95,11 @@ impl Shard {
     #[must_use]
     pub fn leaf_link_up(&mut self, id: NodeId, now: Now) -> bool {
         self.set_now(now);
-        if !self.peers.has_leaf_link(id) {
+        if !self.peers.has_leaf_link(id) || self.peers.standby_for(id).is_some() {
             return false;
         }
         self.leaf_link_down(id);
+        self.peers.hurry_qos0(&mut self.journal);
         self.retained.write_repeated(&mut self.journal);
         self.peers.links += 1;
         let (link, store_id) = (self.peers.links, self.peers.store_id_for(id));
@@ -126,6 +133,9 @@ impl Shard {
         self.peers.leaves.stalled.remove(&id);
         if self.peers.is_leaf(id) {
             self.peers.free_leaf_memory(id, &mut self.budget, &self.config);
+        } else {
+            self.peers.leaves.copies.hub_releases = false;
+            self.queue_unconfirmed(id);
         }
     }
 
@@ -181,6 +191,9 @@ impl Shard {
             }
             PeerFrame::EventAck { seq } => {
                 self.event_acked(id, seq);
+                if !self.peers.leaves.copies.hub_releases {
+                    self.release_copies(seq);
+                }
                 self.pump_share(id);
             }
             PeerFrame::RetainedSeen { feed_seq } => self.share_confirmed(id, feed_seq),
@@ -205,6 +218,11 @@ impl Shard {
                     &mut self.journal,
                     &mut self.events,
                 );
+            }
+            PeerFrame::Custody(CustodyNote::KeepsQos0) => {
+                if let Some(link) = self.peers.leaf_link_mut(id) {
+                    link.release.qos0 = Some(0);
+                }
             }
             PeerFrame::Retained { feed_seq, entry } => self.leaf_entry(id, feed_seq, entry),
             PeerFrame::RetainedNote(RetainedNote::Question { number, topics }) => {
@@ -231,6 +249,11 @@ impl Shard {
             PeerFrame::InterestSync(stored @ InterestSync::Stored { .. }) => {
                 self.peer_interest_sync(id, stored)?;
             }
+            PeerFrame::Custody(CustodyNote::Released { seq, qos0 }) => {
+                self.peers.leaves.copies.hub_releases = true;
+                self.peers.confirm_qos0(qos0);
+                self.release_copies(seq);
+            }
             PeerFrame::Retained { feed_seq, entry } => self.hub_entry(id, feed_seq, entry)?,
             PeerFrame::RetainedNote(RetainedNote::ListBegins) => {
                 self.retained.list_begins(id, &mut self.peers, &mut self.journal, &self.config)
@@ -248,7 +271,13 @@ impl Shard {
 
     fn leaf_link_hello(&mut self, id: NodeId, hello: &Hello) -> Result<(), String> {
         let is_leaf = self.peers.is_leaf(id);
-        if self.peers.all.get(&id).is_some_and(|peer| peer.record.store_id != hello.store_id) {
+        let Some(peer) = self.peers.all.get(&id) else { return Ok(()) };
+        let is_same_store = peer.record.store_id == hello.store_id;
+        if !is_same_store {
+            // A restored store still has its sessions.
+            if is_leaf && peer.record.store_id != 0 && self.peers.predecessor(peer).is_none() {
+                self.hold_for_gateway(id);
+            }
             let record =
                 self.peers.record_of(id, hello.store_id, &self.message_ids, &self.clocks, self.now);
             self.peers.inherit_topic_cursors(&mut self.journal, id, &record);
@@ -258,6 +287,13 @@ impl Shard {
             self.peers.set_needs_list(id, is_leaf, &mut self.journal);
         }
         let is_ours = hello.your_store_id == self.peers.store_id_for(id);
+        if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| is_leaf) {
+            link.has_linked = true;
+            link.release.begin_link(is_same_store);
+            self.peers.leaves.look_at(id, self.now);
+        } else {
+            self.send_copies_again(id, hello, is_ours);
+        }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         peer.phase.handle(LinkEvent::HelloReceived);
         peer.has_our_store_id = is_ours;

@@ -5,72 +5,51 @@
 //!  leaf ◀── its subscriptions within `down` ── hub ◀── members, which keep all of `down` for the hub
 //! ```
 //! This file has the table of leaves. `link` checks each frame, `interest` finds the leaves of a topic, and `budget` limits all
-//! outboxes together. Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
+//! outboxes together. Each message has a second copy until it has left the hub: `copies`, `qos0` and `release` are for the way up,
+//! and `standby` is for the way down. Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
 
 mod budget;
+mod copies;
+mod figures;
 mod interest;
 mod link;
 mod names;
+mod qos0;
+mod release;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
-use outpost_model::{Meter, NodeId, Now, Observe, Share};
+use outpost_membership::leaf::Origins;
+use outpost_model::{MessageId, NodeId, Now, Share};
 use outpost_store::{ReadError, Space};
 
 use crate::record;
 use crate::shard::cluster::peers::links::{interest_key, record_key};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{Events, LogLevel, Peers, Retained, Router, Shard, ShardJournal};
+pub use copies::LEAF_COPIES_MAX;
+pub use figures::{LeafStats, LeafTotals};
 pub use interest::LEAF_FILTERS_MAX;
+pub use qos0::UNCONFIRMED_BYTES_MAX;
 
 /// Prefix of a node's id in `Space::Meta`, for its [`LinkRecord`].
 const PREFIX: &[u8] = b"leaf_link/";
 
-/// A leaf of this node.
+/// Pause between two steps of the work on second copies. Shorter: more frames; longer: a sink gets more messages twice when its
+/// hub is lost.
+const STEP_MS: u64 = 1_000;
+
+/// A leaf of which this node is the hub or a standby.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeafSpec {
     pub id: NodeId,
     pub name: String,
     pub share: Share,
-}
-
-/// The figures of one leaf at its hub, or of the hub at a leaf. Counters begin with each start.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeafStats {
-    pub id: NodeId,
-    pub name: String,
-    pub is_linked: bool,
-    /// Messages in the outbox.
-    pub messages: u64,
-    pub bytes: u64,
-    /// Frames of the leaf that were outside its share.
-    pub outside: u64,
-    /// Messages that left the outbox undelivered: for lack of room, expired, or outside a share that has shrunk.
-    pub dropped: u64,
-    pub events_in: u64,
-    pub events_out: u64,
-}
-
-/// The figures of all leaves of a hub.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LeafTotals {
-    pub messages: u64,
-    pub bytes: u64,
-    /// Messages that were dropped because the outboxes of all leaves together were full.
-    pub yielded: u64,
-    /// Times that a leaf had more filters than [`LEAF_FILTERS_MAX`].
-    pub widened: u64,
-}
-
-impl Observe for LeafTotals {
-    fn observe(&self, meter: &mut dyn Meter) {
-        meter.set("peers.leaf_outboxes", self.messages);
-        meter.set("peers.leaf_outboxes_bytes", self.bytes);
-        meter.set("peers.leaf_outboxes_yielded_total", self.yielded);
-        meter.set("peers.leaf_filters_widened_total", self.widened);
-    }
+    /// The leaf's hub, if this node is a standby.
+    pub standby_for: Option<NodeId>,
 }
 
 /// The state of all leaf links of this node.
@@ -85,6 +64,27 @@ pub(crate) struct Leaves {
     names: BTreeMap<NodeId, String>,
     /// Links with events that wait for room here.
     pub(super) stalled: BTreeSet<NodeId>,
+    copies: copies::Copies,
+    qos0: qos0::KeptQos0,
+    standby: standby::Standby,
+    /// The leaves of which this node is a standby.
+    standbys: usize,
+    /// The first ids of the latest messages that have crossed a hub.
+    origins: Origins,
+    /// Leaves that may be due a release.
+    releasing: BTreeSet<NodeId>,
+    due_ms: Option<u64>,
+}
+
+impl Leaves {
+    fn wake(&mut self, now: Now) {
+        self.due_ms.get_or_insert(now.mono_ms + STEP_MS);
+    }
+
+    fn look_at(&mut self, leaf: NodeId, now: Now) {
+        self.releasing.insert(leaf);
+        self.wake(now);
+    }
 }
 
 /// The part of a [`Peer`] that only a leaf or a hub has.
@@ -106,6 +106,13 @@ pub(crate) struct LeafLink {
     counted: [u64; 2],
     outside: u64,
     pub(super) dropped: u64,
+    /// The leaf's hub, if this node is only a standby.
+    standby_for: Option<NodeId>,
+    /// This node was a standby and has not got the leaf's filters since, so it keeps all of `down`.
+    lacks_filters: bool,
+    /// The leaf has had a link since this node started, and this node has been its hub since.
+    has_linked: bool,
+    release: release::Release,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -124,6 +131,10 @@ struct LinkRecord {
     restarts: u64,
     #[n(6)]
     needs_list: bool,
+    #[n(7)]
+    standby_for: Option<u64>,
+    #[n(8)]
+    lacks_filters: Option<bool>,
 }
 
 impl LeafLink {
@@ -139,6 +150,10 @@ impl LeafLink {
             counted: [0; 2],
             outside: 0,
             dropped: 0,
+            standby_for: None,
+            lacks_filters: false,
+            has_linked: false,
+            release: release::Release::default(),
         }
     }
 
@@ -163,7 +178,7 @@ impl Peers {
         self.all.outer.contains_key(&id)
     }
 
-    /// Whether a node is a leaf of this node.
+    /// Whether this node is the hub or a standby of a leaf.
     pub(crate) fn is_leaf(&self, id: NodeId) -> bool {
         self.leaves.hub.is_none() && self.has_leaf_link(id)
     }
@@ -176,7 +191,23 @@ impl Peers {
     }
 
     pub(crate) fn leaf_count(&self) -> usize {
-        if self.leaves.hub.is_some() { 0 } else { self.all.outer.len() }
+        if self.leaves.hub.is_some() { 0 } else { self.all.outer.len() - self.leaves.standbys }
+    }
+
+    pub(crate) fn leaves_due_ms(&self) -> Option<u64> {
+        self.leaves.due_ms
+    }
+
+    /// Whether a message with this first id has been here, through whichever hub. A repeat is counted.
+    pub(crate) fn is_repeat(&mut self, origin: MessageId) -> bool {
+        let is_repeat = self.leaves.origins.contains(origin);
+        self.leaves.totals.repeats += u64::from(is_repeat);
+        is_repeat
+    }
+
+    /// Call this after the message is routed, so that a message that crashes its link is no repeat on the next link.
+    pub(crate) fn note_origin(&mut self, origin: MessageId) {
+        self.leaves.origins.insert(origin);
     }
 
     /// The share that applies between this node and a leaf or hub.
@@ -193,10 +224,6 @@ impl Peers {
     pub(crate) fn with_our_interest(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
         let hub = self.leaves.hub.and_then(|id| Some((id, self.all.outer.get(&id)?)));
         self.iter().chain(hub)
-    }
-
-    pub(crate) fn leaf_totals(&self) -> LeafTotals {
-        self.leaves.totals
     }
 
     pub(super) fn leaf_link(&self, id: NodeId) -> Option<&LeafLink> {
@@ -234,6 +261,8 @@ impl Peers {
             is_hub: link.is_hub,
             restarts: link.restarts,
             needs_list: link.needs_list,
+            standby_for: link.standby_for.map(|hub| hub.0),
+            lacks_filters: Some(link.lacks_filters),
         };
         journal.put(Space::Meta, key(id), record::encode(&record));
     }
@@ -248,10 +277,13 @@ impl Peers {
         now: Now,
     ) -> Option<()> {
         let id = NodeId(u64::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?));
-        let LinkRecord { name, up, down, things, is_hub, restarts, needs_list } =
-            record::decode("leaf link", row).ok()?;
+        let record: LinkRecord = record::decode("leaf link", row).ok()?;
+        let LinkRecord { name, up, down, things, is_hub, restarts, needs_list, .. } = record;
         let share = Share::new(up, down, things).ok()?;
-        let link = LeafLink { restarts, needs_list, ..LeafLink::new(name, share, is_hub) };
+        let mut link = LeafLink { restarts, needs_list, ..LeafLink::new(name, share, is_hub) };
+        link.standby_for = record.standby_for.map(NodeId);
+        link.lacks_filters = record.lacks_filters == Some(true);
+        link.release.is_recovered = true;
         self.all.outer.entry(id).or_default().leaf = Some(Box::new(link));
         self.leaves.hub = is_hub.then_some(id);
         self.route_share(id, retained, router, events, now);
@@ -260,8 +292,8 @@ impl Peers {
 }
 
 impl Shard {
-    /// Sets the leaves whose hub this node is. A leaf that is missing is removed, and its outbox is dropped. The link of a
-    /// removed leaf, or of one with another share, counts as down. The table is stored.
+    /// Sets the leaves of which this node is the hub or a standby. A leaf that is missing is removed, and its outbox is dropped.
+    /// The link of a removed leaf, or of one with another share or hub, counts as down. The table is stored.
     pub fn set_leaves(&mut self, leaves: Vec<LeafSpec>, now: Now) {
         self.set_now(now);
         if self.peers.hub().is_some() && leaves.is_empty() {
@@ -272,13 +304,15 @@ impl Shard {
         for id in self.peers.all.outer.keys().copied().filter(is_gone).collect::<Vec<_>>() {
             self.remove_leaf_link(id);
         }
-        for LeafSpec { id, name, share } in leaves {
+        for LeafSpec { id, name, share, standby_for } in leaves {
             if self.peers.contains(id) {
                 self.peer_down(id, now);
                 self.forget_peer(id, now);
             }
             if id != self.config.node {
-                self.set_leaf_link(id, LeafLink::new(name, share, false));
+                let lacks_filters = standby_for.is_some();
+                let link = LeafLink::new(name, share, false);
+                self.set_leaf_link(id, LeafLink { standby_for, lacks_filters, ..link });
             }
         }
         self.retained.index_shares();
@@ -286,17 +320,21 @@ impl Shard {
     }
 
     /// Makes this node a leaf of a hub. It forgets all members and the data of other nodes outside the share. The messages for an
-    /// earlier hub go to the new one. With another share, the link to the hub counts as down. Hub and share are stored.
+    /// earlier hub go to the new one, with the copies of those that the earlier hub has not released. With another share, the link to the hub counts as down. Hub and share are stored.
     pub fn set_hub(&mut self, hub: NodeId, name: &str, share: Share, now: Now) {
         self.set_now(now);
         let before = self.peers.share_of(hub).filter(|_| self.peers.hub() == Some(hub)).cloned();
         if hub == self.config.node || before.as_deref() == Some(&share) {
             return;
         }
-        let (mut inherited, mut tail) = (Vec::new(), None);
+        let (mut inherited, mut tail, mut sent) = (Vec::new(), None, None);
         if before.is_none() {
             let earlier = self.peers.hub().unwrap_or(hub);
             self.peer_down(earlier, now);
+            self.return_copies(earlier, 0);
+            sent = self.peers.all.outer.get(&earlier).and_then(|peer| {
+                peer.record.acked.max(peer.record.withdrawn).max(Some(peer.sent_upto))
+            });
             tail = self.take_tail(earlier);
             inherited = self.take_owed(earlier, |owed| !owed.has_target);
             for owed in &mut inherited {
@@ -305,6 +343,11 @@ impl Shard {
             self.leave_members(now);
         }
         self.set_leaf_link(hub, LeafLink::new(name.to_owned(), share, true));
+        if let Some(peer) = self.peers.all.get_mut(&hub).filter(|_| sent.is_some()) {
+            // A member that was the hub before names events in its hello. That is no sign of a restored store here.
+            peer.record.withdrawn = sent;
+            self.peers.write_peer(hub, &mut self.journal);
+        }
         self.put_back_owed(hub, inherited);
         if let Some(tail) = tail {
             self.put_tail(hub, tail);
@@ -312,27 +355,6 @@ impl Shard {
         self.retained.index_shares();
         self.fit_retained_to_share(hub, before.as_deref());
         self.settle();
-    }
-
-    /// The leaves of a hub, or the hub of a leaf.
-    pub fn leaves(&self) -> Vec<LeafStats> {
-        self.peers.all.outer.keys().filter_map(|id| self.leaf(*id)).collect()
-    }
-
-    pub fn leaf(&self, id: NodeId) -> Option<LeafStats> {
-        let peer = self.peers.all.outer.get(&id)?;
-        let link = peer.leaf.as_deref()?;
-        Some(LeafStats {
-            id,
-            name: link.name.clone(),
-            is_linked: peer.is_up(),
-            messages: peer.quota.messages(),
-            bytes: peer.quota.bytes(),
-            outside: link.outside,
-            dropped: link.dropped,
-            events_in: peer.traffic.events_in,
-            events_out: peer.traffic.events_out,
-        })
     }
 
     /// At start, before the rows of peers: those rows do not say which peers are members.
@@ -362,6 +384,10 @@ impl Shard {
     /// Removes a leaf or the hub with all its rows.
     pub(super) fn remove_leaf_link(&mut self, id: NodeId) {
         self.leaf_link_down(id);
+        if self.peers.hub() == Some(id) {
+            self.release_copies(u64::MAX);
+        }
+        self.end_former_gateway(id);
         let dropped = self.drop_outbox(id);
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
         self.peers.unroute_share(
@@ -385,9 +411,28 @@ impl Shard {
             .log(level, format!("{kind} {name} is removed; {dropped} messages for it are dropped"));
     }
 
-    /// Adds a leaf or the hub, or changes its share.
+    /// One step of the work on second copies.
+    pub(crate) fn leaves_timeout(&mut self) {
+        let now_ms = self.now.mono_ms;
+        if self.peers.leaves.due_ms.take_if(|due_ms| *due_ms <= now_ms).is_none() {
+            return;
+        }
+        let mut releasing = std::mem::take(&mut self.peers.leaves.releasing);
+        releasing.retain(|leaf| self.release_to_leaf(*leaf));
+        self.peers.leaves.releasing.append(&mut releasing);
+        self.standby_timeout();
+        let leaves = &mut self.peers.leaves;
+        if leaves.standby.is_clearing() {
+            leaves.due_ms = Some(now_ms);
+        } else if !leaves.releasing.is_empty() || leaves.standby.has_work() {
+            leaves.wake(self.now);
+        }
+    }
+
+    /// Adds a leaf or the hub, or changes the share or the hub of a leaf.
     fn set_leaf_link(&mut self, id: NodeId, new: LeafLink) {
-        if self.peers.share_of(id) == Some(&new.share) {
+        let is_same = |old: &LeafLink| old.share == new.share && old.standby_for == new.standby_for;
+        if self.peers.leaf_link(id).is_some_and(is_same) {
             return;
         }
         self.leaf_link_down(id);
@@ -400,7 +445,12 @@ impl Shard {
         );
         self.peers.leaves.hub = new.is_hub.then_some(id);
         match &mut self.peers.all.outer.entry(id).or_default().leaf {
-            Some(link) => (link.share, link.needs_list) = (new.share, new.needs_list),
+            Some(link) => {
+                (link.share, link.needs_list) = (new.share, new.needs_list);
+                link.standby_for = new.standby_for;
+                link.lacks_filters |= new.lacks_filters;
+                link.has_linked &= new.standby_for.is_none();
+            }
             empty => *empty = Some(Box::new(new)),
         }
         self.peers.write_leaf_link(id, &mut self.journal);
@@ -411,6 +461,9 @@ impl Shard {
             &mut self.events,
             self.now,
         );
+        if self.peers.all.get(&id).is_some_and(|peer| peer.owed() > 0) {
+            self.peers.note_copy(id, None, self.now);
+        }
     }
 
     /// Ends all that this node had as a member, as a hub, or as the leaf of another hub.

@@ -1,0 +1,58 @@
+//! Takes the events that a peer has acknowledged out of its outbox.
+
+use outpost_flow::Class;
+use outpost_model::NodeId;
+use outpost_store::Space;
+use outpost_telemetry::Step;
+
+use crate::shard::Shard;
+use crate::shard::cluster::peers::outbox::outbox_key;
+
+impl Shard {
+    pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
+        // After a crash, the peer may have events that are in the tail again.
+        while self.remove_acked(id, seq) > 0
+            && self.peers.all.get(&id).is_some_and(|peer| peer.has_tail() && peer.owes_upto(seq))
+        {
+            self.refill_outbox(id);
+        }
+        self.pump(id);
+        if self.peers.contains(id) {
+            self.peers.pass_barriers(id, &mut self.journal);
+            self.takeover.recheck();
+        }
+    }
+
+    /// Removes the events up to `seq` from the window, and returns their number.
+    pub(super) fn remove_acked(&mut self, id: NodeId, seq: u64) -> usize {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return 0 };
+        let (mut done, mut bytes) = (Vec::with_capacity(peer.sent.min(64)), 0);
+        // A message that is not durable was never sent, so the peer cannot have acknowledged it.
+        while peer.outbox.front().is_some_and(|owed| owed.seq <= seq && owed.durable) {
+            peer.has_transient_in_flight &= peer.sent == 0;
+            let Some(owed) = peer.remove_owed(0, self.now.mono_ms) else { break };
+            let cost = owed.message.as_ref().map_or(0, |m| m.cost_bytes());
+            self.budget.recharge(Class::Peers, cost as u64, 0);
+            bytes += u64::from(owed.bytes);
+            done.push((owed.seq, owed.bytes, owed.topic));
+        }
+        peer.overtaking.handle_backlog_ack(seq);
+        if let Some((last, ..)) = done.last() {
+            peer.record.acked = peer.record.acked.max(Some(*last));
+            self.peers.identity.acked.insert(id);
+        }
+        self.release_outbox_quota(id, done.len() as u64, bytes);
+        let is_to_hub = self.peers.hub() == Some(id);
+        for &(seq, bytes, topic) in &done {
+            self.span_end(Step::Forward(id), self.peers.own_message(seq, &self.config));
+            self.ledger.delivered += 1;
+            if is_to_hub {
+                self.keep_copy(seq, bytes, topic);
+            } else {
+                self.journal.delete(Space::Outbox, outbox_key(id, seq));
+                self.journal.release_body(self.peers.own_message(seq, &self.config));
+            }
+        }
+        done.len()
+    }
+}

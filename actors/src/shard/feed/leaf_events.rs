@@ -1,0 +1,66 @@
+//! The events about the health of a leaf's devices go up like messages, so that the rules and sinks of the hub get them too.
+
+use outpost_model::{Message, NodeId, Now, Share};
+use serde_json::Value;
+
+use super::events::{ALARM, HEALTH, is_alarm};
+use crate::channel::Recipient;
+use crate::shard::{LocalPublish, Shard};
+
+/// A real event has under 2 KB.
+const EVENT_BYTES: usize = 32 << 10;
+
+impl Shard {
+    /// At a leaf: queues the events about the devices of the share, in the batch of this turn.
+    pub fn send_health_to_hub(&mut self, events: &[Value], now: Now) {
+        self.set_now(now);
+        let Some(hub) = self.peers.hub() else { return };
+        let Some(share) = self.peers.share_of(hub).cloned() else { return };
+        // A repeat asks for a remedy, which would come too late after a cut.
+        let is_linked = self.leaf(hub).is_some_and(|link| link.is_linked);
+        for event in events.iter().filter(|event| is_linked || is_alarm(event)) {
+            if has_thing(&share, &event["device"]) {
+                let mut event = event.clone();
+                event["timestamp"] = self.clocks.wall_ms(self.now).into();
+                let message = self.message_ids.unrouted(
+                    LocalPublish::new(HEALTH, event.to_string()),
+                    &mut self.journal,
+                    &mut self.ledger,
+                    self.now,
+                );
+                self.enqueue_peer(hub, true, None, false, message);
+            }
+        }
+    }
+
+    /// At a hub: raises the event in a message of a leaf. `false`: the message is no event about a device of the share.
+    pub(crate) fn raise_for_leaf(&mut self, leaf: NodeId, sent: &Message) -> bool {
+        if *sent.topic != *HEALTH || sent.id.node != leaf || sent.payload.len() > EVENT_BYTES {
+            return false;
+        }
+        let mut event = serde_json::from_slice::<Value>(&sent.payload).unwrap_or_default();
+        let Some(share) = self.peers.share_of(leaf).filter(|it| has_thing(it, &event["device"]))
+        else {
+            return false;
+        };
+        // A rule may act on these names.
+        for name in ["clientid", "parent"] {
+            if !has_thing(share, &event[name]) {
+                event[name] = Value::Null;
+            }
+        }
+        event["leaf"] = self.peers.name(leaf).into();
+        if !self.peers.is_repeat(sent.id) {
+            let feeds = [HEALTH, ALARM].map(|topic| self.readers_of(topic)).concat();
+            let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
+            self.raise_health(event);
+            self.note_receivers(leaf, 0, &feeds);
+            self.peers.note_origin(sent.id);
+        }
+        true
+    }
+}
+
+fn has_thing(share: &Share, name: &Value) -> bool {
+    name.as_str().is_some_and(|name| share.has_thing(name))
+}

@@ -1,0 +1,211 @@
+//! A leaf changes its hub, or a gateway is replaced: what was acknowledged arrives, once and in order.
+
+use outpost_actors::shard::FeedSpec;
+use outpost_model::{Share, TopicFilter};
+
+use crate::leaves::{send, subscriber};
+use crate::world::{World, node_id, publish};
+
+const OLD: usize = 0;
+const NEW: usize = 1;
+const THIRD: usize = 2;
+const LEAF: usize = 3;
+const MEMBERS: [usize; 3] = [OLD, NEW, THIRD];
+
+fn share() -> Share {
+    Share::of_site("a").expect("a share")
+}
+
+fn fleet() -> World {
+    let mut world = World::with(4, |config| config.keeps_qos0 = true);
+    world.relink(OLD, &[NEW, THIRD]);
+    world.relink(NEW, &[THIRD]);
+    world.place(LEAF, &share(), OLD, &MEMBERS);
+    world.attach(LEAF, &share(), OLD);
+    world
+}
+
+fn lose_hub(world: &mut World) {
+    world.take_down(OLD);
+    world.place(LEAF, &share(), NEW, &[NEW, THIRD]);
+    world.attach(LEAF, &share(), NEW);
+}
+
+fn send_all(world: &mut World, node: usize, topic: &str, qos: u8, payloads: &[&str]) {
+    payloads.iter().for_each(|payload| send(world, node, publish(topic, payload, qos, 1)));
+}
+
+/// Lets the questions of standbys and the releases of the hub pass.
+fn settle(world: &mut World) {
+    (0..5).for_each(|_| world.skip(1_000));
+}
+
+fn copies(world: &World) -> u64 {
+    world.shard(LEAF).stats().leaves.copies
+}
+
+#[test]
+fn commands_in_the_custody_of_a_lost_hub_arrive_once() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 2);
+    send_all(&mut world, THIRD, "cmd/a/x", 2, &["delivered"]);
+    world.unlink(OLD, LEAF);
+    send_all(&mut world, THIRD, "cmd/a/x", 2, &["of a member"]);
+    send_all(&mut world, OLD, "cmd/a/y", 2, &["of the hub"]);
+    world.take_down(OLD);
+    send_all(&mut world, NEW, "cmd/a/x", 2, &["without a hub"]);
+    lose_hub(&mut world);
+    assert_eq!(world.drain(device), ["delivered", "of a member", "of the hub", "without a hub"]);
+}
+
+#[test]
+fn a_standby_deletes_its_copies_only_when_the_leaf_has_the_messages() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
+    world.unlink(OLD, LEAF);
+    send_all(&mut world, THIRD, "all/unwanted", 1, &["x"]);
+    settle(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["1", "2"]);
+    settle(&mut world);
+    world.take_down(NEW);
+    world.relink(NEW, &[OLD, THIRD]);
+    settle(&mut world);
+    assert_eq!([NEW, THIRD].map(|node| world.leaf(node, LEAF).messages), [2, 2]);
+    world.relink(LEAF, &[OLD]);
+    assert_eq!(world.drain(device), ["1", "2"]);
+    settle(&mut world);
+    assert_eq!(MEMBERS.map(|node| world.leaf(node, LEAF).messages), [0; 3]);
+}
+
+#[test]
+fn a_rebuilt_hub_clears_no_copy() {
+    let mut world = fleet();
+    subscriber(&mut world, LEAF, "cmd/a/#", 1);
+    world.unlink(OLD, LEAF);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["1"]);
+    world.restart_alone(OLD, |world| world.wipe(OLD));
+    world.place(LEAF, &share(), OLD, &[OLD]);
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    assert_eq!(world.leaf(NEW, LEAF).messages, 1);
+}
+
+#[test]
+fn a_command_on_its_way_to_the_hub_keeps_its_copy() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
+    world.hold_events(THIRD, OLD);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["late"]);
+    settle(&mut world);
+    world.lose_link(THIRD, OLD);
+    lose_hub(&mut world);
+    assert_eq!(world.drain(device), ["late"]);
+}
+
+#[test]
+fn readings_that_waited_at_a_lost_hub_reach_the_absent_member_and_repeat_nowhere() {
+    let mut world = fleet();
+    let [present, absent] = [NEW, THIRD].map(|node| subscriber(&mut world, node, "a/#", 2));
+    send_all(&mut world, LEAF, "a/t", 2, &["1"]);
+    settle(&mut world);
+    assert_eq!(copies(&world), 0);
+    world.unlink(OLD, THIRD);
+    send_all(&mut world, LEAF, "a/t", 2, &["2", "3"]);
+    settle(&mut world);
+    world.take_down(LEAF);
+    assert_eq!(copies(&world), 2, "a restart keeps the copies");
+    lose_hub(&mut world);
+    send_all(&mut world, LEAF, "a/t", 2, &["4"]);
+    // The former hub returns with its outbox.
+    world.place(LEAF, &share(), NEW, &[OLD]);
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    assert_eq!(world.drain(present), ["1", "2", "3", "4"]);
+    assert_eq!(world.drain(absent), ["1", "2", "3", "4"]);
+    assert_eq!(copies(&world), 0);
+}
+
+#[test]
+fn readings_that_waited_for_the_sink_of_a_lost_hub_reach_the_sink_of_the_next() {
+    let mut world = fleet();
+    for node in MEMBERS {
+        let (filters, now) = (vec![TopicFilter::new("a/#").expect("a filter")], world.now());
+        let spec = FeedSpec { filters, cluster: false, stores_qos0: false };
+        world.shard_mut(node).open_feed("sink/db", &spec, now);
+    }
+    send_all(&mut world, LEAF, "a/t", 1, &["1", "2"]);
+    settle(&mut world);
+    lose_hub(&mut world);
+    let mut count = |node| world.shard_mut(node).read_feed("sink/db", 0, 9, 1 << 20).unwrap().len();
+    assert_eq!([count(NEW), count(THIRD)], [2, 0]);
+}
+
+#[test]
+fn a_leaf_returns_to_its_first_hub_and_stays_the_same_store() {
+    let mut world = fleet();
+    let (reader, store) = (subscriber(&mut world, THIRD, "a/#", 2), world.shard(LEAF).store_id());
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 2);
+    for (from, to, payload) in [(OLD, NEW, "1"), (NEW, OLD, "2"), (OLD, NEW, "3")] {
+        send_all(&mut world, LEAF, "a/t", 2, &[payload]);
+        send_all(&mut world, THIRD, "cmd/a/t", 2, &[payload]);
+        world.unlink(from, LEAF);
+        world.place(LEAF, &share(), to, &MEMBERS);
+        world.attach(LEAF, &share(), to);
+    }
+    assert_eq!(world.drain(reader), ["1", "2", "3"]);
+    assert_eq!(world.drain(device), ["1", "2", "3"]);
+    assert_eq!(world.shard(LEAF).store_id(), store);
+}
+
+#[test]
+fn commands_wait_for_the_devices_of_a_new_gateway() {
+    let mut world = fleet();
+    subscriber(&mut world, LEAF, "cmd/a/pump", 1);
+    subscriber(&mut world, LEAF, "cmd/a/lamp", 1);
+    world.restart_alone(LEAF, |world| world.wipe(LEAF));
+    send_all(&mut world, THIRD, "cmd/a/pump", 1, &["1"]);
+    send_all(&mut world, THIRD, "cmd/a/lamp", 1, &["on"]);
+    world.attach(LEAF, &share(), OLD);
+    settle(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/pump", 1, &["2"]);
+    let pump = subscriber(&mut world, LEAF, "cmd/a/pump", 1);
+    send_all(&mut world, THIRD, "cmd/a/pump", 1, &["3"]);
+    settle(&mut world);
+    assert_eq!(world.drain(pump), ["1", "2", "3"]);
+    world.take_down(OLD);
+    world.relink(OLD, &[NEW, THIRD, LEAF]);
+    let lamp = subscriber(&mut world, LEAF, "cmd/a/lamp", 1);
+    settle(&mut world);
+    assert_eq!(world.drain(lamp), ["on"]);
+    assert_eq!(world.shard(OLD).held_for(node_id(LEAF)), 0);
+}
+
+#[test]
+fn qos_0_readings_outlast_a_cut_that_is_noticed_late() {
+    let mut world = fleet();
+    let reader = subscriber(&mut world, THIRD, "a/#", 0);
+    send_all(&mut world, LEAF, "a/t", 0, &["confirmed"]);
+    settle(&mut world);
+    send_all(&mut world, LEAF, "a/t", 0, &["arrived"]);
+    world.hold_lane(LEAF, OLD, outpost_membership::Lane::Express);
+    send_all(&mut world, LEAF, "a/t", 0, &["in the cut"]);
+    world.lose_link(LEAF, OLD);
+    world.release_events();
+    send_all(&mut world, LEAF, "a/t", 0, &["offline"]);
+    world.relink(LEAF, &[OLD]);
+    send_all(&mut world, LEAF, "a/t", 0, &["live"]);
+    assert_eq!(world.drain(reader), ["confirmed", "arrived", "in the cut", "offline", "live"]);
+}
+
+#[test]
+fn qos_0_readings_push_no_acknowledged_message_out() {
+    let mut world = fleet();
+    world.restart_alone(LEAF, |world| world.limit(LEAF, |config| config.outbox_messages_max = 4));
+    world.attach(LEAF, &share(), OLD);
+    let reader = subscriber(&mut world, OLD, "a/#", 1);
+    world.unlink(OLD, LEAF);
+    send_all(&mut world, LEAF, "a/t", 1, &["kept"]);
+    send_all(&mut world, LEAF, "a/t", 0, &["1", "2", "3", "4", "5"]);
+    world.relink(LEAF, &[OLD]);
+    assert_eq!(world.drain(reader), ["kept", "1"]);
+}

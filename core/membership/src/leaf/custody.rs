@@ -1,0 +1,35 @@
+//! The frames that end second copies. A message between a site and the cloud is on two disks until it has left the hub.
+//!
+//! ```text
+//!  up:    the leaf keeps its copy ◀── Released ── hub, when members, sinks and rules have the message
+//!  down:  a standby keeps its copy ── Ask ──▶ hub ── Cleared ──▶ standby, when the leaf has the message
+//! ```
+
+use outpost_model::NodeId;
+
+/// Leaves in one frame. More leaves take more frames.
+pub const NOTE_LEAVES: usize = 2_048;
+
+/// Nodes of an earlier release skip these frames, and keep no second copies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CustodyNote {
+    /// From a leaf: the hub should confirm QoS 0 messages too.
+    KeepsQos0,
+    /// From a hub, and once right after its hello.
+    Released {
+        /// The leaf's events up to this number have left the hub.
+        seq: u64,
+        /// The number of the last QoS 0 message that came without an event number.
+        qos0: u64,
+    },
+    /// From a standby to a hub: have these leaves got what the standby has kept for them?
+    Ask {
+        /// The standby's own last number. The answer repeats it.
+        upto: u64,
+        /// The last kept message of each member. That message may still be on its way to the hub.
+        senders: Vec<(NodeId, u64)>,
+        leaves: Vec<NodeId>,
+    },
+    /// From a hub: these leaves need no copy up to the standby's number `upto`.
+    Cleared { upto: u64, leaves: Vec<NodeId> },
+}

@@ -1,0 +1,230 @@
+//! Which member is the hub of a leaf.
+//!
+//! A leaf has one link, so no vote is needed: the member that takes the link writes itself into the leaf's [`Placement`]. If two
+//! members do so during a cut, the registry keeps one of the writes, and the leaf is taken again where it links next.
+
+use serde::{Deserialize, Serialize};
+
+use super::Leaf;
+
+/// Prefix of the [`Placement`] of a leaf in the registry. It is a row of its own, so that a move cannot undo a change of the share.
+pub const PLACEMENT_PREFIX: &str = "leaf-hub/";
+/// Prefix of the [`HubRow`] of a member in the registry. These rows go down to all leaves.
+pub const HUB_PREFIX: &str = "hubs/";
+/// Members that offer themselves as hubs, beside those that are given leaves by a command. Each keeps a copy of the messages
+/// for all leaves, and a leaf without a link dials each. Choose them with `cluster.leaves_max = 0` at the others.
+pub const HUBS_MAX: usize = 8;
+/// Time for which a leaf knocks at another member before that member takes it. Shorter: a restart of a hub moves its leaves;
+/// longer: sites are cut off for longer when a hub dies.
+pub const ADOPTION_WAIT_MS: u64 = 30_000;
+/// A longer pause between two knocks means that the leaf has had a link in between.
+const KNOCK_PAUSE_MS: u64 = 20_000;
+
+/// The hub of a leaf that can change its hub by itself. A leaf of an earlier release has no such row.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    pub hub: String,
+    /// The hub in the leaf's own row at the time. A command that names another hub there wins over this row.
+    pub instead_of: String,
+    /// As in the leaf's row, so that a later leaf of the same name starts afresh.
+    pub added_wall_ms: u64,
+}
+
+/// A member as a hub.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HubRow {
+    /// `host:port`, as leaves dial it.
+    pub address: String,
+    /// The id of the member's store.
+    pub store: u64,
+    /// False while the member drains.
+    pub is_open: bool,
+}
+
+/// The first words of a leaf on a new connection.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Greeting {
+    /// The last hub of the leaf.
+    pub hub: String,
+    /// The members that were hubs or standbys at the leaf's last link, with the ids of their stores.
+    pub known: Vec<(String, u64)>,
+}
+
+/// The hub's answer to a [`Greeting`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Welcome {
+    pub row: Leaf,
+    /// The hub's clock.
+    #[serde(default)]
+    pub wall_ms: u64,
+    /// The last hub lives and has its store, so the leaf need not send again what that hub has acknowledged.
+    #[serde(default)]
+    pub is_handed_over: bool,
+}
+
+/// A member, as the member at which a leaf knocks sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    pub name: String,
+    pub store: u64,
+    pub is_open: bool,
+    pub is_reachable: bool,
+}
+
+/// What a member knows when a leaf knocks.
+#[derive(Debug, Clone, Copy)]
+pub struct Knock<'a> {
+    pub me: &'a Candidate,
+    /// The other members with a [`HubRow`].
+    pub others: &'a [Candidate],
+    /// The leaf's hub by the registry.
+    pub hub: &'a str,
+    /// That hub drains, has left, or is forgotten.
+    pub is_hub_gone: bool,
+    pub greeting: &'a Greeting,
+    /// See [`Knocks::note`].
+    pub since_ms: u64,
+}
+
+/// The decision about a [`Knock`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Admission {
+    /// This member is the hub, or becomes the hub.
+    Take,
+    /// This member is the hub by the registry, and makes the named member the hub instead.
+    HandTo(String),
+    /// The leaf should try its other addresses, and knock again.
+    Wait,
+}
+
+/// The knocks of one leaf at one member.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Knocks {
+    first_ms: u64,
+    last_ms: Option<u64>,
+}
+
+impl Knocks {
+    /// Returns for how long the leaf has been knocking. The member measures that time, because a stolen leaf could claim any.
+    pub fn note(&mut self, now_ms: u64) -> u64 {
+        if self.last_ms.is_none_or(|last_ms| now_ms > last_ms + KNOCK_PAUSE_MS) {
+            self.first_ms = now_ms;
+        }
+        self.last_ms = Some(now_ms);
+        now_ms - self.first_ms
+    }
+}
+
+impl Placement {
+    /// The row that moves a leaf. `row` is the leaf's row as stored.
+    pub fn at(hub: &str, row: &Leaf) -> Self {
+        Self { hub: hub.to_owned(), instead_of: row.hub.clone(), added_wall_ms: row.added_wall_ms }
+    }
+
+    /// The leaf with its present hub. `None`: this row is that of an earlier leaf, or the hub has no valid name.
+    pub fn apply(&self, row: &Leaf) -> Option<Leaf> {
+        let hub = if self.instead_of == row.hub { &self.hub } else { &row.hub };
+        let leaf = Leaf { hub: hub.clone(), ..row.clone() };
+        (self.added_wall_ms == row.added_wall_ms && leaf.check().is_ok()).then_some(leaf)
+    }
+}
+
+impl Greeting {
+    /// Whether a member has kept the messages for this leaf since the leaf's last link. A new or rebuilt member has not.
+    pub fn knows(&self, member: &Candidate) -> bool {
+        self.known.iter().any(|(name, store)| *name == member.name && *store == member.store)
+    }
+}
+
+impl Knock<'_> {
+    pub fn decide(&self) -> Admission {
+        let Self { me, greeting, .. } = self;
+        let (is_hub, has_waited) = (self.hub == me.name, self.since_ms >= ADOPTION_WAIT_MS);
+        let is_due = is_hub || (me.is_open && (self.is_hub_gone || has_waited));
+        let is_first_link = greeting.known.is_empty();
+        if is_first_link || greeting.knows(me) {
+            return if is_due { Admission::Take } else { Admission::Wait };
+        }
+        // This member lacks the commands that wait for the leaf, and the subscriptions that wait for the leaf's readings.
+        let is_better = |one: &&Candidate| one.is_open && one.is_reachable && greeting.knows(one);
+        let has_others = greeting.known.iter().any(|(name, _)| *name != me.name);
+        match self.others.iter().find(is_better) {
+            Some(better) if is_hub && !has_waited => Admission::HandTo(better.name.clone()),
+            // The leaf may have no way to the better member.
+            _ if is_due && (has_waited || !has_others) => Admission::Take,
+            _ => Admission::Wait,
+        }
+    }
+
+    /// See [`Welcome::is_handed_over`].
+    pub fn is_handed_over(&self) -> bool {
+        let last = self.others.iter().find(|one| one.name == self.greeting.hub);
+        last.is_some_and(|last| last.is_reachable && self.greeting.knows(last))
+    }
+}
+
+/// Spreads leaves over the open members. `None`: there is none.
+pub fn successor<'a>(leaf: &Leaf, others: &'a [Candidate]) -> Option<&'a str> {
+    let open: Vec<_> = others.iter().filter(|one| one.is_open && one.is_reachable).collect();
+    let index = leaf.id().0.checked_rem(open.len() as u64)?;
+    Some(&open[index as usize].name)
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_model::Share;
+
+    use super::*;
+
+    fn member(name: &str, store: u64) -> Candidate {
+        Candidate { name: name.to_owned(), store, is_open: true, is_reachable: true }
+    }
+
+    /// The leaf knows `a` and `b` with the store 1, and was last at `a`.
+    fn decide(me: &Candidate, other: Candidate, is_hub_gone: bool, since_ms: u64) -> Admission {
+        let known = vec![("a".to_owned(), 1), ("b".to_owned(), 1)];
+        let greeting = &Greeting { hub: "a".to_owned(), known };
+        Knock { me, others: &[other], hub: "a", is_hub_gone, greeting, since_ms }.decide()
+    }
+
+    #[test]
+    fn a_standby_takes_a_leaf_after_the_wait_or_when_the_hub_is_gone() {
+        let (a, b) = (member("a", 1), member("b", 1));
+        assert_eq!(decide(&a, b.clone(), false, 0), Admission::Take);
+        assert_eq!(decide(&b, a.clone(), false, ADOPTION_WAIT_MS - 1), Admission::Wait);
+        assert_eq!(decide(&b, a.clone(), false, ADOPTION_WAIT_MS), Admission::Take);
+        assert_eq!(decide(&b, a.clone(), true, 0), Admission::Take);
+        let draining = Candidate { is_open: false, ..b };
+        assert_eq!(decide(&draining, a, true, ADOPTION_WAIT_MS), Admission::Wait);
+    }
+
+    #[test]
+    fn a_rebuilt_hub_gives_way_to_a_standby_that_has_the_messages() {
+        let (rebuilt, b) = (member("a", 2), member("b", 1));
+        assert_eq!(decide(&rebuilt, b.clone(), false, 0), Admission::HandTo("b".to_owned()));
+        let away = Candidate { is_reachable: false, ..b };
+        assert_eq!(decide(&rebuilt, away.clone(), false, 0), Admission::Wait);
+        assert_eq!(decide(&rebuilt, away, false, ADOPTION_WAIT_MS), Admission::Take);
+    }
+
+    #[test]
+    fn only_unbroken_knocking_counts() {
+        let mut knocks = Knocks::default();
+        let times = [1_000, 5_000, 20_000, 100_000, 104_000].map(|now_ms| knocks.note(now_ms));
+        assert_eq!(times, [0, 4_000, 19_000, 0, 4_000]);
+    }
+
+    #[test]
+    fn a_move_keeps_the_share_and_gives_way_to_a_command() {
+        let (name, hub, labels) = ("site".to_owned(), "a".to_owned(), [].into());
+        let row =
+            Leaf { name, hub, share: Share::of_site("site").unwrap(), labels, added_wall_ms: 7 };
+        let moved = Placement::at("b", &row);
+        let narrowed = Leaf { share: Share::default(), ..row.clone() };
+        assert_eq!(moved.apply(&narrowed), Some(Leaf { hub: "b".to_owned(), ..narrowed }));
+        let ordered = Leaf { hub: "c".to_owned(), ..row.clone() };
+        assert_eq!(moved.apply(&ordered), Some(ordered));
+        assert_eq!(moved.apply(&Leaf { added_wall_ms: 8, ..row }), None);
+    }
+}
