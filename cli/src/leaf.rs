@@ -1,5 +1,7 @@
 //! `outpost leaf`: sites that link to one hub and hold only their share.
 
+#[cfg(feature = "api-commands")]
+mod enrol;
 mod hub;
 mod join;
 mod share;
@@ -26,6 +28,8 @@ enum Verb {
     Init(hub::Init),
     #[cfg(feature = "api-commands")]
     Add(share::Add),
+    #[cfg(feature = "api-commands")]
+    Enrol(enrol::Enrol),
     Join(join::Join),
     #[cfg(feature = "api-commands")]
     Ls(super::sites::Ls),
@@ -45,6 +49,8 @@ impl Leaf {
             Verb::Init(verb) => verb.run(),
             #[cfg(feature = "api-commands")]
             Verb::Add(verb) => verb.run(),
+            #[cfg(feature = "api-commands")]
+            Verb::Enrol(verb) => verb.run(),
             Verb::Join(verb) => verb.run(),
             #[cfg(feature = "api-commands")]
             Verb::Ls(verb) => verb.run(),

@@ -28,6 +28,8 @@ pub const LOCK_FILE: &str = "join-lock";
 const TOKEN_PREFIX: &str = "opj-";
 /// The beginning of a leaf's token, which never obtains the certificate of a member.
 pub const LEAF_TOKEN_PREFIX: &str = "opl-";
+/// The beginning of a token that enrols many leaves. The registry has its hash, so that each member can check and revoke it.
+pub const ENROL_TOKEN_PREFIX: &str = "opl-many-";
 /// Marks before the name of a leaf in the file. No node has a name with a colon.
 const OPEN_LEAF: &str = "leaf:";
 const USED_LEAF: &str = "used:";
@@ -176,6 +178,13 @@ impl Tokens {
         self.write(&tokens)?;
         self.record_name(name)?;
         Ok(has_joined)
+    }
+
+    /// Records a name that has never had a certificate. `false`: the name is in use.
+    pub(crate) fn claim(&self, name: &str) -> Result<bool, CaError> {
+        let _lock = self.lock()?;
+        let is_new = !self.is_used(name)?;
+        self.record_name(name).map(|()| is_new)
     }
 
     /// Deletes the open tokens for a name and records the name as used. Only a later token for that name admits it.

@@ -123,8 +123,14 @@ async fn the_frames_of_a_member_are_dropped_when_a_leaf_sends_them() {
 
 fn add(members: &[&Notes], name: &str) -> Arc<Leaf> {
     let (share, labels) = (Share::of_site(name).expect("a name"), BTreeMap::new());
-    let leaf =
-        Arc::new(Leaf { name: name.into(), hub: "hub".into(), share, labels, added_wall_ms: 1 });
+    let leaf = Arc::new(Leaf {
+        name: name.into(),
+        hub: "hub".into(),
+        share,
+        labels,
+        added_wall_ms: 1,
+        alike: false,
+    });
     members.iter().for_each(|notes| notes.leaves.lock().unwrap().push(Arc::clone(&leaf)));
     leaf
 }

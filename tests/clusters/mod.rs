@@ -1,6 +1,7 @@
 //! Several nodes: setting them up, messages and sessions between them, and maintenance.
 
 pub mod drain;
+mod enrolment;
 pub mod eviction;
 mod failing_path;
 mod hub_change;

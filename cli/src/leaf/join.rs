@@ -42,7 +42,12 @@ pub(super) struct Join {
     #[arg(value_parser = host_port)]
     at: String,
     /// Name of the leaf
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "name", value_name = "NAME", required_unless_present = "prefix")]
+    given_name: Option<String>,
+    /// In the line of `outpost leaf enrol`: the beginning of the name; without --name, the rest is random
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+    #[arg(skip)]
     name: String,
     /// The token of the line
     #[arg(long, value_name = "TOKEN", env = "OUTPOST_JOIN_TOKEN", hide_env_values = true)]
@@ -70,9 +75,15 @@ pub(super) struct Join {
 }
 
 impl Join {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(super) fn run(mut self) -> Result<(), Failure> {
         let dir = self.folder()?;
         let file = dir.join(CONFIG_FILE);
+        if let Some(name) = self.enrolled_as(&file) {
+            return output::print(&format!("{name} is a leaf already; nothing was changed.\n"));
+        }
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        self.name =
+            self.given_name.clone().unwrap_or(format!("{prefix}-{}", init::random_text(8)?));
         // An image may have the files of `conf.d` already, such as the key for firmware.
         let is_fresh = !file.exists() || init::is_unused(&dir);
         let is_empty = std::fs::read_dir(&dir).map_or(true, |mut all| all.next().is_none());
@@ -111,6 +122,15 @@ impl Join {
             leaf.name, leaf.hub, joined.cluster
         ))?;
         self.start(&file, is_fresh)
+    }
+
+    /// An image may run the line of an enrolment at each boot.
+    fn enrolled_as(&self, file: &Path) -> Option<String> {
+        let start = format!("{}-", self.prefix.as_ref()?);
+        let present = config::load(Some(file.to_owned()), Vec::new()).ok()?;
+        let name = &present.node.name;
+        let is_meant = self.given_name.as_ref().map_or(name.starts_with(&start), |it| it == name);
+        (is_meant && present.hub().is_some()).then(|| name.clone())
     }
 
     fn folder(&self) -> Result<PathBuf, Failure> {
@@ -212,6 +232,9 @@ impl Join {
         if !self.allow_push.is_empty() {
             let _ = writeln!(text, "allow_push = {:?}", self.allow_push);
         }
+        if leaf.alike {
+            text.push_str("mount_roles = [\"device\", \"site\"]\n");
+        }
         if let Some(port) = self.tls_port {
             let _ = writeln!(text, "tls_port = {port}");
         }
@@ -276,13 +299,21 @@ pub(super) fn give(config: &Path, folder: &Path, files: &[&str]) -> Result<(), F
 /// The rules of `outpost init` give a device only `dev/NAME/#`. These give each device a branch of each shared tree too.
 fn access_rules(leaf: &Leaf) -> String {
     let mut text = "# Written by `outpost leaf join`. %u is the name of the device.\n".to_owned();
-    let mut allow = |access: &str, filter: &str| {
+    let mut allow_role = |role: &str, access: &str, filter: &str| {
         let filter = toml::Value::from(filter);
         let _ = write!(
             text,
-            "\n[[security.acl]]\neffect = \"allow\"\nwho = \"role:device\"\naccess = \"{access}\"\nfilter = {filter}\n"
+            "\n[[security.acl]]\neffect = \"allow\"\nwho = \"role:{role}\"\naccess = \"{access}\"\nfilter = {filter}\n"
         );
     };
+    if leaf.alike {
+        for (role, filter) in [("device", "dev/%u/#"), ("device", "lwm2m/%u/#"), ("site", "#")] {
+            allow_role(role, "readwrite", &format!("{}/{filter}", leaf.name));
+        }
+        return text
+            + "\n# For programs that speak for many devices, such as Zigbee2MQTT.\n[[security.role]]\nname = \"site\"\n";
+    }
+    let mut allow = |access: &str, filter: &str| allow_role("device", access, filter);
     let is_own = |filter: &str| filter.split('/').any(|level| level == leaf.name);
     let branch = |filter: &str| Some(format!("{}/%u/#", filter.strip_suffix("/#")?));
     let plain = |filter: &&String| !filter.contains(['%', '$', '{']);

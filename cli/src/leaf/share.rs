@@ -28,6 +28,9 @@ use crate::{output, sites};
 pub(super) struct Add {
     /// Name of the site: a-z, 0-9 and -
     name: String,
+    /// The devices use the same topics as those of other sites; the cloud sees those topics below NAME/
+    #[arg(long)]
+    alike: bool,
     #[command(flatten)]
     change: Change,
 }
@@ -134,7 +137,8 @@ struct LineOptions {
 
 impl Add {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let (request, options) = self.change.into_request();
+        let (mut request, options) = self.change.into_request();
+        request.alike = self.alike;
         options.print(&options.api.fetch(AddLeaf::call().at(&self.name).json(&request))?)
     }
 }
@@ -244,6 +248,7 @@ fn table(leaf: &LeafInfo) -> String {
         ("up", Some(words(&leaf.up))),
         ("down", Some(words(&leaf.down))),
         ("things", Some(words(&leaf.things))),
+        ("alike", leaf.alike.then(|| format!("the topics of devices lie below {}/", leaf.name))),
         ("labels", Some(words(&labels))),
         ("dropped", outside.map(|count| format!("{count} outside the share; see `outpost audit`"))),
     ];
@@ -260,11 +265,11 @@ fn words(list: &[String]) -> String {
     if list.is_empty() { "none".to_owned() } else { list.join(" ") }
 }
 
-fn warn(warnings: &[String]) {
+pub(super) fn warn(warnings: &[String]) {
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 
-fn label(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn label(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
     pair.ok_or("expected a key and a value, like region=north")
 }

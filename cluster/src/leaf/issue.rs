@@ -68,6 +68,21 @@ impl Cluster {
         Ok(cert_pem)
     }
 
+    /// Returns the first certificate of a name as PEM. The caller has checked the token.
+    ///
+    /// # Errors
+    /// The name has had a certificate, or the certificate cannot be made.
+    pub fn sign_new_leaf(&self, request: &LeafRequest) -> Result<String, Refusal> {
+        let (issuer, LeafRequest { name, csr_der, .. }) = (self.issuer()?, request);
+        // Signed first, so that an invalid request does not use up its name.
+        let cert_pem = issuer.ca.sign_request(IdentityKind::Leaf, name, csr_der)?;
+        let is_evicted = self.context.evictions.borrow().get(name).is_some();
+        if is_evicted || !issuer.tokens.claim(name)? {
+            return Err(format!("{name} has had a certificate; choose another --name").into());
+        }
+        Ok(cert_pem)
+    }
+
     /// Revokes the certificates of a leaf, if it has joined.
     ///
     /// # Errors

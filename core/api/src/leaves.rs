@@ -39,6 +39,23 @@ routes! {
         answer: LeafChanged,
         errors: [404, 409],
     }
+    /// List the enrolments.
+    ListEnrolments = GET "/api/v1/enrolments" for Viewer {
+        answer: Enrolments,
+    }
+    /// Make a line with which many gateways add themselves as leaves.
+    /// Their names begin with `name` and a hyphen. An earlier line for this name is no longer valid.
+    AddEnrolment = POST "/api/v1/enrolments/{name}" for Admin {
+        body: NewEnrolment,
+        answer: EnrolmentAdded,
+        errors: [409],
+    }
+    /// Revoke the line of an enrolment.
+    /// The leaves that have used the line stay.
+    RevokeEnrolment = DELETE "/api/v1/enrolments/{name}" for Admin {
+        answer: EnrolmentInfo,
+        errors: [404],
+    }
 }
 
 queries! {
@@ -63,6 +80,9 @@ requests! {
         /// Labels to set. Null removes a label.
         #[serde(default)]
         pub labels: BTreeMap<String, Option<String>>,
+        /// Only for a new leaf: its gateway puts `NAME/` before the topics of devices, and the default of `down` has `NAME/#` too.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub alike: bool,
         /// Take effect at once, although members are away or messages wait. Those messages may be lost.
         #[serde(default)]
         pub force: bool,
@@ -70,6 +90,21 @@ requests! {
         pub at: Option<String>,
         /// Hours for which the line is valid, at most 168. Default: 24.
         pub valid_h: Option<u32>,
+    }
+
+    pub struct NewEnrolment {
+        /// Gateways that may use the line.
+        pub count: u32,
+        /// Hours for which the line is valid, at most 8,784. Default: 720.
+        pub valid_h: Option<u32>,
+        /// The `host:port` in the line. Default: the advertised address of the asked node.
+        pub at: Option<String>,
+        /// The labels of each new leaf.
+        #[serde(default)]
+        pub labels: BTreeMap<String, String>,
+        /// Each gateway puts the name of its leaf before the topics of devices.
+        #[serde(default)]
+        pub alike: bool,
     }
 
     pub struct NewLine {
@@ -89,6 +124,9 @@ answers! {
         pub things: Vec<String>,
         pub labels: BTreeMap<String, String>,
         pub added_wall_ms: u64,
+        /// The gateway puts `NAME/` before the topics of devices.
+        #[serde(default)]
+        pub alike: bool,
         /// The node is a member until its line is pasted.
         pub is_member: bool,
         /// The hub that the node gets when its line is pasted.
@@ -104,6 +142,28 @@ answers! {
         /// The command for the gateway. It holds a secret, and works once.
         pub line: Option<String>,
         pub line_until_wall_ms: Option<u64>,
+        pub warnings: Vec<String>,
+    }
+
+    pub struct EnrolmentInfo {
+        /// The names of its leaves begin with this and a hyphen.
+        pub name: String,
+        pub count: u32,
+        /// Gateways that have used the line.
+        pub used: u32,
+        pub until_wall_ms: u64,
+        pub labels: BTreeMap<String, String>,
+        pub alike: bool,
+    }
+
+    pub struct Enrolments {
+        pub enrolments: Vec<EnrolmentInfo>,
+    }
+
+    pub struct EnrolmentAdded {
+        pub enrolment: EnrolmentInfo,
+        /// The command for each gateway. It holds a secret.
+        pub line: String,
         pub warnings: Vec<String>,
     }
 

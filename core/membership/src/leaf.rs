@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::frame::{InterestSync, PeerFrame};
 
 mod custody;
+pub mod enrolment;
 mod origins;
 pub mod placement;
 #[cfg(test)]
@@ -41,6 +42,9 @@ pub struct Leaf {
     pub labels: BTreeMap<String, String>,
     #[serde(default)]
     pub added_wall_ms: u64,
+    /// The site's devices use the same topics as those of other sites, so its gateway puts `NAME/` before their topics.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub alike: bool,
 }
 
 /// What a peer is to this node.

@@ -43,6 +43,9 @@ section! {
         /// At a leaf: further sections that `outpost config push --site` may set, of `hardware`, `sink`, `watch` and `history`.
         /// With `hardware` the cloud drives the pins of this machine, and with `sink` it can read the node's files.
         pub allow_push: Vec<String> = Vec::new();
+        /// The clients with one of these roles have the mount point `NAME/`, with the name of this node. So many sites can use the
+        /// same topics, and one push of `[security]`. The mount point of a `[[security.role]]` goes first.
+        pub mount_roles: Vec<String> = Vec::new();
         /// At a leaf: a push is taken back when the link is down for this long in sum, before it has worked for this long
         /// without a break. Lower: a short outage takes a good push back; higher: a bad push cuts the site off for longer.
         pub push_trial_s: u32 = 300, if Range(5, 86_400);

@@ -20,6 +20,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "keep_qos0 = false",
     "hub_time = true",
     "allow_push = []",
+    "mount_roles = []",
     "push_trial_s = 300",
     "leaf_work_per_s = 20000",
     "queue_overtaking = true",

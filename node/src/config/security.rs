@@ -57,6 +57,16 @@ impl Acl {
     }
 }
 
+impl Config {
+    /// The mount points by role, with a closing `/`.
+    pub fn mount_points(&self) -> std::collections::BTreeMap<String, String> {
+        let of_site = self.cluster.iter().flat_map(|cluster| &cluster.mount_roles);
+        let of_site = of_site.map(|role| (role.clone(), with_slash(&self.node.name)));
+        let roles = self.security.role.iter();
+        of_site.chain(roles.filter_map(|role| Some((role.name.clone(), role.prefix()?)))).collect()
+    }
+}
+
 impl Role {
     /// The mount point with a closing `/`, so that `acme` does not reach into `acme2`.
     pub fn prefix(&self) -> Option<String> {

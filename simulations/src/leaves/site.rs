@@ -50,6 +50,7 @@ pub fn leaf_row(name: &str, hub: &str, rights: &Rights) -> Leaf {
         share: rights.share(),
         labels: BTreeMap::new(),
         added_wall_ms: 0,
+        alike: false,
     }
 }
 

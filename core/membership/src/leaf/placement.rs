@@ -218,8 +218,14 @@ mod tests {
     #[test]
     fn a_move_keeps_the_share_and_gives_way_to_a_command() {
         let (name, hub, labels) = ("site".to_owned(), "a".to_owned(), [].into());
-        let row =
-            Leaf { name, hub, share: Share::of_site("site").unwrap(), labels, added_wall_ms: 7 };
+        let row = Leaf {
+            name,
+            hub,
+            share: Share::of_site("site").unwrap(),
+            labels,
+            added_wall_ms: 7,
+            alike: false,
+        };
         let moved = Placement::at("b", &row);
         let narrowed = Leaf { share: Share::default(), ..row.clone() };
         assert_eq!(moved.apply(&narrowed), Some(Leaf { hub: "b".to_owned(), ..narrowed }));

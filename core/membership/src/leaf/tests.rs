@@ -78,6 +78,21 @@ fn sessions_and_cluster_state_never_cross() {
     assert!(crosses(&PeerFrame::EventAck { seq: 1 }));
 }
 
+#[test]
+fn an_enrolment_is_limited_in_names_time_and_count() {
+    use super::enrolment::{EnrolError, Enrolment};
+    let shop = || "shop".to_owned();
+    let (digest, labels) = (String::new(), BTreeMap::new());
+    let open =
+        Enrolment { prefix: shop(), digest, count: 2, until_wall_ms: 10, labels, alike: false };
+    assert_eq!(open.admit("shop-1", 1, 9), Ok(()));
+    for name in ["shop", "shop-", "shops-1", "cloud-1"] {
+        assert_eq!(open.admit(name, 0, 0), Err(EnrolError::OtherName(shop())));
+    }
+    assert_eq!(open.admit("shop-1", 1, 10), Err(EnrolError::Expired(shop())));
+    assert_eq!(open.admit("shop-1", 2, 9), Err(EnrolError::UsedUp(shop(), 2)));
+}
+
 fn site(name: &str) -> Leaf {
     let share = Share::of_site(name).expect("a valid name");
     Leaf {
@@ -86,5 +101,6 @@ fn site(name: &str) -> Leaf {
         share,
         labels: BTreeMap::new(),
         added_wall_ms: 1,
+        alike: false,
     }
 }

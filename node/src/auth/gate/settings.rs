@@ -71,7 +71,7 @@ impl Settings {
         }
         let rules = config.acl();
         let open = config.listeners().into_iter().filter(Listener::is_anonymous);
-        let roles = config.security.role.iter();
+        let roles = config.mount_points().into_iter();
         let mounted = config.listener.iter();
         let user_names =
             |one: &Listener| if one.is_anonymous() { one.user_names } else { UserNames::Checked };
@@ -97,7 +97,7 @@ impl Settings {
             scram: ScramUsers::new(verifiers),
             acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
             mounts: roles
-                .filter_map(|role| Some((role.name.clone(), role.prefix()?.into())))
+                .map(|(role, prefix)| (role, Arc::from(prefix)))
                 .chain(mounted.filter_map(|one| {
                     Some((Role::at_listener(&one.name).to_string(), one.prefix()?.into()))
                 }))

@@ -103,6 +103,7 @@ impl LeafAdmin {
             things: leaf.share.things().to_vec(),
             labels: leaf.labels.clone(),
             added_wall_ms: leaf.added_wall_ms,
+            alike: leaf.alike,
             is_member: present.is_none(),
             next_hub: next.as_ref().map(|next| next.hub.clone()),
             linked: is_own.then(|| self.leaves.link(leaf.id()).is_some_and(|link| link.linked)),
@@ -119,19 +120,7 @@ impl LeafAdmin {
                 "{name} is a leaf already; `outpost leaf set {name}` changes it, and `outpost leaf line {name}` prints a new line"
             )));
         }
-        if change.up.is_none() && widens_default_share(name) {
-            return Err(Refusal::Invalid(format!(
-                "all leaves read {name}/#, so it cannot be the default `up` of one leaf; choose another name, or pass --up"
-            )));
-        }
-        let usual = Leaf {
-            name: name.to_owned(),
-            hub: self.leaves.node_name().to_owned(),
-            share: default_share(name).map_err(invalid)?,
-            labels: BTreeMap::new(),
-            added_wall_ms: clock::now().wall_ms,
-        };
-        let (leaf, survey) = (self.changed(&usual, change)?, self.survey().await);
+        let (leaf, survey) = (self.new_leaf(name, change)?, self.survey().await);
         self.check_releases(&survey, change.force)?;
         self.check_hub(&survey, &leaf)?;
         let waits = survey.has(name) && !change.force;
@@ -150,6 +139,10 @@ impl LeafAdmin {
 
     pub async fn set(&self, name: &str, change: &LeafChange) -> Result<LeafChanged, Refusal> {
         self.check_node()?;
+        if change.alike {
+            let text = "`alike` applies only to a new leaf, because its line sets up the gateway";
+            return Err(Refusal::Invalid(text.to_owned()));
+        }
         let _deciding = self.deciding.lock().await;
         let (present, next) = (self.leaves.get(name), self.next(name));
         let latest = next.as_ref().or(present.as_deref());
@@ -253,6 +246,24 @@ impl LeafAdmin {
         self.leaves.cluster().map(drop).ok_or_else(|| Refusal::Unavailable(down.to_owned()))
     }
 
+    /// A leaf of this node with the default share, and with the changes of a request.
+    pub(super) fn new_leaf(&self, name: &str, change: &LeafChange) -> Result<Leaf, Refusal> {
+        if change.up.is_none() && widens_default_share(name) {
+            return Err(Refusal::Invalid(format!(
+                "all leaves read {name}/#, so it cannot be the default `up` of one leaf; choose another name, or pass --up"
+            )));
+        }
+        let usual = Leaf {
+            name: name.to_owned(),
+            hub: self.leaves.node_name().to_owned(),
+            share: default_share(name, change.alike).map_err(invalid)?,
+            labels: BTreeMap::new(),
+            added_wall_ms: clock::now().wall_ms,
+            alike: change.alike,
+        };
+        self.changed(&usual, change)
+    }
+
     /// A leaf with the changes of a request, checked against all other leaves.
     fn changed(&self, leaf: &Leaf, change: &LeafChange) -> Result<Leaf, Refusal> {
         let list =
@@ -283,7 +294,7 @@ impl LeafAdmin {
     }
 
     /// An older member would lose removals and shadow requests of leaves.
-    fn check_releases(&self, survey: &Survey, force: bool) -> Result<(), Refusal> {
+    pub(super) fn check_releases(&self, survey: &Survey, force: bool) -> Result<(), Refusal> {
         if !survey.older.is_empty() {
             return Err(Refusal::Conflict(format!(
                 "all members need a release with leaves, and these run an older one or do not answer: {}; upgrade them first",
@@ -299,7 +310,7 @@ impl LeafAdmin {
         Ok(())
     }
 
-    fn check_hub(&self, survey: &Survey, leaf: &Leaf) -> Result<(), Refusal> {
+    pub(super) fn check_hub(&self, survey: &Survey, leaf: &Leaf) -> Result<(), Refusal> {
         let hub = &leaf.hub;
         let Some(about) = survey.get(hub) else {
             let names: Vec<_> = survey.answers.iter().map(|about| about.name.as_str()).collect();
@@ -375,13 +386,13 @@ impl LeafAdmin {
     }
 }
 
-/// The shadows of a node's hardware are named `NODE:DEVICE`.
-fn default_share(name: &str) -> Result<Share, ShareError> {
+/// The devices of alike sites read and write below the same prefix.
+fn default_share(name: &str, alike: bool) -> Result<Share, ShareError> {
     let usual = Share::of_site(name)?;
-    let things = [usual.things(), &[format!("{name}:*")]].concat();
-    Share::new(usual.up().to_vec(), usual.down().to_vec(), things)
+    let down = [usual.down(), if alike { usual.up() } else { &[] }].concat();
+    Share::new(usual.up().to_vec(), down, usual.things().to_vec())
 }
 
-fn invalid(why: impl std::fmt::Display) -> Refusal {
+pub(super) fn invalid(why: impl std::fmt::Display) -> Refusal {
     Refusal::Invalid(why.to_string())
 }

@@ -63,7 +63,7 @@ pub(crate) fn own_row(config: &Config, store: &DiskStore) -> Option<Leaf> {
     // Of two rows that were added at the same time, the stored row is the later one.
     let latest = rows.filter(|row| row.name == name).max_by_key(|row| row.added_wall_ms);
     let (share, labels) = (Share::default(), std::collections::BTreeMap::new());
-    Some(latest.unwrap_or(Leaf { name, hub, share, labels, added_wall_ms: 0 }))
+    Some(latest.unwrap_or(Leaf { name, hub, share, labels, added_wall_ms: 0, alike: false }))
 }
 
 impl Follower {

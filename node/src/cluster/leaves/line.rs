@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 use outpost_api::leaves::{LeafChanged, NewLine};
 use outpost_cluster::config::DEFAULT_TLS_PORT;
 use outpost_cluster::leaf::join::{LeafGrant, LeafRequest};
-use outpost_cluster::tokens::TOKEN_VALID_MAX;
+use outpost_cluster::tokens::{ENROL_TOKEN_PREFIX, TOKEN_VALID_MAX};
 
 use super::admin::{LeafAdmin, Refusal};
-use super::members::{Question, Survey};
+use super::members::{About, Question, Survey};
 use crate::config::is_host_port;
 use crate::leaves::Leaf;
 use crate::system::clock;
@@ -46,15 +46,11 @@ impl LeafAdmin {
         if !(1..=TOKEN_VALID_MAX.as_secs()).contains(&valid_s) {
             return Err(Refusal::Invalid("a line is valid for 1 to 168 hours".to_owned()));
         }
-        if let Some(at) = at.filter(|at| !is_host_port(at)) {
-            let text = format!("{at:.80?} is no host and port, like cloud.example.org:17447");
-            return Err(Refusal::Invalid(text));
-        }
+        check_address(at)?;
         let silent = || Refusal::Unavailable(format!("hub {hub} does not answer"));
         // Any standby can take the gateway.
         let standby = || survey.answers.iter().find(|about| self.is_standby(&about.name));
         let about = survey.get(hub).or_else(standby).ok_or_else(silent)?;
-        let cluster = self.leaves.cluster().ok_or_else(silent)?.status();
         // An issuer has no record of the certificates of a member, or of those that another issuer has signed.
         let has_linked = |present: &Leaf| {
             self.can_move(present) || self.registry.get(&outpost_sites::report::key(name)).is_some()
@@ -64,11 +60,30 @@ impl LeafAdmin {
             || self.leaves.get(name).is_some_and(|present| has_others || has_linked(&present));
         let question = Question::Token { name: name.clone(), valid_s, has_certificate };
         let (_, token) = self.ask_issuers(survey, &question).await?;
-        let address = at.unwrap_or(&about.address);
+        let (line, warnings) = self.line_text(about, at, &format!("--name {name}"), &token)?;
+        Ok(LeafChanged {
+            line: Some(line),
+            line_until_wall_ms: Some(clock::now().wall_ms + valid_s * 1_000),
+            warnings,
+            ..LeafChanged::default()
+        })
+    }
+
+    /// The command with the address of a member, and the warnings about that address. `naming` is the option that names the leaf.
+    pub(super) fn line_text(
+        &self,
+        about: &About,
+        at: Option<&str>,
+        naming: &str,
+        token: &str,
+    ) -> Result<(String, Vec<String>), Refusal> {
+        let (hub, address) = (&about.name, at.unwrap_or(&about.address));
+        let silent = || Refusal::Unavailable(format!("hub {hub} does not answer"));
+        let cluster = self.leaves.cluster().ok_or_else(silent)?.status();
         let quote = if address.contains('[') { "'" } else { "" };
         let fingerprint = cluster.ca_fingerprint.trim_start_matches("SHA256:").replace(':', "");
         let mut line = format!(
-            "outpost leaf join {quote}{address}{quote} --name {name} --token {token} --fingerprint {fingerprint}"
+            "outpost leaf join {quote}{address}{quote} {naming} --token {token} --fingerprint {fingerprint}"
         );
         if let Some(port) = about.tls_port.filter(|port| *port != DEFAULT_TLS_PORT) {
             let _ = write!(line, " --tls-port {port}");
@@ -82,15 +97,13 @@ impl LeafAdmin {
         } else {
             about.is_guessed.then(|| format!("{address} is an address of a network interface of {hub}; if the site cannot reach it, set cluster.advertise there, or pass --at HOST:PORT"))
         };
-        Ok(LeafChanged {
-            line: Some(line),
-            line_until_wall_ms: Some(clock::now().wall_ms + valid_s * 1_000),
-            warnings: warning.into_iter().collect(),
-            ..LeafChanged::default()
-        })
+        Ok((line, warning.into_iter().collect()))
     }
 
     async fn decide(&self, request: LeafRequest) -> Result<LeafGrant, Refusal> {
+        if request.token.trim().starts_with(ENROL_TOKEN_PREFIX) {
+            return self.enrol(request).await;
+        }
         let _joining = self.joining.lock().await;
         let (name, survey) = (request.name.clone(), self.survey().await);
         // The token comes first, so that a stranger learns nothing about leaves.
@@ -128,4 +141,11 @@ impl LeafAdmin {
     fn latest(&self, name: &str) -> Option<Leaf> {
         self.next(name).or_else(|| self.leaves.get(name).as_deref().cloned())
     }
+}
+
+pub(super) fn check_address(at: Option<&str>) -> Result<(), Refusal> {
+    at.filter(|at| !is_host_port(at)).map_or(Ok(()), |at| {
+        let text = format!("{at:.80?} is no host and port, like cloud.example.org:17447");
+        Err(Refusal::Invalid(text))
+    })
 }

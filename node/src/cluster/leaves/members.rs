@@ -36,6 +36,8 @@ pub(super) enum Question {
     },
     CheckToken(LeafRequest),
     Sign(LeafRequest),
+    /// For an enrolment, whose token the asking member has checked.
+    SignNew(LeafRequest),
     Revoke(String),
     /// To a hub: pass a query on to this leaf, and wait so many milliseconds.
     ForLeaf(String, Value, u16),
@@ -275,6 +277,7 @@ impl LeafAdmin {
                 cluster.check_leaf_token(&request).map(|()| String::new())
             }
             Question::Sign(request) => cluster.sign_leaf(&request),
+            Question::SignNew(request) => cluster.sign_new_leaf(&request),
             Question::Revoke(name) => cluster.revoke_leaf(&name).map(|()| String::new()),
             _ => Err("this is no question to an issuer".into()),
         });

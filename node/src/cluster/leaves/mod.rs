@@ -7,6 +7,7 @@
 //! ```
 
 mod admin;
+mod enrol;
 mod follow;
 mod hubs;
 mod line;

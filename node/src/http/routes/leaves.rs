@@ -1,17 +1,19 @@
-//! `/api/v1/leaves`: the shares of leaves, and their lines. A change is answered once it is durable on this node.
+//! `/api/v1/leaves` and `/api/v1/enrolments`: the shares of leaves, and their lines. A change is answered once it is durable on this node.
 
 use std::sync::Arc;
 
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
 use outpost_api::leaves::{
-    AddLeaf, LeafChange, LeafChanged, NewLine, RemoveLeaf, RemoveLeafQuery, ShowLeaf,
+    AddEnrolment, AddLeaf, Enrolments, LeafChange, LeafChanged, ListEnrolments, NewEnrolment,
+    NewLine, RemoveLeaf, RemoveLeafQuery, RevokeEnrolment, ShowLeaf,
 };
 
 use crate::cluster::leaves::{LeafAdmin, Refusal};
 use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::http::typed::{self, answer};
+use crate::system::clock::utc;
 
 type Answer = Result<HttpResponse, ApiError>;
 
@@ -29,6 +31,17 @@ pub(in crate::http) fn routes(api: &mut ServiceConfig, admin: &Arc<LeafAdmin>) {
             web::resource("/api/v1/leaves/{name}/line")
                 .post(line)
                 .default_service(method_not_allowed("POST")),
+        )
+        .service(
+            web::resource("/api/v1/enrolments")
+                .get(enrolments)
+                .default_service(method_not_allowed("GET")),
+        )
+        .service(
+            web::resource("/api/v1/enrolments/{name}")
+                .post(add_enrolment)
+                .delete(revoke_enrolment)
+                .default_service(method_not_allowed("POST, DELETE")),
         );
 }
 
@@ -64,6 +77,34 @@ async fn line(
     let body = error::body(body, **max)?;
     let new = if body.is_empty() { NewLine::default() } else { typed::json(&body)? };
     Ok(changed(&within(admin.line(&name, &new)).await??))
+}
+
+async fn enrolments(admin: Data<LeafAdmin>) -> Answer {
+    Ok(answer::<ListEnrolments>(&Enrolments { enrolments: admin.enrolments() }))
+}
+
+async fn add_enrolment(
+    admin: Data<LeafAdmin>,
+    name: Path<String>,
+    body: Body,
+    max: Data<BodyMax>,
+) -> Answer {
+    let new: NewEnrolment = typed::json(&error::body(body, **max)?)?;
+    let added = within(admin.add_enrolment(&name, &new)).await??;
+    let mut response = answer::<AddEnrolment>(&added);
+    let detail = format!("{} gateways until {}", new.count, utc(added.enrolment.until_wall_ms));
+    response.extensions_mut().insert(AuditDetail(detail));
+    Ok(response)
+}
+
+async fn revoke_enrolment(admin: Data<LeafAdmin>, name: Path<String>) -> Answer {
+    let unknown = || {
+        let text =
+            format!("there is no enrolment {:.80?}; `outpost leaf enrol --list` lists them", *name);
+        ApiError::new(404, text)
+    };
+    let revoked = within(admin.revoke_enrolment(&name)).await??;
+    Ok(answer::<RevokeEnrolment>(&revoked.ok_or_else(unknown)?))
 }
 
 /// The audit log gets the share, and never the line.

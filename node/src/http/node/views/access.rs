@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use outpost_api::access::{AccessOverview, AccessRole, AccessRule, Person, TokenIssuer};
 
 use crate::auth::stored;
-use crate::config::{Config, Role, Security};
+use crate::config::{Config, Security};
 use crate::http::convert::{IntoApi, word};
 use crate::registry::Registry;
 
@@ -29,7 +29,7 @@ pub(super) fn overview(
         open: config.acl().is_none() && members.is_empty(),
         anonymous: config.anonymous(),
         people: people(security, own.security.user.len(), dynsec, &members),
-        roles: roles(security, dynsec, &members),
+        roles: roles(&config, dynsec, &members),
         rules: rules(security, own.security.acl.len(), dynsec),
         issuers: issuers.collect(),
     }
@@ -68,10 +68,11 @@ fn people(
 
 /// A role of the configuration exists as soon as anything names it.
 fn roles(
-    security: &Security,
+    config: &Config,
     dynsec: &outpost_dynsec::State,
     members: &Members<'_>,
 ) -> Vec<AccessRole> {
+    let (security, mounts) = (&config.security, config.mount_points());
     let mut names: BTreeSet<&str> = security.role.iter().map(|role| &*role.name).collect();
     names.extend(security.user.iter().flat_map(|user| &user.roles).map(String::as_str));
     names.extend(security.jwt.iter().flat_map(|jwt| &jwt.roles).map(String::as_str));
@@ -79,8 +80,7 @@ fn roles(
     let configured = names.into_iter().map(|name| {
         let users = security.user.iter().filter(|user| user.roles.iter().any(|role| role == name));
         let people = users.map(|user| user.name.clone()).collect();
-        let mount_point =
-            security.role.iter().find(|role| role.name == name).and_then(Role::prefix);
+        let mount_point = mounts.get(name).cloned();
         AccessRole { name: name.to_owned(), mount_point, people, source: "config".to_owned() }
     });
     let dynamic = dynsec.role_names().take(DYNSEC_SHOWN_MAX).map(|name| {

@@ -1,0 +1,154 @@
+//! Makes and revokes enrolments, and adds the gateways that come with their tokens.
+
+use outpost_api::leaves::{EnrolmentAdded, EnrolmentInfo, LeafChange, NewEnrolment};
+use outpost_cluster::leaf::join::{LeafGrant, LeafRequest};
+use outpost_cluster::tokens::ENROL_TOKEN_PREFIX;
+use outpost_membership::leaf::enrolment::{ENROLMENT_PREFIX, Enrolment};
+use outpost_membership::leaf::{LEAF_PREFIX, check_name};
+use outpost_security::digest;
+
+use super::admin::{LeafAdmin, Refusal, invalid};
+use super::line::check_address;
+use super::members::Question;
+use crate::leaves::Leaf;
+use crate::registry::Change;
+use crate::system::{clock, random};
+
+/// Hours for which the line is valid, unless the request names another time.
+const VALID_H: u32 = 30 * 24;
+const YEAR_H: u32 = 366 * 24;
+/// As long as the part that a gateway chooses for its name.
+const SAMPLE: &str = "00000000";
+
+impl LeafAdmin {
+    pub fn enrolments(&self) -> Vec<EnrolmentInfo> {
+        self.all_enrolments().into_iter().map(|one| self.describe(one)).collect()
+    }
+
+    pub async fn add_enrolment(
+        &self,
+        prefix: &str,
+        new: &NewEnrolment,
+    ) -> Result<EnrolmentAdded, Refusal> {
+        self.check_node()?;
+        check_name(prefix).map_err(invalid)?;
+        check_address(new.at.as_deref())?;
+        let valid_h = new.valid_h.unwrap_or(VALID_H);
+        if new.count == 0 || !(1..=YEAR_H).contains(&valid_h) {
+            return Err(invalid(format!(
+                "an enrolment is for at least one gateway, and valid for 1 to {YEAR_H} hours"
+            )));
+        }
+        let token = format!("{ENROL_TOKEN_PREFIX}{}", random::nonce());
+        let enrolment = Enrolment {
+            prefix: prefix.to_owned(),
+            digest: digest::sha256(&token),
+            count: new.count,
+            until_wall_ms: clock::now().wall_ms + u64::from(valid_h) * 3_600_000,
+            labels: new.labels.clone(),
+            alike: new.alike,
+        };
+        let survey = self.survey().await;
+        let _deciding = self.deciding.lock().await;
+        // What would refuse each gateway is said now, before the line is in an image.
+        let sample = self.leaf_of(&enrolment, &format!("{prefix}-{SAMPLE}"))?;
+        self.check_releases(&survey, false)?;
+        self.check_hub(&survey, &sample)?;
+        if survey.issuers().is_empty() {
+            let text = "no member with the CA's key is reachable; set cluster.ca_key at one member";
+            return Err(Refusal::Unavailable(text.to_owned()));
+        }
+        let naming = format!("--prefix {prefix}");
+        let (line, warnings) = self.line_text(&self.about(), new.at.as_deref(), &naming, &token)?;
+        let former = self.enrolment(prefix).map(|former| self.removals(&former));
+        let row = serde_json::to_vec(&enrolment).expect("texts and numbers");
+        let mut changes = former.unwrap_or_default();
+        changes.push((enrolment.key(), Some(row.into())));
+        self.registry.replace(changes).await.map_err(unavailable)?;
+        Ok(EnrolmentAdded { enrolment: self.describe(enrolment), line, warnings })
+    }
+
+    /// `None`: there is no such enrolment.
+    pub async fn revoke_enrolment(&self, prefix: &str) -> Result<Option<EnrolmentInfo>, Refusal> {
+        self.check_node()?;
+        let _deciding = self.deciding.lock().await;
+        let Some(enrolment) = self.enrolment(prefix) else { return Ok(None) };
+        let mut changes = self.removals(&enrolment);
+        changes.push((enrolment.key(), None));
+        let described = self.describe(enrolment);
+        self.registry.write(changes).await.map_err(unavailable)?;
+        Ok(Some(described))
+    }
+
+    /// Makes a gateway a new leaf of this node. An enrolment never gives out a name that a node has had, because the image of a
+    /// stolen gateway has the token too.
+    pub(super) async fn enrol(&self, request: LeafRequest) -> Result<LeafGrant, Refusal> {
+        // The token comes first, so that a stranger learns nothing about leaves, and makes no gateway wait.
+        self.enrolment_with(&request.token)?;
+        let _joining = self.joining.lock().await;
+        let (name, survey) = (request.name.clone(), self.survey().await);
+        let _deciding = self.deciding.lock().await;
+        // It may have been revoked meanwhile.
+        let enrolment = self.enrolment_with(&request.token)?;
+        enrolment.admit(&name, self.used(&enrolment), clock::now().wall_ms).map_err(invalid)?;
+        let was_leaf = self.registry.read(|it| it.row(&format!("{LEAF_PREFIX}{name}")).is_some());
+        if was_leaf || survey.has(&name) || self.next(&name).is_some() {
+            return Err(Refusal::Conflict(format!(
+                "the name {name} is or was in use; choose another --name, or replace a gateway with `outpost leaf line {name}` at the hub"
+            )));
+        }
+        let row = self.leaf_of(&enrolment, &name)?;
+        self.check_hub(&survey, &row)?;
+        // Only one issuer is asked. Another one would not know that the first has refused the name.
+        let silent = || unavailable("no member with the CA's key is reachable; try again later");
+        let issuer = survey.issuers().first().copied().ok_or_else(silent)?;
+        let cert_pem = self.ask_issuer(issuer, &Question::SignNew(request)).await?;
+        let counted = (enrolment.enrolled_prefix() + &name, Some("{}".into()));
+        let changes = vec![counted, (row.key(), Some(row.encode().into()))];
+        self.registry.write(changes).await.map_err(unavailable)?;
+        self.follower.apply().await;
+        Ok(LeafGrant { cert_pem, row })
+    }
+
+    fn leaf_of(&self, enrolment: &Enrolment, name: &str) -> Result<Leaf, Refusal> {
+        let labels = enrolment.labels.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
+        let (labels, alike) = (labels.collect(), enrolment.alike);
+        self.new_leaf(name, &LeafChange { labels, alike, ..LeafChange::default() })
+    }
+
+    fn enrolment(&self, prefix: &str) -> Option<Enrolment> {
+        serde_json::from_slice(&self.registry.get(&format!("{ENROLMENT_PREFIX}{prefix}"))?).ok()
+    }
+
+    fn enrolment_with(&self, token: &str) -> Result<Enrolment, Refusal> {
+        let mut all = self.all_enrolments().into_iter();
+        all.find(|one| digest::matches(&one.digest, token.trim())).ok_or_else(|| {
+            invalid("the line was revoked or replaced, or is not whole; `outpost leaf enrol` at the hub prints a new one")
+        })
+    }
+
+    fn all_enrolments(&self) -> Vec<Enrolment> {
+        let rows = self.registry.scan(ENROLMENT_PREFIX, None, usize::MAX);
+        rows.iter().filter_map(|(_, row)| serde_json::from_slice(row).ok()).collect()
+    }
+
+    /// The changes that remove the rows of the enrolled gateways.
+    fn removals(&self, enrolment: &Enrolment) -> Vec<Change> {
+        let rows = self.registry.scan(&enrolment.enrolled_prefix(), None, usize::MAX);
+        rows.into_iter().map(|(key, _)| (key, None)).collect()
+    }
+
+    fn used(&self, enrolment: &Enrolment) -> u32 {
+        self.registry.scan(&enrolment.enrolled_prefix(), None, usize::MAX).len() as u32
+    }
+
+    fn describe(&self, enrolment: Enrolment) -> EnrolmentInfo {
+        let used = self.used(&enrolment);
+        let Enrolment { prefix: name, count, until_wall_ms, labels, alike, .. } = enrolment;
+        EnrolmentInfo { name, count, used, until_wall_ms, labels, alike }
+    }
+}
+
+fn unavailable(why: impl std::fmt::Display) -> Refusal {
+    Refusal::Unavailable(why.to_string())
+}
