@@ -125,6 +125,8 @@ async fn a_site_is_examined_restarted_and_set_up_from_the_cloud_and_takes_back_a
     let found = ok(api, "doctor config --site site-7").await;
     assert!(found.contains("site-7/outpost.toml is valid"), "{found}");
 
+    fs::write(fleet.path("all.toml"), "shadows.strict = false").expect("written");
+    ok(api, &format!("config push {} --site *", fleet.path("all.toml").display())).await;
     let push = async |text: &str| {
         fs::write(fleet.path("push.toml"), text).expect("written");
         run(
@@ -153,6 +155,9 @@ async fn a_site_is_examined_restarted_and_set_up_from_the_cloud_and_takes_back_a
     let hub = hub.start().await;
     let cause = reaches(hub.http(), "site-7", "failing").await["cause"].to_string();
     assert!(cause.contains("the site has taken it back"), "{cause}");
+    let shown = ok(hub.http(), "leaf show site-7").await;
+    let states = ["applied", "rejected"].map(|state| shown.matches(state).count());
+    assert!(states[0] == 1 && states[1] > 0, "the other push has no fault: {shown}");
     let hardware = async || http::get(hub.http(), "/api/v1/cluster/hardware?node=site-7").await;
     until("the lamp is gone", async || hardware().await.1["devices"] == json!([])).await;
     let kept = fs::read_to_string(config.node.data_dir.join("pushed.toml")).expect("a copy");

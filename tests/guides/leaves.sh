@@ -11,7 +11,8 @@ on gw
 ssh site systemctl start outpost
 run 'device add' 'in the share of the leaf site-1'
 retry 'leaf ls' '^9 new, 1 ok'
-run 'leaf enrol' '^shop +0 of 200'
+prints ' -t site-1/door/hello ' ssh site outpost device add door
+run 'leaf enrol --list' '^shop +0 of 200'
 run 'status --site' 'a leaf of cloud-1'
 run 'logs --site' 'the node is up'
 retry 'leaf show' '^rule +hot +1 +running'

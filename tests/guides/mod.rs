@@ -28,7 +28,7 @@ guides! {
     history
     login_service single_sign_on
     jobs
-    hawkbit esp
+    hawkbit esp gateway_updates
     health discovery leaves chaos tutorial
     rules
     embedding failover one_broker seed_names
@@ -55,6 +55,9 @@ fn run(name: &str) {
     let peers = fetched(&["mosquitto", "mosquitto_pub", "curl", "python3", "openssl", "ip"]);
     if name == "sinks" {
         fetched(&["influxd"]);
+    }
+    if name == "gateway_updates" {
+        fetched(&["swupdate", "cpio"]);
     }
     if name == "proxy" {
         fetched(&["tinyproxy"]);

@@ -4,7 +4,7 @@ use outpost_actors::shard::FeedSpec;
 use outpost_model::{Share, TopicFilter};
 
 use crate::leaves::{send, subscriber};
-use crate::world::{World, node_id, publish};
+use crate::world::{Client, World, node_id, publish};
 
 const OLD: usize = 0;
 const NEW: usize = 1;
@@ -77,6 +77,58 @@ fn a_standby_deletes_its_copies_only_when_the_leaf_has_the_messages() {
     assert_eq!(MEMBERS.map(|node| world.leaf(node, LEAF).messages), [0; 3]);
 }
 
+/// Commands wait for the absent leaf, more than the window of an outbox holds. Then the member `NEW` loses its disk.
+fn with_rebuilt_standby() -> (World, Client, Vec<String>) {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 2);
+    settle(&mut world);
+    world.unlink(OLD, LEAF);
+    let sent: Vec<String> = (0..600).map(|number| number.to_string()).collect();
+    sent.iter().for_each(|payload| send(&mut world, OLD, publish("cmd/a/x", payload, 1, 1)));
+    settle(&mut world);
+    world.restart_alone(NEW, |world| world.wipe(NEW));
+    world.place(LEAF, &share(), OLD, &[NEW]);
+    (world, device, sent)
+}
+
+#[test]
+fn a_rebuilt_standby_fetches_the_commands_that_were_waiting() {
+    let (mut world, device, sent) = with_rebuilt_standby();
+    world.relink(NEW, &[OLD, THIRD]);
+    settle(&mut world);
+    assert_eq!(world.leaf(NEW, LEAF).messages, 600);
+    lose_hub(&mut world);
+    assert_eq!(world.drain(device), sent);
+}
+
+#[test]
+fn a_returning_hub_keeps_its_commands_until_the_new_hub_has_fetched_them() {
+    let (mut world, device, sent) = with_rebuilt_standby();
+    lose_hub(&mut world);
+    world.relink(NEW, &[THIRD]);
+    settle(&mut world);
+    world.take_down(NEW);
+    world.relink(NEW, &[THIRD, LEAF]);
+    world.place(LEAF, &share(), NEW, &[OLD]);
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    assert_eq!(world.drain(device), sent);
+    settle(&mut world);
+    assert_eq!(MEMBERS.map(|node| world.leaf(node, LEAF).messages), [0; 3]);
+}
+
+#[test]
+fn a_draining_member_holds_the_commands_that_the_new_hub_has_not_fetched() {
+    let (mut world, ..) = with_rebuilt_standby();
+    world.place(LEAF, &share(), NEW, &MEMBERS);
+    let held = |world: &World| world.shard(OLD).unconfirmed_copies();
+    settle(&mut world);
+    assert_eq!(held(&world), 600);
+    world.relink(NEW, &[OLD, THIRD]);
+    settle(&mut world);
+    assert_eq!((held(&world), world.leaf(NEW, LEAF).messages), (0, 600));
+}
+
 #[test]
 fn a_rebuilt_hub_clears_no_copy() {
     let mut world = fleet();
@@ -88,6 +140,21 @@ fn a_rebuilt_hub_clears_no_copy() {
     world.relink(OLD, &[NEW, THIRD]);
     settle(&mut world);
     assert_eq!(world.leaf(NEW, LEAF).messages, 1);
+}
+
+#[test]
+fn a_rebuilt_hub_keeps_new_commands_for_a_leaf_that_it_has_not_met() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 2);
+    world.unlink(OLD, LEAF);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["before"]);
+    world.restart_alone(OLD, |world| world.wipe(OLD));
+    world.place(LEAF, &share(), OLD, &[OLD]);
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    send_all(&mut world, OLD, "cmd/a/x", 1, &["after"]);
+    world.attach(LEAF, &share(), OLD);
+    assert_eq!(world.drain(device), ["before", "after"]);
 }
 
 #[test]

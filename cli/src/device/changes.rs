@@ -64,7 +64,7 @@ impl Target {
     fn name_leaf(&self, name: &str) {
         if let Some(leaf) = self.at_node(name).and_then(|device| device.leaf) {
             warn(&format!(
-                "{name} is in the share of the leaf {leaf}; to connect it there, use the address and the ca.pem of that gateway"
+                "{name} is in the share of the leaf {leaf}; to connect it there, use the address and the ca.pem of that gateway, and a topic that `outpost leaf show {leaf}` lists as up"
             ));
         }
     }

@@ -6,6 +6,7 @@ use clap::Args;
 use outpost_api::features::devices::{DeviceEndpoint, DeviceWithKey};
 use outpost_cluster::ca::CA_FILE;
 use outpost_node::auth::devices::endpoint;
+use outpost_node::config::Config;
 use serde_json::Value;
 
 use super::target::{Target, warn};
@@ -43,7 +44,7 @@ impl Paste {
         }
         let name = device.name.as_str();
         let (user, id) = (word(name), word(device.client_id.as_deref().unwrap_or(name)));
-        let (key, topic) = (word(&key), word(&format!("dev/{name}/hello")));
+        let (key, topic) = (word(&key), word(&format!("{}/{name}/hello", branch(target))));
         // Standard output holds commands only, because an interactive zsh has no comments.
         warn(&format!("the key of {name} (after -P) is shown only now. Paste this on the device:"));
         let start = self.start(target.local.as_ref());
@@ -72,6 +73,16 @@ impl Paste {
             ),
         }
     }
+}
+
+/// The first level of a device's topics. At a leaf, `dev` does not go up.
+fn branch(target: &Target) -> &str {
+    let config = target.local.as_ref().map(|local| &local.config).filter(|it| it.hub().is_some());
+    let has_rule = |config: &&Config| {
+        let own = format!("{}/%u/#", config.node.name);
+        config.security.acl.iter().any(|rule| rule.filter == own)
+    };
+    config.filter(has_rule).map_or("dev", |config| &config.node.name)
 }
 
 fn word(text: &str) -> String {

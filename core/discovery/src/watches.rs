@@ -13,6 +13,8 @@ pub struct TopicWatch {
     pub key: u32,
     patterns: Vec<TopicPattern>,
     pub preset: Option<Preset>,
+    /// Other sites use the same names, so the names get the prefix of the leaf without a preset too.
+    pub is_alike: bool,
 }
 
 /// The device that the watches find in a message.
@@ -31,7 +33,7 @@ impl TopicWatch {
     pub fn new(key: u32, topic: Option<&str>, preset: Option<Preset>) -> Result<Self, String> {
         let usual = preset.filter(|_| topic.is_none()).map_or(&[][..], Preset::topics);
         let patterns = topic.iter().chain(usual).map(|topic| TopicPattern::new(topic));
-        Ok(Self { key, patterns: patterns.collect::<Result<_, _>>()?, preset })
+        Ok(Self { key, patterns: patterns.collect::<Result<_, _>>()?, preset, is_alike: false })
     }
 
     pub(crate) fn filters(&self) -> impl Iterator<Item = String> {
@@ -40,7 +42,7 @@ impl TopicWatch {
 
     /// The first filter of one device. `prefix` is [`crate::Options::prefix`].
     pub fn topic_of(&self, name: &str, prefix: &str) -> Option<String> {
-        let level = name.strip_prefix(prefix).filter(|_| self.preset.is_some());
+        let level = name.strip_prefix(prefix).filter(|_| self.preset.is_some() || self.is_alike);
         Some(self.patterns.first()?.topic_of(level.unwrap_or(name)))
     }
 
@@ -52,7 +54,9 @@ impl TopicWatch {
 
     /// The devices of a preset lie within the share of a leaf, as described devices do.
     fn name_of<'a>(&self, level: &'a str, prefix: &str) -> Cow<'a, str> {
-        if self.preset.is_none() || level.starts_with(prefix) {
+        let rest = level.strip_prefix(prefix.trim_end_matches(':'));
+        let is_shared = rest.is_some_and(|rest| rest.starts_with('-'));
+        if level.starts_with(prefix) || (self.preset.is_none() && (is_shared || !self.is_alike)) {
             level.into()
         } else {
             format!("{prefix}{level}").into()

@@ -167,7 +167,8 @@ impl Health {
         if id != OWN && entry.children == 0 && entry.kind != Kind::Device {
             if entry.kind == Kind::Node {
                 // The gateway of one of its devices may have moved to another node.
-                if self.entries.iter().any(|it| it.site == id && it.kind != Kind::Node) {
+                let has_more = self.entries.iter().any(|it| it.site == id && it.kind != Kind::Node);
+                if has_more || self.is_watched_hub(&entry.name) {
                     return self.wake_by(id, self.now + TOGETHER_MS);
                 }
                 self.release(id); // a site without devices needs no entry

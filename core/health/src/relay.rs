@@ -7,7 +7,7 @@
 //! ```
 //! The other member then treats the leaf like a linked peer. One `WantLeaves` covers all leaves of a hub, and is answered once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 
@@ -47,6 +47,8 @@ pub(crate) struct Relay {
     members: BTreeMap<Box<str>, Member>,
     /// At another member: the life of each leaf's reports, and whether the leaf has a link to its hub.
     followed: BTreeMap<String, (u64, bool)>,
+    /// The members that have passed on the reports of leaves.
+    heard: BTreeSet<Box<str>>,
 }
 
 /// The change, the arrival, and the encoded report of a device. A withdrawn device has no bytes.
@@ -75,8 +77,8 @@ struct Member {
 
 impl Relay {
     pub fn new(seed: u64) -> Self {
-        let (hubs, changes, kept, members, followed) = Default::default();
-        Self { hubs, head: (seed | 1, 0), changes, kept, members, followed }
+        let (hubs, changes, kept, members, followed, heard) = Default::default();
+        Self { hubs, head: (seed | 1, 0), changes, kept, members, followed, heard }
     }
 
     /// Asks all members for all reports again.
@@ -214,6 +216,13 @@ impl Health {
 
     pub(crate) fn forget_members(&mut self, is_gone: &dyn Fn(&str) -> bool) {
         self.relay.members.retain(|name, _| !is_gone(name));
+        self.relay.heard.retain(|name| !is_gone(name));
+    }
+
+    /// Whether a member needs an entry without devices of its own. The alarm of a dead hub lasts when its leaves have moved.
+    pub(crate) fn is_watched_hub(&self, member: &str) -> bool {
+        self.relay.heard.contains(member)
+            && (!self.is_linked(member) || self.relay.hubs.values().any(|hub| hub == member))
     }
 
     /// The next frame about leaves for a linked member.
@@ -250,6 +259,7 @@ impl Health {
             }
             // The loss of a hub is one alarm for all its leaves, also if the hub has no devices of its own.
             self.add_site(hub);
+            self.relay.heard.insert(hub.into());
             let before = self.relay.followed.insert(leaf.clone(), (life, is_linked));
             if before.is_none_or(|(_, was_linked)| was_linked != is_linked) {
                 self.handle_link(&leaf, is_linked);

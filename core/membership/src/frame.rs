@@ -191,6 +191,7 @@ impl PeerFrame {
     /// The lane of this frame.
     pub fn lane(&self) -> Lane {
         match self {
+            Self::Custody(crate::leaf::CustodyNote::Copies { .. }) => Lane::Sync,
             Self::PreviousStore(_)
             | Self::FormerStore { .. }
             | Self::Clock { .. }

@@ -210,7 +210,7 @@ pub fn crosses(frame: &PeerFrame) -> bool {
         | PeerFrame::StateComplete
         | PeerFrame::Barrier { .. }
         | PeerFrame::BarrierPassed { .. }
-        | PeerFrame::Custody(CustodyNote::Ask { .. } | CustodyNote::Cleared { .. })
+        | PeerFrame::Custody(_)
         | PeerFrame::RuleRoles(_) => false,
     }
 }

@@ -35,6 +35,9 @@ pub(super) struct Report {
     /// At a leaf: the reason why its files are not in force.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub files_error: Option<String>,
+    /// At a leaf: the pushed sections that are not in force because of `error`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lacking: Vec<String>,
 }
 
 pub(super) fn report_key(node: &str) -> String {

@@ -107,23 +107,27 @@ pub(super) fn joined(registry: &Registry) -> Push {
 /// At a leaf: the digest of the configuration in force, and the state of the pushes and files.
 pub(crate) fn site_report(registry: &Registry, node: &str) -> (String, Vec<SiteItem>) {
     let report = push::get::<Report>(registry, &push::report_key(node)).unwrap_or_default();
-    let state = match (&report.error, report.restart.is_empty()) {
-        (Some(_), _) => "rejected",
-        (None, true) => "applied",
-        (None, false) => "applied; needs a restart",
-    };
+    let applied = if report.restart.is_empty() { "applied" } else { "applied; needs a restart" };
     let followed = stored(registry).into_iter().filter(|(_, push)| report.id.contains(&push.id));
-    let item = |(selector, push): (Selector, SitePush)| SiteItem {
-        kind: Kind::Settings.word().to_owned(),
-        name: selector.as_str().to_owned(),
-        revision: push.id,
-        state: state.to_owned(),
-        error: report.error.clone(),
-        wanted: None,
+    let mut lacking = report.lacking.clone();
+    // A lacking section is that of the strongest push that has it.
+    let item = |(selector, push): (Selector, SitePush)| {
+        let (sections, before) = (File::of_text("push", &push.text).sections(), lacking.len());
+        lacking.retain(|section| !sections.contains(section));
+        let error = report.error.clone().filter(|_| lacking.len() < before);
+        SiteItem {
+            kind: Kind::Settings.word().to_owned(),
+            name: selector.as_str().to_owned(),
+            revision: push.id,
+            state: if error.is_some() { "rejected" } else { applied }.to_owned(),
+            error,
+            wanted: None,
+        }
     };
-    let mut items: Vec<_> = followed.map(item).collect();
+    let mut items: Vec<_> = followed.rev().map(item).collect();
+    items.reverse();
     // A site may also be unable to return to its own files.
-    let withdrawal = report.error.as_ref().filter(|_| items.is_empty());
+    let withdrawal = report.error.as_ref().filter(|_| items.iter().all(|it| it.error.is_none()));
     let problem = |why: &String| outpost_sites::report::problem("configuration", why);
     items.extend(report.files_error.iter().chain(withdrawal).map(problem));
     (report.sha256, items)

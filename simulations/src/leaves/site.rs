@@ -206,6 +206,7 @@ impl Site {
                 name: row.name.clone(),
                 share: share.clone(),
                 standby_for: None,
+                was_linked: false,
             }));
         }
         if let Some((shard, hub)) = node.cores() {

@@ -22,6 +22,7 @@ impl World {
             name: format!("leaf-{leaf}"),
             share: share.clone(),
             standby_for: None,
+            was_linked: false,
         };
         self.nodes[hub].shard.set_leaves(leaves.iter().map(spec).collect(), self.now);
         self.sync();
@@ -32,7 +33,7 @@ impl World {
         for member in members {
             let (id, name) = (node_id(leaf), format!("leaf-{leaf}"));
             let standby_for = (*member != hub).then(|| node_id(hub));
-            let spec = LeafSpec { id, name, share: share.clone(), standby_for };
+            let spec = LeafSpec { id, name, share: share.clone(), standby_for, was_linked: true };
             self.nodes[*member].shard.set_leaves(vec![spec], self.now);
         }
         self.sync();

@@ -173,3 +173,17 @@ fn the_devices_of_a_preset_lie_within_the_share_of_a_leaf() {
     node.step(1);
     assert_eq!(node.names(), ["site-7:Hall", "site-7:bridge@z2m"]);
 }
+
+#[test]
+fn at_an_alike_site_each_watched_device_lies_within_the_share() {
+    let mut node = Node::new(Mode::Alarm);
+    node.options.prefix = "site-7:".to_owned();
+    node.watch(Some("+/dev/{name}"), None);
+    node.rules.watches[0].is_alike = true;
+    node.connect("z2m/1", None);
+    for name in ["door", "site-7-pump", "site-70"] {
+        node.publish("z2m/1", &format!("site-7/dev/{name}"), "1");
+    }
+    node.step(1);
+    assert_eq!(node.names(), ["home:1", "site-7-pump", "site-7:door", "site-7:site-70"]);
+}

@@ -163,6 +163,7 @@ fn a_leaf_that_outlives_its_hub_causes_no_alarm_about_itself() {
     exchange(&mut office, &mut leaf, Some(SHARE), SHARE);
     assert_eq!(office.verdict("mill-1"), "ok");
     assert!(office.events_in(20).iter().all(|event| !event.starts_with("mill")));
+    assert_eq!(office.verdict("cloud"), "down lost");
     office.health.handle_link("mill", false);
     assert!(office.events_in(70).contains(&"mill down lost".to_owned()));
 }

@@ -1,10 +1,13 @@
-//! The frames that end second copies. A message between a site and the cloud is on two disks until it has left the hub.
+//! The frames about second copies. A message between a site and the cloud is on two disks until it has left the hub.
 //!
 //! ```text
 //!  up:    the leaf keeps its copy ◀── Released ── hub, when members, sinks and rules have the message
 //!  down:  a standby keeps its copy ── Ask ──▶ hub ── Cleared ──▶ standby, when the leaf has the message
+//!  fill:  a new standby ── Fetch ──▶ hub ── Copies ──▶ standby, with the messages from before its time
+//!  leave: a standby ── Confirm ──▶ hub ── Complete ──▶ standby, when the hub has nothing left to fetch
 //! ```
 
+use bytes::Bytes;
 use outpost_model::NodeId;
 
 /// Leaves in one frame. More leaves take more frames.
@@ -32,4 +35,12 @@ pub enum CustodyNote {
     },
     /// From a hub: these leaves need no copy up to the standby's number `upto`.
     Cleared { upto: u64, leaves: Vec<NodeId> },
+    /// From a member: send the next messages that wait for this leaf, behind your number `after`.
+    Fetch { leaf: NodeId, after: u64 },
+    /// The answer to `Fetch`: the messages up to the number `upto`, in the shard's own format.
+    Copies { leaf: NodeId, upto: u64, is_last: bool, messages: Vec<Bytes> },
+    /// From a standby with messages for these leaves: does the hub have them too?
+    Confirm(Vec<NodeId>),
+    /// From a hub: it lacks no earlier message for these leaves.
+    Complete(Vec<NodeId>),
 }

@@ -9,45 +9,60 @@ use crate::leaf::{CustodyNote, NOTE_LEAVES};
 
 pub(super) const CUSTODY: u8 = 100;
 
-#[derive(SchemaWrite, SchemaRead)]
-struct Body {
+#[derive(Default, SchemaWrite, SchemaRead)]
+struct Body<'a> {
     /// A reader skips the kinds of later releases.
     kind: u8,
     number: u64,
-    qos0: u64,
+    /// The second number of `Released`, or the leaf of `Fetch` and `Copies`.
+    other: u64,
     senders: Vec<(u64, u64)>,
     leaves: Vec<u64>,
+    messages: Vec<&'a [u8]>,
 }
 
 pub(super) fn encode(note: &CustodyNote) -> Result<Bytes, FrameError> {
-    let empty = Body { kind: 0, number: 0, qos0: 0, senders: Vec::new(), leaves: Vec::new() };
+    let of = |kind, number, other| Body { kind, number, other, ..Body::default() };
     let ids = |all: &[NodeId]| all.iter().map(|id| id.0).collect();
     let body = match note {
-        CustodyNote::KeepsQos0 => empty,
-        CustodyNote::Released { seq, qos0 } => Body { kind: 1, number: *seq, qos0: *qos0, ..empty },
+        CustodyNote::KeepsQos0 => of(0, 0, 0),
+        CustodyNote::Released { seq, qos0 } => of(1, *seq, *qos0),
         CustodyNote::Ask { upto, senders, leaves } => {
             let senders = senders.iter().map(|(id, seq)| (id.0, *seq)).collect();
-            Body { kind: 2, number: *upto, senders, leaves: ids(leaves), ..empty }
+            Body { senders, leaves: ids(leaves), ..of(2, *upto, 0) }
         }
-        CustodyNote::Cleared { upto, leaves } => {
-            Body { kind: 3, number: *upto, leaves: ids(leaves), ..empty }
+        CustodyNote::Cleared { upto, leaves } => Body { leaves: ids(leaves), ..of(3, *upto, 0) },
+        CustodyNote::Fetch { leaf, after } => of(4, *after, leaf.0),
+        CustodyNote::Copies { leaf, upto, is_last, messages } => {
+            let messages = messages.iter().map(|message| &message[..]).collect();
+            Body { messages, ..of(5 + u8::from(*is_last), *upto, leaf.0) }
         }
+        CustodyNote::Confirm(leaves) => Body { leaves: ids(leaves), ..of(7, 0, 0) },
+        CustodyNote::Complete(leaves) => Body { leaves: ids(leaves), ..of(8, 0, 0) },
     };
     written(CUSTODY, &body)
 }
 
 pub(super) fn decode(body: &Bytes) -> Result<Option<CustodyNote>, FrameError> {
-    let Body { kind, number, qos0, senders, leaves } = read(CUSTODY, body)?;
-    if senders.len().max(leaves.len()) > NOTE_LEAVES {
-        return Err(FrameError::Body { kind: CUSTODY, why: "it names too many nodes".to_owned() });
+    let Body { kind, number, other, senders, leaves, messages } = read(CUSTODY, body)?;
+    if senders.len().max(leaves.len()).max(messages.len()) > NOTE_LEAVES {
+        return Err(FrameError::Body { kind: CUSTODY, why: "its lists are too long".to_owned() });
     }
     let leaves = leaves.into_iter().map(NodeId).collect();
     let senders = senders.into_iter().map(|(id, seq)| (NodeId(id), seq)).collect();
+    let (leaf, messages) = (NodeId(other), messages.into_iter().map(|it| body.slice_ref(it)));
     Ok(match kind {
         0 => Some(CustodyNote::KeepsQos0),
-        1 => Some(CustodyNote::Released { seq: number, qos0 }),
+        1 => Some(CustodyNote::Released { seq: number, qos0: other }),
         2 => Some(CustodyNote::Ask { upto: number, senders, leaves }),
         3 => Some(CustodyNote::Cleared { upto: number, leaves }),
+        4 => Some(CustodyNote::Fetch { leaf, after: number }),
+        5 | 6 => {
+            let (is_last, messages) = (kind == 6, messages.collect());
+            Some(CustodyNote::Copies { leaf, upto: number, is_last, messages })
+        }
+        7 => Some(CustodyNote::Confirm(leaves)),
+        8 => Some(CustodyNote::Complete(leaves)),
         _ => None,
     })
 }

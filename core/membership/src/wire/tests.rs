@@ -109,6 +109,15 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::Custody(crate::leaf::CustodyNote::KeepsQos0),
         PeerFrame::Custody(crate::leaf::CustodyNote::Released { seq: 3, qos0: 4 }),
         PeerFrame::Custody(crate::leaf::CustodyNote::Cleared { upto: 3, leaves: vec![NodeId(4)] }),
+        PeerFrame::Custody(crate::leaf::CustodyNote::Fetch { leaf: NodeId(4), after: 3 }),
+        PeerFrame::Custody(crate::leaf::CustodyNote::Confirm(vec![NodeId(4)])),
+        PeerFrame::Custody(crate::leaf::CustodyNote::Complete(vec![NodeId(4)])),
+        PeerFrame::Custody(crate::leaf::CustodyNote::Copies {
+            leaf: NodeId(4),
+            upto: 3,
+            is_last: true,
+            messages: vec![Bytes::from_static(b"opaque")],
+        }),
         PeerFrame::Custody(crate::leaf::CustodyNote::Ask {
             upto: 3,
             senders: vec![(NodeId(4), 5)],

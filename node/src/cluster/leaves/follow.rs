@@ -126,7 +126,8 @@ impl Follower {
         let me = self.leaves.node_name();
         let is_standby = self.registry.get(&format!("{HUB_PREFIX}{me}")).is_some();
         let kept = rows.iter().filter(|row| row.leaf.hub == me || (is_standby && row.can_move));
-        let spec = |Known { leaf, .. }: &Known| LeafSpec {
+        let spec = |Known { leaf, can_move, .. }: &Known| LeafSpec {
+            was_linked: *can_move,
             id: leaf.id(),
             name: leaf.name.clone(),
             share: leaf.share.clone(),

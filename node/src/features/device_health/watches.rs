@@ -86,7 +86,14 @@ impl Watches {
     pub fn new(config: &Config, stored: Vec<(String, fleet::Watch)>) -> Self {
         let named = stored.iter().map(|(name, keys)| (Some(name.clone()), keys));
         let all = config.watch.iter().map(|keys| (None, keys)).chain(named);
-        let all: Vec<Watch> = all.filter_map(|(name, keys)| Watch::new(name, keys).ok()).collect();
+        let mut all: Vec<Watch> =
+            all.filter_map(|(name, keys)| Watch::new(name, keys).ok()).collect();
+        let is_alike = config.cluster.as_ref().is_some_and(|it| !it.mount_roles.is_empty());
+        for watch in &mut all {
+            if let Selector::Topic(watch) = &mut watch.selector {
+                watch.is_alike = is_alike;
+            }
+        }
         let checks = all.iter().flat_map(|watch| &watch.checks);
         let fleeting_keys = checks.flat_map(|check| check.query.fleeting_keys()).collect();
         Self { all, fleeting_keys, source: config.watch.clone(), stored }

@@ -23,10 +23,11 @@ const GRACE_S: u32 = 10;
 const STEP: Duration = Duration::from_millis(100);
 
 /// The figures of data that no leave moves: path, kind, and the words after the count.
-const LEFT_BEHIND: [(&str, &str, &str, &str); 3] = [
+const LEFT_BEHIND: [(&str, &str, &str, &str); 4] = [
     ("/rules/aside", "rules", "message", "that rules have failed on"),
     ("/rules/state_bytes", "rules", "byte", "of the state of rules, such as open windows"),
     ("/firmware/stored_bytes", "firmware", "byte", "of firmware, which other nodes may lack"),
+    ("/history/bytes", "history", "byte", "of history, which no other node has"),
 ];
 
 /// The parameters of `POST /api/v1/drain`.

@@ -83,6 +83,16 @@ impl State {
 
     /// At a leaf: like [`State::follow_push`], with a trial for a push that could cut the site off.
     pub(in crate::reload) fn follow_site_push(&mut self, push: Push, parts: &Parts) -> Report {
+        let table = |text: Option<&str>| text?.parse::<toml::Table>().ok();
+        let wanted = table(push.text.as_deref()).unwrap_or_default();
+        let report = self.follow_on_trial(push, parts);
+        let running = self.running.pushed.as_ref().and_then(|file| file.text().ok());
+        let running = table(running.as_deref()).unwrap_or_default();
+        let lacking = wanted.iter().filter(|(name, section)| running.get(*name) != Some(section));
+        Report { lacking: lacking.map(|(name, _)| name.clone()).collect(), ..report }
+    }
+
+    fn follow_on_trial(&mut self, push: Push, parts: &Parts) -> Report {
         let taken_back = self.on_trial.as_ref().filter(|trial| trial.id == push.id);
         if let Some((trial, why)) = taken_back.and_then(|it| Some((it, it.taken_back.as_ref()?))) {
             let error = format!(

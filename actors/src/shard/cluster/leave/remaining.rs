@@ -128,7 +128,9 @@ impl Peers {
         let held = self.held_waits();
         let leaves = self.leaf_count() as u64;
         let leaves = Wait::counted("leaves", leaves, "site", "with this node as the hub");
-        let peers = peers.chain(self.hub());
+        let copies = "for sites, which their hub has not confirmed";
+        let copies = Wait::counted("leaf_copies", self.unconfirmed_copies(), "message", copies);
+        let (peers, leaves) = (peers.chain(self.hub()), leaves.into_iter().chain(copies));
         peers.filter_map(|id| self.outbox_wait(id)).chain(leaves).chain(held).chain(own).collect()
     }
 

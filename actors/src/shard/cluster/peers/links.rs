@@ -389,7 +389,7 @@ impl Shard {
                 self.peers.peer_barrier(id, number, &self.message_ids, &mut self.journal)
             }
             PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
-            PeerFrame::Custody(note) => self.peers.handle_custody(id, note, self.now)?,
+            PeerFrame::Custody(note) => self.handle_custody(id, note)?,
             PeerFrame::Shadow(_)
             | PeerFrame::Registry(_)
             | PeerFrame::Query(_)

@@ -6,11 +6,12 @@
 //! ```
 //! This file has the table of leaves. `link` checks each frame, `interest` finds the leaves of a topic, and `budget` limits all
 //! outboxes together. Each message has a second copy until it has left the hub: `copies`, `qos0` and `release` are for the way up,
-//! and `standby` is for the way down. Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
+//! and `standby` and `fill` are for the way down. Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
 
 mod budget;
 mod copies;
 mod figures;
+mod fill;
 mod interest;
 mod link;
 mod names;
@@ -50,6 +51,8 @@ pub struct LeafSpec {
     pub share: Share,
     /// The leaf's hub, if this node is a standby.
     pub standby_for: Option<NodeId>,
+    /// The leaf has had a link to some member, so its devices may have subscribed.
+    pub was_linked: bool,
 }
 
 /// The state of all leaf links of this node.
@@ -67,6 +70,7 @@ pub(crate) struct Leaves {
     copies: copies::Copies,
     qos0: qos0::KeptQos0,
     standby: standby::Standby,
+    fills: fill::Fills,
     /// The leaves of which this node is a standby.
     standbys: usize,
     /// The first ids of the latest messages that have crossed a hub.
@@ -108,11 +112,15 @@ pub(crate) struct LeafLink {
     pub(super) dropped: u64,
     /// The leaf's hub, if this node is only a standby.
     standby_for: Option<NodeId>,
-    /// This node was a standby and has not got the leaf's filters since, so it keeps all of `down`.
+    /// This node was a standby or has a new store, and has not got the leaf's filters since, so it keeps all of `down`.
     lacks_filters: bool,
     /// The leaf has had a link since this node started, and this node has been its hub since.
     has_linked: bool,
     release: release::Release,
+    /// `None`: this node lacks no earlier message for the leaf.
+    lack: Option<fill::Lack>,
+    /// At a standby: the hub lacks none either.
+    is_confirmed: bool,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -135,6 +143,8 @@ struct LinkRecord {
     standby_for: Option<u64>,
     #[n(8)]
     lacks_filters: Option<bool>,
+    #[n(9)]
+    lack: Option<(Option<u64>, u64)>,
 }
 
 impl LeafLink {
@@ -154,6 +164,8 @@ impl LeafLink {
             lacks_filters: false,
             has_linked: false,
             release: release::Release::default(),
+            lack: None,
+            is_confirmed: false,
         }
     }
 
@@ -263,6 +275,7 @@ impl Peers {
             needs_list: link.needs_list,
             standby_for: link.standby_for.map(|hub| hub.0),
             lacks_filters: Some(link.lacks_filters),
+            lack: link.lack.map(|lack| (lack.source.map(|id| id.0), lack.after)),
         };
         journal.put(Space::Meta, key(id), record::encode(&record));
     }
@@ -284,9 +297,11 @@ impl Peers {
         link.standby_for = record.standby_for.map(NodeId);
         link.lacks_filters = record.lacks_filters == Some(true);
         link.release.is_recovered = true;
+        link.lack = record.lack.map(|(id, after)| fill::Lack { source: id.map(NodeId), after });
         self.all.outer.entry(id).or_default().leaf = Some(Box::new(link));
         self.leaves.hub = is_hub.then_some(id);
         self.route_share(id, retained, router, events, now);
+        self.want_fill(id, now);
         Some(())
     }
 }
@@ -304,7 +319,7 @@ impl Shard {
         for id in self.peers.all.outer.keys().copied().filter(is_gone).collect::<Vec<_>>() {
             self.remove_leaf_link(id);
         }
-        for LeafSpec { id, name, share, standby_for } in leaves {
+        for LeafSpec { id, name, share, standby_for, was_linked } in leaves {
             if self.peers.contains(id) {
                 self.peer_down(id, now);
                 self.forget_peer(id, now);
@@ -312,7 +327,11 @@ impl Shard {
             if id != self.config.node {
                 let lacks_filters = standby_for.is_some();
                 let link = LeafLink::new(name, share, false);
-                self.set_leaf_link(id, LeafLink { standby_for, lacks_filters, ..link });
+                let lack = Some(fill::Lack { source: standby_for, after: 0 });
+                self.set_leaf_link(id, LeafLink { standby_for, lacks_filters, lack, ..link });
+                if was_linked {
+                    self.keep_all_for_stranger(id);
+                }
             }
         }
         self.retained.index_shares();
@@ -420,12 +439,24 @@ impl Shard {
         let mut releasing = std::mem::take(&mut self.peers.leaves.releasing);
         releasing.retain(|leaf| self.release_to_leaf(*leaf));
         self.peers.leaves.releasing.append(&mut releasing);
+        self.fill_timeout();
         self.standby_timeout();
         let leaves = &mut self.peers.leaves;
         if leaves.standby.is_clearing() {
             leaves.due_ms = Some(now_ms);
         } else if !leaves.releasing.is_empty() || leaves.standby.has_work() {
             leaves.wake(self.now);
+        }
+    }
+
+    /// A rebuilt hub has lost the filters of its leaves.
+    fn keep_all_for_stranger(&mut self, id: NodeId) {
+        let peer = self.peers.all.outer.get_mut(&id).filter(|peer| peer.record.store_id == 0);
+        let link = peer.and_then(|peer| peer.leaf.as_deref_mut());
+        if let Some(link) = link.filter(|link| !link.lacks_filters) {
+            link.lacks_filters = true;
+            self.peers.write_leaf_link(id, &mut self.journal);
+            self.router.receivers_changed();
         }
     }
 
@@ -447,6 +478,13 @@ impl Shard {
         match &mut self.peers.all.outer.entry(id).or_default().leaf {
             Some(link) => {
                 (link.share, link.needs_list) = (new.share, new.needs_list);
+                if link.standby_for != new.standby_for {
+                    link.is_confirmed = false;
+                    // A new hub goes on with the former hub as its source.
+                    if link.lack.is_some() && new.standby_for.is_some() {
+                        link.lack = new.lack;
+                    }
+                }
                 link.standby_for = new.standby_for;
                 link.lacks_filters |= new.lacks_filters;
                 link.has_linked &= new.standby_for.is_none();
@@ -461,6 +499,7 @@ impl Shard {
             &mut self.events,
             self.now,
         );
+        self.peers.want_fill(id, self.now);
         if self.peers.all.get(&id).is_some_and(|peer| peer.owed() > 0) {
             self.peers.note_copy(id, None, self.now);
         }

@@ -58,6 +58,7 @@ impl Peers {
     /// Notes a copy for the next question to the leaf's hub. `sent` is the message as it came from a member.
     pub(super) fn note_copy(&mut self, leaf: NodeId, sent: Option<MessageId>, now: Now) {
         let Some(hub) = self.standby_for(leaf) else { return };
+        self.want_confirmation(leaf);
         let question = self.leaves.standby.unasked.entry(hub).or_default();
         question.leaves.insert(leaf);
         if let Some(MessageId { node, seq }) = sent {
@@ -68,14 +69,15 @@ impl Peers {
 
     /// A link to a member has begun. Questions and answers may have been lost with the last link.
     pub(in crate::shard::cluster::peers) fn ask_again(&mut self, member: NodeId, now: Now) {
+        self.fill_again(member, now);
         let waiting = self.all.outer.iter().filter(|(_, peer)| peer.owed() > 0).map(|(id, _)| *id);
         for leaf in waiting.filter(|id| self.standby_for(*id) == Some(member)).collect::<Vec<_>>() {
             self.note_copy(leaf, None, now);
         }
     }
 
-    /// A frame of a member.
-    pub(in crate::shard::cluster::peers) fn handle_custody(
+    /// The question of a standby, or the answer of a hub.
+    pub(super) fn handle_clearing(
         &mut self,
         from: NodeId,
         note: CustodyNote,
@@ -160,7 +162,9 @@ impl Shard {
         });
         let mut answers = BTreeMap::<(NodeId, u64), Vec<NodeId>>::new();
         open.retain(|&(standby, leaf), pairs| {
-            let passed = pairs.partition_point(|(_, own)| peers.has_delivered(leaf, *own));
+            let is_source = peers.lack_of(leaf).is_some_and(|lack| lack.source == Some(standby));
+            let is_passed = |(_, own): &(u64, u64)| !is_source && peers.has_delivered(leaf, *own);
+            let passed = pairs.partition_point(is_passed);
             if let Some((upto, _)) = pairs.drain(..passed).next_back() {
                 answers.entry((standby, upto)).or_default().push(leaf);
             }
