@@ -64,6 +64,14 @@ async fn the_cloud_sees_the_same_topics_of_two_sites_below_their_names() {
     let line = line.trim().strip_prefix("outpost ").expect("a command");
     let mut cloud = Client::connect(fleet.hub.mqtt(), Options::v5("cloud")).await;
     cloud.subscribe("+/zigbee2mqtt/door", 1).await;
+    cloud.subscribe("alarm", 1).await;
+    let rule = json!({
+        "sql": r#"SELECT device, message FROM "$events/device_alarm""#,
+        "dialect": "emqx",
+        "actions": [{ "publish": { "topic": "alarm", "payload": "${device} ${message}" } }],
+    });
+    let added = http::ask(fleet.hub.http(), "PUT", "/api/v1/rules/alarm", &rule.to_string()).await;
+    assert_eq!(added.0, 200, "{added:?}");
     let mut sites = Vec::new();
     for folder in ["one", "two"] {
         let (name, running, mut bridge) = boot(&fleet.path(folder), line).await;
@@ -78,6 +86,9 @@ async fn the_cloud_sees_the_same_topics_of_two_sites_below_their_names() {
             bridge.next_text().await,
             ("zigbee2mqtt/door/set".to_owned(), folder.to_owned())
         );
+        bridge.publish("zigbee2mqtt/leak", r#"{"battery":5}"#, 1).await;
+        let alarm = cloud.next().await.payload;
+        assert!(alarm.starts_with(&format!("{name}:leak {name}: leak is degraded")), "{alarm}");
         sites.push((running, bridge));
     }
     for (running, mut bridge) in sites {
@@ -118,6 +129,8 @@ async fn boot(gateway: &Path, line: &str) -> (String, Running, Client) {
     let name = name.unwrap_or_else(|| panic!("{again:?}")).to_owned();
 
     fs::write(gateway.join("conf.d/ports.toml"), ports).expect("written");
+    fs::write(gateway.join("conf.d/watch.toml"), "[[watch]]\npreset = 'zigbee2mqtt'")
+        .expect("written");
     let file = gateway.join("outpost.toml");
     let text = fs::read_to_string(&file).expect("it is written");
     fs::write(&file, text.replace("0.0.0.0:8883", "127.0.0.1:0")).expect("written");

@@ -11,7 +11,7 @@ trust() {
 }
 trust gw
 systemctl start outpost
-ssh site "$(outpost leaf add site-1) --no-start"
+{ outpost leaf add site-1 | tr -d '\n'; echo ' --no-start'; } | ssh site bash
 trust site
 ssh site systemctl start outpost
 

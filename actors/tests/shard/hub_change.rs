@@ -248,6 +248,35 @@ fn commands_wait_for_the_devices_of_a_new_gateway() {
 }
 
 #[test]
+fn commands_wait_for_the_devices_of_a_new_gateway_through_changes_of_hub() {
+    for (links_first, hubs) in [(false, &[NEW][..]), (true, &[NEW]), (true, &[NEW, OLD])] {
+        let mut world = fleet();
+        subscriber(&mut world, LEAF, "cmd/a/pump", 1);
+        settle(&mut world);
+        world.restart_alone(LEAF, |world| world.wipe(LEAF));
+        send_all(&mut world, THIRD, "cmd/a/pump", 1, &["1"]);
+        settle(&mut world);
+        let mut last = links_first.then_some(OLD);
+        last.inspect(|hub| world.attach(LEAF, &share(), *hub));
+        for hub in hubs {
+            settle(&mut world);
+            last.replace(*hub).inspect(|last| world.unlink(*last, LEAF));
+            world.place(LEAF, &share(), *hub, &MEMBERS);
+            world.attach(LEAF, &share(), *hub);
+        }
+        settle(&mut world);
+        send_all(&mut world, THIRD, "cmd/a/pump", 1, &["2"]);
+        let pump = subscriber(&mut world, LEAF, "cmd/a/pump", 1);
+        settle(&mut world);
+        assert_eq!(world.drain(pump), ["1", "2"], "{links_first} {hubs:?}");
+        settle(&mut world);
+        let left =
+            |node| world.leaf(node, LEAF).messages + world.shard(node).held_for(node_id(LEAF));
+        assert_eq!(MEMBERS.map(left), [0; 3], "{links_first} {hubs:?}");
+    }
+}
+
+#[test]
 fn qos_0_readings_outlast_a_cut_that_is_noticed_late() {
     let mut world = fleet();
     let reader = subscriber(&mut world, THIRD, "a/#", 0);

@@ -77,7 +77,7 @@ impl Preset {
     pub(crate) fn shows_device(self, name: &str, topic: &str) -> bool {
         self != Self::Shelly
             || topic.ends_with("/events/rpc")
-            || topic.starts_with("shellies/")
+            || topic.split('/').take(2).any(|level| level == "shellies")
             || (name.starts_with("shelly") && name.contains('-'))
     }
 

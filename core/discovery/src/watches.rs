@@ -14,7 +14,7 @@ pub struct TopicWatch {
     patterns: Vec<TopicPattern>,
     pub preset: Option<Preset>,
     /// Other sites use the same names, so the names get the prefix of the leaf without a preset too.
-    pub is_alike: bool,
+    is_alike: bool,
 }
 
 /// The device that the watches find in a message.
@@ -34,6 +34,18 @@ impl TopicWatch {
         let usual = preset.filter(|_| topic.is_none()).map_or(&[][..], Preset::topics);
         let patterns = topic.iter().chain(usual).map(|topic| TopicPattern::new(topic));
         Ok(Self { key, patterns: patterns.collect::<Result<_, _>>()?, preset, is_alike: false })
+    }
+
+    /// Makes this the watch of an alike site, where the usual topics of a preset lie below the name of the site.
+    pub fn set_alike(&mut self) {
+        let usual = self.preset.map_or(&[][..], Preset::topics);
+        let below = |start| {
+            usual.iter().filter_map(move |it| TopicPattern::new(&format!("{start}{it}")).ok())
+        };
+        if below("").eq(self.patterns.iter().cloned()) {
+            self.patterns = below("+/").chain(below("")).collect();
+        }
+        self.is_alike = true;
     }
 
     pub(crate) fn filters(&self) -> impl Iterator<Item = String> {

@@ -190,6 +190,7 @@ impl Health {
         let sites = (1..self.slots()).filter(|id| self.at(*id).kind == Kind::Node);
         let gone: Vec<Id> = sites.filter(|id| is_gone(&self.at(*id).name)).collect();
         self.drop_reports(|entry| gone.contains(&entry.site));
+        gone.into_iter().for_each(|id| self.touch(id));
     }
 
     /// The next frame for a linked peer.

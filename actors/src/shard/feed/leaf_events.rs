@@ -49,7 +49,12 @@ impl Shard {
                 event[name] = Value::Null;
             }
         }
-        event["leaf"] = self.peers.name(leaf).into();
+        let site = self.peers.name(leaf);
+        // Many sites may have a device with this title.
+        if let Some(message) = event["message"].as_str().filter(|it| !it.starts_with(&site)) {
+            event["message"] = format!("{site}: {message}").into();
+        }
+        event["leaf"] = site.into();
         if !self.peers.is_repeat(sent.id) {
             let feeds = [HEALTH, ALARM].map(|topic| self.readers_of(topic)).concat();
             let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();

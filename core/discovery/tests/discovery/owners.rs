@@ -179,11 +179,16 @@ fn at_an_alike_site_each_watched_device_lies_within_the_share() {
     let mut node = Node::new(Mode::Alarm);
     node.options.prefix = "site-7:".to_owned();
     node.watch(Some("+/dev/{name}"), None);
-    node.rules.watches[0].is_alike = true;
+    node.watch(None, Some(Preset::Zigbee2Mqtt));
+    node.rules.watches.iter_mut().for_each(outpost_discovery::TopicWatch::set_alike);
     node.connect("z2m/1", None);
+    node.publish("z2m/1", "site-7/zigbee2mqtt/Hall", r#"{"battery":5}"#);
     for name in ["door", "site-7-pump", "site-70"] {
         node.publish("z2m/1", &format!("site-7/dev/{name}"), "1");
     }
     node.step(1);
-    assert_eq!(node.names(), ["home:1", "site-7-pump", "site-7:door", "site-7:site-70"]);
+    assert_eq!(
+        node.names(),
+        ["home:1", "site-7-pump", "site-7:Hall", "site-7:door", "site-7:site-70"]
+    );
 }

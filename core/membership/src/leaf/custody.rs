@@ -41,6 +41,7 @@ pub enum CustodyNote {
     Copies { leaf: NodeId, upto: u64, is_last: bool, messages: Vec<Bytes> },
     /// From a standby with messages for these leaves: does the hub have them too?
     Confirm(Vec<NodeId>),
-    /// From a hub: it lacks no earlier message for these leaves.
-    Complete(Vec<NodeId>),
+    /// From a hub: it lacks no earlier message for these leaves. Each has the id of the gateway's store that those messages are
+    /// for, or 0.
+    Complete(Vec<(NodeId, u64)>),
 }

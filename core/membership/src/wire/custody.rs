@@ -16,6 +16,7 @@ struct Body<'a> {
     number: u64,
     /// The second number of `Released`, or the leaf of `Fetch` and `Copies`.
     other: u64,
+    /// The senders of `Ask`, or the leaves of `Complete`.
     senders: Vec<(u64, u64)>,
     leaves: Vec<u64>,
     messages: Vec<&'a [u8]>,
@@ -24,12 +25,12 @@ struct Body<'a> {
 pub(super) fn encode(note: &CustodyNote) -> Result<Bytes, FrameError> {
     let of = |kind, number, other| Body { kind, number, other, ..Body::default() };
     let ids = |all: &[NodeId]| all.iter().map(|id| id.0).collect();
+    let pairs = |all: &[(NodeId, u64)]| all.iter().map(|(id, number)| (id.0, *number)).collect();
     let body = match note {
         CustodyNote::KeepsQos0 => of(0, 0, 0),
         CustodyNote::Released { seq, qos0 } => of(1, *seq, *qos0),
         CustodyNote::Ask { upto, senders, leaves } => {
-            let senders = senders.iter().map(|(id, seq)| (id.0, *seq)).collect();
-            Body { senders, leaves: ids(leaves), ..of(2, *upto, 0) }
+            Body { senders: pairs(senders), leaves: ids(leaves), ..of(2, *upto, 0) }
         }
         CustodyNote::Cleared { upto, leaves } => Body { leaves: ids(leaves), ..of(3, *upto, 0) },
         CustodyNote::Fetch { leaf, after } => of(4, *after, leaf.0),
@@ -38,7 +39,7 @@ pub(super) fn encode(note: &CustodyNote) -> Result<Bytes, FrameError> {
             Body { messages, ..of(5 + u8::from(*is_last), *upto, leaf.0) }
         }
         CustodyNote::Confirm(leaves) => Body { leaves: ids(leaves), ..of(7, 0, 0) },
-        CustodyNote::Complete(leaves) => Body { leaves: ids(leaves), ..of(8, 0, 0) },
+        CustodyNote::Complete(leaves) => Body { senders: pairs(leaves), ..of(8, 0, 0) },
     };
     written(CUSTODY, &body)
 }
@@ -62,7 +63,7 @@ pub(super) fn decode(body: &Bytes) -> Result<Option<CustodyNote>, FrameError> {
             Some(CustodyNote::Copies { leaf, upto: number, is_last, messages })
         }
         7 => Some(CustodyNote::Confirm(leaves)),
-        8 => Some(CustodyNote::Complete(leaves)),
+        8 => Some(CustodyNote::Complete(senders)),
         _ => None,
     })
 }

@@ -111,7 +111,7 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::Custody(crate::leaf::CustodyNote::Cleared { upto: 3, leaves: vec![NodeId(4)] }),
         PeerFrame::Custody(crate::leaf::CustodyNote::Fetch { leaf: NodeId(4), after: 3 }),
         PeerFrame::Custody(crate::leaf::CustodyNote::Confirm(vec![NodeId(4)])),
-        PeerFrame::Custody(crate::leaf::CustodyNote::Complete(vec![NodeId(4)])),
+        PeerFrame::Custody(crate::leaf::CustodyNote::Complete(vec![(NodeId(4), 5)])),
         PeerFrame::Custody(crate::leaf::CustodyNote::Copies {
             leaf: NodeId(4),
             upto: 3,

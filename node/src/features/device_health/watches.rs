@@ -89,9 +89,9 @@ impl Watches {
         let mut all: Vec<Watch> =
             all.filter_map(|(name, keys)| Watch::new(name, keys).ok()).collect();
         let is_alike = config.cluster.as_ref().is_some_and(|it| !it.mount_roles.is_empty());
-        for watch in &mut all {
+        for watch in all.iter_mut().filter(|_| is_alike) {
             if let Selector::Topic(watch) = &mut watch.selector {
-                watch.is_alike = is_alike;
+                watch.set_alike();
             }
         }
         let checks = all.iter().flat_map(|watch| &watch.checks);

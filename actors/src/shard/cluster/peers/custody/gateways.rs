@@ -21,10 +21,17 @@ impl Peers {
         self.custody.former.get(&leaf).filter(|it| !it.record.is_forgotten && self.is_leaf(leaf))
     }
 
-    /// Whether a device of the replaced gateway had subscribed to a topic.
+    pub(in crate::shard::cluster::peers) fn has_former_gateway(&self, leaf: NodeId) -> bool {
+        self.former_gateway(leaf).is_some()
+    }
+
+    /// Whether a device of the replaced gateway had subscribed to a topic. A former standby knows that only from the held messages.
     pub(in crate::shard::cluster::peers) fn was_wanted(&self, leaf: NodeId, topic: &str) -> bool {
         self.former_gateway(leaf).is_some_and(|former| {
-            let mut found = former.interest.wants(topic).is_some();
+            let of_topic = (topic.into(), 0)..=(topic.into(), u64::MAX);
+            let mut found = former.interest.wants(topic).is_some()
+                || !former.unindexed.is_empty()
+                || former.by_topic.range(of_topic).next().is_some();
             former.interest.shares(topic, |_, _| found = true);
             found
         })
@@ -51,6 +58,11 @@ impl Peers {
         if self.former_gateway(leaf).is_some_and(|former| !former.held.is_empty()) {
             self.wake_custody(0, now);
         }
+    }
+
+    /// Whether a message up to this number is still held.
+    pub(in crate::shard::cluster::peers) fn holds_upto(&self, leaf: NodeId, upto: u64) -> bool {
+        self.former_gateway(leaf).is_some_and(|it| it.held.range(..=upto).next().is_some())
     }
 
     fn has_subscribed(&self, leaf: NodeId, topic: &str) -> bool {
@@ -95,7 +107,8 @@ impl Shard {
         let (mut due, mut from) = (Vec::new(), Bound::Unbounded);
         while let Some((topic, _)) = former.by_topic.range((from, Bound::Unbounded)).next() {
             let last = (topic.clone(), u64::MAX);
-            if self.peers.has_subscribed(leaf, topic) {
+            // A standby keeps all messages as copies, and the new hub holds them.
+            if self.peers.standby_for(leaf).is_some() || self.peers.has_subscribed(leaf, topic) {
                 let of_topic = former.by_topic.range((topic.clone(), 0)..=last.clone());
                 due.extend(of_topic.take(STEP_MESSAGES).map(|(_, seq)| *seq));
             }
@@ -111,6 +124,7 @@ impl Shard {
                 Ok(Some(message)) => {
                     let copy = self.message_ids.renumbered(&message, &mut self.journal);
                     self.enqueue_peer(leaf, true, None, false, copy);
+                    self.peers.note_copy(leaf, None, self.now);
                     self.peers.custody.handed_over += 1;
                     self.end_held(leaf, seq, None);
                 }

@@ -13,7 +13,7 @@ use outpost_membership::wire::BODY_BYTES_MAX;
 use outpost_model::{NodeId, Now};
 use outpost_store::ReadError;
 
-use super::Peer;
+use super::{FORMER_GATEWAY, Peer};
 use crate::record;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{LogLevel, Peers, Shard};
@@ -77,6 +77,13 @@ impl Peers {
         }
     }
 
+    /// See [`super::LeafLink::gateway`].
+    fn gateway_of(&self, leaf: NodeId) -> u64 {
+        let told = self.leaf_link(leaf).map(|link| link.gateway).filter(|told| *told != 0);
+        let met = || self.all.outer.get(&leaf).map_or(0, |peer| peer.record.store_id);
+        if self.has_former_gateway(leaf) { FORMER_GATEWAY } else { told.unwrap_or_else(met) }
+    }
+
     fn is_linked(&self, member: NodeId) -> bool {
         self.get(member).is_some_and(Peer::is_up)
     }
@@ -125,10 +132,14 @@ impl Shard {
             }
             CustodyNote::Confirm(leaves) => self.confirm(from, leaves),
             CustodyNote::Complete(leaves) => {
-                for leaf in leaves {
+                for (leaf, gateway) in leaves {
                     let link = self.peers.leaf_link_mut(leaf);
                     if let Some(link) = link.filter(|link| link.standby_for == Some(from)) {
                         link.is_confirmed = true;
+                        if gateway != 0 && std::mem::replace(&mut link.gateway, gateway) != gateway
+                        {
+                            self.peers.write_leaf_link(leaf, &mut self.journal);
+                        }
                         self.peers.leaves.fills.unconfirmed.remove(&leaf);
                     }
                 }
@@ -249,7 +260,8 @@ impl Shard {
         leaves.retain(|leaf| self.peers.lack_of(*leaf).is_none());
         if !leaves.is_empty() {
             // The standby may delete its disk after this frame.
-            let frame = PeerFrame::Custody(CustodyNote::Complete(leaves));
+            let leaves = leaves.into_iter().map(|leaf| (leaf, self.peers.gateway_of(leaf)));
+            let frame = PeerFrame::Custody(CustodyNote::Complete(leaves.collect()));
             self.journal.hold(AfterSync::Peer(standby, frame));
         }
     }

@@ -273,11 +273,21 @@ impl Shard {
         let is_leaf = self.peers.is_leaf(id);
         let Some(peer) = self.peers.all.get(&id) else { return Ok(()) };
         let is_same_store = peer.record.store_id == hello.store_id;
-        if !is_same_store {
+        let told = peer.leaf.as_ref().map_or(0, |link| link.gateway);
+        let is_replaced = if told != 0 {
+            told != hello.store_id && peer.owed() > 0
+        } else {
             // A restored store still has its sessions.
-            if is_leaf && peer.record.store_id != 0 && self.peers.predecessor(peer).is_none() {
-                self.hold_for_gateway(id);
-            }
+            !is_same_store && peer.record.store_id != 0 && self.peers.predecessor(peer).is_none()
+        };
+        if is_leaf && is_replaced {
+            self.hold_for_gateway(id);
+        }
+        if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| told != 0) {
+            link.gateway = 0;
+            self.peers.write_leaf_link(id, &mut self.journal);
+        }
+        if !is_same_store {
             let record =
                 self.peers.record_of(id, hello.store_id, &self.message_ids, &self.clocks, self.now);
             self.peers.inherit_topic_cursors(&mut self.journal, id, &record);

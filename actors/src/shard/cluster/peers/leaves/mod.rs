@@ -43,6 +43,9 @@ const PREFIX: &[u8] = b"leaf_link/";
 /// hub is lost.
 const STEP_MS: u64 = 1_000;
 
+/// Stands for the store of a gateway that was replaced.
+const FORMER_GATEWAY: u64 = 1;
+
 /// A leaf of which this node is the hub or a standby.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeafSpec {
@@ -121,6 +124,9 @@ pub(crate) struct LeafLink {
     lack: Option<fill::Lack>,
     /// At a standby: the hub lacks none either.
     is_confirmed: bool,
+    /// Until the leaf links here: the store of the gateway that the messages are for, as an earlier hub has named it. 0: unknown.
+    /// For a gateway with another store, the messages wait until its devices subscribe.
+    gateway: u64,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -145,6 +151,8 @@ struct LinkRecord {
     lacks_filters: Option<bool>,
     #[n(9)]
     lack: Option<(Option<u64>, u64)>,
+    #[n(10)]
+    gateway: Option<u64>,
 }
 
 impl LeafLink {
@@ -166,6 +174,7 @@ impl LeafLink {
             release: release::Release::default(),
             lack: None,
             is_confirmed: false,
+            gateway: 0,
         }
     }
 
@@ -275,6 +284,7 @@ impl Peers {
             needs_list: link.needs_list,
             standby_for: link.standby_for.map(|hub| hub.0),
             lacks_filters: Some(link.lacks_filters),
+            gateway: Some(link.gateway),
             lack: link.lack.map(|lack| (lack.source.map(|id| id.0), lack.after)),
         };
         journal.put(Space::Meta, key(id), record::encode(&record));
@@ -297,6 +307,7 @@ impl Peers {
         link.standby_for = record.standby_for.map(NodeId);
         link.lacks_filters = record.lacks_filters == Some(true);
         link.release.is_recovered = true;
+        link.gateway = record.gateway.unwrap_or(0);
         link.lack = record.lack.map(|(id, after)| fill::Lack { source: id.map(NodeId), after });
         self.all.outer.entry(id).or_default().leaf = Some(Box::new(link));
         self.leaves.hub = is_hub.then_some(id);
@@ -475,11 +486,16 @@ impl Shard {
             self.now,
         );
         self.peers.leaves.hub = new.is_hub.then_some(id);
+        let has_held = self.peers.holds_upto(id, u64::MAX);
+        self.peers.wake_gateway(id, self.now);
         match &mut self.peers.all.outer.entry(id).or_default().leaf {
             Some(link) => {
                 (link.share, link.needs_list) = (new.share, new.needs_list);
                 if link.standby_for != new.standby_for {
                     link.is_confirmed = false;
+                    if has_held {
+                        link.gateway = FORMER_GATEWAY;
+                    }
                     // A new hub goes on with the former hub as its source.
                     if link.lack.is_some() && new.standby_for.is_some() {
                         link.lack = new.lack;

@@ -56,7 +56,12 @@ impl Peers {
     }
 
     /// Notes a copy for the next question to the leaf's hub. `sent` is the message as it came from a member.
-    pub(super) fn note_copy(&mut self, leaf: NodeId, sent: Option<MessageId>, now: Now) {
+    pub(in crate::shard::cluster::peers) fn note_copy(
+        &mut self,
+        leaf: NodeId,
+        sent: Option<MessageId>,
+        now: Now,
+    ) {
         let Some(hub) = self.standby_for(leaf) else { return };
         self.want_confirmation(leaf);
         let question = self.leaves.standby.unasked.entry(hub).or_default();
@@ -119,7 +124,9 @@ impl Peers {
     /// only a leaf that has linked here since the start counts.
     fn has_delivered(&self, leaf: NodeId, upto: u64) -> bool {
         let has_linked = self.leaf_link(leaf).is_some_and(|link| link.has_linked);
-        has_linked && self.all.get(&leaf).is_some_and(|peer| !peer.owes_upto(upto))
+        has_linked
+            && !self.holds_upto(leaf, upto)
+            && self.all.get(&leaf).is_some_and(|peer| !peer.owes_upto(upto))
     }
 }
 
