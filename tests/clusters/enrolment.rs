@@ -44,6 +44,12 @@ async fn one_line_enrols_new_names_up_to_its_count_until_any_member_revokes_it()
     assert!(api::run(member.http(), "leaf enrol --list").await.stdout.contains("2 of 2"));
 
     let next = api::run(member.http(), "leaf enrol shop --count 5").await.stdout;
+    let third = fleet.member("cloud-3").await;
+    until("the members are linked", async || member.is_linked_to("cloud-3").await).await;
+    let third = third.stop().await;
+    refused(&next, "shop-3", "could give out shop-3 too: cloud-3").await;
+    let third = third.start().await;
+    until("it is back", async || member.is_linked_to("cloud-3").await).await;
     refused(&made.stdout, "shop-3", "revoked or replaced").await;
     paste(&next, "shop-3").await.expect("the new line has its own count");
     let listed = async |at| http::get(at, "/api/v1/enrolments").await.1["enrolments"][0].clone();
@@ -52,7 +58,7 @@ async fn one_line_enrols_new_names_up_to_its_count_until_any_member_revokes_it()
     assert_eq!(api::run(fleet.hub.http(), "leaf enrol shop --revoke").await.code, Some(0));
     until("both members know", async || listed(member.http()).await == Value::Null).await;
     refused(&next, "shop-4", "revoked or replaced").await;
-    for node in [first, member, fleet.hub] {
+    for node in [first, third, member, fleet.hub] {
         node.stop().await;
     }
 }

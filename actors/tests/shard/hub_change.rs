@@ -4,7 +4,7 @@ use outpost_actors::shard::FeedSpec;
 use outpost_model::{Share, TopicFilter};
 
 use crate::leaves::{send, subscriber};
-use crate::world::{Client, World, node_id, publish};
+use crate::world::{Client, World, node_id, publish, v5};
 
 const OLD: usize = 0;
 const NEW: usize = 1;
@@ -56,6 +56,20 @@ fn commands_in_the_custody_of_a_lost_hub_arrive_once() {
     send_all(&mut world, NEW, "cmd/a/x", 2, &["without a hub"]);
     lose_hub(&mut world);
     assert_eq!(world.drain(device), ["delivered", "of a member", "of the hub", "without a hub"]);
+}
+
+#[test]
+fn a_gateway_that_has_restarted_takes_no_command_twice() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 2);
+    send_all(&mut world, THIRD, "cmd/a/x", 2, &["1"]);
+    assert_eq!(world.drain(device), ["1"]);
+    world.take_down(LEAF);
+    send_all(&mut world, THIRD, "cmd/a/x", 2, &["2"]);
+    assert_eq!(world.leaf(NEW, LEAF).messages, 2, "the standby has both");
+    lose_hub(&mut world);
+    let device = world.connect_to(LEAF, v5("reader-3-cmd/a/#"));
+    assert_eq!(world.drain(device), ["2"]);
 }
 
 #[test]

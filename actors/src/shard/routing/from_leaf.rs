@@ -170,6 +170,9 @@ impl Shard {
         if !self.peers.is_repeat(origin) {
             self.route_from_peer(from, message, target, numbered);
             self.peers.note_origin(origin);
+            if numbered && self.peers.hub().is_some() {
+                self.peers.store_origin(origin, &mut self.journal);
+            }
         } else if let Some(target) = target {
             // The former hub may have chosen another node for the share groups.
             let only_groups = EventTarget { hops: 1, ..target.clone() };

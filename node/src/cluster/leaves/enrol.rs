@@ -99,9 +99,15 @@ impl LeafAdmin {
         }
         let row = self.leaf_of(&enrolment, &name)?;
         self.check_hub(&survey, &row)?;
-        // Only one issuer is asked. Another one would not know that the first has refused the name.
+        // Two certificates for one name would both be valid. So all members ask the same issuer, and no side of a cut signs.
+        let unknown = [&survey.away[..], &survey.older].concat().join(", ");
+        if !unknown.is_empty() {
+            return Err(unavailable(format!(
+                "these members do not answer, and could give out {name} too: {unknown}; try again later, or `outpost cluster forget` a member that is gone"
+            )));
+        }
         let silent = || unavailable("no member with the CA's key is reachable; try again later");
-        let issuer = survey.issuers().first().copied().ok_or_else(silent)?;
+        let issuer = survey.issuers().into_iter().min().ok_or_else(silent)?;
         let cert_pem = self.ask_issuer(issuer, &Question::SignNew(request)).await?;
         let counted = (enrolment.enrolled_prefix() + &name, Some("{}".into()));
         let changes = vec![counted, (row.key(), Some(row.encode().into()))];

@@ -17,6 +17,7 @@ mod link;
 mod names;
 mod qos0;
 mod release;
+mod seen;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +79,8 @@ pub(crate) struct Leaves {
     standbys: usize,
     /// The first ids of the latest messages that have crossed a hub.
     origins: Origins,
+    /// At a leaf: the number of first ids that it has stored.
+    seen: u64,
     /// Leaves that may be due a release.
     releasing: BTreeSet<NodeId>,
     due_ms: Option<u64>,
@@ -408,6 +411,7 @@ impl Shard {
             }
         })?;
         self.retained.index_shares();
+        self.peers.recover_origins(&self.journal)?;
         self.peers.recover_leaf_names(&self.journal)
     }
 
