@@ -30,7 +30,7 @@ enum Verb {
     Add(share::Add),
     #[cfg(feature = "api-commands")]
     Enrol(enrol::Enrol),
-    Join(join::Join),
+    Join(Box<join::Join>),
     #[cfg(feature = "api-commands")]
     Ls(super::sites::Ls),
     #[cfg(feature = "api-commands")]
