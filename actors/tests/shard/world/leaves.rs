@@ -28,7 +28,7 @@ impl World {
         self.sync();
     }
 
-    /// Tells these members that one of them is the hub of a leaf. The others are standbys. The leaf is told nothing.
+    /// Tells these members that one of them is the hub of a leaf. The others are standbys. The leaf keeps its present hub.
     pub fn place(&mut self, leaf: usize, share: &Share, hub: usize, members: &[usize]) {
         for member in members {
             let (id, name) = (node_id(leaf), format!("leaf-{leaf}"));

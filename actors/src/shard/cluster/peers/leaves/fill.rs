@@ -84,7 +84,7 @@ impl Peers {
         if self.has_former_gateway(leaf) { FORMER_GATEWAY } else { told.unwrap_or_else(met) }
     }
 
-    fn is_linked(&self, member: NodeId) -> bool {
+    pub(super) fn is_linked(&self, member: NodeId) -> bool {
         self.get(member).is_some_and(Peer::is_up)
     }
 }
@@ -167,8 +167,13 @@ impl Shard {
 
     fn send_copies(&mut self, to: NodeId, leaf: NodeId, after: u64) {
         let (mut upto, mut messages) = (after, Vec::new());
-        // After an error of the disk, the member asks again.
-        let is_at_end = self.read_copies(leaf, &mut upto, &mut messages).unwrap_or(false);
+        let is_at_end = self.read_copies(leaf, &mut upto, &mut messages).unwrap_or_else(|error| {
+            let (leaf, to) = (self.peers.name(leaf), self.peers.name(to));
+            let text =
+                format!("cannot read the messages for leaf {leaf}; {to} asks again: {error}");
+            self.events.log(LogLevel::Warn, text);
+            false
+        });
         let source = self.peers.lack_of(leaf).and_then(|lack| lack.source);
         let is_hub = self.peers.standby_for(leaf).is_none();
         let is_filling = is_hub && source.is_some_and(|it| it != to && self.peers.is_linked(it));

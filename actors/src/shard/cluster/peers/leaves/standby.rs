@@ -155,7 +155,6 @@ impl Shard {
         let mut open = std::mem::take(&mut self.peers.leaves.standby.open);
         let (peers, last) = (&self.peers, self.message_ids.last());
         // A standby asks again on its next link.
-        let is_linked = |id: NodeId| peers.get(id).is_some_and(super::Peer::is_up);
         asked.retain(|standby, questions| {
             while questions.first().is_some_and(|first| peers.has_all_of(first, self.now)) {
                 let Question { upto, leaves, .. } = questions.remove(0);
@@ -165,7 +164,7 @@ impl Shard {
                     pairs.push((upto, last));
                 }
             }
-            !questions.is_empty() && is_linked(*standby)
+            !questions.is_empty() && peers.is_linked(*standby)
         });
         let mut answers = BTreeMap::<(NodeId, u64), Vec<NodeId>>::new();
         open.retain(|&(standby, leaf), pairs| {
@@ -175,7 +174,7 @@ impl Shard {
             if let Some((upto, _)) = pairs.drain(..passed).next_back() {
                 answers.entry((standby, upto)).or_default().push(leaf);
             }
-            !pairs.is_empty() && is_linked(standby) && peers.is_leaf(leaf)
+            !pairs.is_empty() && peers.is_linked(standby) && peers.is_leaf(leaf)
         });
         for ((standby, upto), leaves) in answers {
             for leaves in leaves.chunks(NOTE_LEAVES) {
