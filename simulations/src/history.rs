@@ -163,6 +163,8 @@ pub struct History {
     pub held_overflows: Vec<(usize, Micros)>,
     /// Periods lost from disks.
     pub lost: Vec<Lost>,
+    /// The time of each backup, with the number of each message in it.
+    pub in_backups: BTreeSet<(Micros, usize)>,
     /// When last something was broken or slow.
     pub stable_since: Micros,
     /// The deliveries that have moved with their sessions: (client, number).

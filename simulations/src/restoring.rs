@@ -8,7 +8,7 @@ use outpost_store::memory::Rows;
 
 use crate::client::number_in;
 use crate::clock::{MS, Micros, SECOND};
-use crate::history::{History, Published, Subscribed};
+use crate::history::{Delivered, History, Published, Subscribed};
 use crate::random::Random;
 use crate::world::{Happening, Stage, World};
 
@@ -144,15 +144,18 @@ impl History {
     }
 
     /// Whether a message of QoS 2 may come twice because of disks that were put back or copied (decision 0014).
-    pub fn may_come_again(&self, publish: &Published, at: Micros) -> bool {
+    pub fn may_come_again(&self, delivery: &Delivered) -> bool {
+        let publish = &self.publishes[delivery.number];
         let sent = publish.sent.unwrap_or_default();
         let is_of = |node: usize| {
             publish.transmissions.iter().any(|transmission| transmission.node == node)
         };
         self.lost.iter().any(|lost| {
             let meets = lost.to..lost.to + MEETING;
-            let may_be_unsent = (lost.is_copy() || lost.has_restarted) && sent <= lost.backed_up;
-            (lost.is_copy() && (meets.contains(&sent) || meets.contains(&at)))
+            let is_in_two_places = lost.is_copy() && [lost.node, lost.of].contains(&delivery.node);
+            let may_be_unsent = (lost.is_copy() || lost.has_restarted)
+                && self.in_backups.contains(&(lost.backed_up, delivery.number));
+            (is_in_two_places && (meets.contains(&sent) || meets.contains(&delivery.at)))
                 || (may_be_unsent && is_of(lost.of))
         })
     }
@@ -203,6 +206,18 @@ impl History {
     }
 }
 
+/// The messages that a disk has: each text in a row that looks like a payload.
+fn numbers_in(rows: &Rows) -> impl Iterator<Item = usize> {
+    rows.values().flat_map(|row| row.split(|byte| *byte == b'm').skip(1)).flat_map(|rest| {
+        let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).take(9);
+        // The next field of the row may begin with the byte of a digit.
+        digits.scan(0, |number, digit| {
+            *number = 10 * *number + usize::from(digit - b'0');
+            Some(*number)
+        })
+    })
+}
+
 impl World {
     pub(crate) fn prepare_restores(&mut self) {
         if self.options.restore {
@@ -224,6 +239,7 @@ impl World {
                 self.history.step(at, &[40, node as u64], || format!("node {node} is backed up"));
                 let disk = &self.nodes[node].disk;
                 let (store_id, rows) = (disk.store_id(), disk.rows());
+                self.history.in_backups.extend(numbers_in(&rows).map(|number| (at, number)));
                 let boot = self.nodes[node].boot;
                 let is_repeat = self.history.lost.iter().any(|lost| lost.node == node)
                     && !self.history.greeted_by.keys().any(|(receiver, _)| *receiver == node);

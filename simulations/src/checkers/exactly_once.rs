@@ -54,7 +54,7 @@ fn excuse(world: &World, delivery: &Delivered) -> Excuse {
         _ => sent,
     };
     let roaming = &world.clients[delivery.client].roaming;
-    if history.is_taken_twice(publish) || history.may_come_again(publish, delivery.at) {
+    if history.is_taken_twice(publish) || history.may_come_again(delivery) {
         Some("a lost disk")
     } else if publish.is_doubled && publish.reached.len() > 1 {
         Some("a publisher at two nodes")

@@ -108,7 +108,7 @@ fn excuse(world: &World, delivery: &Delivered) -> Excuse {
     if publish.reached_only().is_none() {
         Some("a publisher at two nodes")
     } else if history.is_taken_twice(publish)
-        || history.may_come_again(publish, delivery.at)
+        || history.may_come_again(delivery)
         || (!history.lost.is_empty()
             && roaming.may_repeat(publish.sent.unwrap_or_default(), delivery.at))
     {

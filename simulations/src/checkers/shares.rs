@@ -50,7 +50,7 @@ fn check_group(world: &World, filter: &str) -> Vec<String> {
         }
         let deliveries = || history.deliveries.iter().filter(|delivery| delivery.number == number);
         let is_ambiguous = publish.is_doubled
-            || (count > 1 && deliveries().any(|d| history.may_come_again(publish, d.at)))
+            || (count > 1 && deliveries().any(|d| history.may_come_again(d)))
             || members.iter().any(|member| {
                 let mut ambiguous_spans =
                     world.clients[member.client].roaming.ambiguous_spans.iter();
