@@ -291,6 +291,28 @@ fn commands_wait_for_the_devices_of_a_new_gateway_through_changes_of_hub() {
 }
 
 #[test]
+fn a_rebuilt_standby_fetches_the_commands_that_wait_for_the_devices_of_a_new_gateway() {
+    let mut world = fleet();
+    subscriber(&mut world, LEAF, "cmd/a/pump", 1);
+    settle(&mut world);
+    world.restart_alone(LEAF, |world| world.wipe(LEAF));
+    let sent: Vec<String> = (0..600).map(|number| number.to_string()).collect();
+    sent.iter().for_each(|payload| send(&mut world, OLD, publish("cmd/a/pump", payload, 1, 1)));
+    world.attach(LEAF, &share(), OLD);
+    settle(&mut world);
+    assert_eq!(world.shard(OLD).held_for(node_id(LEAF)), 600);
+    world.restart_alone(NEW, |world| world.wipe(NEW));
+    world.place(LEAF, &share(), OLD, &[NEW]);
+    world.relink(NEW, &[OLD, THIRD]);
+    settle(&mut world);
+    lose_hub(&mut world);
+    settle(&mut world);
+    let pump = subscriber(&mut world, LEAF, "cmd/a/pump", 1);
+    settle(&mut world);
+    assert_eq!(world.drain(pump), sent);
+}
+
+#[test]
 fn qos_0_readings_outlast_a_cut_that_is_noticed_late() {
     let mut world = fleet();
     let reader = subscriber(&mut world, THIRD, "a/#", 0);

@@ -13,7 +13,7 @@ use crate::record;
 use crate::shard::cluster::peers::custody::held::FormerStore;
 use crate::shard::cluster::peers::custody::stores::{FILTER, RECORD, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, RETRY_MS, STEP_MESSAGES};
-use crate::shard::{LogLevel, Peers, Shard};
+use crate::shard::{LogLevel, Peers, Shard, ShardJournal};
 
 impl Peers {
     /// A member that has become a leaf has a former store too, which is that of a forgotten node.
@@ -63,6 +63,18 @@ impl Peers {
     /// Whether a message up to this number is still held.
     pub(in crate::shard::cluster::peers) fn holds_upto(&self, leaf: NodeId, upto: u64) -> bool {
         self.former_gateway(leaf).is_some_and(|it| it.held.range(..=upto).next().is_some())
+    }
+
+    /// The held messages behind a number: the number and the bytes of each, and whether the message is on disk.
+    pub(in crate::shard::cluster::peers) fn held_for_gateway(
+        &self,
+        leaf: NodeId,
+        after: u64,
+        journal: &ShardJournal,
+    ) -> impl Iterator<Item = (u64, usize, bool)> {
+        let behind = (Bound::Excluded(after), Bound::Unbounded);
+        let held = self.former_gateway(leaf).into_iter().flat_map(move |it| it.held.range(behind));
+        held.map(|(seq, held)| (*seq, held.bytes as usize, journal.is_synced(held.mark)))
     }
 
     fn has_subscribed(&self, leaf: NodeId, topic: &str) -> bool {

@@ -15,6 +15,7 @@ use outpost_store::ReadError;
 
 use super::{FORMER_GATEWAY, Peer};
 use crate::record;
+use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{LogLevel, Peers, Shard};
 
@@ -181,7 +182,8 @@ impl Shard {
         self.peers.send_to_peer(to, PeerFrame::Custody(note), &mut self.events);
     }
 
-    /// Reads a page behind the number `upto`, and moves that number. Returns whether the outbox has no further message.
+    /// Reads a page behind the number `upto`, and moves that number. Returns whether no further message waits, in the outbox
+    /// or for the devices of a new gateway.
     fn read_copies(
         &mut self,
         leaf: NodeId,
@@ -190,21 +192,26 @@ impl Shard {
     ) -> Result<bool, ReadError> {
         let Some(peer) = self.peers.all.outer.get(&leaf) else { return Ok(true) };
         let first = peer.outbox.partition_point(|owed| owed.seq <= *upto);
-        let mut rows: Vec<_> = peer.outbox.range(first..).take(PAGE.0).cloned().collect();
-        let mut end = None;
-        if rows.is_empty() {
-            let Some(tail) = peer.tail.as_ref().filter(|tail| tail.head.last > *upto) else {
-                return Ok(true);
-            };
+        let row = |owed: &Owed| (owed.seq, owed.bytes as usize, owed.durable);
+        let mut rows: Vec<_> = peer.outbox.range(first..).take(PAGE.0).map(row).collect();
+        // The outbox is read up to here. `None`: it has no further message.
+        let mut end = rows.last().map(|(seq, ..)| *seq);
+        if let Some(tail) = peer.tail.as_ref().filter(|it| end.is_none() && it.head.last > *upto) {
             let page = tail.page(*upto + 1, PAGE.0, &self.journal)?;
-            (rows, end) = (page.rows, Some(page.next - 1));
+            (rows, end) = (page.rows.iter().map(row).collect(), Some(page.next - 1));
         }
+        let held = self.peers.held_for_gateway(leaf, *upto, &self.journal).take(PAGE.0 + 1);
+        rows.extend(held.take_while(|(seq, ..)| end.is_none_or(|end| *seq <= end)));
+        if rows.is_empty() && end.is_none() {
+            return Ok(true);
+        }
+        rows.sort_unstable();
         let mut bytes = 0;
-        for owed in rows {
-            if !owed.durable || (bytes > 0 && bytes + owed.bytes as usize > PAGE.1) {
+        for (count, (seq, own_bytes, is_durable)) in rows.into_iter().enumerate() {
+            if !is_durable || count == PAGE.0 || (bytes > 0 && bytes + own_bytes > PAGE.1) {
                 return Ok(false);
             }
-            let found = self.read_owed(leaf, owed.seq, false)?;
+            let found = self.read_owed(leaf, seq, false)?;
             match found.map(|(message, _)| record::encode_message(&message)) {
                 Some(row) if row.len() > BODY_BYTES_MAX - PAGE.1 => {
                     let effect = "a new standby gets no copy of a message that is nearly as large as a frame";
@@ -212,7 +219,7 @@ impl Shard {
                 }
                 row => messages.extend(row),
             }
-            (*upto, bytes) = (owed.seq, bytes + owed.bytes as usize);
+            (*upto, bytes) = (seq, bytes + own_bytes);
         }
         *upto = end.unwrap_or(*upto);
         Ok(false)
