@@ -116,6 +116,7 @@ impl Health {
                 Some(Verdict::OK)
             }
             State::Unknown | State::Paused => None,
+            _ if self.is_returning_site(id) => None,
             // This node only ends an alarm that it has raised as the hub.
             _ if self.is_leaf_of_other(id) => (entry.verdict.cause != Some(Cause::Lost)
                 && !self.is_deserted_site(id))

@@ -3,7 +3,10 @@
 
 use crate::entry::UNCONFIRMED;
 use crate::table::{NONE, OWN};
-use crate::{Cause, Health, Id, Kind, Source, Verdict};
+use crate::{Cause, Health, Id, Kind, Ms, Source, Verdict};
+
+/// Time after a new link in which the site's reports show whether the site was replaced.
+const FIRST_REPORTS_MS: Ms = 3_000;
 
 impl Health {
     pub(crate) fn add_site(&mut self, node: &str) -> Option<Id> {
@@ -26,6 +29,22 @@ impl Health {
     pub(crate) fn is_deserted_site(&self, id: Id) -> bool {
         let entry = self.at(id);
         entry.kind == Kind::Node && id != OWN && entry.has_fault(Cause::ManyDown)
+    }
+
+    /// Whether the alarm of a lost site goes on although the link is back. A replaced site is not ok before its devices are.
+    pub(crate) fn is_returning_site(&self, id: Id) -> bool {
+        let entry = self.at(id);
+        self.has_stale_alarm(id)
+            && (self.now < entry.changed + FIRST_REPORTS_MS
+                || self.outages.get(&id).is_some_and(|outage| outage.missing > 0))
+    }
+
+    fn has_stale_alarm(&self, id: Id) -> bool {
+        let entry = self.at(id);
+        entry.kind == Kind::Node
+            && entry.announced.cause == Some(Cause::Lost)
+            && !self.is_lost_site(id)
+            && !self.is_deserted_site(id)
     }
 
     /// The site has no further reports. `is_resent`: the site has sent all reports again. A device that was not among them is
@@ -58,6 +77,12 @@ impl Health {
     pub(crate) fn watch_site(&mut self, id: Id) {
         self.watch_link(id);
         self.watch_former_devices(id);
+        let reported_at = self.at(id).changed + FIRST_REPORTS_MS;
+        if self.has_stale_alarm(id) && self.now < reported_at {
+            self.wake_by(id, reported_at);
+        } else if self.has_stale_alarm(id) && !self.is_returning_site(id) {
+            self.mark_dirty(id);
+        }
     }
 
     /// A site is lost when its link has been down for some seconds.

@@ -181,7 +181,7 @@ fn devices_that_do_not_return_to_a_replaced_machine_stay_listed_and_raise_one_al
     cluster.sites[0].connect("pump");
     restart_cloud(&mut cluster);
     cluster.wait(70);
-    assert_eq!(cluster.cloud.events(), ["quarry down lost", "quarry ok", "quarry down many_down"]);
+    assert_eq!(cluster.cloud.events(), ["quarry down lost", "quarry down many_down"]);
     assert_eq!(
         cluster.cloud.text("quarry"),
         "Was replaced or restored, and 3 devices have not shown up since"
@@ -227,6 +227,22 @@ fn devices_that_return_soon_to_a_replaced_machine_raise_no_alarm_and_show_their_
     cluster.sites[0].health.set_described_version(id, Some("1.2"));
     cluster.wait(1);
     assert_eq!(cluster.cloud.health.named("pump").unwrap().firmware(), Some("1.2"));
+}
+
+#[test]
+fn the_alarm_of_a_lost_and_replaced_site_ends_when_its_devices_are_back() {
+    let mut cluster = Cluster::new();
+    cluster.sites[0].connect("pump");
+    cluster.wait(601);
+    cluster.link(0, false);
+    cluster.wait(20);
+    cluster.sites[0].replace();
+    cluster.link(0, true);
+    cluster.wait(30);
+    assert_eq!(cluster.cloud.events(), ["quarry down lost"]);
+    cluster.sites[0].connect("pump");
+    cluster.wait(2);
+    assert_eq!(cluster.cloud.events(), ["quarry ok"]);
 }
 
 fn freezer_is_cold(site: &mut Node, is_cold: bool) {
