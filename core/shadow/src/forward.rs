@@ -11,6 +11,7 @@
 //! hub. When the hub cannot reach the deciding node, the hub accepts the request with a number of its own slot.
 
 use outpost_model::{NodeId, Now};
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::event::Event;
@@ -19,6 +20,7 @@ use crate::key::{RequestKind, ShadowKey};
 use crate::request::{Reject, Update};
 use crate::serve::Standing;
 use crate::sync::{ForwardedKind, Frame};
+use crate::version::{self, BLOCK, SLOT_BASE};
 
 /// Times a request is forwarded when the other node is not responsible. Lower: a moving home costs version jumps;
 /// higher: a request may circulate while homes move.
@@ -77,6 +79,8 @@ pub(crate) struct Pending {
     /// The number in the frame.
     number: u64,
     deadline_ms: u64,
+    /// The version that the shadow had here when the request left.
+    version: u64,
 }
 
 impl Hub {
@@ -96,7 +100,7 @@ impl Hub {
         let has_room = self.pending.len() < self.config.limits.forwards_max;
         if decider == me {
             return match self.confirmation_deadline_ms(&request.key, now).filter(|_| has_room) {
-                Some(deadline_ms) => self.hold(Pending { request, to: me, number: 0, deadline_ms }),
+                Some(deadline_ms) => self.hold(request, me, 0, deadline_ms),
                 None => self.settle(&request, Standing::Decider(me), now),
             };
         }
@@ -190,7 +194,7 @@ impl Hub {
     ) {
         let answered = self.pending.iter().find(|(_, one)| one.to == from && one.number == id);
         let Some(id) = answered.map(|(id, _)| *id) else { return };
-        let Some(Pending { mut request, .. }) = self.pending.remove(&id) else { return };
+        let Some(Pending { mut request, version, .. }) = self.pending.remove(&id) else { return };
         if status != 200 && !(400..600).contains(&status) {
             request.tries += 1;
             return self.decide(request, now);
@@ -204,6 +208,7 @@ impl Hub {
         if status == 404 && self.home(&request.key).is_none() && exists(self) {
             return self.settle(&request, Standing::Partitioned, now);
         }
+        let body = self.with_version_above(version, &request.key, body);
         if let Some(from) = request.from {
             return self.answer_peer(from, &request.key, status, body);
         }
@@ -313,12 +318,31 @@ impl Hub {
         // A hub gives up before the node of the request does, so that only one of the two accepts the request itself.
         let timeout_ms = self.config.limits.forward_timeout_ms;
         let wait_ms = if request.from.is_some() { timeout_ms / 4 * 3 } else { timeout_ms };
-        self.hold(Pending { request, to, number, deadline_ms: now.mono_ms + wait_ms });
+        self.hold(request, to, number, now.mono_ms + wait_ms);
     }
 
-    fn hold(&mut self, pending: Pending) {
+    fn hold(&mut self, request: Request, to: NodeId, number: u64, deadline_ms: u64) {
+        let version = self.version_and_home(&request.key).map_or(0, |(version, _)| version);
         self.pending_last += 1;
-        self.pending.insert(self.pending_last, pending);
+        self.pending
+            .insert(self.pending_last, Pending { request, to, number, deadline_ms, version });
+    }
+
+    /// A request can reach the home before the writes that this node has accepted without the home. The home then answers with
+    /// a version below the one that clients have seen here, and a device would ignore that answer. So the answer gets a
+    /// version of this node: that of the merge with the home's change, or a new one if that change has not come yet.
+    fn with_version_above(&mut self, seen: u64, key: &ShadowKey, body: Vec<u8>) -> Vec<u8> {
+        let answer = (seen % BLOCK >= SLOT_BASE).then(|| serde_json::from_slice(&body).ok());
+        let is_below = |answer: &Value| answer["version"].as_u64().is_some_and(|it| it <= seen);
+        let Some(mut answer) = answer.flatten().filter(is_below) else { return body };
+        let Some(mut shadow) = self.shadows.copy(key) else { return body };
+        if shadow.version <= seen {
+            (shadow.version, shadow.seq) =
+                (version::next(seen, self.node_slot().slot()), self.feed.head + 1);
+            self.install(key.clone(), shadow.clone());
+        }
+        answer["version"] = shadow.version.into();
+        answer.to_string().into_bytes()
     }
 
     /// Removes the chosen requests, and returns them in the order of their arrival.

@@ -58,3 +58,18 @@ fn a_delete_that_overtakes_the_shadow_of_a_cut_deletes_it() {
         assert_eq!(answer(&mut net, 1 - node, RequestKind::Get, &json!({})).0, 404);
     }
 }
+
+#[test]
+fn a_request_that_overtakes_the_writes_of_a_cut_gets_a_higher_version_than_these() {
+    let mut net = pair(&Rules::default());
+    net.cut(0, 1);
+    let apart = [1, 2].map(|n| answer(&mut net, 1, RequestKind::Update, &level(n)).1);
+    net.connect(0, 1);
+    while net.sync_one(0) | net.sync_one(1) {}
+    // Node 1 has the hello of the home, and its backlog waits for the disk.
+    net.deliver_one(0, 1);
+    let (status, accepted) = answer(&mut net, 1, RequestKind::Update, &level(3));
+    assert_eq!(status, 200);
+    assert!(accepted["version"].as_u64() > apart[1]["version"].as_u64(), "{accepted}");
+    net.assert_equal("after the heal");
+}
