@@ -5,7 +5,7 @@
 //! ```
 //! After each change call [`ShadowDriver::write`] and [`ShadowDriver::release`], then carry out every action.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use outpost_model::{NodeId, Now};
@@ -211,19 +211,8 @@ impl ShadowDriver {
     /// Gives the hub's rows to the store.
     pub fn write(&mut self, store: &dyn Store) -> Written {
         loop {
-            let next = match self.unwritten.take() {
-                Some(unwritten) => unwritten,
-                None => match self.hub.poll_effect() {
-                    None => return Written::All,
-                    Some(Effect::Now(output)) => {
-                        self.output(output);
-                        continue;
-                    }
-                    Some(Effect::Commit { number, rows, then }) => {
-                        let rows = rows.into_iter().map(op).collect();
-                        Unwritten { commit: number, rows, outputs: then }
-                    }
-                },
+            let Some(next) = self.unwritten.take().or_else(|| self.take_commits()) else {
+                return Written::All;
             };
             if !next.rows.is_empty() && !self.failed {
                 match store.submit(next.rows.clone()) {
@@ -274,6 +263,22 @@ impl ShadowDriver {
 
     pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
+    }
+
+    /// Joins the hub's commits. A shadow that several of them change is written once.
+    fn take_commits(&mut self) -> Option<Unwritten> {
+        let (mut last, mut all_rows, mut outputs) = (None, BTreeMap::new(), Vec::new());
+        while let Some(effect) = self.hub.poll_effect() {
+            match effect {
+                Effect::Now(output) => self.output(output),
+                Effect::Commit { number, rows, mut then } => {
+                    last = Some(number);
+                    all_rows.extend(rows);
+                    outputs.append(&mut then);
+                }
+            }
+        }
+        Some(Unwritten { commit: last?, rows: all_rows.into_iter().map(op).collect(), outputs })
     }
 
     fn new_request(&mut self, requester: Requester) -> u64 {

@@ -35,6 +35,12 @@ fn main() {
             "{what:<12} the core {core:>6.2} µs, the whole request in the hub {whole:>6.1} µs"
         );
     }
+    let mut hub = hub();
+    let whole = best(5_000, |n| {
+        let update = format!(r#"{{"state":{{"desired":{{"temperature":{n}}}}}}}"#);
+        request(&mut hub, update.as_bytes(), now(n));
+    });
+    println!("one leaf of `desired`: the whole request in the hub {whole:>6.1} µs");
 }
 
 /// Microseconds per call, in the best run.

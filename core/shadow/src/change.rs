@@ -80,6 +80,63 @@ struct Put {
     dead: bool,
 }
 
+/// The numbers of an actor's next change.
+#[derive(Debug, Clone, Copy)]
+pub struct Place {
+    actor: [u8; ACTOR_BYTES],
+    seq: u64,
+    start: NonZeroU64,
+}
+
+impl Place {
+    /// `changes` include the heads of the document, and the actor's last change.
+    pub fn after(actor: [u8; ACTOR_BYTES], changes: &[automerge::Change]) -> Self {
+        let own = changes.iter().filter(|change| change.actor_id().to_bytes() == actor);
+        let ends = changes.iter().map(|it| it.start_op().saturating_add(it.len() as u64));
+        let seq = own.map(automerge::Change::seq).max().unwrap_or(0) + 1;
+        Self { actor, seq, start: ends.max().unwrap_or(NonZeroU64::MIN) }
+    }
+
+    /// The change that puts these registers. It replaces no operation, because the stamps decide between values.
+    pub fn change<'a>(
+        self,
+        heads: &[[u8; 32]],
+        registers: impl Iterator<Item = (&'a str, Vec<u8>)>,
+        time: i64,
+    ) -> automerge::Change {
+        let operations = registers.map(|(path, bytes)| operation(path, bytes, &[])).collect();
+        self.build(heads.iter().copied().map(ChangeHash).collect(), operations, time)
+    }
+
+    fn build(self, deps: Vec<ChangeHash>, operations: Vec<Op>, time: i64) -> automerge::Change {
+        automerge::Change::from(ExpandedChange {
+            operations,
+            actor_id: ActorId::from(&self.actor[..]),
+            hash: None,
+            seq: self.seq,
+            start_op: self.start,
+            time,
+            message: None,
+            deps,
+            extra_bytes: Vec::new(),
+            author: None,
+        })
+    }
+}
+
+fn operation(path: &str, bytes: Vec<u8>, replaces: &[(u64, [u8; ACTOR_BYTES])]) -> Op {
+    let id = |(counter, actor): &(u64, [u8; ACTOR_BYTES])| {
+        OpId::new(*counter, &ActorId::from(&actor[..]))
+    };
+    Op {
+        action: OpType::Put(ScalarValue::Bytes(bytes)),
+        obj: ObjectId::Root,
+        key: Key::Map(path.into()),
+        pred: replaces.iter().map(id).collect(),
+        insert: false,
+    }
+}
+
 /// Encodes a register: 8 bytes time, 8 bytes node, JSON text (empty for a tombstone).
 pub fn register(stamp: &Stamp, value: Option<&str>) -> Vec<u8> {
     let mut out = Vec::with_capacity(STAMP_BYTES + value.map_or(0, str::len));
@@ -139,29 +196,11 @@ impl WireChange {
     pub fn to_change(&self, known: &Known) -> Result<automerge::Change, NotBuilt> {
         let deps = self.deps.iter().map(|dep| known.find(dep)).collect::<Option<_>>();
         let deps = deps.ok_or(NotBuilt::Early)?;
-        let operations = self.puts.iter().map(|put| Op {
-            action: OpType::Put(ScalarValue::Bytes(put.bytes.clone())),
-            obj: ObjectId::Root,
-            key: Key::Map(put.path.as_str().into()),
-            pred: put
-                .replaces
-                .iter()
-                .map(|(counter, actor)| OpId::new(*counter, &ActorId::from(&actor[..])))
-                .collect(),
-            insert: false,
-        });
-        let change = automerge::Change::from(ExpandedChange {
-            operations: operations.collect(),
-            actor_id: ActorId::from(&self.actor[..]),
-            hash: None,
-            seq: self.seq,
-            start_op: NonZeroU64::new(self.start).ok_or(NotBuilt::Unsound)?,
-            time: self.time,
-            message: None,
-            deps,
-            extra_bytes: Vec::new(),
-            author: None,
-        });
+        let operations =
+            self.puts.iter().map(|put| operation(&put.path, put.bytes.clone(), &put.replaces));
+        let start = NonZeroU64::new(self.start).ok_or(NotBuilt::Unsound)?;
+        let place = Place { actor: self.actor, seq: self.seq, start };
+        let change = place.build(deps, operations.collect(), self.time);
         let is_it = check_of(&change.hash()) == self.check || is_active(Mutation::ChecksumsIgnored);
         if is_it { Ok(change) } else { Err(NotBuilt::Unsound) }
     }

@@ -1,4 +1,4 @@
-//! The section `desired`: an automerge document in epochs, stored as bytes and loaded only for writing.
+//! The section `desired`: an automerge document in epochs, stored as bytes. A write appends its change to these bytes.
 //!
 //! - A leaf is one register at the root, under its flat path, so that two nodes which both create `color` in a
 //!   partition do not create rival objects. The register contains the stamp of the write, and the highest stamp wins:
@@ -18,7 +18,8 @@ use automerge::transaction::{CommitOptions, Transactable};
 use automerge::{ActorId, Automerge, Change, ChangeHash, ROOT, ReadDoc, ScalarValue};
 use sha2::{Digest, Sha256};
 
-use crate::change::{ACTOR_BYTES, Known, NotBuilt, WireChange, check_of, register};
+use crate::change::{ACTOR_BYTES, Known, NotBuilt, Place, WireChange, check_of, register};
+use crate::chunks;
 use crate::leaves::{Leaf, Leaves};
 use crate::mutations::{Mutation, is_active};
 use crate::stamp::Stamp;
@@ -29,6 +30,10 @@ use crate::wire::{Reader, WireError, Writer};
 pub const MERGED_CHANGES_MAX: usize = 1024;
 /// Size above which a document is rebased, whatever its number of changes.
 pub const DOCUMENT_BYTES_MAX: usize = 128 << 10;
+
+/// Changes that are appended to a saved document. Lower: a write loads and saves the document more often; higher: a row is
+/// longer by about 130 bytes for each change.
+const APPENDED_MAX: usize = 16;
 
 static GENESIS: LazyLock<Epoch> = LazyLock::new(|| build_base(0, &Leaves::default()).0);
 
@@ -54,7 +59,7 @@ pub struct Epoch {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Desired {
     epoch: Epoch,
-    /// The saved automerge document; empty while there is only the base of epoch 0.
+    /// The automerge document, see [`chunks`]; empty while there is only the base of epoch 0.
     document: Box<[u8]>,
     heads: Vec<[u8; 32]>,
     /// Sequence number in the feed at which the base was installed here.
@@ -144,22 +149,39 @@ impl Desired {
             self.leaves.join(path, stamp, value.as_deref(), seq);
         }
         let full = self.log.len() >= rebase_at || self.document.len() > DOCUMENT_BYTES_MAX;
-        let puts = || {
-            writes.iter().map(|(path, value)| (path.as_str(), register(&stamp, value.as_deref())))
-        };
-        let written = guarded(|| {
-            let mut document = self.load().filter(|_| !full)?;
-            document.set_actor(ActorId::from(&actor[..]));
-            let change = commit(&mut document, puts(), stamp.seconds() as i64)?;
-            Some((check_of(&change.hash()), document.save(), heads_of(&document)))
+        let registers =
+            writes.iter().map(|(path, value)| (path.as_str(), register(&stamp, value.as_deref())));
+        let change = guarded(|| {
+            let place = (!full).then(|| self.place_of_next(actor))??;
+            Some(place.change(&self.heads, registers, stamp.seconds() as i64))
         });
-        let Some((check, document, heads)) = written else {
+        let Some(change) = change else {
             self.rebase(seq);
             return true;
         };
-        self.log.push(Logged { check, seq });
-        (self.document, self.heads) = (document.into(), heads);
+        self.log.push(Logged { check: check_of(&change.hash()), seq });
+        self.document = [&self.document, change.raw_bytes()].concat().into();
+        self.heads = vec![change.hash().0];
         false
+    }
+
+    /// Where an actor's next change stands. The last appended change says so if it is the actor's own. Otherwise, and after
+    /// [`APPENDED_MAX`] changes, the document is loaded and saved as one chunk again.
+    fn place_of_next(&mut self, actor: [u8; ACTOR_BYTES]) -> Option<Place> {
+        let appended = chunks::appended(&self.document);
+        let last = appended.last().filter(|_| appended.len() < APPENDED_MAX);
+        let is_own_head = |change: &Change| {
+            change.actor_id().to_bytes() == actor && self.heads == [change.hash().0]
+        };
+        if let Some(last) = last.and_then(|chunk| chunks::change_in(chunk)).filter(is_own_head) {
+            return Some(Place::after(actor, &[last]));
+        }
+        let is_one_chunk = appended.is_empty() && !self.document.is_empty();
+        let document = self.load()?;
+        if !is_one_chunk {
+            self.keep(&document);
+        }
+        Some(Place::after(actor, &document.get_changes(&[])))
     }
 
     /// Starts a new epoch from the leaves. Always allowed; cheap for other nodes with equal leaves.
@@ -185,17 +207,29 @@ impl Desired {
     }
 
     fn stored_part(&self, since: u64, with_base: bool) -> Option<Part> {
-        let document = self.load()?;
-        let base = if with_base { Some(self.base_leaves(&document)?) } else { None };
         let wanted = |check: [u8; 8]| {
             self.log.iter().any(|l| l.check == check && (with_base || l.seq > since))
         };
-        let changes = document.get_changes(&[ChangeHash(self.epoch.base)]);
+        let (base, changes) = if let Some(last) = self.last_changes(since).filter(|_| !with_base) {
+            (None, last)
+        } else {
+            let document = self.load()?;
+            let base = if with_base { Some(self.base_leaves(&document)?) } else { None };
+            (base, document.get_changes(&[ChangeHash(self.epoch.base)]))
+        };
         let shown = |path: &str, stamp| self.leaves.shows(path, stamp);
         let sent = changes.iter().filter(|c| wanted(check_of(&c.hash())));
         let sent = sent.map(|c| WireChange::from_change(c, shown, &changes));
         let changes = sent.collect::<Option<_>>()?;
         Some(Part { epoch: self.epoch, base, changes })
+    }
+
+    /// The changes above a sequence number and the one before them, if all of these are appended.
+    fn last_changes(&self, since: u64) -> Option<Vec<Change>> {
+        let count = self.log.len() - self.log.iter().position(|logged| logged.seq > since)?;
+        let appended = chunks::appended(&self.document);
+        let last = &appended[appended.len().checked_sub(count + 1)?..];
+        last.iter().map(|chunk| chunks::change_in(chunk)).collect()
     }
 
     /// Merges a peer's part. Call this only on a scratch copy, which must be discarded after an error or a panic in
@@ -406,7 +440,7 @@ fn build_base(number: u64, leaves: &Leaves) -> (Epoch, Automerge) {
     document.set_actor(derived_actor(&[b"base", &number.to_be_bytes()]));
     let puts =
         leaves.iter().map(|leaf| (&*leaf.path, register(&leaf.stamp, leaf.value.as_deref())));
-    let change = commit(&mut document, puts, 0).expect("an empty document has no register yet");
+    let change = commit(&mut document, puts).expect("an empty document has no register yet");
     (Epoch { number, base: change.hash().0 }, document)
 }
 
@@ -429,7 +463,7 @@ fn replayed(epoch: Epoch, base: &Automerge, leaf: &Leaf) -> Option<Change> {
         leaf.path.as_bytes(),
         &register,
     ]));
-    commit(&mut document, [(&*leaf.path, register)].into_iter(), 0)
+    commit(&mut document, [(&*leaf.path, register)].into_iter())
 }
 
 /// One change with these puts, or an empty one without any. `None` when all registers have these values, as automerge
@@ -437,9 +471,8 @@ fn replayed(epoch: Epoch, base: &Automerge, leaf: &Leaf) -> Option<Change> {
 fn commit<'a>(
     document: &mut Automerge,
     puts: impl Iterator<Item = (&'a str, Vec<u8>)>,
-    time: i64,
 ) -> Option<Change> {
-    let options = CommitOptions::default().with_time(time);
+    let options = CommitOptions::default().with_time(0);
     let mut transaction = document.transaction();
     let mut any = false;
     for (path, bytes) in puts {
@@ -499,86 +532,4 @@ fn derived_actor(parts: &[&[u8]]) -> ActorId {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use outpost_model::{Hlc, NodeId};
-
-    fn write(desired: &mut Desired, node: u8, moment: u64, path: &str, value: Option<&str>) {
-        let stamp = Stamp::new(Hlc(moment), NodeId(u64::from(node)));
-        let context = WriteContext { stamp, actor: [node; ACTOR_BYTES], seq: moment, rebase_at: 3 };
-        let path = path.replace('.', "\u{1f}");
-        desired.write(&[(path, value.map(str::to_owned))], &context);
-    }
-
-    /// Merges both in turn until nothing is new.
-    fn exchange(a: &mut Desired, b: &mut Desired) {
-        for _ in 0..3 {
-            b.merge(&a.part_since(0), 100).expect("sound");
-            a.merge(&b.part_since(0), 100).expect("sound");
-        }
-    }
-
-    #[test]
-    fn two_nodes_that_wrote_apart_end_with_equal_heads() {
-        let (mut a, mut b) = (Desired::default(), Desired::default());
-        write(&mut a, 1, 1, "d.color.r", Some("1"));
-        write(&mut b, 2, 2, "d.color.g", Some("2"));
-        exchange(&mut a, &mut b);
-        assert_eq!((a.heads(), a.epoch()), (b.heads(), b.epoch()));
-        assert_eq!(a.leaves().state(), Some(serde_json::json!({"color": {"r": 1, "g": 2}})));
-    }
-
-    #[test]
-    fn late_writes_survive_an_epoch_they_did_not_see() {
-        let (mut a, mut b) = (Desired::default(), Desired::default());
-        (1..9).for_each(|n| write(&mut a, 1, n, "d.n", Some(&n.to_string())));
-        assert!(a.epoch().number > 0);
-        write(&mut b, 2, 3, "d.late", Some("true"));
-        write(&mut b, 2, 4, "d.n", Some("100"));
-        exchange(&mut a, &mut b);
-        assert_eq!((a.heads(), a.epoch()), (b.heads(), b.epoch()));
-        assert_eq!(b.leaves().state(), Some(serde_json::json!({"n": 8, "late": true})));
-    }
-
-    #[test]
-    fn equal_leaves_make_equal_epochs() {
-        let (mut a, mut b) = (Desired::default(), Desired::default());
-        write(&mut a, 1, 1, "d.x", Some("1"));
-        exchange(&mut a, &mut b);
-        a.rebase(5);
-        b.rebase(9);
-        assert_eq!((a.epoch(), a.heads()), (b.epoch(), b.heads()));
-    }
-
-    #[test]
-    fn a_damaged_document_is_rebuilt_from_its_leaves() {
-        let mut a = Desired::default();
-        write(&mut a, 1, 1, "d.x", Some("1"));
-        a.document = b"damaged".as_slice().into();
-        let mut b = Desired::default();
-        b.merge(&a.part_since(0), 1).expect("sound");
-        assert_eq!(b.leaves().state(), a.leaves().state(), "the leaves still travel");
-        write(&mut a, 1, 2, "d.y", Some("2"));
-        assert!(a.load().is_some());
-        assert_eq!(a.leaves().state(), Some(serde_json::json!({"x": 1, "y": 2})));
-    }
-
-    #[test]
-    fn a_change_that_depends_on_an_unknown_one_asks_for_the_whole() {
-        let (mut a, mut b) = (Desired::default(), Desired::default());
-        write(&mut a, 1, 1, "d.x", Some("1"));
-        write(&mut a, 1, 2, "d.x", Some("2"));
-        assert_eq!(b.merge(&a.part_since(1), 1), Ok(Merged::Incomplete));
-    }
-
-    #[test]
-    fn what_was_wiped_out_is_not_brought_back_by_who_forgot_the_tombstone() {
-        let (mut a, mut b, mut c): (Desired, Desired, Desired) = Default::default();
-        write(&mut a, 1, 5, "d.x", None);
-        write(&mut b, 2, 1, "d.x", Some("1"));
-        a.merge(&b.part_since(0), 100).expect("sound");
-        a.leaves_mut().forget_tombstones(|_| true);
-        c.merge(&a.part_since(50), 1).expect("sound");
-        assert_eq!(c.leaves().state(), None);
-    }
-}
+mod tests;

@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::change::WireChange;
 use crate::desired::{Desired, Merged, Part, Unsound, WriteContext};
 use crate::home::{Home, NodeSlot};
-use crate::leaves::{Leaf, Leaves, timestamps};
+use crate::leaves::{Leaf, Leaves, tree};
 use crate::mutations::{Mutation, is_active};
 use crate::overrides::Marks;
 use crate::request::Update;
@@ -214,15 +214,6 @@ impl Shadow {
         self.digest.copy_from_slice(&hash.finalize()[..8]);
     }
 
-    /// Size of the state as compact JSON, to which the size limit applies.
-    pub fn state_bytes(&self) -> usize {
-        [self.desired.leaves().state(), self.reported.state()]
-            .into_iter()
-            .flatten()
-            .map(|v| v.to_string().len())
-            .sum()
-    }
-
     /// Whether the state has at most `bytes_max` bytes, without creating its JSON.
     pub fn fits_in(&self, bytes_max: usize) -> bool {
         // A separator becomes `"":{},`; a character or digit takes at most six bytes.
@@ -245,65 +236,22 @@ impl Shadow {
         sections(self.desired.leaves().state(), self.reported.state())
     }
 
-    /// `{desired?, reported?}` with timestamps.
-    pub fn metadata(&self) -> Value {
-        sections(self.desired.leaves().metadata(), self.reported.metadata())
+    /// The values of `desired` that `reported` lacks or has with another value. An array is compared as a whole.
+    pub fn delta(&self) -> Option<Value> {
+        tree(self.delta_leaves())
     }
 
-    /// Differences between `desired` and `reported`, and their timestamps.
-    pub fn delta(&self) -> Option<(Value, Value)> {
-        let desired = self.desired.leaves().state_without(|path| self.marks.is_muted(path))?;
-        let delta = difference(&desired, self.reported.state().as_ref())?;
-        let metadata = metadata_of(&self.desired.leaves().metadata()?, &delta);
-        Some((delta, metadata))
-    }
-
-    /// `{state, metadata, version}`, used twice in the documents message.
-    pub fn summary(&self) -> Value {
-        json!({ "state": self.state(), "metadata": self.metadata(), "version": self.version })
-    }
-
-    /// The answer to a get: the state with its delta.
-    pub fn get_accepted(&self, timestamp_s: u64, token: Option<&str>) -> Value {
-        let mut state = self.state();
-        if let (Value::Object(fields), Some((delta, _))) = (&mut state, self.delta()) {
-            fields.insert("delta".to_owned(), delta);
-        }
-        let body = json!({ "state": state, "metadata": self.metadata(), "version": self.version, "timestamp": timestamp_s });
-        with_token(body, token)
-    }
-
-    /// The answer to an update: the requested changes with their metadata.
-    pub fn update_accepted(&self, update: &Update, stamp: &Stamp, timestamp_s: u64) -> Value {
-        let metadata = match &update.state {
-            Value::Object(_) => timestamps(&update.state, stamp.seconds()),
-            _ => Value::Object(Map::new()),
-        };
-        let body = json!({ "state": update.state, "metadata": metadata, "version": self.version, "timestamp": timestamp_s });
-        with_token(body, update.token.as_deref())
-    }
-
-    /// The delta message, if there is a difference.
-    pub fn delta_message(&self, timestamp_s: u64, token: Option<&str>) -> Option<Value> {
-        let (delta, metadata) = self.delta()?;
-        let body = json!({ "state": delta, "metadata": metadata, "version": self.version, "timestamp": timestamp_s });
-        Some(with_token(body, token))
-    }
-
-    /// The documents message; without `previous` for a new shadow.
-    pub fn documents_message(
-        &self,
-        previous: Option<&Self>,
-        timestamp_s: u64,
-        token: Option<&str>,
-    ) -> Value {
-        let mut body = json!({ "current": self.summary(), "timestamp": timestamp_s });
-        if let (Value::Object(fields), Some(previous)) =
-            (&mut body, previous.filter(|p| p.exists()))
-        {
-            fields.insert("previous".to_owned(), previous.summary());
-        }
-        with_token(body, token)
+    pub(crate) fn delta_leaves(&self) -> impl Iterator<Item = &Leaf> {
+        // Both sections are sorted alike behind the letter of the section.
+        let mut reported = self.reported.live().peekable();
+        self.desired.leaves().live().filter(move |wanted| {
+            let path = &wanted.path[1..];
+            while reported.next_if(|shown| shown.path[1..] < *path).is_some() {}
+            let shown = reported.peek().filter(|shown| shown.path[1..] == *path);
+            let is_same =
+                |shown: &&Leaf| shown.value == wanted.value || same(&shown.json(), &wanted.json());
+            !shown.is_some_and(is_same) && !self.marks.is_muted(&wanted.path)
+        })
     }
 
     pub fn to_row(&self) -> Vec<u8> {
@@ -417,20 +365,6 @@ fn decode_facts(
     Ok((version, touched, deleted, (home.term > 0).then_some(home)))
 }
 
-/// Fields of `desired` that `reported` lacks or has with another value; arrays and scalars are compared as a whole.
-fn difference(desired: &Value, reported: Option<&Value>) -> Option<Value> {
-    match (desired, reported) {
-        (Value::Object(wanted), Some(Value::Object(shown))) => {
-            let fields =
-                wanted.iter().filter_map(|(k, v)| Some((k.clone(), difference(v, shown.get(k))?)));
-            let fields: Map<String, Value> = fields.collect();
-            (!fields.is_empty()).then_some(Value::Object(fields))
-        }
-        (wanted, Some(shown)) if same(wanted, shown) => None,
-        (wanted, _) => Some(wanted.clone()),
-    }
-}
-
 /// Equality of JSON values; 1 and 1.0 are the same number.
 pub fn same(a: &Value, b: &Value) -> bool {
     let as_floats =
@@ -438,29 +372,11 @@ pub fn same(a: &Value, b: &Value) -> bool {
     a == b || as_floats().is_some_and(|(x, y)| x.partial_cmp(&y) == Some(std::cmp::Ordering::Equal))
 }
 
-/// The part of `metadata` for the fields of `delta`.
-fn metadata_of(metadata: &Value, delta: &Value) -> Value {
-    match (metadata, delta) {
-        (Value::Object(all), Value::Object(wanted)) => all
-            .iter()
-            .filter_map(|(k, v)| Some((k.clone(), metadata_of(v, wanted.get(k)?))))
-            .collect(),
-        _ => metadata.clone(),
-    }
-}
-
 fn sections(desired: Option<Value>, reported: Option<Value>) -> Value {
     let named = [("desired", desired), ("reported", reported)];
     Value::Object(
         named.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect(),
     )
-}
-
-pub fn with_token(mut body: Value, token: Option<&str>) -> Value {
-    if let (Value::Object(fields), Some(token)) = (&mut body, token) {
-        fields.insert("clientToken".to_owned(), token.into());
-    }
-    body
 }
 
 fn digest_of(bytes: &[u8]) -> [u8; 16] {

@@ -10,7 +10,6 @@
 //! [`crate::lost_home`] ends the jumps when the old home cannot hand anything over any more.
 
 use outpost_model::{Hlc, NodeId, Now};
-use serde_json::{Value, json};
 
 use crate::document::Shadow;
 use crate::event::Event;
@@ -131,7 +130,7 @@ impl Hub {
         key: &ShadowKey,
         node: NodeId,
         now: Now,
-    ) -> Result<Value, Reject> {
+    ) -> Result<(), Reject> {
         self.give_up_home(key, now);
         let Some(shadow) = self.shadows.fetch(key) else {
             return Err(Reject::new(404, "There is no such shadow"));
@@ -144,7 +143,7 @@ impl Hub {
             shadow.seq = self.feed.head + 1;
             self.install(key.clone(), shadow);
         }
-        Ok(json!({}))
+        Ok(())
     }
 
     pub(crate) fn node_slot(&self) -> NodeSlot {

@@ -419,13 +419,13 @@ impl Hub {
     /// The current answer to a get; it may not be durable yet.
     pub fn document(&self, key: &ShadowKey, now: Now) -> Option<Vec<u8>> {
         let shadow = self.shadows.get(key).filter(|shadow| shadow.exists())?;
-        Some(shadow.get_accepted(now.wall_s(), None).to_string().into_bytes())
+        Some(shadow.get_accepted(now.wall_s(), None))
     }
 
     /// The state of a shadow and its delta, without metadata.
     pub fn state_and_delta(&self, key: &ShadowKey) -> Option<[serde_json::Value; 2]> {
         let shadow = self.shadows.get(key).filter(|shadow| shadow.exists())?;
-        Some([shadow.state(), shadow.delta().unwrap_or_default().0])
+        Some([shadow.state(), shadow.delta().unwrap_or_default()])
     }
 
     /// Version and home node of a shadow, deleted ones included.

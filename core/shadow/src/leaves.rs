@@ -4,7 +4,7 @@
 //! array is one leaf. The state is the result of all writes in the order of their stamps, whatever their order of
 //! arrival: [`Leaves::join`] is commutative, associative and idempotent.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::mutations::{Mutation, is_active};
 use crate::stamp::Stamp;
@@ -166,17 +166,7 @@ impl Leaves {
 
     /// The section as JSON, or `None` when nothing is visible. There are no empty objects.
     pub fn state(&self) -> Option<Value> {
-        self.state_without(|_| false)
-    }
-
-    /// Like [`Self::state`], without the leaves selected by the predicate.
-    pub fn state_without(&self, left_out: impl Fn(&str) -> bool) -> Option<Value> {
-        tree(self.live().filter(|leaf| !left_out(&leaf.path)), Leaf::json)
-    }
-
-    /// The same structure with an AWS timestamp for each leaf, and for each element of an array.
-    pub fn metadata(&self) -> Option<Value> {
-        tree(self.live(), |leaf| timestamps(&leaf.json(), leaf.stamp.seconds()))
+        tree(self.live())
     }
 
     fn find(&self, path: &str) -> Result<usize, usize> {
@@ -287,17 +277,6 @@ impl Leaf {
     }
 }
 
-/// One AWS timestamp for a scalar, one per element for an array, the same structure for an object.
-pub fn timestamps(value: &Value, seconds: u64) -> Value {
-    match value {
-        Value::Array(items) => items.iter().map(|item| timestamps(item, seconds)).collect(),
-        Value::Object(fields) => {
-            fields.iter().map(|(k, v)| (k.clone(), timestamps(v, seconds))).collect()
-        }
-        _ => json!({ "timestamp": seconds }),
-    }
-}
-
 /// Checks a received path: UTF-8, and in the right section.
 pub fn check_path(bytes: &[u8], root: char) -> Result<&str, WireError> {
     let path = std::str::from_utf8(bytes).map_err(|_| WireError::Range("path"))?;
@@ -322,10 +301,8 @@ fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices(SEPARATOR).map(move |(at, _)| &path[..at])
 }
 
-fn tree<'a>(
-    leaves: impl Iterator<Item = &'a Leaf>,
-    content: impl Fn(&Leaf) -> Value,
-) -> Option<Value> {
+/// Live leaves as nested objects. `None`: there are none.
+pub fn tree<'a>(leaves: impl Iterator<Item = &'a Leaf>) -> Option<Value> {
     let mut root = Value::Object(Map::new());
     let mut any = false;
     for leaf in leaves {
@@ -335,7 +312,7 @@ fn tree<'a>(
             let object = parent.as_object_mut().expect("a live leaf never lies below another");
             parent = object.entry(key).or_insert_with(|| Value::Object(Map::new()));
         }
-        *parent = content(leaf);
+        *parent = leaf.json();
     }
     any.then_some(root)
 }
@@ -344,6 +321,7 @@ fn tree<'a>(
 mod tests {
     use super::*;
     use outpost_model::{Hlc, NodeId};
+    use serde_json::json;
 
     fn at(moment: u64) -> Stamp {
         Stamp::new(Hlc(moment), NodeId(1))

@@ -24,6 +24,7 @@ pub mod stamp;
 
 mod cache;
 mod change;
+mod chunks;
 mod desired;
 mod document;
 mod event;
@@ -39,6 +40,7 @@ mod in_flight;
 mod leave;
 mod leaves;
 mod lost_home;
+mod messages;
 #[cfg(test)]
 mod meter;
 mod mutations;

@@ -129,14 +129,14 @@ impl Hub {
     ) {
         let silent = is_active(Mutation::MergedDeltaLeftOut) && token.is_none();
         if let Some(delta) = shadow.delta_message(timestamp_s, token).filter(|_| !silent) {
-            self.notify(key, DELTA, &delta, origin);
+            self.notify(key, DELTA, delta, origin);
         }
         let documents = shadow.documents_message(previous, timestamp_s, token);
-        self.notify(key, DOCUMENTS, &documents, origin);
+        self.notify(key, DOCUMENTS, documents, origin);
     }
 
     /// Publishes a delta that a policy has changed. Every node does so by itself, and the home counts as the origin.
-    pub(crate) fn publish_delta_again(&mut self, key: &ShadowKey, delta: &Value) {
+    pub(crate) fn publish_delta_again(&mut self, key: &ShadowKey, delta: Vec<u8>) {
         let origin = match self.home(key).filter(|home| home.node != self.config.node) {
             Some(home) => self.origin_at(home.node),
             None => ChangeOrigin::Here,
@@ -172,9 +172,8 @@ impl Hub {
         if has_served { ChangeOrigin::Peer(node) } else { ChangeOrigin::Apart(node) }
     }
 
-    fn notify(&mut self, key: &ShadowKey, tail: &str, message: &Value, origin: ChangeOrigin) {
-        let (topic, payload) = (key.topic(tail), message.to_string().into_bytes());
-        self.then.push(Output::Publish { topic, payload, origin: Some(origin) });
+    fn notify(&mut self, key: &ShadowKey, tail: &str, payload: Vec<u8>, origin: ChangeOrigin) {
+        self.then.push(Output::Publish { topic: key.topic(tail), payload, origin: Some(origin) });
     }
 }
 

@@ -179,7 +179,7 @@ impl Hub {
             };
             self.update_marks(&key, &mut shadow, now);
             if let Some(delta) = shadow.delta_message(now.wall_s(), None) {
-                self.publish_delta_again(&key, &delta);
+                self.publish_delta_again(&key, delta);
             }
             self.install_in_place(key, shadow);
         }

@@ -38,7 +38,7 @@ impl Hub {
         }
         let delta = shadow.delta_message(now.wall_s(), None);
         if let Some(delta) = delta.filter(|delta| Some(delta) != old_delta.as_ref()) {
-            self.publish_delta_again(&key, &delta);
+            self.publish_delta_again(&key, delta);
         }
         self.install_in_place(key, shadow);
     }

@@ -1,10 +1,9 @@
 //! Requests: their checks, their execution and their answers. [`crate::forward`] chooses the node that executes a request.
 
 use outpost_model::{NodeId, Now};
-use serde_json::{Value, json};
 
 use crate::desired::WriteContext;
-use crate::document::{Shadow, with_token};
+use crate::document::Shadow;
 use crate::event::Event;
 use crate::forward::Request;
 use crate::home::Home;
@@ -32,7 +31,8 @@ pub(crate) enum Standing {
     Partitioned,
 }
 
-type Outcome = Result<Value, (Reject, Option<String>)>;
+/// The accepted document, or the rejection with the client token.
+type Outcome = Result<Vec<u8>, (Reject, Option<String>)>;
 
 impl Hub {
     /// Handles a client's request. The answer is published on the matching AWS topic, and returned as [`Output::Reply`]
@@ -154,10 +154,10 @@ impl Hub {
 
     fn answer_for_peer(&mut self, key: &ShadowKey, outcome: Outcome, now: Now) -> (u16, Vec<u8>) {
         match outcome {
-            Ok(body) => (200, to_bytes(&body)),
+            Ok(body) => (200, body),
             Err((reject, token)) => {
                 self.count_rejected(key, &reject);
-                (reject.code, to_bytes(&rejection(&reject, token.as_deref(), now)))
+                (reject.code, reject.message(now.wall_s(), token.as_deref()))
             }
         }
     }
@@ -192,7 +192,8 @@ impl Hub {
                 if matches!(standing, Standing::Partitioned) {
                     return Err((Reject::new(500, "The home node cannot be reached"), None));
                 }
-                self.hand_over(key, node, now).map_err(|reject| (reject, None))
+                self.hand_over(key, node, now).map_err(|reject| (reject, None))?;
+                Ok(b"{}".to_vec())
             }
         }
     }
@@ -203,7 +204,7 @@ impl Hub {
         update: &Update,
         standing: Standing,
         now: Now,
-    ) -> Result<Value, Reject> {
+    ) -> Result<Vec<u8>, Reject> {
         self.forget_deleted(key, now);
         self.give_up_home(key, now);
         let previous = self.shadows.fetch(key);
@@ -236,7 +237,7 @@ impl Hub {
         version: Option<u64>,
         standing: Standing,
         now: Now,
-    ) -> Result<Value, Reject> {
+    ) -> Result<Vec<u8>, Reject> {
         self.give_up_home(key, now);
         let previous = self.shadows.fetch(key).filter(|shadow| shadow.exists());
         let Some(previous) = previous else { return Err(not_there(key)) };
@@ -247,9 +248,9 @@ impl Hub {
         let (mut shadow, context, class) = self.begin(key, Some(&previous), standing, now);
         shadow.delete(&context, class);
         check_grown(&shadow, Some(&previous))?;
-        let body = json!({ "version": shadow.version, "timestamp": now.wall_s() });
+        let body = shadow.delete_accepted(now.wall_s(), token);
         self.written(key, shadow, context.stamp, standing);
-        Ok(with_token(body, token))
+        Ok(body)
     }
 
     /// A copy for writing, its context, and the class of the new version number.
@@ -368,10 +369,10 @@ impl Hub {
             Err((reject, token)) => {
                 self.report_invalid_json(key, &reject, now);
                 self.count_rejected(key, &reject);
-                (reject.code, rejection(&reject, token.as_deref(), now))
+                (reject.code, reject.message(now.wall_s(), token.as_deref()))
             }
         };
-        self.publish_answer(key, kind, id, status, to_bytes(&body));
+        self.publish_answer(key, kind, id, status, body);
     }
 
     fn report_invalid_json(&mut self, key: &ShadowKey, reject: &Reject, now: Now) {
@@ -436,17 +437,4 @@ fn no_room() -> Reject {
 
 fn not_there(key: &ShadowKey) -> Reject {
     Reject::new(404, format!("No shadow exists with name: '{}'", key.aws_name()))
-}
-
-fn rejection(reject: &Reject, token: Option<&str>, now: Now) -> Value {
-    let mut body =
-        json!({ "code": reject.code, "message": reject.message, "timestamp": now.wall_s() });
-    if let Some(detail) = &reject.detail {
-        body["detail"] = json!(detail);
-    }
-    with_token(body, token)
-}
-
-fn to_bytes(body: &Value) -> Vec<u8> {
-    body.to_string().into_bytes()
 }

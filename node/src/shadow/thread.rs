@@ -1,4 +1,4 @@
-//! The hub's thread. The hub has one of its own because a write takes hundreds of microseconds.
+//! The hub's thread. The hub has one of its own because a merge can take milliseconds.
 //!
 //! ```text
 //!  data thread (MQTT requests), http, links ──ShadowCommand──▶ HubThread { ShadowDriver } ──▶ store, data thread, links
@@ -30,6 +30,9 @@ use crate::system::thread_guard::ThreadGuard;
 /// Requests that may wait for the hub. When the queue is full, a client gets PUBACK 0x97, and a QoS 0 request is dropped and
 /// counted in `outpost_shadows_requests_dropped_total`. Lower: bursts of requests are refused; higher: answers come later.
 pub const REQUESTS_MAX: usize = 1_024;
+
+/// Waiting requests whose rows go to the store together. Higher: fewer wake-ups of the store, and later answers to the first.
+const REQUESTS_IN_A_BATCH: usize = 32;
 
 /// Interval between measurements of a link that carries a backlog.
 const MEASURE_LINKS_EVERY: Duration = Duration::from_millis(250);
@@ -73,18 +76,25 @@ pub(super) fn run(
                 None => Ok(commands.recv().await),
             }
         };
-        match waits.block_on(wait) {
+        let mut next = match waits.block_on(wait) {
             Ok(None) => return Ok(()),
-            Ok(Some(ShadowCommand::Stop(done))) => {
+            Ok(command) => command,
+            Err(_) => None, // a tick is due
+        };
+        let mut count = 0;
+        while let Some(command) = next {
+            if let ShadowCommand::Stop(done) = command {
+                hub.write();
                 let _ = done.send(());
                 return Ok(());
             }
-            Ok(Some(command)) => {
-                hub.is_memory_measured = false;
-                hub.follow_sites();
-                hub.command(command);
-            }
-            Err(_) => {} // a tick is due
+            count += 1;
+            let may_wait = count < REQUESTS_IN_A_BATCH
+                && matches!(command, ShadowCommand::Request(_) | ShadowCommand::Synced);
+            hub.is_memory_measured = false;
+            hub.follow_sites();
+            hub.command(command);
+            next = if may_wait { commands.try_recv().ok() } else { None };
         }
         hub.tick();
     }

@@ -1,0 +1,99 @@
+//! Writes and merges of single `desired` sections.
+
+use super::*;
+use outpost_model::{Hlc, NodeId};
+
+fn write(desired: &mut Desired, node: u8, moment: u64, path: &str, value: Option<&str>) {
+    let stamp = Stamp::new(Hlc(moment), NodeId(u64::from(node)));
+    let context = WriteContext { stamp, actor: [node; ACTOR_BYTES], seq: moment, rebase_at: 3 };
+    let path = path.replace('.', "\u{1f}");
+    desired.write(&[(path, value.map(str::to_owned))], &context);
+}
+
+/// Merges both in turn until nothing is new.
+fn exchange(a: &mut Desired, b: &mut Desired) {
+    for _ in 0..3 {
+        b.merge(&a.part_since(0), 100).expect("sound");
+        a.merge(&b.part_since(0), 100).expect("sound");
+    }
+}
+
+#[test]
+fn two_nodes_that_wrote_apart_end_with_equal_heads() {
+    let (mut a, mut b) = (Desired::default(), Desired::default());
+    write(&mut a, 1, 1, "d.color.r", Some("1"));
+    write(&mut b, 2, 2, "d.color.g", Some("2"));
+    exchange(&mut a, &mut b);
+    assert_eq!((a.heads(), a.epoch()), (b.heads(), b.epoch()));
+    assert_eq!(a.leaves().state(), Some(serde_json::json!({"color": {"r": 1, "g": 2}})));
+}
+
+#[test]
+fn late_writes_survive_an_epoch_they_did_not_see() {
+    let (mut a, mut b) = (Desired::default(), Desired::default());
+    (1..9).for_each(|n| write(&mut a, 1, n, "d.n", Some(&n.to_string())));
+    assert!(a.epoch().number > 0);
+    write(&mut b, 2, 3, "d.late", Some("true"));
+    write(&mut b, 2, 4, "d.n", Some("100"));
+    exchange(&mut a, &mut b);
+    assert_eq!((a.heads(), a.epoch()), (b.heads(), b.epoch()));
+    assert_eq!(b.leaves().state(), Some(serde_json::json!({"n": 8, "late": true})));
+}
+
+#[test]
+fn equal_leaves_make_equal_epochs() {
+    let (mut a, mut b) = (Desired::default(), Desired::default());
+    write(&mut a, 1, 1, "d.x", Some("1"));
+    exchange(&mut a, &mut b);
+    a.rebase(5);
+    b.rebase(9);
+    assert_eq!((a.epoch(), a.heads()), (b.epoch(), b.heads()));
+}
+
+#[test]
+fn a_damaged_document_is_rebuilt_from_its_leaves() {
+    let mut a = Desired::default();
+    write(&mut a, 1, 1, "d.x", Some("1"));
+    a.document = b"damaged".as_slice().into();
+    let mut b = Desired::default();
+    b.merge(&a.part_since(0), 1).expect("sound");
+    assert_eq!(b.leaves().state(), a.leaves().state(), "the leaves still travel");
+    write(&mut a, 1, 2, "d.y", Some("2"));
+    assert!(a.load().is_some());
+    assert_eq!(a.leaves().state(), Some(serde_json::json!({"x": 1, "y": 2})));
+}
+
+#[test]
+fn a_change_that_depends_on_an_unknown_one_asks_for_the_whole() {
+    let (mut a, mut b) = (Desired::default(), Desired::default());
+    write(&mut a, 1, 1, "d.x", Some("1"));
+    write(&mut a, 1, 2, "d.x", Some("2"));
+    assert_eq!(b.merge(&a.part_since(1), 1), Ok(Merged::Incomplete));
+}
+
+#[test]
+fn what_was_wiped_out_is_not_brought_back_by_who_forgot_the_tombstone() {
+    let (mut a, mut b, mut c): (Desired, Desired, Desired) = Default::default();
+    write(&mut a, 1, 5, "d.x", None);
+    write(&mut b, 2, 1, "d.x", Some("1"));
+    a.merge(&b.part_since(0), 100).expect("sound");
+    a.leaves_mut().forget_tombstones(|_| true);
+    c.merge(&a.part_since(50), 1).expect("sound");
+    assert_eq!(c.leaves().state(), None);
+}
+
+#[test]
+fn appended_changes_load_as_the_document_that_a_peer_builds_from_them() {
+    let (mut a, mut b) = (Desired::default(), Desired::default());
+    for seq in 1..=40_u64 {
+        // The node restarts twice, and gets another actor.
+        let actor = [seq as u8 / 19; ACTOR_BYTES];
+        let stamp = Stamp::new(Hlc(seq), NodeId(1));
+        let writes = [0, 1 + seq % 3].map(|key| (format!("d\u{1f}{key}"), Some(seq.to_string())));
+        assert!(!a.write(&writes, &WriteContext { stamp, actor, seq, rebase_at: 64 }));
+        assert!((1..=APPENDED_MAX).contains(&chunks::appended(&a.document).len()));
+        assert_eq!(heads_of(&a.load().expect("it loads")), a.heads());
+        assert_eq!(b.merge(&a.part_since(seq - 1), seq), Ok(Merged::Taken));
+        assert_eq!((b.heads(), b.leaves()), (a.heads(), a.leaves()));
+    }
+}
