@@ -62,8 +62,8 @@ pub(crate) trait Receivers {
     /// Changes whenever receivers come, leave or change, on any node.
     fn epoch(&self) -> u64;
     fn find(&self, topic: &str) -> Vec<Recipient>;
-    /// Whether the history or a hardware device reads the topic.
-    fn is_read_by_node(&self, topic: &str) -> bool;
+    fn is_read_by_hardware(&self, topic: &str) -> bool;
+    fn is_recorded(&self, topic: &str) -> bool;
     fn interest_in(&self, topic: &str) -> Option<Interest>;
     /// Whether a feed reads only the messages that this node has accepted.
     fn is_local_feed(&self, feed: u32) -> bool;
@@ -79,8 +79,10 @@ pub(crate) struct Channel {
     recipients: Arc<[Recipient]>,
     /// The epoch of `recipients`. `None`: they were not looked up yet.
     epoch: Option<u64>,
-    /// There are recipients, all of them are sessions, and the node does not read the topic.
+    /// There are recipients, all of them are sessions, and neither health nor hardware reads the topic.
     is_plain: bool,
+    /// The history keeps the messages.
+    pub(crate) is_recorded: bool,
     /// The health of a device needs the messages.
     pub(crate) interest: Option<Interest>,
     /// Messages since the last restart.
@@ -94,6 +96,7 @@ impl Channel {
             recipients: Arc::default(),
             epoch: None,
             is_plain: false,
+            is_recorded: false,
             interest: None,
             published: 0,
         }
@@ -180,7 +183,8 @@ impl Channel {
         self.is_plain = !self.recipients.is_empty()
             && self.interest.is_none()
             && self.recipients.iter().all(|it| matches!(it, Recipient::Session { .. }))
-            && !node.is_read_by_node(&self.topic);
+            && !node.is_read_by_hardware(&self.topic);
+        self.is_recorded = node.is_recorded(&self.topic);
         self.epoch = Some(node.epoch());
     }
 }

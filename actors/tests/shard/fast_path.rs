@@ -1,4 +1,4 @@
-//! The fast path sends the same packets as the ordinary path and counts the same.
+//! The fast path sends the same packets as the ordinary path, and counts and records the same.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use outpost_actors::ledger::DropReason;
 use outpost_actors::ports::Gate;
 use outpost_actors::shard::ShardStats;
 use outpost_flow::fair_share::{LIGHT_PACKETS_MAX, PACKETS_PER_WINDOW};
-use outpost_model::QoS;
+use outpost_model::{QoS, TopicFilter};
 use outpost_mqtt::packet::{
     Ack, Connect, Packet, PacketId, Publish, ReasonCode, Subscribe, SubscribeOptions,
 };
@@ -28,6 +28,7 @@ fn world(fast: bool, rules: Option<&Arc<Rules>>) -> World {
         // Windows and queues that some messages fill.
         config.session.in_flight_max = 12;
         config.queue_messages_max = 60;
+        config.recorded = vec![TopicFilter::new("a/+").expect("a filter")];
     });
     if let Some(rules) = rules {
         world.guard(Arc::clone(rules) as Arc<dyn Gate>);
@@ -84,8 +85,8 @@ fn some_answers(rng: &mut Rng, unanswered: &mut Vec<PacketId>) -> Vec<Packet> {
     ids.into_iter().map(&mut answer).collect()
 }
 
-/// Each client's packets and the counters, with changing rules or without any.
-fn played(seed: u64, fast: bool, has_rules: bool) -> (Vec<Vec<Packet>>, ShardStats) {
+/// Each client's packets, the counters and the messages for the history, with changing rules or without any.
+fn played(seed: u64, fast: bool, has_rules: bool) -> (Vec<Vec<Packet>>, ShardStats, Vec<String>) {
     let rules = has_rules.then(|| Arc::new(Rules::default()));
     let (mut world, mut rng) = (world(fast, rules.as_ref()), Rng(seed));
     let brief = |name| Connect { clean_start: true, ..v4(name) };
@@ -148,7 +149,8 @@ fn played(seed: u64, fast: bool, has_rules: bool) -> (Vec<Vec<Packet>>, ShardSta
             got.extend(packets);
         }
     }
-    (got, world.shard(0).stats())
+    let recording = world.shard_mut(0).take_recording();
+    (got, world.shard(0).stats(), recording.messages().map(|it| format!("{it:?}")).collect())
 }
 
 fn subscribe(filter: &str, options: SubscribeOptions) -> Packet {
@@ -162,10 +164,11 @@ fn fast_and_ordinary_path_send_the_same_packets_and_count_the_same() {
     for has_rules in [false, true] {
         let (mut delivered, mut denied) = (0, 0);
         for seed in 1..=SEEDS {
-            let (fast, its_stats) = played(seed, true, has_rules);
-            let (ordinary, stats) = played(seed, false, has_rules);
+            let (fast, its_stats, its_recorded) = played(seed, true, has_rules);
+            let (ordinary, stats, recorded) = played(seed, false, has_rules);
             assert_eq!(fast, ordinary, "seed {seed}");
             assert_eq!(its_stats, stats, "seed {seed}");
+            assert!(its_recorded == recorded && recorded.len() > 20, "seed {seed}");
             delivered += its_stats.ledger.delivered;
             denied += its_stats.ledger.dropped[DropReason::Denied as usize];
         }

@@ -63,6 +63,8 @@ impl<'a> Reading<'a> {
     pub fn of(payload: &'a [u8]) -> Option<Self> {
         // Firmware in C often sends the end of its string along.
         let payload = without_bom(payload.strip_suffix(b"\0").unwrap_or(payload));
+        // Spares most binary payloads the parser, which would word an error.
+        payload.trim_ascii_start().first().filter(|byte| byte.is_ascii_graphic())?;
         Text::new(payload).map(Self::Json).ok().or_else(|| {
             let word = payload.trim_ascii();
             let is_word = (1..=WORD_BYTES).contains(&word.len())

@@ -87,10 +87,21 @@ impl<'a> Reader<'a> {
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Effort {
+    Thorough,
+    /// For messages that come so fast that the history keeps them only for hours.
+    Quick,
+}
+
 /// Each section gets Huffman codes of its own, because times, texts and differences have little in common.
-pub(crate) fn deflate(sections: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn deflate(sections: &[&[u8]], effort: Effort) -> Vec<u8> {
+    let level = match effort {
+        Effort::Thorough => Compression::default(),
+        Effort::Quick => Compression::fast(),
+    };
     let write = || {
-        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
+        let mut encoder = DeflateEncoder::new(Vec::new(), level);
         for section in sections {
             let mut length = Vec::new();
             length.put(section.len() as u64);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::bytes::{self, Put as _, Reader};
+use crate::bytes::{self, Effort, Put as _, Reader};
 use crate::sealed::Everything;
-use crate::source::Source;
+use crate::source::{Entry, Source};
 use crate::summary::Summary;
 use crate::values;
 
@@ -33,21 +33,24 @@ impl<'a> Rows<'a> {
     pub fn of(messages: &'a Everything) -> Self {
         let (mut rows, mut count) = (Self::default(), 0);
         for (source, entries) in &messages.0 {
-            for entry in entries {
-                let key = (entry.wall_ms() / HOUR_MS, source.topic.as_str());
+            let hour = |entry: &Entry| entry.wall_ms() / HOUR_MS;
+            for entries in entries.chunk_by(|one, other| hour(one) == hour(other)) {
+                let key = (hour(&entries[0]), source.topic.as_str());
                 let (sender, fields) = rows.topics.entry(key).or_insert((source, BTreeMap::new()));
                 *sender = source;
-                values::numbers(&source.topic, &entry.payload, &mut |field, value, is_flag| {
-                    let one = Summary::of(entry.wall_ms(), value, is_flag);
-                    if let Some(summary) = fields.get_mut(field) {
-                        summary.merge(&one);
-                    } else if count < SUMMARY_FIELDS_MAX {
-                        fields.insert(field.to_owned(), one);
-                        count += 1;
-                    } else {
-                        rows.left_out += 1;
-                    }
-                });
+                for entry in entries {
+                    values::numbers(&source.topic, &entry.payload, &mut |field, value, is_flag| {
+                        let one = Summary::of(entry.wall_ms(), value, is_flag);
+                        if let Some(summary) = fields.get_mut(field) {
+                            summary.merge(&one);
+                        } else if count < SUMMARY_FIELDS_MAX {
+                            fields.insert(field.to_owned(), one);
+                            count += 1;
+                        } else {
+                            rows.left_out += 1;
+                        }
+                    });
+                }
             }
         }
         rows.topics.retain(|_, (_, fields)| !fields.is_empty());
@@ -88,7 +91,7 @@ impl<'a> Rows<'a> {
             }
         }
         (!names.is_empty()).then(|| {
-            let deflated = bytes::deflate(&[&names, &times, &lows, &spreads]);
+            let deflated = bytes::deflate(&[&names, &times, &lows, &spreads], Effort::Thorough);
             bytes::frame(&[&key.to_le_bytes()[..], &deflated].concat())
         })
     }

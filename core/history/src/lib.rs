@@ -6,6 +6,7 @@
 //!
 //!  Query ─▶ History::snapshot ─▶ Snapshot::answer ─▶ Part (one for each node) ─▶ answers ─▶ types of the API
 //! ```
+//! Messages that would fill a log within its first minute go straight into the two other files.
 
 pub mod answers;
 mod bytes;
@@ -17,6 +18,7 @@ mod hours;
 mod last;
 mod log;
 mod numbers;
+mod pending;
 mod plot;
 mod query;
 mod recorder;
@@ -53,7 +55,8 @@ pub fn exercise(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let _ = (parse_time_ms(&text, 1), Cursor::parse(&text), Part::from_wire(&text));
     let mut found = Vec::new();
-    let (shape, mut joined) = (numbers::split(input, &mut found), Vec::new());
+    let (mut shape, mut joined) = (Vec::new(), Vec::new());
+    numbers::split(input, &mut shape, &mut found);
     numbers::join(&shape, &mut found.into_iter(), &mut joined);
     assert_eq!(joined, input, "a payload survives its split");
 }

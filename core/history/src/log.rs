@@ -3,19 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::bytes::{self, MAGIC, Put as _, Reader};
+use crate::bytes::{self, Effort, MAGIC, Put as _};
 use crate::gaps::{self, Gap};
-use crate::source::{Entry, Incoming, OVERHEAD_BYTES, Source, Visitor};
+use crate::pending::Pending;
+use crate::source::{OVERHEAD_BYTES, Source, Visitor};
 use crate::tracks::{Packer, Unpacker};
-
-/// The messages that are not on disk yet.
-#[derive(Default)]
-pub(crate) struct Pending {
-    /// By the written form of the source, which needs no allocation for a look-up.
-    pub tracks: BTreeMap<Vec<u8>, (Arc<Source>, Vec<Entry>)>,
-    pub bytes: usize,
-    key: Vec<u8>,
-}
 
 #[derive(Default)]
 pub(crate) struct Log {
@@ -28,26 +20,6 @@ pub(crate) struct Log {
     /// The end of the file may be torn, so nothing more is appended.
     pub is_closed: bool,
     ids: BTreeMap<Arc<Source>, usize>,
-}
-
-impl Pending {
-    pub fn add(&mut self, message: &Incoming<'_>, stamp: u64) -> Arc<Source> {
-        self.key.clear();
-        message.write_source(&mut self.key);
-        if !self.tracks.contains_key(&self.key) {
-            let source = Source::read(&mut Reader(&self.key)).expect("it was just written");
-            self.bytes += source.bytes();
-            self.tracks.insert(self.key.clone(), (Arc::new(source), Vec::new()));
-        }
-        let (source, entries) = self.tracks.get_mut(&self.key).expect("it was just added");
-        entries.push(Entry { stamp, payload: message.payload.to_vec() });
-        self.bytes += message.payload.len() + OVERHEAD_BYTES;
-        Arc::clone(source)
-    }
-
-    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.tracks.values().flat_map(|(_, entries)| entries)
-    }
 }
 
 impl Log {
@@ -68,10 +40,11 @@ impl Log {
     /// The next block. It counts only after [`Log::appended`].
     pub fn block(&self, pending: &Pending, gaps: &[Gap]) -> Vec<u8> {
         let (mut head, mut packer) = (Vec::new(), Packer::default());
+        let tracks = pending.tracks();
         gaps::write(gaps, &mut head);
-        head.put(pending.tracks.len() as u64);
+        head.put(tracks.len() as u64);
         let (mut next_id, mut last_id) = (self.ids.len(), 0);
-        for (source, entries) in pending.tracks.values() {
+        for (source, entries) in tracks {
             let id = self.ids.get(source).copied().unwrap_or(next_id);
             head.put_signed(id as i64 - last_id);
             last_id = id as i64;
@@ -81,7 +54,7 @@ impl Log {
             }
             packer.add(entries);
         }
-        packer.finish(&head)
+        packer.finish(&head, Effort::Thorough)
     }
 
     /// The bytes that add a block to the file.
@@ -91,7 +64,7 @@ impl Log {
 
     pub fn appended(&mut self, block: Vec<u8>, pending: &Pending) {
         self.blocks.push(block.into());
-        for (source, entries) in pending.tracks.values() {
+        for (source, entries) in pending.tracks() {
             let next_id = self.ids.len();
             if *self.ids.entry(Arc::clone(source)).or_insert(next_id) == next_id {
                 self.message_bytes += source.bytes();

@@ -28,6 +28,9 @@ impl Number {
     /// The digits of this number if it had the decimals of `format`. The next number of a series is stored as the
     /// difference from them.
     pub fn digits_in(self, format: u8) -> i64 {
+        if format == self.format {
+            return self.digits;
+        }
         let (have, want) = (u32::from(self.format % 19), u32::from(format % 19));
         if want >= have {
             self.digits.wrapping_mul(10_i64.pow(want - have))
@@ -69,38 +72,41 @@ impl Number {
     }
 }
 
-/// Returns the shape, and appends the numbers to `found`. Digits within a word, such as `relay2`, belong to the shape.
-pub(crate) fn split(payload: &[u8], found: &mut Vec<Number>) -> Vec<u8> {
-    if payload.contains(&PLACE) || str::from_utf8(payload).is_err() {
-        return [&[BINARY], payload].concat();
-    }
-    let (mut shape, mut rest) = (vec![TEXT], payload);
-    while let Some(&first) = rest.first() {
-        let mut length = 1;
-        if first.is_ascii_digit() {
-            let number;
-            (number, length) = Number::read(rest);
-            if let Some(mut number) = number {
-                // The dash of a date is no sign, and -0 has no digits that could keep one.
-                if let [.., before, b'-'] = shape[..]
-                    && number.digits != 0
-                    && (before != PLACE || shape.len() == 2)
-                {
-                    shape.pop();
-                    number.digits = -number.digits;
-                }
-                found.push(number);
-                shape.push(PLACE);
-                rest = &rest[length..];
-                continue;
-            }
-        } else if first.is_ascii_alphabetic() {
-            length = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
+/// Overwrites `shape`, and appends the numbers to `found`. Digits within a word, such as `relay2`, belong to the shape.
+pub(crate) fn split(payload: &[u8], shape: &mut Vec<u8>, found: &mut Vec<Number>) {
+    let is_text = str::from_utf8(payload).is_ok() && !payload.contains(&PLACE);
+    shape.clear();
+    shape.push(if is_text { TEXT } else { BINARY });
+    // The bytes before `copied` are in the shape.
+    let (mut copied, mut at, mut is_in_word) = (0, 0, false);
+    while is_text && let Some(byte) = payload.get(at) {
+        if is_in_word || !byte.is_ascii_digit() {
+            is_in_word = byte.is_ascii_alphanumeric();
+            at += 1;
+            continue;
         }
-        shape.extend_from_slice(&rest[..length]);
-        rest = &rest[length..];
+        let (number, length) = Number::read(&payload[at..]);
+        if let Some(mut number) = number {
+            shape.extend_from_slice(&payload[copied..at]);
+            // The dash of a date is no sign, and -0 has no digits that could keep one.
+            if let [.., before, b'-'] = shape[..]
+                && number.digits != 0
+                && (before != PLACE || shape.len() == 2)
+            {
+                shape.pop();
+                number.digits = -number.digits;
+            }
+            found.push(number);
+            shape.push(PLACE);
+            copied = at + length;
+        }
+        at += length;
     }
-    shape
+    shape.extend_from_slice(&payload[copied..]);
+}
+
+pub(crate) fn is_text(shape: &[u8]) -> bool {
+    shape.first() == Some(&TEXT)
 }
 
 pub(crate) fn join(shape: &[u8], numbers: &mut dyn Iterator<Item = Number>, out: &mut Vec<u8>) {
@@ -141,7 +147,8 @@ mod tests {
 
     fn check(payload: &str, shape: &str, digits: &[i64]) {
         let (mut found, mut joined) = (Vec::new(), Vec::new());
-        let split = split(payload.as_bytes(), &mut found);
+        let mut split = Vec::new();
+        super::split(payload.as_bytes(), &mut split, &mut found);
         assert_eq!(String::from_utf8_lossy(&split[1..]).replace('\u{1}', "#"), shape);
         assert_eq!(found.iter().map(|number| number.digits).collect::<Vec<_>>(), digits);
         join(&split, &mut found.into_iter(), &mut joined);

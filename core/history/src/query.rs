@@ -167,7 +167,7 @@ impl Part {
     pub fn into_wire(mut self) -> String {
         loop {
             let json = serde_json::to_vec(&self).expect("its keys are texts and numbers");
-            let deflated = bytes::deflate(&[&json]);
+            let deflated = bytes::deflate(&[&json], bytes::Effort::Thorough);
             if deflated.len() <= WIRE_BYTES || self.messages.len().max(self.last.len()) <= 1 {
                 return Base64::encode_string(&deflated);
             }

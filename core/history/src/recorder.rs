@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use outpost_model::Now;
 
-use crate::bytes::{BLOCK_BYTES, MAGIC};
+use crate::bytes::{BLOCK_BYTES, Effort, MAGIC};
 use crate::files::{DAY_MS, File, Files, Folder, Kind, PERIOD_MS, Settings};
 use crate::flood;
 use crate::gaps::{self, Cause, Gap};
 use crate::hours::{HOUR_MS, Rows};
 use crate::last::{LastValues, Restorer};
-use crate::log::{self, Log, Pending};
+use crate::log::{self, Log};
+use crate::pending::Pending;
 use crate::query::{Query, Question};
 use crate::sealed::{self, Everything};
 use crate::snapshot::Snapshot;
@@ -20,11 +21,12 @@ use crate::source::{Entry, Incoming, ORDER_BITS};
 /// The longest time that a message stays only in memory. The rest of the minute is for the disk.
 const FLUSH_MS: u64 = 50_000;
 
-/// Pending messages that are written before their time.
-const PENDING_BYTES: usize = 1 << 20;
-
-/// Messages after which a log is rewritten before the end of its hour. They are in memory during the rewrite.
+/// Messages after which a log is rewritten before the end of its hour, the pending ones included. They are in memory during
+/// the rewrite.
 const LOG_MESSAGE_BYTES: usize = 8 << 20;
+
+/// Pending messages are written before their time when they fill the log, and are at least this many.
+const EARLY_BYTES_MIN: usize = 1 << 20;
 
 /// The interval of the look at the free space. Longer: the store meets a full disk before history has yielded.
 const WATCH_MS: u64 = 2_000;
@@ -144,20 +146,26 @@ impl History {
         }
         // A page ends at a stamp, so messages of one millisecond from several nodes should differ.
         let own = (message.wall_ms << ORDER_BITS) + 256 + self.figures.recorded % 512;
+        self.end_batch();
         let last = self.last.stamp_of(message.topic);
         let follows = last.filter(|last| (last >> ORDER_BITS).wrapping_sub(message.wall_ms) < 100);
         self.add(message, follows.map_or(own, |last| last + 1), now);
     }
 
     fn add(&mut self, message: &Incoming<'_>, stamp: u64, now: Now) {
-        let source = self.pending.add(message, stamp);
-        self.last.set(source, stamp, message.payload);
+        self.pending.add(message, stamp);
         self.figures.recorded += 1;
         self.began_ms.get_or_insert(message.wall_ms);
         self.flush_ms.get_or_insert(now.mono_ms + FLUSH_MS);
-        if self.pending.bytes as u64 >= (PENDING_BYTES as u64).min(self.limit_bytes / 16) {
+        let room = LOG_MESSAGE_BYTES.saturating_sub(self.log.message_bytes).max(EARLY_BYTES_MIN);
+        if self.pending.bytes as u64 >= (room as u64).min(self.limit_bytes / 16) {
             self.flush(now);
         }
+    }
+
+    /// Ends a batch of recorded messages, which become the last values of their topics.
+    pub fn end_batch(&mut self) {
+        self.pending.note_last_values(&mut self.last);
     }
 
     /// Messages were lost before they reached the history.
@@ -190,16 +198,20 @@ impl History {
     /// Writes the pending messages now, as for a stop.
     pub fn flush(&mut self, now: Now) {
         self.flush_ms = None;
+        self.end_batch();
         let pending = std::mem::take(&mut self.pending);
-        if pending.tracks.is_empty() && self.gaps.is_empty() {
+        let (messages, span_ms) = (pending.count, pending.span_ms());
+        if messages == 0 && self.gaps.is_empty() {
             return;
         }
-        match self.append(&pending, now) {
+        let fills_log = pending.bytes >= LOG_MESSAGE_BYTES && self.log.message_bytes == 0;
+        let written =
+            if fills_log { self.skip_log(pending, now) } else { self.append(&pending, now) };
+        match written {
             Ok(()) => self.figures.problem = None,
             Err(error) => {
-                let (cause, times) = (self.fail(&error), || pending.entries().map(Entry::wall_ms));
-                if let Some((since_ms, until_ms)) = times().min().zip(times().max()) {
-                    let messages = times().count() as u64;
+                let cause = self.fail(&error);
+                if let Some((since_ms, until_ms)) = span_ms {
                     self.handle_loss(Gap { since_ms, until_ms, cause, messages }, now);
                 }
                 self.flush_ms = Some(now.mono_ms + FLUSH_MS);
@@ -225,8 +237,9 @@ impl History {
             snapshot.last = selected.take(limit.saturating_add(1)).cloned().collect();
             return snapshot;
         }
-        let selected = self.pending.tracks.values().filter(|(source, _)| snapshot.selects(source));
-        snapshot.pending = selected.cloned().collect();
+        let selected = self.pending.tracks().into_iter().filter(|(it, _)| snapshot.selects(it));
+        snapshot.pending =
+            selected.map(|(it, entries)| (Arc::clone(it), entries.to_vec())).collect();
         snapshot.files = kept.cloned().collect();
         snapshot.blocks.clone_from(&self.log.blocks);
         snapshot.gaps.clone_from(&self.gaps);
@@ -235,7 +248,7 @@ impl History {
 
     pub fn figures(&self) -> Figures {
         let messages = self.files.all.iter().filter(|file| file.kind == Kind::Messages);
-        let is_open = !self.log.blocks.is_empty() || !self.pending.tracks.is_empty();
+        let is_open = self.log.message_bytes > 0 || self.pending.count > 0;
         Figures {
             bytes: self.files.bytes() + self.log.file_bytes,
             limit_bytes: self.limit_bytes,
@@ -333,6 +346,19 @@ impl History {
         Ok(())
     }
 
+    /// Writes messages as the rewrite of a log that has none of them. The empty log marks the files as incomplete meanwhile.
+    fn skip_log(&mut self, pending: Pending, now: Now) -> io::Result<()> {
+        if self.log.blocks.is_empty() || self.log.is_closed || !self.gaps.is_empty() {
+            self.append(&Pending::default(), now)?;
+        }
+        self.rewrite(pending.into_everything(), Effort::Quick)?;
+        // The next log syncs the folder. A deleted log that came back after a power cut would take the files with it.
+        if let Err(error) = self.append(&Pending::default(), now) {
+            self.fail(&error);
+        }
+        Ok(())
+    }
+
     fn end_log(&mut self, now: Now) {
         if self.log.file_bytes == 0 && !self.log.is_closed {
             return;
@@ -346,10 +372,14 @@ impl History {
         }
     }
 
-    /// Rewrites the log by topic, and appends its summaries. The log is deleted last, so after a power cut all steps are
-    /// repeated. Readers skip a repeated frame of summaries.
     fn seal(&mut self) -> io::Result<()> {
-        let (number, mut messages) = (self.log.number, Everything::default());
+        self.rewrite(Everything::default(), Effort::Thorough)
+    }
+
+    /// Rewrites the log by topic, together with further `messages`, and appends the summaries. The log is deleted last, so
+    /// after a power cut all steps are repeated. Readers skip a repeated frame of summaries.
+    fn rewrite(&mut self, mut messages: Everything, effort: Effort) -> io::Result<()> {
+        let number = self.log.number;
         let gaps = log::read(&self.log.blocks, &mut messages);
         let packed: usize = self.log.blocks.iter().map(|block| block.len()).sum();
         let hourly_bytes =
@@ -360,8 +390,8 @@ impl History {
         let flood = if is_crowded { flood::take(&mut messages) } else { Everything::default() };
         self.remove_rewrite(number)?;
         let done = self
-            .write_messages(&messages, &gaps, false)
-            .and_then(|()| self.write_messages(&flood, &[], true))
+            .write_messages(&messages, &gaps, false, effort)
+            .and_then(|()| self.write_messages(&flood, &[], true, effort))
             .and_then(|()| self.files.remove(&File::log(number)));
         self.files.all.sort();
         done.inspect_err(|_| _ = self.remove_rewrite(number))?;
@@ -381,13 +411,14 @@ impl History {
         messages: &Everything,
         gaps: &[Gap],
         is_flood: bool,
+        effort: Effort,
     ) -> io::Result<()> {
         let times = || {
             let of_gaps = gaps.iter().flat_map(|gap| [gap.since_ms, gap.until_ms]);
             messages.0.values().flatten().map(Entry::wall_ms).chain(of_gaps).map(|ms| ms / 1_000)
         };
         let Some((first_s, last_s)) = times().min().zip(times().max()) else { return Ok(()) };
-        let (bytes, rows) = (sealed::write(messages, gaps), Rows::of(messages));
+        let (bytes, rows) = (sealed::write(messages, gaps, effort), Rows::of(messages));
         let (number, kind) = (self.log.number, Kind::Messages);
         let file = File { number, kind, is_flood, first_s, last_s, bytes: bytes.len() as u64 };
         let summaries = rows.frame(file.key());

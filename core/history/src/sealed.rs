@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use crate::bytes::{self, MAGIC, Put as _, Reader};
+use crate::bytes::{self, Effort, MAGIC, Put as _, Reader};
 use crate::files::{File, Folder};
 use crate::gaps::{self, Gap};
 use crate::source::{Entry, Source, Visitor};
@@ -38,7 +38,7 @@ impl Visitor for Everything {
     }
 }
 
-pub(crate) fn write(messages: &Everything, gaps: &[Gap]) -> Vec<u8> {
+pub(crate) fn write(messages: &Everything, gaps: &[Gap], effort: Effort) -> Vec<u8> {
     let (mut file, mut index) = (MAGIC.to_vec(), Vec::new());
     gaps::write(gaps, &mut index);
     let mut tracks = messages.0.iter().peekable();
@@ -49,12 +49,12 @@ pub(crate) fn write(messages: &Everything, gaps: &[Gap]) -> Vec<u8> {
             source.write(&mut sources);
             payload_bytes += entries.iter().map(|entry| entry.payload.len() + 1).sum::<usize>();
         }
-        let chunk = bytes::frame(&packer.finish(&[]));
+        let chunk = bytes::frame(&packer.finish(&[], effort));
         index.put(chunk.len() as u64);
         index.put_bytes(&sources);
         file.extend(chunk);
     }
-    let index = bytes::frame(&bytes::deflate(&[&index]));
+    let index = bytes::frame(&bytes::deflate(&[&index], Effort::Thorough));
     file.extend(&index);
     file.extend((index.len() as u32).to_le_bytes());
     file

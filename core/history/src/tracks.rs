@@ -1,8 +1,8 @@
 //! Packs *tracks*, the entries of one source each, into columns that deflate well.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
-use crate::bytes::{self, BLOCK_BYTES, Put as _, Reader};
+use crate::bytes::{self, BLOCK_BYTES, Effort, Put as _, Reader};
 use crate::numbers::{self, Number};
 use crate::source::{Entry, ORDER_BITS};
 
@@ -49,7 +49,8 @@ struct Columns {
 impl Packer {
     pub fn add(&mut self, entries: &[Entry]) {
         self.shapes.put(entries.len() as u64);
-        let (mut known, mut columns) = (BTreeMap::new(), Columns::default());
+        let (mut known, mut columns) = (HashMap::new(), Columns::default());
+        let (mut shape, mut last_shape, mut id) = (Vec::new(), Vec::new(), 0);
         let (mut found, mut last_ms, mut interval) = (Vec::new(), self.first_ms, 0_i64);
         for (index, entry) in entries.iter().enumerate() {
             let step = entry.wall_ms().wrapping_sub(last_ms) as i64;
@@ -61,17 +62,21 @@ impl Packer {
             } else {
                 interval = step;
             }
-            let shape = numbers::split(&entry.payload, &mut found);
-            let id = if let Some(&id) = known.get(&shape) {
-                self.uses.put(id as u64 + 1);
-                id
-            } else {
+            std::mem::swap(&mut shape, &mut last_shape);
+            numbers::split(&entry.payload, &mut shape, &mut found);
+            let count = columns.of_shape.len();
+            if shape != last_shape {
+                // Most binary payloads differ, and deflate finds those that repeat.
+                let is_text = numbers::is_text(&shape);
+                id = if is_text { *known.entry(shape.clone()).or_insert(count) } else { count };
+            }
+            if id == count {
                 self.uses.put(0);
                 self.shapes.put_bytes(&shape);
-                let id = columns.add_shape(&shape);
-                known.insert(shape, id);
-                id
-            };
+                columns.add_shape(&shape);
+            } else {
+                self.uses.put(id as u64 + 1);
+            }
             for (column, number) in columns.of_shape[id].iter().zip(found.drain(..)) {
                 columns.numbers[*column].push(number);
             }
@@ -88,9 +93,9 @@ impl Packer {
     }
 
     /// Deflates the tracks behind the caller's `head`.
-    pub fn finish(self, head: &[u8]) -> Vec<u8> {
+    pub fn finish(self, head: &[u8], effort: Effort) -> Vec<u8> {
         let Self { shapes, uses, times, orders, formats, differences, .. } = &self;
-        bytes::deflate(&[head, shapes, uses, times, orders, formats, differences])
+        bytes::deflate(&[head, shapes, uses, times, orders, formats, differences], effort)
     }
 }
 
@@ -184,7 +189,7 @@ mod tests {
         fn tracks_come_out_byte_for_byte(tracks in prop::collection::vec((any_track(), any::<bool>()), 0..4)) {
             let mut packer = Packer::default();
             tracks.iter().for_each(|(track, _)| packer.add(track));
-            let inflated = bytes::inflate(&packer.finish(b"head")).unwrap();
+            let inflated = bytes::inflate(&packer.finish(b"head", Effort::Thorough)).unwrap();
             let (head, mut unpacker) = Unpacker::new(&inflated).unwrap();
             prop_assert_eq!(head.0, b"head");
             for (track, is_wanted) in tracks {
@@ -197,7 +202,7 @@ mod tests {
         fn changed_columns_never_panic(track in any_track(), changes: Vec<(prop::sample::Index, u8)>) {
             let mut packer = Packer::default();
             packer.add(&track);
-            let mut inflated = bytes::inflate(&packer.finish(b"\0\x01\0\0\0\0\0")).unwrap();
+            let mut inflated = bytes::inflate(&packer.finish(b"\0\x01\0\0\0\0\0", Effort::Quick)).unwrap();
             for (at, byte) in changes.into_iter().take(3) {
                 let at = at.index(inflated.len());
                 inflated[at] = byte;

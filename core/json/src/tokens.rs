@@ -2,7 +2,7 @@
 
 /// The strings, numbers, words and punctuation marks of valid JSON, with their offsets.
 pub fn tokens(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let is_boundary = |byte: u8| b"{}[]:, \t\r\n".contains(&byte);
+    let is_boundary = |byte: u8| matches!(byte, b'{' | b'}' | b'[' | b']' | b':' | b',' | ..=b' ');
     let mut rest = text;
     std::iter::from_fn(move || {
         rest = rest.trim_ascii_start();

@@ -103,11 +103,13 @@ impl<'a> PlainRun<'a> {
         Self { frames: &input[..end], count, payload_bytes, topic }
     }
 
-    /// The first packet alone, and its payload.
-    pub fn first(self, version: Version) -> Option<(Self, &'a [u8])> {
-        let Frame { len, topic, payload } = Frame::read(version, self.frames)?;
-        let frames = &self.frames[..len];
-        Some((Self { frames, count: 1, payload_bytes: payload.len(), topic }, payload))
+    pub fn payloads(self, version: Version) -> impl Iterator<Item = &'a [u8]> {
+        let mut rest = self.frames;
+        std::iter::from_fn(move || {
+            let Frame { len, payload, .. } = Frame::read(version, rest)?;
+            rest = &rest[len..];
+            Some(payload)
+        })
     }
 }
 
@@ -213,7 +215,7 @@ mod tests {
                 let run = plain(version, &followed).expect("it is plain");
                 assert_eq!((run.frames, run.count), (&bytes[..], 1));
                 assert_eq!(run.topic, publish.topic.as_bytes());
-                assert_eq!(run.first(version), Some((run, &publish.payload[..])));
+                assert!(run.payloads(version).eq([&publish.payload[..]]));
                 assert_eq!(decoded(&bytes, version), Some(Packet::Publish(Box::new(publish))));
             }
         }

@@ -67,8 +67,12 @@ impl Receivers for Shard {
         self.find_recipients(topic)
     }
 
-    fn is_read_by_node(&self, topic: &str) -> bool {
-        self.config.records(topic) || self.config.device_topics.contains(topic)
+    fn is_read_by_hardware(&self, topic: &str) -> bool {
+        self.config.device_topics.contains(topic)
+    }
+
+    fn is_recorded(&self, topic: &str) -> bool {
+        self.config.recorded.iter().any(|filter| filter.matches(topic)) && !is_control(topic)
     }
 
     fn interest_in(&self, topic: &str) -> Option<Interest> {

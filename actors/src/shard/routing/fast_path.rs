@@ -99,7 +99,7 @@ impl MessageIds {
         journal: &mut ShardJournal,
         now: Now,
     ) -> Arc<Message> {
-        let payload = incoming.run.first(incoming.version).map_or(&[][..], |(_, payload)| payload);
+        let payload = incoming.run.payloads(incoming.version).next().unwrap_or_default();
         // A topic with a channel is valid UTF-8.
         let topic = String::from_utf8_lossy(incoming.run.topic).into_owned();
         Arc::new(Message {
@@ -208,6 +208,9 @@ impl Shard {
         self.count_run(channel, count as u64).then_some(())?;
         self.count_publish(conn, run.topic, (QoS::AtMostOnce, count as u64, payload_bytes));
         self.ledger.accept_wanted(count as u64);
+        if self.is_recording(channel) {
+            self.record_run(incoming.run, version, from);
+        }
         self.pass_run(&recipients, incoming);
         Some((frames.len(), count))
     }

@@ -180,6 +180,9 @@ impl Shard {
         )?;
         self.count_publish(conn, plain.topic, (QoS::AtLeastOnce, 1, plain.payload.len()));
         self.ledger.accept_wanted(1);
+        if self.is_recording(channel) {
+            self.record(&message, Some(from));
+        }
         self.deliver_qos1(&recipients, &message, incoming);
         self.connections.send_plain_ack(conn, plain.id);
         self.ack_latency.record_in_turn(1);

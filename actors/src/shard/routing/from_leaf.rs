@@ -134,7 +134,7 @@ impl Shard {
                 }
             };
             to.recipients = to.recipients.iter().filter(is_left).cloned().collect();
-        } else {
+        } else if self.is_recording(to.channel) {
             self.record(&message, None);
         }
         let has_receivers = !to.recipients.is_empty();

@@ -394,7 +394,9 @@ impl Shard {
         }
         self.span_accept(&mut message, from);
         let message = Arc::new(message);
-        self.record(&message, from);
+        if self.is_recording(to.channel) {
+            self.record(&message, from);
+        }
         if self.signs.wants_messages() && (audience == Audience::All || (is_will && from.is_some()))
         {
             self.sign_sensor(&message, from, is_will);

@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use outpost_flow::Pressure;
 use outpost_flow::shedding::Step;
 use outpost_model::{Message, QoS};
+use outpost_mqtt::packet::Version;
+use outpost_mqtt::plain::PlainRun;
 
-use crate::reserved::is_control;
-use crate::shard::{Event, Router, Shard, ShardConfig};
+use crate::cell::CellId;
+use crate::shard::{Event, Router, Shard};
 
 /// The name in the [`Event::Feed`] that announces the first message of a batch.
 pub const RECORDING: &str = "recording";
@@ -35,7 +37,7 @@ pub struct Recording {
     pub too_large: Option<Missed>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct Head {
     wall_ms: u64,
     /// Of topic, client id, user and payload.
@@ -102,12 +104,6 @@ impl Recording {
     }
 }
 
-impl ShardConfig {
-    pub(crate) fn records(&self, topic: &str) -> bool {
-        self.recorded.iter().any(|filter| filter.matches(topic)) && !is_control(topic)
-    }
-}
-
 impl Router {
     pub(crate) fn take_recording(&mut self) -> Recording {
         std::mem::take(&mut self.recording)
@@ -119,25 +115,48 @@ impl Shard {
         self.router.take_recording()
     }
 
+    /// Whether the history keeps the messages of a channel that has just named its recipients.
+    #[inline]
+    pub(super) fn is_recording(&self, channel: CellId) -> bool {
+        !self.config.recorded.is_empty()
+            && self.scheduler.channel(channel).is_some_and(|channel| channel.is_recorded)
+    }
+
     /// `from` is the publishing session.
     pub(super) fn record(&mut self, message: &Message, from: Option<u32>) {
-        if !self.config.records(&message.topic) {
-            return;
-        }
         let is_of_leaf = message.origin() != message.id;
         let wall_ms = if is_of_leaf {
             self.clocks.to_wall(message.accepted_wall_ms)
         } else {
             self.clocks.wall_now(self.now).wall_ms
         };
+        let Message { qos, retain, .. } = *message;
+        let head = Head { wall_ms, lengths: [0; 4], qos, retain, is_of_leaf };
+        self.record_parts(head, &message.topic, &message.payload, from);
+    }
+
+    /// Records a run of QoS 0 messages, which the fast path passes on as bytes.
+    #[inline(never)]
+    pub(super) fn record_run(&mut self, run: PlainRun<'_>, version: Version, from: u32) {
+        // A topic with a channel is valid UTF-8.
+        let topic = str::from_utf8(run.topic).unwrap_or_default();
+        let (wall_ms, qos) = (self.clocks.wall_now(self.now).wall_ms, QoS::AtMostOnce);
+        for payload in run.payloads(version) {
+            let head = Head { wall_ms, lengths: [0; 4], qos, retain: false, is_of_leaf: false };
+            self.record_parts(head, topic, payload, Some(from));
+        }
+    }
+
+    fn record_parts(&mut self, head: Head, topic: &str, payload: &[u8], from: Option<u32>) {
         let is_short =
             self.budget.pressure() >= Pressure::Shed || self.diagnostics.sheds(Step::History);
-        let batch = &mut self.router.recording;
+        let (batch, wall_ms) = (&mut self.router.recording, head.wall_ms);
         if batch.is_empty() {
             self.events.push_back(Event::Feed(RECORDING.into()));
         }
-        let is_large = message.payload.len() > RECORDED_PAYLOAD_BYTES_MAX;
-        if is_large || is_short || !batch.admits(from, message.cost_bytes()) {
+        let is_large = payload.len() > RECORDED_PAYLOAD_BYTES_MAX;
+        let bytes = size_of::<Message>() + topic.len() + payload.len();
+        if is_large || is_short || !batch.admits(from, bytes) {
             let missed = if is_large { &mut batch.too_large } else { &mut batch.overload };
             let missed =
                 missed.get_or_insert(Missed { since_ms: wall_ms, until_ms: wall_ms, messages: 0 });
@@ -148,12 +167,10 @@ impl Shard {
         let slot = from.and_then(|session| self.sessions.get(session));
         let client_id = slot.map_or("", |slot| &*slot.client_id);
         let user = slot.and_then(|slot| slot.user.as_deref()).unwrap_or_default();
-        let lengths = [message.topic.len(), client_id.len(), user.len(), message.payload.len()];
-        let (lengths, qos, retain) =
-            (lengths.map(|length| length as u32), message.qos, message.retain);
-        batch.heads.push(Head { wall_ms, lengths, qos, retain, is_of_leaf });
-        batch.texts.extend([&*message.topic, client_id, user]);
-        batch.payloads.extend_from_slice(&message.payload);
+        let lengths = [topic.len(), client_id.len(), user.len(), payload.len()];
+        batch.heads.push(Head { lengths: lengths.map(|length| length as u32), ..head });
+        batch.texts.extend([topic, client_id, user]);
+        batch.payloads.extend_from_slice(payload);
     }
 }
 

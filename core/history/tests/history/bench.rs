@@ -64,6 +64,7 @@ impl Bench {
         let message =
             Incoming { wall_ms, topic, user, client_id: user, payload, ..Incoming::default() };
         self.history.record(&message, self.now);
+        self.history.end_batch();
     }
 
     pub fn select(&self, topic: &str) -> Selection {

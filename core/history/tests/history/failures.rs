@@ -50,6 +50,29 @@ fn a_thousand_power_cuts_each_lose_at_most_a_minute_and_double_nothing() {
 }
 
 #[test]
+fn a_burst_that_skips_the_log_survives_a_power_cut_whole_or_not_at_all() {
+    let filler = "x".repeat(60_000);
+    for cut_in in 0..7 {
+        let mut bench = Bench::new();
+        bench.disk.state().dice = Dice(cut_in);
+        bench.disk.state().cut_in = Some(cut_in);
+        // The 140th message fills the log.
+        for number in 0..140 {
+            bench.send("plant/a", number.to_string());
+            bench.send("plant/large", &filler);
+        }
+        let is_cut = bench.disk.state().is_off;
+        assert!(bench.disk.bytes(".log") < 100, "the log has no message");
+        bench.disk.power_on();
+        bench.reopen();
+        let found = bench.payloads("plant/a");
+        let whole: Vec<_> = (0..140).map(|number| number.to_string()).collect();
+        assert!(found == whole || (is_cut && found.is_empty()), "cut {cut_in}: {found:?}");
+        assert!(bench.history.take_notices().iter().all(|notice| notice.subject == "torn"));
+    }
+}
+
+#[test]
 fn a_damaged_file_costs_only_its_own_messages_and_the_summary_stands_in() {
     let mut bench = three_hours();
     let name = bench.disk.names(".messages")[1].clone();

@@ -130,6 +130,7 @@ fn brought_up_to_date(history: Option<History>, config: &Config, batch: &Recordi
             history.record(&message, now);
         }
     }
+    history.end_batch();
     for (missed, cause) in [(batch.overload, Cause::Overload), (batch.too_large, Cause::TooLarge)] {
         if let Some(Missed { since_ms, until_ms, messages }) = missed {
             history.handle_loss(Gap { since_ms, until_ms, cause, messages }, now);

@@ -1,0 +1,83 @@
+//! The messages that are not on disk yet, by source.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::bytes::Reader;
+use crate::last::LastValues;
+use crate::sealed::Everything;
+use crate::source::{Entry, Incoming, OVERHEAD_BYTES, Source};
+
+#[derive(Default)]
+pub(crate) struct Pending {
+    tracks: Vec<Track>,
+    /// The place of each track, by the written form of its source, which needs no allocation for a look-up.
+    places: HashMap<Vec<u8>, usize>,
+    /// The places of the tracks whose newest message is not among the last values yet.
+    unnoted: Vec<usize>,
+    pub count: u64,
+    pub bytes: usize,
+    key: Vec<u8>,
+}
+
+struct Track {
+    source: Arc<Source>,
+    entries: Vec<Entry>,
+    /// The number of the newest message, until that message is among the last values.
+    unnoted: Option<u64>,
+}
+
+impl Pending {
+    pub fn add(&mut self, message: &Incoming<'_>, stamp: u64) {
+        self.key.clear();
+        message.write_source(&mut self.key);
+        let place = self.places.get(&self.key).copied().unwrap_or_else(|| self.add_track());
+        let track = &mut self.tracks[place];
+        track.entries.push(Entry { stamp, payload: message.payload.to_vec() });
+        if track.unnoted.replace(self.count).is_none() {
+            self.unnoted.push(place);
+        }
+        self.count += 1;
+        self.bytes += message.payload.len() + OVERHEAD_BYTES;
+    }
+
+    /// Only the newest message of each track counts, so a busy topic costs one update for many messages.
+    pub fn note_last_values(&mut self, last: &mut LastValues) {
+        self.unnoted.sort_unstable_by_key(|place| self.tracks[*place].unnoted);
+        for place in self.unnoted.drain(..) {
+            let track = &mut self.tracks[place];
+            track.unnoted = None;
+            if let Some(entry) = track.entries.last() {
+                last.set(Arc::clone(&track.source), entry.stamp, &entry.payload);
+            }
+        }
+    }
+
+    /// In the order of their sources.
+    pub fn tracks(&self) -> Vec<(&Arc<Source>, &[Entry])> {
+        let mut all: Vec<_> = self.tracks.iter().map(|it| (&it.source, &it.entries[..])).collect();
+        all.sort_unstable_by_key(|(source, _)| *source);
+        all
+    }
+
+    /// The times of the oldest and the newest message.
+    pub fn span_ms(&self) -> Option<(u64, u64)> {
+        let times = || self.tracks.iter().flat_map(|track| &track.entries).map(Entry::wall_ms);
+        times().min().zip(times().max())
+    }
+
+    pub fn into_everything(self) -> Everything {
+        let tracks = self.tracks.into_iter();
+        Everything(
+            tracks.map(|track| (Arc::unwrap_or_clone(track.source), track.entries)).collect(),
+        )
+    }
+
+    fn add_track(&mut self) -> usize {
+        let source = Source::read(&mut Reader(&self.key)).expect("it was just written");
+        self.bytes += source.bytes();
+        self.places.insert(self.key.clone(), self.tracks.len());
+        self.tracks.push(Track { source: Arc::new(source), entries: Vec::new(), unnoted: None });
+        self.tracks.len() - 1
+    }
+}
