@@ -36,7 +36,7 @@ pub(super) const UNOPTIMIZED: Option<&str> = if cfg!(debug_assertions) {
 pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> Result<(), Failure> {
     log::init(&config.log);
     descriptors::raise_limit();
-    descriptors::prepare_table(config.limits.connections_max);
+    descriptors::prepare_table(config.limits.connections());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
         runtime.map_err(|why| Failure::new(format!("cannot start the runtime: {why}")))?;

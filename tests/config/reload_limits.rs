@@ -37,14 +37,14 @@ async fn a_higher_quota_frees_publishers_and_a_lower_one_drops_nothing() {
 
 #[e2e]
 async fn the_limit_of_connections_applies_to_new_ones() {
-    let node = TestNode::start_with(|c| c.limits.connections_max = 1, Hooks::default()).await;
+    let node = TestNode::start_with(|c| c.limits.connections_max = Some(1), Hooks::default()).await;
     let connect = |id| Client::try_connect(node.mqtt(), Options::v5(id));
     let first = connect("first").await.expect("there is room");
     assert!(connect("second").await.is_err());
-    let outcome = node.reload(|config| config.limits.connections_max = 9).await;
+    let outcome = node.reload(|config| config.limits.connections_max = Some(9)).await;
     assert_eq!(outcome.changes.new_connections, ["limits.connections_max"]);
     let second = connect("second").await.expect("there is room now");
-    node.reload(|config| config.limits.connections_max = 1).await;
+    node.reload(|config| config.limits.connections_max = Some(1)).await;
     assert!(connect("third").await.is_err());
     first.publish("t", "still here", 1).await;
     second.publish("t", "still here", 1).await;

@@ -171,7 +171,7 @@ async fn a_panic_restarts_only_its_listener() {
 
 #[e2e]
 async fn a_flood_leaves_connections_and_turns_for_mqtt() {
-    let node = start(|config| config.limits.connections_max = 16).await;
+    let node = start(|config| config.limits.connections_max = Some(16)).await;
     let (mut honest, mut forger) =
         (connect(&node, "honest").await, Sensor::udp(node.listener("sn")).await);
     for number in 1..20 {

@@ -12,7 +12,7 @@ use super::quotas;
 use crate::config::{
     Config, Durability, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule,
 };
-use crate::system::{clock, memory};
+use crate::system::clock;
 use crate::this_build::Optional;
 
 /// A peer's shadow stamp is refused when it is further in the future.
@@ -34,7 +34,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
             keep_alive_s_max: limits.keep_alive_s_max,
             session_expiry_s_max: limits.session_expiry_s_max,
         },
-        connections_max: limits.connections_max,
+        connections_max: limits.connections(),
         sessions_max: limits.sessions_max,
         subscriptions_max: limits.subscriptions_max,
         queue_full: limits.queue_full.iter().filter_map(queue_full_rule).collect(),
@@ -53,7 +53,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         local_clients: cluster.map(|it| it.local_clients.clone()).unwrap_or_default(),
         hands_sessions_over: cluster.is_some_and(|it| it.handover),
         is_site: cluster.is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified()),
-        memory_bytes_max: memory_budget(config),
+        memory_bytes_max: config.limits.memory_budget(),
         overload: limits.overload.iter().filter_map(overload_rule).collect(),
         spans: SpanConfig {
             sample_one_in: config.telemetry.sample_one_in,
@@ -88,11 +88,6 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
     shard
 }
 
-/// 0 is no limit.
-fn memory_budget(config: &Config) -> u64 {
-    config.limits.memory_bytes_max.map_or_else(memory::budget_bytes, |bytes| bytes as u64)
-}
-
 /// `None` for a filter that is not valid, which a checked configuration does not have.
 fn overload_rule(rule: &OverloadRule) -> Option<(TopicFilter, Overload)> {
     let policy = match rule.policy {
@@ -124,7 +119,7 @@ pub(crate) fn hub_config(config: &Config, node: NodeId) -> HubConfig {
             shadows_max: config.limits.shadows_max,
             leaf_shadows_max: config.limits.leaf_shadows_max,
             hot_shadows_max: config.limits.shadows_hot_max,
-            cache_bytes: match memory_budget(config) {
+            cache_bytes: match config.limits.memory_budget() {
                 0 => usize::MAX,
                 bytes => usize::try_from(bytes / SHADOW_CACHE_SHARE).unwrap_or(usize::MAX),
             },

@@ -47,9 +47,10 @@ impl Config {
     /// A digest of the values. Equal values have equal digests, whatever their source.
     pub fn sha256(&self) -> String {
         let without = |text: String, line: &&str| text.replace(&format!("\n{line}\n"), "\n");
-        // This key had a fixed default when the digest was released.
+        // These keys had fixed defaults when the digest was released.
         let mut config = self.clone();
         config.limits.connect_rate_max = Some(self.limits.fixed_connect_rate());
+        config.limits.connections_max.get_or_insert(16_000);
         // This key had a default of seven days, so seven days and the present default have the same digest.
         if config.limits.session_expiry_s_max == Limits::default().session_expiry_s_max {
             config.limits.session_expiry_s_max = 7 * 24 * 3_600;

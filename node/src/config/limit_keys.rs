@@ -2,13 +2,18 @@
 
 use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
+use crate::system::memory;
+
+/// The part of the memory budget for each connection that is allowed by default. An idle one with TLS takes about 10 kB.
+const CONNECTION_BYTES: u64 = 16 << 10;
 
 section! {
     /// Limits. Every queue, table and buffer that a device can fill has one.
     pub struct Limits {
-        /// MQTT connections at a time. Lower: devices are refused; higher than the process's file descriptors:
-        /// connections fail with EMFILE. Metrics: `outpost_mqtt_connections`, `outpost_mqtt_connections_refused_total`.
-        pub connections_max: usize = 16_000, if Range(1, 10_000_000), applies NewConnections;
+        /// MQTT connections at a time. Left out: one for each 16 KiB of `memory_bytes_max`, and at least 16,000. The process's
+        /// limit of open files applies as well. Lower: devices are refused. Metrics: `outpost_mqtt_connections`,
+        /// `outpost_mqtt_connections_refused_total`.
+        pub connections_max: Option<usize> = None, if Range(1, 10_000_000), applies NewConnections;
         /// Connections of one listener that have not sent CONNECT yet. Lower: devices of a fleet that reconnects are
         /// refused; higher: unauthenticated clients can hold more sockets. Metrics:
         /// `outpost_listener_connections_pending`, `outpost_listener_refused_total`.
@@ -202,6 +207,17 @@ section! {
 }
 
 impl Limits {
+    /// The memory budget in bytes. 0 is no limit.
+    pub fn memory_budget(&self) -> u64 {
+        self.memory_bytes_max.map_or_else(memory::budget_bytes, |bytes| bytes as u64)
+    }
+
+    /// `connections_max`, or its default for this machine.
+    pub fn connections(&self) -> usize {
+        let fitting = || (self.memory_budget() / CONNECTION_BYTES).clamp(16_000, 10_000_000);
+        self.connections_max.unwrap_or_else(|| fitting() as usize)
+    }
+
     /// `connect_rate_max` where the cost of a connection is not measured.
     pub fn fixed_connect_rate(&self) -> usize {
         self.connect_rate_max.unwrap_or(2_000)

@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn the_smallest_build_accepts_its_own_text_with_the_same_digest() {
         let mut config = Config::default();
-        config.limits.connections_max = 77;
+        config.limits.connections_max = Some(77);
         let text = without_sections(&config, &Optional::ALL).to_string();
         assert_eq!(issues(&text, &Optional::ALL), [""; 0]);
         assert_eq!(toml::from_str::<Config>(&text).expect("valid").sha256(), config.sha256());

@@ -376,3 +376,13 @@ fn the_snapshot_reads_back_and_keeps_its_name() {
     assert_eq!(again.sha256(), config.sha256());
     assert_ne!(Config::default().sha256(), config.sha256());
 }
+
+#[test]
+fn the_default_limit_of_connections_follows_the_memory() {
+    let connections = |megabytes: usize, connections_max| {
+        let memory_bytes_max = Some(megabytes << 20);
+        Limits { connections_max, memory_bytes_max, ..Limits::default() }.connections()
+    };
+    assert_eq!([connections(64, None), connections(2_048, None)], [16_000, 131_072]);
+    assert_eq!(connections(2_048, Some(16_000)), 16_000);
+}
