@@ -2,12 +2,15 @@
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
 
 use mio::net::TcpStream;
+use rustls::{ClientConfig, ClientConnection};
 use socket2::{Domain, Socket, Type};
 
 use crate::wire::{self, Frame};
-use crate::{PATIENCE, websocket};
+use crate::{PATIENCE, secured, websocket};
 
 /// Connections from one source address: a port range of the kernel holds some 28,000.
 const PER_ADDRESS: usize = 20_000;
@@ -19,7 +22,18 @@ pub type Scratch = Box<[u8; 256 * 1024]>;
 pub struct Server {
     pub address: SocketAddr,
     pub websocket: bool,
+    pub login: Option<&'static Login>,
 }
+
+/// TLS, and the password of all clients.
+#[derive(Debug)]
+pub struct Login {
+    tls: Arc<ClientConfig>,
+    password: String,
+}
+
+/// A socket, with TLS if there is a connection for that.
+struct Wire<'a, S>(&'a mut S, &'a mut Option<Box<ClientConnection>>);
 
 #[derive(Debug)]
 pub struct Client {
@@ -29,6 +43,7 @@ pub struct Client {
     rest: Vec<u8>,
     /// Packets travel in WebSocket messages.
     web: Option<Web>,
+    tls: Option<Box<ClientConnection>>,
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +52,40 @@ struct Web {
     out: Vec<u8>,
     /// The beginning of a message.
     rest: Vec<u8>,
+}
+
+impl Login {
+    pub fn new(ca: &Path, password: String) -> io::Result<Self> {
+        Ok(Self { tls: Arc::new(secured::trusting(ca)?.with_no_client_auth()), password })
+    }
+
+    fn connection(&self) -> io::Result<Box<ClientConnection>> {
+        let name = "localhost".try_into().map_err(io::Error::other)?;
+        ClientConnection::new(Arc::clone(&self.tls), name).map(Box::new).map_err(io::Error::other)
+    }
+}
+
+impl<S: Read + Write> Read for Wire<'_, S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.1 {
+            Some(tls) => rustls::Stream::new(&mut **tls, self.0).read(buffer),
+            None => self.0.read(buffer),
+        }
+    }
+}
+
+impl<S: Read + Write> Write for Wire<'_, S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.1 {
+            Some(tls) => rustls::Stream::new(&mut **tls, self.0).write(bytes),
+            None => self.0.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let tls = self.1.as_deref_mut().filter(|tls| tls.wants_write());
+        tls.map_or(Ok(()), |tls| rustls::Stream::new(tls, self.0).flush())
+    }
 }
 
 impl Client {
@@ -64,15 +113,16 @@ impl Client {
             web.rest = websocket::open(&mut stream)?;
         }
         let (mut out, mut rest) = (Vec::new(), Vec::new());
-        wire::connect(&mut out, client_id, clean);
-        ask(&mut stream, &mut web, &out, wire::CONNACK, &mut rest)?;
+        let mut tls = server.login.map(Login::connection).transpose()?;
+        wire::connect(&mut out, client_id, clean, server.login.map(|login| &*login.password));
+        ask(&mut Wire(&mut stream, &mut tls), &mut web, &out, wire::CONNACK, &mut rest)?;
         if let Some((filter, qos)) = subscribe {
             out.clear();
             wire::subscribe(&mut out, filter, qos);
-            ask(&mut stream, &mut web, &out, wire::SUBACK, &mut rest)?;
+            ask(&mut Wire(&mut stream, &mut tls), &mut web, &out, wire::SUBACK, &mut rest)?;
         }
         stream.set_nonblocking(true)?;
-        Ok(Self { stream: TcpStream::from_std(stream), out: Vec::new(), rest, web })
+        Ok(Self { stream: TcpStream::from_std(stream), out: Vec::new(), rest, web, tls })
     }
 
     /// Passes each available packet to the callback, with the buffer for answers.
@@ -90,7 +140,7 @@ impl Client {
             self.rest = input.to_vec();
         }
         loop {
-            let count = match self.stream.read(&mut scratch[..]) {
+            let count = match Wire(&mut self.stream, &mut self.tls).read(&mut scratch[..]) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(count) => count,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
@@ -110,7 +160,8 @@ impl Client {
                 each(frame, &mut self.out);
             }
             self.rest = input.to_vec();
-            if count < scratch.len() {
+            // TLS returns a few records at a time.
+            if count < scratch.len() && self.tls.is_none() {
                 return Ok(());
             }
         }
@@ -125,20 +176,24 @@ impl Client {
             }
             out = &mut web.out;
         }
+        let mut wire = Wire(&mut self.stream, &mut self.tls);
         while !out.is_empty() {
-            match self.stream.write(out) {
+            match wire.write(out) {
                 Ok(count) => drop(out.drain(..count)),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        match wire.flush() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            flushed => flushed,
+        }
     }
 }
 
 /// Sends a packet and waits for the answer; what follows it stays in `rest`.
 fn ask(
-    stream: &mut std::net::TcpStream,
+    stream: &mut (impl Read + Write),
     web: &mut Option<Web>,
     packet: &[u8],
     answer: u8,

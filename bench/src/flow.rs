@@ -1,6 +1,4 @@
 //! Messages from publishers to subscribers: paced, or as fast as the answers come.
-//!
-//! A payload begins with its publisher, number and sending time, which reveal latency and gaps.
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,6 +7,7 @@ use std::time::{Duration, Instant};
 use mio::{Events, Interest, Poll, Token};
 
 use crate::client::{Client, Scratch, Server};
+use crate::payload::Head;
 use crate::server::{Reading, resident};
 use crate::wire::{self, Frame};
 use crate::{Figures, Flow, Shape};
@@ -158,11 +157,15 @@ impl<'a> Load<'a> {
             Shape::FanIn => (flow.clients, 1),
             Shape::FanOut => (1, flow.clients),
         };
+        // With logins, a device publishes below its own name.
+        let root = if server.login.is_some() { "dev" } else { "bench" };
+        let below = if server.login.is_some() { "publisher-" } else { "" };
+        let topic = |number: usize| format!("{root}/{below}{number}/data");
         let subscriber = |number: usize| {
             let (filter, first, count) = match flow.shape {
-                Shape::Pairs => (format!("bench/{number}/data"), number, 1),
-                Shape::FanIn => ("bench/#".to_owned(), 0, publishers),
-                Shape::FanOut => ("bench/0/data".to_owned(), 0, 1),
+                Shape::Pairs => (topic(number), number, 1),
+                Shape::FanIn => (format!("{root}/#"), 0, publishers),
+                Shape::FanOut => (topic(0), 0, 1),
             };
             let id = format!("subscriber-{number}");
             let subscribe = Some((&*filter, flow.qos));
@@ -172,8 +175,7 @@ impl<'a> Load<'a> {
         let publisher = |number: usize| {
             let id = format!("publisher-{number}");
             let client = Client::connect(server, subscribers + number, &id, true, None)?;
-            let topic = format!("bench/{number}/data");
-            Ok(Publisher { client, topic, sent: 0, unacked: 0, due: 0 })
+            Ok(Publisher { client, topic: topic(number), sent: 0, unacked: 0, due: 0 })
         };
         Ok(Self {
             flow,
@@ -279,7 +281,7 @@ impl<'a> Load<'a> {
         if token >= subscribers {
             return self.receive_acks(token - subscribers);
         }
-        let Self { tally, subscribers, scratch, start, fan, .. } = self;
+        let Self { tally, subscribers, scratch, start, fan, flow, .. } = self;
         let now_ns = start.elapsed().as_nanos() as u64;
         let Subscriber { client, first, next } = &mut subscribers[token];
         client.read(scratch, |frame, out| match frame.kind {
@@ -290,7 +292,7 @@ impl<'a> Load<'a> {
                     2 => wire::acknowledge(out, wire::PUBREC, id),
                     _ => {}
                 }
-                tally.take(payload, *first, next, *fan, now_ns);
+                tally.take(Head::read(payload, flow.json), *first, next, *fan, now_ns);
             }
             wire::PUBREL => wire::acknowledge(out, wire::PUBCOMP, frame.id()),
             _ => {}
@@ -323,9 +325,12 @@ impl<'a> Load<'a> {
                 break;
             }
             let now_ns = self.start.elapsed().as_nanos() as u64;
-            self.payload[..4].copy_from_slice(&(number as u32).to_be_bytes());
-            self.payload[4..8].copy_from_slice(&publisher.sent.to_be_bytes());
-            self.payload[8..16].copy_from_slice(&now_ns.to_be_bytes());
+            let head = Head { publisher: number as u32, number: publisher.sent, sent_ns: now_ns };
+            if flow.json {
+                head.write_json(&mut self.payload);
+            } else {
+                head.write_binary(&mut self.payload);
+            }
             if flow.random {
                 crate::backlog::randomize(&mut self.payload[16..], now_ns);
             }
@@ -342,10 +347,8 @@ impl<'a> Load<'a> {
 }
 
 impl Tally {
-    fn take(&mut self, payload: &[u8], first: usize, next: &mut [u32], fan: u64, now_ns: u64) {
-        let four = |at: usize| u32::from_be_bytes(payload[at..at + 4].try_into().expect("four"));
-        let (publisher, number) = (four(0) as usize, four(4));
-        let sent_ns = u64::from(four(8)) << 32 | u64::from(four(12));
+    fn take(&mut self, head: Head, first: usize, next: &mut [u32], fan: u64, now_ns: u64) {
+        let (publisher, Head { number, sent_ns, .. }) = (head.publisher as usize, head);
         let expected = &mut next[publisher - first];
         if number < *expected {
             self.duplicates += 1;

@@ -5,6 +5,7 @@ mod backlog;
 mod client;
 mod flow;
 mod idle;
+mod payload;
 mod reset;
 mod secured;
 mod server;
@@ -13,6 +14,7 @@ mod wire;
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -29,6 +31,12 @@ struct Arguments {
     /// Over WebSocket.
     #[arg(long)]
     websocket: bool,
+    /// Over TLS, with the CA of the server's certificate for `localhost` in this PEM file.
+    #[arg(long, value_name = "FILE", conflicts_with = "websocket", requires = "password")]
+    tls: Option<PathBuf>,
+    /// Each client logs in with its client id as user name, and with this password.
+    #[arg(long, requires = "tls")]
+    password: Option<String>,
     #[command(subcommand)]
     mode: Mode,
 }
@@ -89,6 +97,9 @@ struct Flow {
     /// Fill payloads with random bytes, which no server can compress.
     #[arg(long)]
     random: bool,
+    /// Send readings as JSON.
+    #[arg(long, conflicts_with_all = ["size", "random"])]
+    json: bool,
     /// Messages published a second, all publishers together; without it each keeps `window` under way.
     #[arg(long)]
     rate: Option<f64>,
@@ -110,8 +121,10 @@ struct Flow {
 }
 
 fn main() -> io::Result<()> {
-    let Arguments { address, pid, websocket, mode } = Arguments::parse();
-    let server = client::Server { address, websocket };
+    let Arguments { address, pid, websocket, tls, password, mode } = Arguments::parse();
+    let login = tls.zip(password).map(|(ca, password)| client::Login::new(&ca, password));
+    let login = login.transpose()?.map(|login| &*Box::leak(Box::new(login)));
+    let server = client::Server { address, websocket, login };
     let figures = match mode {
         Mode::Flow(flow) => flow::run(server, pid, &flow)?,
         Mode::Backlog(backlog) => backlog::run(server, pid, &backlog)?,

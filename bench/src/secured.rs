@@ -3,17 +3,17 @@
 use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use quinn::crypto::rustls::QuicClientConfig;
-use rustls::client::Resumption;
+use rustls::client::{Resumption, WantsClientCert};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::{LocalSet, spawn_local};
@@ -140,20 +140,24 @@ impl Client {
     }
 }
 
+/// TLS 1.3 with the CA in a PEM file.
+pub fn trusting(ca: &Path) -> io::Result<ConfigBuilder<ClientConfig, WantsClientCert>> {
+    let mut roots = RootCertStore::empty();
+    let ca = CertificateDer::from_pem_file(ca).map_err(io::Error::other)?;
+    roots.add(ca).map_err(io::Error::other)?;
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(io::Error::other)?;
+    Ok(builder.with_root_certificates(roots))
+}
+
 impl Way {
     fn new(server: SocketAddr, asked: &Secured) -> io::Result<Self> {
-        let mut roots = RootCertStore::empty();
-        roots
-            .add(CertificateDer::from_pem_file(&asked.ca).map_err(io::Error::other)?)
-            .map_err(io::Error::other)?;
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_file_iter(&asked.cert).map_err(io::Error::other)?.collect();
         let key = PrivateKeyDer::from_pem_file(&asked.key).map_err(io::Error::other)?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut config = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots)
+        let mut config = trusting(&asked.ca)?
             .with_client_auth_cert(chain.map_err(io::Error::other)?, key)
             .map_err(io::Error::other)?;
         config.alpn_protocols = vec![b"mqtt".to_vec()];
@@ -192,7 +196,7 @@ impl Way {
         if !is_stranger {
             let (id, filter) = (format!("idle-{number}"), format!("idle/{number}/command"));
             let mut out = Vec::new();
-            wire::connect(&mut out, &id, true);
+            wire::connect(&mut out, &id, true, None);
             ask(&mut stream, &out, wire::CONNACK).await?;
             out.clear();
             wire::subscribe(&mut out, &filter, 0);

@@ -50,10 +50,16 @@ impl<'a> Frame<'a> {
     }
 }
 
-pub fn connect(out: &mut Vec<u8>, client_id: &str, clean: bool) {
+/// With a password, the client id is also the user name.
+pub fn connect(out: &mut Vec<u8>, client_id: &str, clean: bool, password: Option<&str>) {
     let mut body = b"\x00\x04MQTT\x04".to_vec();
-    body.extend_from_slice(&[u8::from(clean) << 1, 0, 60]);
+    let login = if password.is_some() { 0xc0 } else { 0 };
+    body.extend_from_slice(&[login | u8::from(clean) << 1, 0, 60]);
     put_text(&mut body, client_id);
+    if let Some(password) = password {
+        put_text(&mut body, client_id);
+        put_text(&mut body, password);
+    }
     put_packet(out, 0x10, &body);
 }
 
