@@ -71,6 +71,7 @@ pub struct Client {
     /// The server has confirmed the session.
     confirmed: bool,
     link: Option<Link>,
+    connected_at: Micros,
     operations: VecDeque<Operation>,
     pub(crate) outgoing: VecDeque<Outgoing>,
     /// Incomplete QoS 2 packet ids, with their message numbers.
@@ -93,6 +94,7 @@ impl Client {
             is_off: false,
             confirmed: false,
             link: None,
+            connected_at: 0,
             operations: VecDeque::new(),
             outgoing: VecDeque::new(),
             received: BTreeMap::new(),
@@ -138,7 +140,7 @@ impl Client {
 
     /// Opens a connection: the bytes of CONNECT.
     pub fn connect(&mut self, will: Option<usize>, at: Micros, history: &mut History) -> Vec<u8> {
-        self.link_number += 1;
+        (self.link_number, self.connected_at) = (self.link_number + 1, at);
         let clean = self.start_clean || !self.profile.durable;
         self.roaming.connecting(self.profile.node, at);
         if clean {
@@ -536,6 +538,9 @@ impl Client {
             .find(|out| out.id == suback.packet_id)
             .map(|out| out.operation.clone());
         match operation {
+            // The SUBACK has outlived the disk with the subscription.
+            Some(Operation::Subscribe(_))
+                if history.has_lost_disk(self.profile.node, self.connected_at) => {}
             Some(Operation::Subscribe(index)) => {
                 history.subscriptions[index].granted.get_or_insert(at);
                 history.subscriptions[index].homes.entry(self.profile.node).or_insert(at);

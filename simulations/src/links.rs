@@ -299,6 +299,7 @@ impl World {
             (*at, *of) == (receiver, origin) && !list.filters.contains(filter)
         };
         self.history.interest.retain(|key, _| !is_gone(key));
+        self.interest_pending.retain(|key| !is_gone(key));
     }
 
     /// Marks the interest that a node has received as synced.

@@ -68,6 +68,10 @@ impl Restores {
 }
 
 impl History {
+    pub fn has_lost_disk(&self, node: usize, since: Micros) -> bool {
+        self.lost.iter().any(|lost| lost.node == node && lost.to > since)
+    }
+
     /// Whether a message may have been taken by a disk that has lost it since.
     pub fn is_taken_back(&self, publish: &Published) -> bool {
         let (sent, acked) =
