@@ -135,7 +135,12 @@ impl Backup {
         let data_dir = data_dir.canonicalize()?.to_str().map(str::to_owned);
         let call = CopyStore::call().query(&CopyStoreQuery { data_dir });
         let writer = RefCell::new(writer);
-        let take = |rows: &mut dyn io::Read| io::copy(rows, *writer.borrow_mut()).map(drop);
+        let take = |rows: &mut dyn io::Read| match io::copy(rows, *writer.borrow_mut()) {
+            Err(why) if why.kind() == io::ErrorKind::UnexpectedEof => Err(io::Error::other(
+                "the node has ended the copy early; its log has the cause behind `backup.failed`",
+            )),
+            copied => copied.map(drop),
+        };
         match self.api.ask(Method::Download(Download(&take)), &call.request.target)? {
             (404, _) => Err(Failure::new(
                 "the running node is too old for this command; stop the node for the backup",
