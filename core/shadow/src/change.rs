@@ -205,6 +205,19 @@ impl WireChange {
         if is_it { Ok(change) } else { Err(NotBuilt::Unsound) }
     }
 
+    /// The actor, if the change could be one of [`Place::change`] behind so many heads.
+    pub fn plain_author(&self, heads: usize) -> Option<[u8; ACTOR_BYTES]> {
+        let is_plain = !self.puts.is_empty() && self.puts.iter().all(|put| put.replaces.is_empty());
+        (is_plain && self.deps.len() == heads).then_some(self.actor)
+    }
+
+    /// The change of [`Place::change`] with these writes, if that has the hash of this change.
+    pub fn rebuilt_at(&self, place: Place, heads: &[[u8; 32]]) -> Option<automerge::Change> {
+        let registers = self.puts.iter().map(|put| (put.path.as_str(), put.bytes.clone()));
+        Some(place.change(heads, registers, self.time))
+            .filter(|it| check_of(&it.hash()) == self.check)
+    }
+
     pub fn check(&self) -> [u8; 8] {
         self.check
     }

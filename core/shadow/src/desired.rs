@@ -159,10 +159,21 @@ impl Desired {
             self.rebase(seq);
             return true;
         };
+        self.append(&change, seq);
+        false
+    }
+
+    fn append(&mut self, change: &Change, seq: u64) {
         self.log.push(Logged { check: check_of(&change.hash()), seq });
         self.document = [&self.document, change.raw_bytes()].concat().into();
         self.heads = vec![change.hash().0];
-        false
+    }
+
+    /// Appends a peer's change if a write here would have made the same one. Most changes are like that.
+    fn append_successor(&mut self, theirs: &WireChange, seq: u64) -> Option<()> {
+        let place = self.place_of_next(theirs.plain_author(self.heads.len())?)?;
+        self.append(&theirs.rebuilt_at(place, &self.heads)?, seq);
+        Some(())
     }
 
     /// Where an actor's next change stands. The last appended change says so if it is the actor's own. Otherwise, and after
@@ -255,16 +266,20 @@ impl Desired {
         if new.is_empty() {
             return Ok(Merged::Unchanged);
         }
-        let mut document = self.load_or_rebuild(seq);
-        if self.epoch != part.epoch {
-            return self.merge_lower(theirs, seq);
+        let is_appended = |change: &&&WireChange| self.append_successor(change, seq).is_some();
+        let rest = &new[new.iter().take_while(is_appended).count()..];
+        if !rest.is_empty() {
+            let mut document = self.load_or_rebuild(seq);
+            if self.epoch != part.epoch {
+                return self.merge_lower(theirs, seq);
+            }
+            if !apply(&mut document, rest)? {
+                return Ok(Merged::Incomplete);
+            }
+            self.log.extend(rest.iter().map(|c| Logged { check: c.check(), seq }));
+            self.keep(&document);
         }
-        if !apply(&mut document, &new)? {
-            return Ok(Merged::Incomplete);
-        }
-        self.log.extend(new.iter().map(|c| Logged { check: c.check(), seq }));
         self.join_all(theirs, seq);
-        self.keep(&document);
         Ok(if self.rebase_when_huge(seq) { Merged::Extended } else { Merged::Taken })
     }
 

@@ -367,9 +367,16 @@ fn decode_facts(
 
 /// Equality of JSON values; 1 and 1.0 are the same number.
 pub fn same(a: &Value, b: &Value) -> bool {
-    let as_floats =
-        || (a.is_f64() || b.is_f64()).then(|| Some((a.as_f64()?, b.as_f64()?))).flatten();
-    a == b || as_floats().is_some_and(|(x, y)| x.partial_cmp(&y) == Some(std::cmp::Ordering::Equal))
+    match (a, b) {
+        (Value::Array(a), Value::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b))
+        }
+        (Value::Object(a), Value::Object(b)) => {
+            a.len() == b.len() && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| same(a, b)))
+        }
+        _ if a.is_f64() || b.is_f64() => a.as_f64() == b.as_f64(),
+        _ => a == b,
+    }
 }
 
 fn sections(desired: Option<Value>, reported: Option<Value>) -> Value {
@@ -383,4 +390,19 @@ fn digest_of(bytes: &[u8]) -> [u8; 16] {
     let mut digest = [0; 16];
     digest.copy_from_slice(&Sha256::digest(bytes)[..16]);
     digest
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_number_is_the_same_with_a_fraction_of_zero_also_inside_an_array() {
+        assert!(same(&json!([1, { "x": 2 }]), &json!([1.0, { "x": 2.0 }])));
+        for other in [json!([1, 1]), json!([1.5]), json!(["1"]), json!(1.0)] {
+            assert!(!same(&json!([1]), &other), "{other}");
+        }
+    }
 }

@@ -10,6 +10,8 @@
 //! A shadow without a home that lies in the share of a leaf is decided by that leaf. Requests to and from a leaf pass its
 //! hub. When the hub cannot reach the deciding node, the hub accepts the request with a number of its own slot.
 
+use std::collections::BTreeSet;
+
 use outpost_model::{NodeId, Now};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -79,8 +81,6 @@ pub(crate) struct Pending {
     /// The number in the frame.
     number: u64,
     deadline_ms: u64,
-    /// The version that the shadow had here when the request left.
-    version: u64,
 }
 
 impl Hub {
@@ -193,12 +193,19 @@ impl Hub {
         now: Now,
     ) {
         let answered = self.pending.iter().find(|(_, one)| one.to == from && one.number == id);
-        let Some(id) = answered.map(|(id, _)| *id) else { return };
-        let Some(Pending { mut request, version, .. }) = self.pending.remove(&id) else { return };
+        let Some((&id, Pending { request, deadline_ms, .. })) = answered else { return };
         if status != 200 && !(400..600).contains(&status) {
-            request.tries += 1;
-            return self.decide(request, now);
+            if *deadline_ms <= now.mono_ms {
+                return self.settle_pending(None, now);
+            }
+            // The peer may execute the later requests for this shadow, so they are repeated behind this one.
+            let key = request.key.clone();
+            for request in self.take_pending(|_, one| one.to == from && one.request.key == key) {
+                self.decide(Request { tries: request.tries + 1, ..request }, now);
+            }
+            return;
         }
+        let Some(Pending { mut request, .. }) = self.pending.remove(&id) else { return };
         if status == DECLINED {
             request.declined.push(from);
             return self.decide(request, now);
@@ -208,7 +215,7 @@ impl Hub {
         if status == 404 && self.home(&request.key).is_none() && exists(self) {
             return self.settle(&request, Standing::Partitioned, now);
         }
-        let body = self.with_version_above(version, &request.key, body);
+        let body = self.with_version_above(&request.key, body);
         if let Some(from) = request.from {
             return self.answer_peer(from, &request.key, status, body);
         }
@@ -231,10 +238,13 @@ impl Hub {
         }
     }
 
-    /// Accepts requests locally that waited for a lost node, or for too long.
+    /// Accepts requests locally that waited for a lost node, or for too long. The later requests for the same shadows follow,
+    /// because an answer of the home would leave them behind the earlier ones.
     pub(crate) fn settle_pending(&mut self, gone: Option<NodeId>, now: Now) {
-        for request in self.take_pending(|_, p| gone == Some(p.to) || p.deadline_ms <= now.mono_ms)
-        {
+        let is_over = |one: &&Pending| gone == Some(one.to) || one.deadline_ms <= now.mono_ms;
+        let over = self.pending.values().filter(is_over);
+        let keys: BTreeSet<ShadowKey> = over.map(|one| one.request.key.clone()).collect();
+        for request in self.take_pending(|_, one| keys.contains(&one.request.key)) {
             self.stats.forwards_timed_out += u64::from(gone.is_none());
             let standing = if self.decider(&request.key, &request.declined) == self.config.node {
                 Standing::Decider(self.config.node)
@@ -322,26 +332,23 @@ impl Hub {
     }
 
     fn hold(&mut self, request: Request, to: NodeId, number: u64, deadline_ms: u64) {
-        let version = self.version_and_home(&request.key).map_or(0, |(version, _)| version);
         self.pending_last += 1;
-        self.pending
-            .insert(self.pending_last, Pending { request, to, number, deadline_ms, version });
+        self.pending.insert(self.pending_last, Pending { request, to, number, deadline_ms });
     }
 
     /// A request can reach the home before the writes that this node has accepted without the home. The home then answers with
-    /// a version below the one that clients have seen here, and a device would ignore that answer. So the answer gets a
-    /// version of this node: that of the merge with the home's change, or a new one if that change has not come yet.
-    fn with_version_above(&mut self, seen: u64, key: &ShadowKey, body: Vec<u8>) -> Vec<u8> {
+    /// a version below the one that clients have seen here, and a device would ignore that answer. So the shadow and the answer
+    /// get a new version of this node.
+    fn with_version_above(&mut self, key: &ShadowKey, body: Vec<u8>) -> Vec<u8> {
+        let seen = self.version_and_home(key).map_or(0, |(version, _)| version);
         let answer = (seen % BLOCK >= SLOT_BASE).then(|| serde_json::from_slice(&body).ok());
-        let is_below = |answer: &Value| answer["version"].as_u64().is_some_and(|it| it <= seen);
+        let is_below = |answer: &Value| answer["version"].as_u64().is_some_and(|it| it < seen);
         let Some(mut answer) = answer.flatten().filter(is_below) else { return body };
         let Some(mut shadow) = self.shadows.copy(key) else { return body };
-        if shadow.version <= seen {
-            (shadow.version, shadow.seq) =
-                (version::next(seen, self.node_slot().slot()), self.feed.head + 1);
-            self.install(key.clone(), shadow.clone());
-        }
+        shadow.version = version::next(seen, self.node_slot().slot());
+        shadow.seq = self.feed.head + 1;
         answer["version"] = shadow.version.into();
+        self.install(key.clone(), shadow);
         answer.to_string().into_bytes()
     }
 

@@ -95,5 +95,6 @@ fn appended_changes_load_as_the_document_that_a_peer_builds_from_them() {
         assert_eq!(heads_of(&a.load().expect("it loads")), a.heads());
         assert_eq!(b.merge(&a.part_since(seq - 1), seq), Ok(Merged::Taken));
         assert_eq!((b.heads(), b.leaves()), (a.heads(), a.leaves()));
+        assert_eq!(b.document, a.document, "the peer appends too");
     }
 }

@@ -73,3 +73,40 @@ fn a_request_that_overtakes_the_writes_of_a_cut_gets_a_higher_version_than_these
     assert!(accepted["version"].as_u64() > apart[1]["version"].as_u64(), "{accepted}");
     net.assert_equal("after the heal");
 }
+
+/// Node 1 sends two updates a second apart. The home has both by then, and node 1 has read no answer.
+fn with_two_unanswered(home_pause_ms: u64) -> Net {
+    let mut net = with_clock_error(0);
+    net.update(1, &lamp(), &level(1));
+    net.now_ms += 1_000;
+    net.update(1, &lamp(), &level(2));
+    net.now_ms += home_pause_ms;
+    while net.deliver_one(1, 0) | net.sync_one(0) {}
+    net
+}
+
+#[test]
+fn an_update_that_times_out_does_not_undo_the_next_one() {
+    // The home refuses the first update after the longer pause. Node 1 looks at the time before the answers, or after them.
+    for (home_pause_ms, ticks_first) in [(0, true), (1_500, true), (1_500, false)] {
+        let mut net = with_two_unanswered(home_pause_ms);
+        net.now_ms += 1_500 - home_pause_ms;
+        if ticks_first {
+            net.tick(1);
+        }
+        net.settle();
+        net.assert_equal("after the timeout");
+        assert_eq!(net.state(0, &lamp()).0["desired"]["level"], 2, "{home_pause_ms} {ticks_first}");
+    }
+}
+
+#[test]
+fn an_update_that_is_sent_again_does_not_undo_the_next_one() {
+    // By the home's clock, only the first update is late.
+    let mut net = with_clock_error(1_500);
+    net.update(1, &lamp(), &level(1));
+    net.now_ms += 1_000;
+    net.update(1, &lamp(), &level(2));
+    net.settle();
+    assert_eq!(net.state(0, &lamp()).0["desired"]["level"], 2);
+}
