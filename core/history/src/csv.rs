@@ -55,13 +55,13 @@ impl Csv {
                     cells[column] = values::unquoted(json).unwrap_or(plain.into()).into_owned();
                 }
             });
-            let hex = message.payload_hex.as_ref().map(|hex| format!("hex:{hex}"));
+            let text = text_of(message);
+            let is_binary = text.starts_with("hex:") || text.contains(is_unwritable);
+            let hex = message.payload_hex.clone().or_else(|| is_binary.then(|| hex::encode(text)));
+            let hex = hex.map(|digits| format!("hex:{digits}"));
             let time = utc(message.timestamp);
             let first = [&time, &message.topic, &message.clientid].into_iter().chain(&cells);
-            write_row(
-                first.map(String::as_str).chain([hex.as_deref().unwrap_or(text_of(message))]),
-                &mut out,
-            );
+            write_row(first.map(String::as_str).chain([hex.as_deref().unwrap_or(text)]), &mut out);
         }
         out
     }
@@ -90,6 +90,11 @@ impl Csv {
 
 fn text_of(message: &RecordedMessage) -> &str {
     message.payload.as_deref().unwrap_or_default()
+}
+
+/// Such a character could control the terminal that shows the file.
+fn is_unwritable(letter: char) -> bool {
+    letter.is_control() && !matches!(letter, '\t' | '\r' | '\n')
 }
 
 /// Appends one row, in which no cell can run as a formula.
@@ -121,8 +126,7 @@ fn write_cell(text: &str, out: &mut String) {
             is_break || is_start && (letter.is_whitespace() || matches!(letter, '"' | '\u{feff}'));
         match letter {
             '"' => out.push_str("\"\""),
-            // Such a character could control the terminal that shows the file.
-            _ if letter.is_control() && !is_break => out.push(char::REPLACEMENT_CHARACTER),
+            _ if is_unwritable(letter) => out.push(char::REPLACEMENT_CHARACTER),
             _ => out.push(letter),
         }
     }
@@ -151,6 +155,18 @@ mod tests {
             let mut out = String::new();
             write_cell(text, &mut out);
             assert_eq!(out, expected);
+        }
+    }
+
+    #[test]
+    fn a_payload_that_a_cell_would_change_is_written_as_digits() {
+        for (payload, cell) in
+            [("\u{8}\u{1}\u{10}\u{5}", "hex:08011005"), ("hex:f", "hex:6865783a66")]
+        {
+            let page =
+                [RecordedMessage { payload: Some(payload.into()), ..RecordedMessage::default() }];
+            let row = Csv::begin(&[], &page).0.rows(&page);
+            assert!(row.ends_with(&format!(",{cell}\r\n")), "{row}");
         }
     }
 
