@@ -123,7 +123,7 @@ pub struct Signs {
     pub signs: Vec<Sign>,
     /// The shard waits for its disk, and reads no messages.
     pub is_deaf: bool,
-    /// Messages beyond [`CLIENT_SIGNS_BYTES_MAX`], and changes that a later message has replaced.
+    /// Messages beyond `CLIENT_SIGNS_BYTES_MAX`, and changes that a later message has replaced.
     pub left_out: u64,
 }
 
