@@ -81,6 +81,8 @@ pub(crate) struct Pending {
     /// The number in the frame.
     number: u64,
     deadline_ms: u64,
+    /// An earlier request for the shadow has timed out, and this node has executed that request since this one left.
+    is_overtaken: bool,
 }
 
 impl Hub {
@@ -193,15 +195,19 @@ impl Hub {
         now: Now,
     ) {
         let answered = self.pending.iter().find(|(_, one)| one.to == from && one.number == id);
-        let Some((&id, Pending { request, deadline_ms, .. })) = answered else { return };
-        if status != 200 && !(400..600).contains(&status) {
-            if *deadline_ms <= now.mono_ms {
-                return self.settle_pending(None, now);
-            }
+        let Some((&id, pending)) = answered else { return };
+        let is_refused = status != 200 && !(400..600).contains(&status);
+        if is_refused && pending.deadline_ms <= now.mono_ms {
+            return self.settle_pending(None, now);
+        }
+        if is_refused || (pending.is_overtaken && status == 200) {
             // The peer may execute the later requests for this shadow, so they are repeated behind this one.
-            let key = request.key.clone();
+            let key = pending.request.key.clone();
             for request in self.take_pending(|_, one| one.to == from && one.request.key == key) {
-                self.decide(Request { tries: request.tries + 1, ..request }, now);
+                self.decide(
+                    Request { tries: request.tries + u8::from(is_refused), ..request },
+                    now,
+                );
             }
             return;
         }
@@ -238,13 +244,15 @@ impl Hub {
         }
     }
 
-    /// Accepts requests locally that waited for a lost node, or for too long. The later requests for the same shadows follow,
-    /// because an answer of the home would leave them behind the earlier ones.
+    /// Accepts requests locally that waited for a lost node, or for too long. No request is accepted here before its own
+    /// deadline, because the home would still execute that request, and undo the writes that this node has accepted meanwhile.
     pub(crate) fn settle_pending(&mut self, gone: Option<NodeId>, now: Now) {
-        let is_over = |one: &&Pending| gone == Some(one.to) || one.deadline_ms <= now.mono_ms;
-        let over = self.pending.values().filter(is_over);
-        let keys: BTreeSet<ShadowKey> = over.map(|one| one.request.key.clone()).collect();
-        for request in self.take_pending(|_, one| keys.contains(&one.request.key)) {
+        let over = self.take_pending(|_, p| gone == Some(p.to) || p.deadline_ms <= now.mono_ms);
+        let keys: BTreeSet<&ShadowKey> = over.iter().map(|request| &request.key).collect();
+        for later in self.pending.values_mut() {
+            later.is_overtaken |= keys.contains(&later.request.key);
+        }
+        for request in over {
             self.stats.forwards_timed_out += u64::from(gone.is_none());
             let standing = if self.decider(&request.key, &request.declined) == self.config.node {
                 Standing::Decider(self.config.node)
@@ -333,21 +341,25 @@ impl Hub {
 
     fn hold(&mut self, request: Request, to: NodeId, number: u64, deadline_ms: u64) {
         self.pending_last += 1;
-        self.pending.insert(self.pending_last, Pending { request, to, number, deadline_ms });
+        self.pending.insert(
+            self.pending_last,
+            Pending { request, to, number, deadline_ms, is_overtaken: false },
+        );
     }
 
     /// A request can reach the home before the writes that this node has accepted without the home. The home then answers with
-    /// a version below the one that clients have seen here, and a device would ignore that answer. So the shadow and the answer
-    /// get a new version of this node.
+    /// a version below the one that clients have seen here, and a device would ignore that answer. So the answer gets a new version
+    /// of this node. The shadow gets the next one, because its state here may still lack the change.
     fn with_version_above(&mut self, key: &ShadowKey, body: Vec<u8>) -> Vec<u8> {
         let seen = self.version_and_home(key).map_or(0, |(version, _)| version);
         let answer = (seen % BLOCK >= SLOT_BASE).then(|| serde_json::from_slice(&body).ok());
         let is_below = |answer: &Value| answer["version"].as_u64().is_some_and(|it| it < seen);
         let Some(mut answer) = answer.flatten().filter(is_below) else { return body };
         let Some(mut shadow) = self.shadows.copy(key) else { return body };
-        shadow.version = version::next(seen, self.node_slot().slot());
-        shadow.seq = self.feed.head + 1;
-        answer["version"] = shadow.version.into();
+        let own = version::next(seen, self.node_slot().slot());
+        answer["version"] = own.into();
+        (shadow.version, shadow.seq) =
+            (version::next(own, self.node_slot().slot()), self.feed.head + 1);
         self.install(key.clone(), shadow);
         answer.to_string().into_bytes()
     }

@@ -110,3 +110,20 @@ fn an_update_that_is_sent_again_does_not_undo_the_next_one() {
     net.settle();
     assert_eq!(net.state(0, &lamp()).0["desired"]["level"], 2);
 }
+
+#[test]
+fn a_home_that_pauses_for_little_more_than_the_timeout_undoes_no_accepted_update() {
+    let mut net = with_clock_error(0);
+    for n in 1..=8 {
+        net.update(1, &lamp(), &level(n));
+        net.now_ms += 300;
+        net.tick(1);
+        while net.sync_one(1) {}
+    }
+    let accepted = net.take_published(1, "update/accepted");
+    assert_eq!(accepted.len(), 2, "the home may still execute the other updates");
+    net.settle();
+    net.assert_equal("after the pause");
+    assert_eq!(net.state(0, &lamp()).0["desired"]["level"], 8);
+    assert_eq!(net.take_published(1, "update/accepted").len(), 6);
+}
