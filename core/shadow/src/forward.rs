@@ -244,8 +244,9 @@ impl Hub {
         }
     }
 
-    /// Accepts requests locally that waited for a lost node, or for too long. No request is accepted here before its own
-    /// deadline, because the home would still execute that request, and undo the writes that this node has accepted meanwhile.
+    /// Accepts requests locally that waited for a lost node, or for too long. The later requests for the same shadows wait
+    /// for their own deadlines, because the home may execute a request until then. The requests for a lost node do not wait,
+    /// which is an open fault in `docs/guarantees.md`.
     pub(crate) fn settle_pending(&mut self, gone: Option<NodeId>, now: Now) {
         let over = self.take_pending(|_, p| gone == Some(p.to) || p.deadline_ms <= now.mono_ms);
         let keys: BTreeSet<&ShadowKey> = over.iter().map(|request| &request.key).collect();
