@@ -72,7 +72,7 @@ impl Hub {
         self.finish();
     }
 
-    /// The link is down; frames on their way may be lost. Requests waiting for this peer are decided here.
+    /// The link is down; frames on their way may be lost. The requests that the peer has got still wait for their deadlines.
     pub fn peer_down(&mut self, peer: NodeId, now: Now) {
         if let Some(known) = self.try_peer_mut(peer) {
             known.reset(false);
@@ -80,7 +80,7 @@ impl Hub {
         self.shut_out.remove(&peer);
         self.save_peer(peer);
         self.forget_if_due(peer, now);
-        self.settle_pending(Some(peer), now);
+        self.advance_pending(now);
         self.continue_fetches(Some(peer), now);
         self.finish();
     }
@@ -137,17 +137,14 @@ impl Hub {
             Frame::More(upto) => self.handle_more(peer, upto),
             Frame::WantMembers { members, last } => self.handle_want_members(peer, &members, last),
             Frame::Want(keys) => self.handle_want(peer, keys)?,
-            Frame::Forward { id, key, sent_ms, .. } if self.is_late(peer, sent_ms, now) => {
-                self.refuse_late(peer, id, &key);
-            }
-            Frame::Forward { id, key, kind, instead, payload, .. } => {
-                self.handle_forward(peer, id, &key, (kind, instead), &payload, now);
+            Frame::Forward { id, key, kind, instead, sent_ms, payload } => {
+                self.handle_forward((peer, id), &key, (kind, instead), sent_ms, payload, now);
             }
             Frame::CatchUp(number) => self.peer_mut(peer).sending.catch_up = Some(number),
             Frame::CaughtUp(number) => self.report_caught_up(peer, number),
             Frame::Answer { id, status, body } => self.handle_answer(peer, id, status, body, now),
         }
-        self.release_held(now);
+        self.advance_pending(now);
         Ok(())
     }
 

@@ -15,7 +15,7 @@ impl Hub {
     pub fn handle_tick(&mut self, now: Now) {
         self.mono_ms = now.mono_ms;
         self.keep_time(now);
-        self.settle_pending(None, now);
+        self.advance_pending(now);
         self.continue_fetches(None, now);
         self.expire_sketches(now);
         self.wake_leaves(now);
@@ -44,7 +44,7 @@ impl Hub {
         let override_ends = (!self.overrides.is_empty())
             .then(|| now.mono_ms + self.overrides_due_ms.saturating_sub(self.time_ms(now)));
         [
-            self.pending_deadline_ms(),
+            self.pending.deadline_ms(),
             self.fetch_deadline_ms(),
             sweep,
             part,

@@ -138,6 +138,19 @@ impl Hub {
         self.windowed(peer, number, Frame::Items { number, range: None, settles, items })
     }
 
+    /// Sends one whole shadow without regard to the pace, unless the peer has the shadow or the feed has passed it.
+    pub(crate) fn send_ahead_of_feed(&mut self, peer: NodeId, key: &ShadowKey) {
+        let Some(shadow) = self.shadows.get(key) else { return };
+        let sending = &mut self.peer_mut(peer).sending;
+        if shadow.seq <= sending.sent || sending.known_there.contains(&shadow.seq) {
+            return;
+        }
+        let (number, items) = (sending.next_number(), vec![(key.clone(), shadow.item_since(0))]);
+        let frame = Frame::Items { number, range: None, settles: false, items };
+        let frame = self.windowed(peer, number, frame);
+        self.then.push(frame);
+    }
+
     /// The next frame of writes made since there is a backlog; they are sent before it. They do not move the peer's
     /// position: the feed reaches them after the backlog and skips what the peer has by then.
     fn next_live(&mut self, peer: NodeId, made: &mut Made) -> Option<Output> {

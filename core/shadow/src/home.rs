@@ -87,7 +87,7 @@ impl Hub {
     /// unreachable, without. Cheap when this node is the home already.
     pub fn device_here(&mut self, key: &ShadowKey, now: Now) {
         let Some(home) = self.home(key) else { return };
-        if home.node == self.config.node || self.is_moving(key) || self.leaving.is_some() {
+        if home.node == self.config.node || self.pending.is_moving(key) || self.leaving.is_some() {
             return;
         }
         let last_contact_ms =

@@ -18,7 +18,6 @@ use crate::document::Shadow;
 use crate::event::Event;
 use crate::feed_numbers::Feed;
 pub use crate::figures::HubStats;
-use crate::forward::Pending;
 use crate::history::History;
 use crate::home::Home;
 use crate::key::ShadowKey;
@@ -27,6 +26,7 @@ use crate::lost_home::LostHomes;
 use crate::mutations::{Mutation, is_active};
 use crate::notify::ChangeOrigin;
 use crate::peer::Peer;
+use crate::pending::Pending;
 use crate::policy::Policies;
 use crate::quarantine::Quarantine;
 use crate::restored_disk::RestoredDisk;
@@ -216,8 +216,7 @@ pub struct Hub {
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     pub(crate) sites: Sites,
     pub(crate) slots: BTreeMap<NodeId, u8>,
-    pub(crate) pending: BTreeMap<u64, Pending>,
-    pub(crate) pending_last: u64,
+    pub(crate) pending: Pending,
     pub(crate) next_json_event_ms: u64,
     pub(crate) links: u64,
     /// Monotonic time of the last call that had one.
@@ -251,7 +250,7 @@ pub struct Hub {
     pub(crate) acks: BTreeMap<NodeId, u64>,
     /// Peers with outdated rows that can wait for the next commit.
     pub(crate) moved_peers: BTreeSet<NodeId>,
-    /// Sent to peers last: answers to forwarded requests.
+    /// Sent to peers last: requests and answers that follow the state of their shadows.
     pub(crate) last: Vec<Output>,
     effects: VecDeque<Effect>,
     /// Number of the last commit.
@@ -283,9 +282,8 @@ impl Hub {
             peers: BTreeMap::new(),
             sites: Sites::default(),
             slots,
-            pending: BTreeMap::new(),
+            pending: Pending::new(incarnation >> 8),
             next_json_event_ms: 0,
-            pending_last: incarnation >> 8,
             links: 0,
             mono_ms: 0,
             time_kept_ms: 0,

@@ -3,6 +3,7 @@
 //! ```text
 //!  hub ─┬─ serve ──── request (parsing of requests), document (answers)
 //!       ├─ forward ── the node that decides a request; room (a node that is full)
+//!       ├─ pending ── the order of requests that wait for another node; deadline (their time)
 //!       ├─ home ───── the node that assigns a shadow's version numbers; lost_home, leave
 //!       ├─ notify ─── `delta` and `documents`
 //!       ├─ exchange ─ sync (frames), pack (encoding of shadows), peer (state of each peer)
@@ -25,6 +26,7 @@ pub mod stamp;
 mod cache;
 mod change;
 mod chunks;
+mod deadline;
 mod desired;
 mod document;
 mod event;
@@ -49,6 +51,7 @@ mod overrides;
 mod pace;
 mod pack;
 mod peer;
+mod pending;
 mod policy;
 mod quarantine;
 mod reconcile;

@@ -179,22 +179,20 @@ impl Hub {
     }
 
     /// Whether a takeover lacks only the acknowledgements of linked peers.
-    pub(crate) fn expects_confirmation(&self, key: &ShadowKey) -> bool {
+    fn expects_confirmation(&self, key: &ShadowKey) -> bool {
         self.own_takeover(key).is_some_and(|takeover| {
             takeover.owner == Owner::Lost && self.has_majority() && !self.may_confirm(key, takeover)
         })
     }
 
-    /// The time until which a request waits for the confirmation of a takeover. `None`: the request does not wait.
-    pub(crate) fn confirmation_deadline_ms(&mut self, key: &ShadowKey, now: Now) -> Option<u64> {
+    /// Whether a request waits for the confirmation of a takeover. Requests wait only until the deadline of the first one.
+    pub(crate) fn awaits_takeover(&mut self, key: &ShadowKey, now: Now) -> bool {
         if !self.expects_confirmation(key) {
-            return None;
+            return false;
         }
-        let first_ms = now.mono_ms + self.config.limits.forward_timeout_ms;
-        let takeover = self.lost_homes.takeovers.get_mut(key)?;
-        let deadline_ms = *takeover.deadline_ms.get_or_insert(first_ms);
-        // Earlier requests may still wait for the tick at the deadline, and this one must not overtake them.
-        (deadline_ms > now.mono_ms || self.is_held(key)).then_some(deadline_ms)
+        let first_ms = self.deadline_of_own(now);
+        let takeover = self.lost_homes.takeovers.get_mut(key);
+        takeover.is_some_and(|it| *it.deadline_ms.get_or_insert(first_ms) > now.mono_ms)
     }
 
     fn own_takeover(&self, key: &ShadowKey) -> Option<&Takeover> {

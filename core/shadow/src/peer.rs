@@ -38,8 +38,10 @@ pub struct Peer {
     pub seen: u64,
     /// Time of its last frame in milliseconds since 1970; stored in its row.
     pub last_contact_ms: u64,
-    /// Its time at the start of the link, with the monotonic time of this node then.
+    /// Its time when this node last learned that time, with the monotonic time of this node then.
     pub clock: Option<Now>,
+    /// How far its estimate of this node's time is ahead.
+    pub clock_error_ms: u64,
     pub sending: Sending,
     pub pace: Pace,
     /// Requested shadows; [`Peer::read`] does not move before they arrive.

@@ -72,7 +72,10 @@ impl Hub {
     /// Makes `node` the home of an existing shadow once the current home agrees. If that is unreachable, nothing
     /// changes and [`Event::HomeNotMoved`] follows.
     pub fn set_home(&mut self, key: ShadowKey, node: NodeId, now: Now) {
-        self.decide(Request::new(key, ForwardedKind::SetHome(node)), now);
+        self.decide(
+            Request::new(key, ForwardedKind::SetHome(node), self.deadline_of_own(now)),
+            now,
+        );
         self.finish();
     }
 
@@ -110,9 +113,9 @@ impl Hub {
                 self.respond(&key, kind, id, Err((no_room(), update.token)), now);
             }
             Ok((kind, update)) => {
-                let payload = payload.to_vec();
+                let request = Request::new(key, kind, self.deadline_of_own(now));
                 self.decide(
-                    Request { payload, update, id, client, ..Request::new(key, kind) },
+                    Request { payload: payload.to_vec(), update, id, client, ..request },
                     now,
                 );
             }

@@ -17,6 +17,7 @@ impl Hub {
     pub fn peer_clock(&mut self, peer: NodeId, ms: u64, now: Now) {
         if let Some(known) = self.try_peer_mut(peer) {
             known.clock = (ms > 0).then_some(Now { wall_ms: ms, ..now });
+            known.clock_error_ms = 0;
         }
         // A leaf only follows. A node that is no peer may be a leaf that was removed a moment ago.
         let is_member = self.peers.contains_key(&peer) || !self.lost_homes.is_forgotten(peer);

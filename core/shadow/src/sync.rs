@@ -119,7 +119,7 @@ pub enum Frame {
         kind: ForwardedKind,
         /// The node that decides new shadows of this name is full, and the receiver is to decide instead.
         instead: bool,
-        /// The sender's time in milliseconds since 1970, by which the receiver notices a late request; 0: not given.
+        /// The time of the request by the sender's clock, in milliseconds since 1970; 0: not given. See [`crate::deadline`].
         sent_ms: u64,
         payload: Vec<u8>,
     },
@@ -128,7 +128,7 @@ pub enum Frame {
         id: u64,
         /// HTTP status; 0: the node is not responsible, ask again; 507: it is full, ask another node.
         status: u16,
-        /// The accepted or rejected document.
+        /// The accepted or rejected document. For a late request, the receiver's estimate of the sender's time.
         body: Vec<u8>,
     },
     /// Request for [`Frame::CaughtUp`] with this number.

@@ -28,6 +28,7 @@ fn a_request_that_waited_at_a_paused_home_does_not_undo_later_writes() {
     net.now_ms += 1_000;
     net.update(1, &lamp(), &level(2));
     net.now_ms += 20_000;
+    net.tick(1);
     net.wire.insert((1, 0), unread);
     net.settle();
     net.cut(0, 1);
@@ -126,4 +127,107 @@ fn a_home_that_pauses_for_little_more_than_the_timeout_undoes_no_accepted_update
     net.assert_equal("after the pause");
     assert_eq!(net.state(0, &lamp()).0["desired"]["level"], 8);
     assert_eq!(net.take_published(1, "update/accepted").len(), 6);
+}
+
+/// Node 1 sends a request to a paused home, and then loses the link. The home wakes after `pause_ms`, and reads that request.
+/// Before that, a client at node 1 writes level 9 as soon as the request is answered.
+fn wake_after_lost_link(rules: &Rules, first: &(RequestKind, Value), pause_ms: u64) -> Net {
+    let mut net = pair(rules);
+    let (peer, now) = (net.nodes[1].id, net.now(0));
+    net.nodes[0].hub.peer_clock(peer, now.wall_ms, now);
+    net.ask(1, &lamp(), first.0, first.1.to_string().as_bytes(), Some(1));
+    let unread = net.wire.remove(&(1, 0)).expect("the request is forwarded");
+    let (home, now) = (net.nodes[0].id, net.now(1));
+    net.nodes[1].hub.peer_down(home, now);
+    for at_ms in (0..6_000).step_by(100) {
+        net.tick(1);
+        while net.sync_one(1) {}
+        if net.nodes[1].replies.iter().map(|(id, ..)| *id).eq([1]) {
+            net.ask(1, &lamp(), RequestKind::Update, level(9).to_string().as_bytes(), Some(2));
+        }
+        net.now_ms += 100;
+        if at_ms == pause_ms {
+            net.wire.insert((1, 0), unread.clone());
+            net.settle();
+        }
+    }
+    net.cut(0, 1);
+    net.connect(0, 1);
+    net.settle();
+    net.assert_equal("after the pause");
+    net
+}
+
+#[test]
+fn a_home_that_wakes_after_the_loss_of_its_link_undoes_no_accepted_update() {
+    for first in [(RequestKind::Update, level(1)), (RequestKind::Delete, json!({}))] {
+        for pause_ms in (0..3_000).step_by(100) {
+            let net = wake_after_lost_link(&Rules::default(), &first, pause_ms);
+            let statuses: Vec<u16> = net.nodes[1].replies.iter().map(|reply| reply.1).collect();
+            assert_eq!(statuses, [200, 200]);
+            assert_eq!(net.state(0, &lamp()).0["desired"]["level"], 9, "{first:?} {pause_ms}");
+        }
+    }
+}
+
+#[test]
+fn a_home_executes_no_request_after_a_strict_node_has_rejected_it() {
+    let strict = Rules { strict: true, ..Rules::default() };
+    for (pause_ms, is_executed) in [(1_000, true), (1_900, false), (2_500, false)] {
+        let net = wake_after_lost_link(&strict, &(RequestKind::Update, level(7)), pause_ms);
+        assert_eq!(net.nodes[1].replies[0].1, 500);
+        assert_eq!(net.state(0, &lamp()).0["desired"]["level"] == 7, is_executed, "{pause_ms}");
+    }
+}
+
+#[test]
+fn a_request_on_a_new_link_waits_for_one_that_the_old_link_has_lost() {
+    let mut net = with_clock_error(0);
+    net.forget_published();
+    net.update(1, &lamp(), &level(1));
+    net.cut(0, 1);
+    net.now_ms += 1_000;
+    net.connect(0, 1);
+    net.settle();
+    net.update(1, &lamp(), &level(2));
+    net.settle();
+    net.now_ms += 1_000;
+    net.tick(1);
+    net.settle();
+    let documents = net.take_published(0, "update/documents");
+    let levels: Vec<_> =
+        documents.iter().map(|it| &it["current"]["state"]["desired"]["level"]).collect();
+    assert_eq!(levels, [1, 2]);
+}
+
+#[test]
+fn an_update_after_a_cut_wins_also_at_a_home_whose_clock_is_behind() {
+    let mut net = pair(&Rules::default());
+    net.cut(0, 1);
+    net.nodes[1].skew_ms = 10_000;
+    answer(&mut net, 1, RequestKind::Update, &level(1));
+    net.connect(0, 1);
+    while net.sync_one(0) | net.sync_one(1) {}
+    // Node 1 has the hello of the home, and its backlog waits for the disk.
+    net.deliver_one(0, 1);
+    assert_eq!(answer(&mut net, 1, RequestKind::Update, &level(2)).0, 200);
+    assert_eq!(net.state(0, &lamp()).0["desired"]["level"], 2);
+}
+
+#[test]
+fn a_paused_home_undoes_nothing_when_the_clocks_have_drifted_apart() {
+    for skew_ms in [-10_000, 10_000] {
+        let mut net = with_clock_error(0);
+        let (peer, now) = (net.nodes[1].id, net.now(0));
+        net.nodes[0].hub.peer_clock(peer, now.wall_ms.saturating_add_signed(skew_ms), now);
+        answer(&mut net, 1, RequestKind::Update, &level(1));
+        let forwarded = net.nodes[1].hub.stats().forwarded;
+        net.update(1, &lamp(), &level(2));
+        net.now_ms += 2_000;
+        net.tick(1);
+        assert_eq!(net.nodes[1].hub.stats().forwarded, forwarded + 1);
+        net.now_ms += 1;
+        net.settle();
+        assert_eq!(net.nodes[0].hub.stats().accepted, 2, "the home refuses the late update");
+    }
 }
