@@ -3,6 +3,7 @@
 //! A link begins with all evictions and afterwards carries changes only. The node stores them, see
 //! [`Cluster::evictions`].
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,6 +29,10 @@ use crate::tls;
 const CLOSED_EVICTED: VarInt = VarInt::from_u32(7);
 /// Pause before an address with an evicted node is dialled again. Its replacement may get that address.
 const REDIAL_PAUSE: Duration = Duration::from_secs(5);
+
+/// Evictions that are queued on a link together, and the interval at which the next ones are tried. All may not fit the queue.
+const SENT_AT_ONCE: usize = 1_024;
+const SEND_PAUSE: Duration = Duration::from_millis(50);
 
 /// The evicted node's log line and problem.
 const EVICTED_HERE: &str = "this node is evicted from the cluster; it serves its own devices and needs a new \
@@ -82,7 +87,7 @@ impl Cluster {
         let list = if let Some(pem) = list_pem {
             pem.to_owned()
         } else {
-            self.record_evictions()?;
+            self.record_eviction(name)?;
             credentials.join_server.as_ref().ok_or(EvictError::NoKey)?.ca.sign_eviction(name)?
         };
         let eviction = revocation::read_list(&list, &credentials.tls.ca_der)?;
@@ -94,16 +99,14 @@ impl Cluster {
         if excluded { Ok(()) } else { Err(EvictError::Outdated) }
     }
 
-    /// Copies the lists in force into the CA's folder, if this node has the key. May block on files.
+    /// Copies the list in force for a name into the CA's folder, if this node has the key. May block on files.
     ///
     /// # Errors
     /// [`CaError`] for an unusable folder.
-    pub fn record_evictions(&self) -> Result<(), CaError> {
-        let Some(server) = self.context.credentials.now().join_server.clone() else {
-            return Ok(());
-        };
-        let evictions = Arc::clone(&self.context.evictions.borrow());
-        evictions.all().try_for_each(|eviction| server.ca.record(&eviction.to_pem()))
+    pub fn record_eviction(&self, name: &str) -> Result<(), CaError> {
+        let server = self.context.credentials.now().join_server.clone();
+        let list = self.context.evictions.borrow().get(name).map(Eviction::to_pem);
+        server.zip(list).map_or(Ok(()), |(server, list)| server.ca.record(&list))
     }
 }
 
@@ -140,7 +143,7 @@ pub(crate) async fn admits(
     false
 }
 
-/// Queues all evictions on a new link at once, ahead of other frames. The returned task sends later evictions, and
+/// Queues the first evictions on a new link at once, ahead of other frames. The returned task sends the others, and
 /// closes the link when the peer is evicted. Dropping the task ends it. `None`: the peer was evicted after [`admits`].
 pub(crate) fn guard(
     context: &Arc<Context>,
@@ -158,7 +161,8 @@ pub(crate) fn guard(
     if !link.peer().legacy && !matches!(link.peer().role, Role::Leaf(_)) {
         context.is_evicted.store(false, Ordering::Relaxed);
     }
-    send(&context, &link, sent.all());
+    let mut due: VecDeque<Bytes> = frames(&context, &link, sent.all()).collect();
+    send_some(&link, &mut due);
     let mut task = JoinSet::new();
     task.spawn(async move {
         loop {
@@ -167,9 +171,16 @@ pub(crate) fn guard(
             if current.revokes(&peer) {
                 return close(&connection);
             }
-            send(&context, &link, current.since(&sent));
+            // A new eviction does not wait for the old ones.
+            let has_rest = !due.is_empty();
+            frames(&context, &link, current.since(&sent)).for_each(|frame| due.push_front(frame));
             sent = current;
-            if changes.changed().await.is_err() {
+            if !has_rest || link.queue(Lane::Control).lock().is_empty() {
+                send_some(&link, &mut due);
+            }
+            if !due.is_empty() {
+                sleep(SEND_PAUSE).await;
+            } else if changes.changed().await.is_err() {
                 return;
             }
         }
@@ -243,18 +254,24 @@ fn note_replacement(context: &Context, peer: &Identity, connection: &Connection)
     }
 }
 
-fn send<'a>(context: &Context, link: &LinkHandle, evictions: impl Iterator<Item = &'a Eviction>) {
-    if link.peer().legacy {
-        return;
-    }
+fn frames<'a>(
+    context: &Context,
+    link: &LinkHandle,
+    evictions: impl Iterator<Item = &'a Eviction>,
+) -> impl Iterator<Item = Bytes> {
     // A leaf gets no name of another site. It needs the evictions of members, because any member could take it.
     let is_due = |eviction: &&Eviction| match &link.peer().role {
+        _ if link.peer().legacy => false,
         Role::Member => true,
         Role::Leaf(_) => !context.sink.was_leaf(eviction.name()),
         Role::Hub(_) => false,
     };
-    for eviction in evictions.filter(is_due) {
-        let frame = wire::raw(EVICTION, &eviction.encode()).expect("an eviction fits into a frame");
+    let frame = |eviction: &Eviction| wire::raw(EVICTION, &eviction.encode());
+    evictions.filter(is_due).map(move |one| frame(one).expect("an eviction fits into a frame"))
+}
+
+fn send_some(link: &LinkHandle, due: &mut VecDeque<Bytes>) {
+    for frame in due.drain(..due.len().min(SENT_AT_ONCE)) {
         if link.queue(Lane::Control).push(frame).is_err() {
             return link.close("no room for an eviction; the next link begins with it");
         }

@@ -51,7 +51,7 @@ impl Cluster {
     /// The token is not valid, or the certificate cannot be made.
     pub fn sign_leaf(&self, request: &LeafRequest) -> Result<String, Refusal> {
         let (issuer, LeafRequest { name, token, csr_der, .. }) = (self.issuer()?, request);
-        self.record_evictions()?;
+        self.record_eviction(name)?;
         // Signed first, so that an invalid request does not use up its token.
         let cert_pem = issuer.ca.sign_request(IdentityKind::Leaf, name, csr_der)?;
         if !issuer.tokens.redeem_for_leaf(token, name)? {
@@ -92,7 +92,7 @@ impl Cluster {
         if !is_evicted && self.issuer()?.tokens.is_used(name)? {
             self.evict(name, None)?;
             // At once, because a later record would end the next line for this name.
-            self.record_evictions()?;
+            self.record_eviction(name)?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! Its CRL number is the lowest [`Identity::generation`] that is still valid. Dates decide nothing.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use base64ct::{Base64, Encoding};
@@ -12,8 +13,9 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
 use crate::identity::{self, Identity, IdentityKind};
 
-/// Evicted node names under one CA; a further eviction is rejected. Higher: each new link begins with more bytes.
-pub const EVICTIONS_MAX: usize = 1_024;
+/// Evicted node names under one CA; a further eviction is rejected. A leaf takes one place, however often its gateway is replaced.
+/// Each name costs a kilobyte of memory, and of each new link between members.
+pub const EVICTIONS_MAX: usize = 65_536;
 /// Longest revocation list, with the certificate of a replacement. Real ones have less than 1 KB.
 pub const EVICTION_BYTES_MAX: usize = 4_096;
 
@@ -116,8 +118,10 @@ impl Eviction {
 }
 
 /// The latest eviction of each name. Merging in any order revokes the same certificates.
+///
+/// Clones share the evictions, because each change makes a clone for the links.
 #[derive(Debug, Clone, Default)]
-pub struct Evictions(BTreeMap<String, Eviction>);
+pub struct Evictions(BTreeMap<Arc<str>, Arc<Eviction>>);
 
 impl Evictions {
     /// Adds an eviction unless an equal or later one is present. Returns whether it was added.
@@ -125,12 +129,12 @@ impl Evictions {
     /// # Errors
     /// [`EvictionError::Full`].
     pub fn merge(&mut self, eviction: Eviction) -> Result<bool, EvictionError> {
-        match self.0.get(&eviction.name) {
+        match self.get(&eviction.name) {
             Some(present) if !eviction.supersedes(present) => return Ok(false),
             None if self.0.len() >= EVICTIONS_MAX => return Err(EvictionError::Full),
             _ => {}
         }
-        self.0.insert(eviction.name.clone(), eviction);
+        self.0.insert(eviction.name().into(), Arc::new(eviction));
         Ok(true)
     }
 
@@ -149,17 +153,24 @@ impl Evictions {
     }
 
     pub fn get(&self, name: &str) -> Option<&Eviction> {
-        self.0.get(name)
+        self.0.get(name).map(Arc::as_ref)
     }
 
     /// All evictions, by name.
     pub fn all(&self) -> impl Iterator<Item = &Eviction> {
-        self.0.values()
+        self.0.values().map(Arc::as_ref)
     }
 
     /// The evictions that differ from an earlier state.
     pub fn since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Eviction> {
-        self.all().filter(|eviction| earlier.get(&eviction.name) != Some(eviction))
+        let mut earlier = earlier.0.values().peekable();
+        let is_new = move |eviction: &&Arc<Eviction>| {
+            let is_before =
+                |old: &&Arc<Eviction>| !Arc::ptr_eq(old, eviction) && old.name < eviction.name;
+            while earlier.next_if(is_before).is_some() {}
+            earlier.next_if_eq(eviction).is_none()
+        };
+        self.0.values().filter(is_new).map(Arc::as_ref)
     }
 
     /// Removes the evictions of other CAs, because generations begin anew under each CA.
@@ -199,6 +210,20 @@ mod tests {
             assert_eq!(evictions.merge(history[second].clone()), Ok(second > first));
             assert_eq!(evictions.get("a"), Some(&history[first.max(second)]));
         }
+    }
+
+    #[test]
+    fn only_new_and_changed_evictions_count_as_changes() {
+        let mut earlier = Evictions::default();
+        for name in ["b", "c", "e"] {
+            earlier.merge(eviction(name, 1, false)).unwrap();
+        }
+        let mut later = earlier.clone();
+        for (name, generation) in [("a", 1), ("c", 2), ("d", 1), ("f", 1)] {
+            later.merge(eviction(name, generation, false)).unwrap();
+        }
+        let changed: Vec<_> = later.since(&earlier).map(Eviction::name).collect();
+        assert_eq!(changed, ["a", "c", "d", "f"]);
     }
 
     #[test]

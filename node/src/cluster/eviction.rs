@@ -101,8 +101,11 @@ impl Evictor {
             return true;
         }
         let Ok(lsn) = self.store.submit(rows) else { return false };
-        let cluster = Arc::clone(cluster);
-        if let Ok(Err(why)) = spawn_blocking(move || cluster.record_evictions()).await {
+        let (cluster, all) = (Arc::clone(cluster), Arc::clone(evictions));
+        let stored = Arc::clone(&progress.borrow().stored);
+        let record =
+            move || all.since(&stored).try_for_each(|it| cluster.record_eviction(it.name()));
+        if let Ok(Err(why)) = spawn_blocking(record).await {
             warn!("the CA's folder lacks an eviction and cannot issue the replacement: {why}");
         }
         while self.store.synced() < lsn {
