@@ -231,8 +231,7 @@ pub trait Gate: Send + Sync + fmt::Debug {
         false
     }
 
-    /// The prefix of a client's topics, with its closing `/`.
-    fn mount_point(&self, _identity: &Identity) -> Option<Arc<str>> {
+    fn mount_point(&self, _identity: &Identity) -> Option<crate::shard::Mount> {
         None
     }
 

@@ -78,6 +78,9 @@ pub struct RightsRecord {
     pub roles: Vec<String>,
     #[n(1)]
     pub mount: Option<String>,
+    /// The site whose short names the client uses.
+    #[n(2)]
+    pub site: Option<String>,
 }
 
 /// Entry of a client id in the directory; see [`outpost_membership::SessionClaim`].
@@ -248,6 +251,8 @@ struct MessageRecord<'a> {
     user: Vec<(String, String)>,
     #[n(13)]
     origin: Option<(u64, u64)>,
+    #[n(14)]
+    publisher: Option<String>,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -497,6 +502,7 @@ fn message_record(message: &Message) -> MessageRecord<'_> {
             p.user.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
         }),
         origin: properties.and_then(|p| p.origin).map(|id| (id.node.0, id.seq)),
+        publisher: properties.and_then(|p| p.publisher.as_ref()).map(ToString::to_string),
     }
 }
 
@@ -535,6 +541,7 @@ fn decode_message_with(
         correlation_data: record.correlation_data.map(|b| Vec::from(b).into()),
         user: record.user.into_iter().map(|(k, v)| (k.into(), v.into())).collect(),
         origin: record.origin.map(|(node, seq)| MessageId { node: NodeId(node), seq }),
+        publisher: record.publisher.map(Into::into),
     };
     Ok(Message {
         id: MessageId { node: NodeId(record.node), seq: record.seq },

@@ -10,8 +10,8 @@ use clap::Args;
 use outpost_node::system::clock;
 use outpost_security::identity::is_node_name;
 
-pub(super) use self::files::{DROP_INS, random_text};
-pub(super) use self::hosts::node_name;
+pub(super) use self::files::{DROP_INS, ca_name, random_text};
+pub(super) use self::hosts::{first_host, node_name, of_this_machine as hosts_of_this_machine};
 
 use self::files::{Folder, PASSWORD_FILE};
 use super::failure::Failure;

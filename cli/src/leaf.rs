@@ -5,6 +5,7 @@ mod enrol;
 mod hub;
 mod join;
 mod share;
+mod site_ca;
 
 use clap::{Args, Subcommand};
 
@@ -38,6 +39,8 @@ enum Verb {
     #[cfg(feature = "api-commands")]
     Set(share::Set),
     #[cfg(feature = "api-commands")]
+    Assign(share::Assign),
+    #[cfg(feature = "api-commands")]
     Line(share::Line),
     #[cfg(feature = "api-commands")]
     Rm(share::Rm),
@@ -58,6 +61,8 @@ impl Leaf {
             Verb::Show(verb) => verb.run(),
             #[cfg(feature = "api-commands")]
             Verb::Set(verb) => verb.run(),
+            #[cfg(feature = "api-commands")]
+            Verb::Assign(verb) => verb.run(),
             #[cfg(feature = "api-commands")]
             Verb::Line(verb) => verb.run(),
             #[cfg(feature = "api-commands")]

@@ -103,6 +103,7 @@ impl Join {
         check_destination(&self.dir, None)?;
         let dialer = self.proxy.dialer()?;
         let request = JoinRequest {
+            site_ca: None,
             at: self.at.clone(),
             tls_port: self.tls_port,
             token: self.token.clone(),

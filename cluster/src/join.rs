@@ -36,6 +36,8 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::ca::{self, CA_FILE, Ca, CaError, Issued};
 use crate::cluster::{Context, transport};
 use crate::dial::{self, SEED_ADDRESSES_MAX};
+use crate::leaf::join::RequestWithCa;
+use crate::leaf::site_ca::SiteCa;
 use crate::proxy::{self, Proxied};
 use crate::sink::{CLOSED_BY_NODE, CLOSED_SHUTDOWN};
 use crate::stats::bump;
@@ -91,6 +93,8 @@ pub struct JoinRequest {
     pub name: String,
     /// Destination of `ca.pem`, `node.pem` and `node.key`.
     pub folder: PathBuf,
+    /// Only for a leaf: a new CA for its listeners, in case the members keep none for the site.
+    pub site_ca: Option<SiteCa>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,6 +103,8 @@ pub struct Joined {
     pub name: String,
     /// The trusted CA.
     pub ca_fingerprint: String,
+    /// The CA that the members keep for the site.
+    pub site_ca: Option<SiteCa>,
 }
 
 pub(crate) struct JoinServer {
@@ -126,6 +132,7 @@ pub(crate) struct Answer<'a> {
 }
 
 pub(crate) const VERSION: u8 = 1;
+pub(crate) const UNREADABLE: &str = "the request cannot be read";
 
 impl JoinServer {
     pub(crate) fn open(ca_pem: &Path, ca_key: &Path) -> Result<Self, CaError> {
@@ -163,8 +170,7 @@ impl JoinServer {
     }
 
     fn decide_one(&self, request: &[u8]) -> Result<(String, String), String> {
-        let request: Request<'_> =
-            wire::read_plain(request).map_err(|_| "the request cannot be read".to_owned())?;
+        let request: Request<'_> = wire::read_plain(request).map_err(|_| UNREADABLE)?;
         if request.version != VERSION {
             return Err(format!("this node supports version {VERSION} of joining"));
         }
@@ -254,28 +260,44 @@ pub async fn join_through(
     }
     let key = KeyPair::generate().map_err(CaError::from)?;
     let csr = CertificateParams::default().serialize_request(&key).map_err(CaError::from)?;
-    let body = Request {
-        version: VERSION,
-        token: request.token.trim(),
-        name: &request.name,
-        csr_der: csr.der(),
+    let mut offer = request.site_ca.as_ref().map(SiteCa::encode);
+    let answer = loop {
+        let bytes = encode_request(&request, csr.der(), offer.as_deref())?;
+        let (endpoint, connection, _tunnel) =
+            connect(&request, dialer, addr, Some(ca_der.clone())).await?;
+        let answer = ask(&request.at, &connection, &bytes).await;
+        connection.close(CLOSED_SHUTDOWN, b"thank you");
+        let _ = timeout(Duration::from_secs(1), endpoint.wait_idle()).await;
+        let answer = answer?;
+        let plain = granted(request.split(&answer).1);
+        let is_unread = matches!(plain, Err(JoinError::Refused(why)) if why == UNREADABLE);
+        if offer.take_if(|_| is_unread).is_none() {
+            break answer;
+        }
     };
-    let bytes =
-        wire::write_plain(&body).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
-    let (endpoint, connection, _tunnel) =
-        connect(&request, dialer, addr, Some(ca_der.clone())).await?;
-    let answer = ask(&request.at, &connection, &bytes).await;
-    connection.close(CLOSED_SHUTDOWN, b"thank you");
-    let _ = timeout(Duration::from_secs(1), endpoint.wait_idle()).await;
-    let answer = answer?;
     let (row, answer) = request.split(&answer);
+    let (site_ca, answer) = if offer.is_some() { request.split(answer) } else { (&[][..], answer) };
     let (cert_pem, ca_pem) = granted(answer)?;
     check_granted(&cert_pem, &ca_pem, &ca_der, &cluster, &request)?;
     let issued = Issued { cert_pem, key_pem: key.serialize_pem() };
     issued.write_as_node(&request.folder)?;
     ca::save(&request.folder.join(CA_FILE), ca_pem.as_bytes(), 0o644)?;
     request.save_row(row)?;
-    Ok(Joined { cluster, name: request.name, ca_fingerprint })
+    Ok(Joined { cluster, name: request.name, ca_fingerprint, site_ca: SiteCa::decode(site_ca) })
+}
+
+fn encode_request(
+    request: &JoinRequest,
+    csr_der: &[u8],
+    site_ca: Option<&[u8]>,
+) -> Result<Vec<u8>, JoinError> {
+    let (token, name) = (request.token.trim(), &*request.name);
+    let request = Request { version: VERSION, token, name, csr_der };
+    let written = match site_ca {
+        Some(site_ca) => wire::write_plain(&RequestWithCa { request, site_ca }),
+        None => wire::write_plain(&request),
+    };
+    written.map_err(|error| JoinError::BadAnswer(error.to_string()))
 }
 
 /// A node that accepts new ones.

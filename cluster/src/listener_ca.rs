@@ -59,16 +59,24 @@ impl ListenerCa {
 
     /// [`Self::create`] with a key of this type.
     pub fn create_with(folder: &Path, name: &str, key_type: KeyType) -> Result<Self, CaError> {
+        let Issued { cert_pem, key_pem } = Self::generate(name, key_type)?;
+        fs::create_dir_all(folder).map_err(|cause| file_error("create", folder, cause))?;
+        write_new(&folder.join(CA_KEY_FILE), key_pem.as_bytes(), 0o600)?;
+        write_new(&folder.join(CA_FILE), cert_pem.as_bytes(), 0o644)?;
+        Self::load(folder)
+    }
+
+    /// The certificate and the key of a new CA.
+    ///
+    /// # Errors
+    /// [`CaError::BadName`].
+    pub fn generate(name: &str, key_type: KeyType) -> Result<Issued, CaError> {
         let mut params = dated(CA_VALID);
         params.distinguished_name = common_name(checked(name, "CA")?);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        fs::create_dir_all(folder).map_err(|cause| file_error("create", folder, cause))?;
         let key = key_type.generate()?;
-        let pem = params.self_signed(&key)?.pem();
-        write_new(&folder.join(CA_KEY_FILE), key.serialize_pem().as_bytes(), 0o600)?;
-        write_new(&folder.join(CA_FILE), pem.as_bytes(), 0o644)?;
-        Self::load(folder)
+        Ok(Issued { cert_pem: params.self_signed(&key)?.pem(), key_pem: key.serialize_pem() })
     }
 
     /// Reads `ca.pem` and `ca.key` of a folder.

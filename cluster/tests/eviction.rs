@@ -89,12 +89,24 @@ async fn an_evicted_node_is_refused_when_it_is_dialled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_link_carries_more_evictions_than_it_queues_at_once() {
+    let plant = Plant::new("plant");
+    let mut config = plant.config("a", &[]);
+    config.ca_key = Some(plant.ca_folder().join(CA_KEY_FILE));
+    let (a, _) = start(config).await;
+    (0..1_100).for_each(|number| a.evict(&format!("site-{number}"), None).unwrap());
+    let (b, _) = start(plant.config("b", &[a.local_addr()])).await;
+    until("the peer has all", || b.evictions().borrow().all().count() == 1_100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_a_token_created_after_the_eviction_admits_the_name() {
     let plant = Plant::new("plant");
     let mut config = plant.config("a", &[]);
     config.ca_key = Some(plant.ca_folder().join(CA_KEY_FILE));
     let (a, on_a) = start(config).await;
     let request = |name| JoinRequest {
+        site_ca: None,
         tls_port: None,
         at: a.local_addr().to_string(),
         token: Tokens::in_folder(&plant.ca_folder()).create(name, Duration::from_hours(1)).unwrap(),
@@ -103,7 +115,7 @@ async fn only_a_token_created_after_the_eviction_admits_the_name() {
     };
     let earlier = [request(Some("edge")), request(None)];
     a.evict("edge", None).unwrap();
-    a.record_evictions().unwrap();
+    a.record_eviction("edge").unwrap();
     for request in earlier {
         assert!(matches!(join(request, |_| true).await, Err(JoinError::Refused(_))));
     }

@@ -105,6 +105,7 @@ async fn a_device_certificate_makes_no_node() {
 
 fn request(at: &Cluster, token: &str, name: &str, plant: &Plant) -> JoinRequest {
     JoinRequest {
+        site_ca: None,
         tls_port: None,
         at: at.local_addr().to_string(),
         token: token.to_owned(),

@@ -407,10 +407,12 @@ async fn open_registry(
     own: Option<Site>,
 ) -> Result<(Registry, Devices), StartError> {
     let (store, file) = (Arc::clone(store), config.security.devices_file.clone());
+    let site = config.site_names();
     let opened = spawn_blocking(move || {
         let registry = Registry::open(&store).map_err(|error| error.to_string())?;
         registry.set_leaf(&*store, own.as_ref())?;
         let devices = Devices::new(&registry);
+        site.into_iter().for_each(|site| devices.set_site(site));
         devices.set_file(file.as_deref());
         Ok((registry, devices))
     });

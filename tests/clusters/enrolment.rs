@@ -105,21 +105,38 @@ async fn the_cloud_sees_the_same_topics_of_two_sites_below_their_names() {
 }
 
 #[e2e]
-async fn a_spare_gateway_with_the_files_of_the_old_ca_serves_the_same_devices() {
+async fn a_spare_gateway_has_the_ca_and_the_host_that_the_devices_know() {
     let fleet = Fleet::start().await;
-    let (old, spare) = (fleet.path("old"), fleet.path("spare"));
-    let paste = async |gateway: &Path, command: &str| {
+    let paste = async |gateway: &str, command: &str, options: &str| {
         let line = api::run(fleet.hub.http(), command).await.stdout.replacen("outpost ", "", 1);
-        let pasted = outpost_in(gateway, &format!("{} --dir . --no-start", line.trim())).await;
-        let ca = pasted.stdout.lines().find(|line| line.starts_with("  CA "));
-        ca.unwrap_or_else(|| panic!("{pasted:?}")).to_owned()
+        let (folder, line) = (fleet.path(gateway), format!("{} --dir . {options}", line.trim()));
+        fs::create_dir_all(&folder).expect("a folder");
+        let pasted = outpost_in(&folder, format!("{} --no-start", line.trim()).as_str()).await;
+        let row = |start: &str| pasted.stdout.lines().find(|line| line.starts_with(start));
+        let (ca, hosts) =
+            row("  CA ").zip(row("  MQTT with")).unwrap_or_else(|| panic!("{pasted:?}"));
+        (ca.to_owned(), hosts.contains("broker.shop:8883"))
     };
-    [&old, &spare].into_iter().for_each(|folder| fs::create_dir(folder).expect("a folder"));
-    let trusted = paste(&old, "leaf add site-7").await;
+    let (line, first) =
+        ("leaf line site-7", paste("old", "leaf add site-7", "--host broker.shop").await);
+    assert!(first.1);
+    assert_eq!(paste("spare", line, "").await, first);
+    let url =
+        fs::read_to_string(fleet.path("spare/conf.d/00-leaf-firmware.toml")).expect("written");
+    assert!(url.contains("https://broker.shop:18080"), "{url}");
+
+    let local = paste("local", line, "--site-ca local").await.0;
+    fs::create_dir(fleet.path("copied")).expect("a folder");
     for file in ["ca.pem", "ca.key"] {
-        fs::copy(old.join(file), spare.join(file)).expect("copied");
+        fs::copy(fleet.path("local").join(file), fleet.path("copied").join(file)).expect("copied");
     }
-    assert_eq!(paste(&spare, "leaf line site-7").await, trusted);
+    assert!(local != first.0 && paste("copied", line, "").await.0 == local);
+    let new = paste("after-theft", line, "--site-ca new").await;
+    assert!(new.0 != first.0 && new.0 != local);
+    assert_eq!(paste("next", line, "").await, new);
+
+    assert_eq!(api::run(fleet.hub.http(), "leaf rm site-7 --force").await.code, Some(0));
+    assert_ne!(paste("other-site", "leaf add site-7", "").await.0, new.0);
     fleet.hub.stop().await;
 }
 

@@ -1,10 +1,17 @@
 //! A leaf changes its hub without a line: by a command, when its hub leaves, and when its hub is gone.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
 use serde_json::json;
+use tokio::net::UdpSocket;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use super::leaf_messages::{reaches, subscribe_at_leaf};
 use crate::support::client::{Client, Options};
-use crate::support::leaves::{Fleet, Station};
+use crate::support::leaves::{Fleet, Station, cluster};
 use crate::support::{api, http, until};
 
 async fn client(at: &Station, id: &str) -> Client {
@@ -92,4 +99,59 @@ async fn a_command_moves_an_absent_leaf_with_its_backlog_and_a_leaving_hub_moves
     send(&app, "cmd/site-7/door", 60..61).await;
     expect(&mut door, 21..61).await;
     assert_eq!(fleet.hub.status().await["evicted"], json!([]));
+}
+
+/// A load balancer that sends each flow to the present backend, from a port of its own.
+async fn balance(front: UdpSocket, backend: watch::Receiver<SocketAddr>) {
+    let (front, mut flows, mut answers) = (Arc::new(front), BTreeMap::new(), JoinSet::new());
+    let mut datagram = vec![0; 1 << 16];
+    while let Ok((length, client)) = front.recv_from(&mut datagram).await {
+        let back = flows.entry(client).or_insert_with(|| {
+            let back = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
+            back.set_nonblocking(true).expect("a mode");
+            let back = Arc::new(UdpSocket::from_std(back).expect("a socket"));
+            let (from, front) = (Arc::clone(&back), Arc::clone(&front));
+            answers.spawn(async move {
+                let mut datagram = vec![0; 1 << 16];
+                while let Ok(length) = from.recv(&mut datagram).await {
+                    _ = front.send_to(&datagram[..length], client).await;
+                }
+            });
+            back
+        });
+        let to = *backend.borrow();
+        _ = back.send_to(&datagram[..length], to).await;
+    }
+}
+
+#[e2e]
+async fn a_leaf_behind_a_load_balancer_joins_at_one_member_and_moves_to_the_other() {
+    let front = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    let address = Some(front.local_addr().expect("bound").to_string());
+    let fleet = Fleet::start_with(|hub| cluster(hub).leaf_address.clone_from(&address)).await;
+    let other = fleet.member_with("cloud-2", |it| it.leaf_address.clone_from(&address)).await;
+    let backend = watch::Sender::new(other.address());
+    let _balancer = JoinSet::from_iter([balance(front, backend.subscribe())]);
+    let line = fleet.add("site-7", json!({})).await;
+    let joined = std::cell::RefCell::new(None);
+    // The second member offers itself as a hub within a second of the first leaf.
+    until("the second member takes the gateway", async || {
+        let pasted = fleet.paste(&line, "site-7").await;
+        joined.replace(pasted.ok());
+        joined.borrow().is_some()
+    })
+    .await;
+    let site = crate::support::leaves::Stopped(joined.take().expect("joined")).start().await;
+    links_to(&site, "cloud-2").await;
+    let (mut app, door) = (client(&fleet.hub, "app").await, client(&site, "door").await);
+    app.subscribe("site-7/#", 1).await;
+    send(&door, "site-7/door", 0..10).await;
+    expect(&mut app, 0..10).await;
+
+    fleet.set("site-7", json!({ "hub": "cloud-1" })).await;
+    backend.send_replace(fleet.hub.address());
+    send(&door, "site-7/door", 10..20).await;
+    links_to(&site, "cloud-1").await;
+    send(&door, "site-7/door", 20..21).await;
+    expect(&mut app, 10..21).await;
 }

@@ -18,5 +18,6 @@ pub mod roaming;
 pub mod setup;
 pub mod share_groups;
 mod site_care;
+mod site_devices;
 pub mod sites;
 pub mod views;

@@ -15,7 +15,7 @@ use crate::support::outpost::{Running, command};
 use crate::support::port::free_port;
 use crate::support::{http, until};
 
-fn add_sections(config: &mut Config, text: &str) {
+pub fn add_sections(config: &mut Config, text: &str) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&file, text).expect("written");
     let sources = Sources { file: Some(file.path().to_owned()), ..Sources::default() };
@@ -163,4 +163,39 @@ async fn a_site_is_examined_restarted_and_set_up_from_the_cloud_and_takes_back_a
     let kept = fs::read_to_string(config.node.data_dir.join("pushed.toml")).expect("a copy");
     assert_eq!(kept, "[shadows]\nstrict = true\n");
     running.terminate().await;
+}
+
+#[e2e]
+async fn a_site_has_its_own_history_and_sink_and_a_rule_of_the_cloud_names_its_clients() {
+    let hook = Hook::new().await;
+    let sections = format!(
+        "history.topics = ['#']\n[[sink]]\nname = 'out'\nkind = 'webhook'\ntopics = ['local/#']\nurl = '{}'",
+        hook.secret_url()
+    );
+    let fleet = Fleet::start().await;
+    let other = fleet.member("cloud-2").await;
+    let site = fleet.leaf_with("site-7", json!({}), |site| add_sections(site, &sections)).await;
+    let mut cloud = Client::connect(other.mqtt(), Options::v5("cloud")).await;
+    cloud.subscribe("named", 1).await;
+    let rule = json!({
+        "sql": r#"SELECT clientid FROM "site-7/#""#,
+        "dialect": "emqx",
+        "actions": [{ "publish": { "topic": "named", "payload": "${clientid}" } }],
+    });
+    let added = http::ask(fleet.hub.http(), "PUT", "/api/v1/rules/name", &rule.to_string()).await;
+    assert_eq!(added.0, 200, "{added:?}");
+    reaches(other.http(), "site-7", "ok").await;
+
+    // An id outside the share could be that of another site's device.
+    for (id, named) in [("site-7-pump", "site-7-pump"), ("site-8-pump", "site-7:site-8-pump")] {
+        let client = Client::connect(site.mqtt(), Options::v5(id)).await;
+        client.publish(&format!("local/{id}"), "stays", 1).await;
+        client.retain("site-7/last", id, 1).await;
+        assert_eq!(cloud.next().await.payload, named);
+    }
+    let retained = async || http::get(other.http(), "/retainedMessage/site-7%2Flast").await.0;
+    until("the other member retains it", async || retained().await == 200).await;
+    until("the site's sink has both", async || hook.requests().len() == 2).await;
+    let recorded = ok(other.http(), "history local/# --site site-7").await;
+    assert_eq!(recorded.matches("stays").count(), 2, "{recorded}");
 }

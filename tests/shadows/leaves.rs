@@ -157,7 +157,7 @@ async fn a_member_that_becomes_a_leaf_drops_foreign_shadows_and_keys() {
 }
 
 /// Returns the new version.
-async fn write(at: &Station, thing: &str, state: Value) -> u64 {
+pub async fn write(at: &Station, thing: &str, state: Value) -> u64 {
     let (path, body) = (format!("/things/{thing}/shadow"), json!({ "state": state }).to_string());
     let (status, accepted) = http::post(at.http(), &path, &body).await;
     assert_eq!(status, 200, "{accepted}");
@@ -165,19 +165,19 @@ async fn write(at: &Station, thing: &str, state: Value) -> u64 {
 }
 
 /// Null: there is no such shadow.
-async fn has_state(at: &Station, thing: &str, state: Value) {
+pub async fn has_state(at: &Station, thing: &str, state: Value) {
     let (path, what) =
         (format!("/things/{thing}/shadow"), format!("{} has {state} for {thing}", at.name));
     until(&what, async || http::get(at.http(), &path).await.1["state"] == state).await;
 }
 
-async fn device_key(at: &Station, path: &str) -> String {
+pub async fn device_key(at: &Station, path: &str) -> String {
     let (status, answer) = http::post(at.http(), &format!("/api/v1/devices/{path}"), "").await;
     assert_eq!(status, 200, "{answer}");
     answer["key"].as_str().expect("a key").to_owned()
 }
 
-async fn logs_in(at: &Station, name: &str, key: &str) -> bool {
+pub async fn logs_in(at: &Station, name: &str, key: &str) -> bool {
     let options = Options::v5(name).login(name, key);
     let (_, device) = http::get(at.http(), &format!("/api/v1/devices/{name}")).await;
     // A device that the node lacks is not tried, because repeated failures would pause its address.

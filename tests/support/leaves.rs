@@ -94,6 +94,7 @@ impl Fleet {
         let [at, name, token] = ["join", "--name", "--token"].map(|word| after(word).expect(word));
         let folder = self.path(gateway).join("leaf");
         let request = JoinRequest {
+            site_ca: None,
             at: at.clone(),
             tls_port: None,
             token,

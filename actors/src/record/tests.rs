@@ -14,6 +14,7 @@ fn message() -> Message {
             correlation_data: Some(Bytes::from_static(b"c")),
             user: vec![("a".into(), "b".into()), ("a".into(), "c".into())],
             origin: Some(MessageId { node: NodeId(5), seq: 6 }),
+            publisher: Some("pump".into()),
             ..MessageProperties::default()
         })),
         accepted_wall_ms: 1_700_000_000_000,

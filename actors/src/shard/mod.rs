@@ -45,7 +45,7 @@ mod session;
 mod signs;
 
 pub use access::control::{ControlRequest, ControlTicket};
-pub use access::mount::mounted_name;
+pub use access::mount::{Mount, mounted_name};
 pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
 pub use cluster::leave::{

@@ -61,9 +61,9 @@ impl Gate for Rules {
         !denied.iter().any(|(client, level)| *who.client_id == **client && topic.starts_with(level))
     }
 
-    fn mount_point(&self, who: &Identity) -> Option<Arc<str>> {
+    fn mount_point(&self, who: &Identity) -> Option<outpost_actors::shard::Mount> {
         let mount = *self.tenant_mount.lock().expect("nobody panics with it");
-        mount.filter(|_| who.client_id == "tenant").map(Arc::from)
+        mount.filter(|_| who.client_id == "tenant").map(outpost_actors::shard::Mount::at)
     }
 
     fn epoch(&self) -> u64 {

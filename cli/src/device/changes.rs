@@ -63,6 +63,9 @@ impl Target {
     /// The printed command names this node, but a gateway has its own address and CA.
     fn name_leaf(&self, name: &str) {
         if let Some(leaf) = self.at_node(name).and_then(|device| device.leaf) {
+            if let Some(short) = name.strip_prefix(&format!("{leaf}:")) {
+                warn(&format!("if {leaf} is an alike site, the device calls itself {short} there"));
+            }
             warn(&format!(
                 "{name} is in the share of the leaf {leaf}; to connect it there, use the address and the ca.pem of that gateway, and a topic that `outpost leaf show {leaf}` lists as up"
             ));

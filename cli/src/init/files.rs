@@ -117,7 +117,7 @@ impl Folder {
             let help = "an existing CA needs ca.pem and ca.key; move it away, or use --dir";
             ListenerCa::load(&self.dir).map_err(|why| Failure::new(format!("{why}; {help}")))?
         } else {
-            ListenerCa::create(&self.staging, &format!("outpost-{name:.56}")).map_err(failed)?
+            ListenerCa::create(&self.staging, &ca_name(name)).map_err(failed)?
         };
         let issued = ca.issue_server(hosts, SERVER_VALID).map_err(failed)?;
         issued.write_as(&self.staging, "server").map_err(failed)?;
@@ -153,6 +153,10 @@ impl Folder {
         // Some file systems have no links, and a link does not replace the sample configuration.
         fs::hard_link(&from, &to).or_else(|_| fs::rename(&from, &to)).map_err(cannot("create", &to))
     }
+}
+
+pub(crate) fn ca_name(node: &str) -> String {
+    format!("outpost-{node:.56}")
 }
 
 /// The two lines of a `password_file`.

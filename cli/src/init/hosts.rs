@@ -13,7 +13,7 @@ pub(crate) fn node_name() -> String {
 }
 
 /// `named`, then the addresses, the host name and loopback.
-pub(super) fn of_this_machine(named: Vec<String>) -> Vec<String> {
+pub(crate) fn of_this_machine(named: Vec<String>) -> Vec<String> {
     let mut hosts = named;
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let usable = interfaces.iter().filter(|one| !one.is_loopback() && !one.is_link_local());
@@ -33,6 +33,11 @@ pub(super) fn shown(hosts: &[String]) -> Vec<&str> {
     let is_remote = |host: &&str| !LOOPBACK.contains(host) && !host.contains([':', '*']);
     let remote: Vec<_> = hosts.iter().map(String::as_str).filter(is_remote).collect();
     if remote.is_empty() { vec![LOOPBACK[0]] } else { remote }
+}
+
+/// The host by which devices most likely reach this machine.
+pub(crate) fn first_host(named: Vec<String>) -> String {
+    shown(&of_this_machine(named))[0].to_owned()
 }
 
 /// `None` for a name that no certificate can have, such as the kernel's `(none)`.

@@ -13,10 +13,12 @@ use std::process::Command;
 use clap::Args;
 use outpost_cluster::join::{JoinError, JoinRequest, Joined, join_through};
 use outpost_cluster::leaf::join::LEAF_FILE;
+use outpost_cluster::leaf::site_ca::SiteCa;
 use outpost_cluster::tokens::LEAF_TOKEN_PREFIX;
 use outpost_node::leaves::Leaf;
 use outpost_security::identity::is_node_name;
 
+use super::site_ca;
 use crate::ca::{NODE_FILES, host_port};
 use crate::failure::Failure;
 use crate::init::{self, DROP_INS};
@@ -64,6 +66,9 @@ pub(super) struct Join {
     /// A further host name or address for the certificate of a new node's listeners; may be repeated
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
+    /// The CA for a new node's listeners
+    #[arg(long, value_name = "WHICH", default_value = "kept")]
+    site_ca: site_ca::Choice,
     /// Further sections that `outpost config push --site` may set here; with sink, the cloud can read the node's files
     #[arg(long, value_name = "SECTION,...", value_delimiter = ',', value_parser = outpost_node::config::SITE_SECTIONS)]
     allow_push: Vec<String>,
@@ -88,12 +93,17 @@ impl Join {
         let is_fresh = !file.exists() || init::is_unused(&dir);
         let is_empty = std::fs::read_dir(&dir).map_or(true, |mut all| all.next().is_none());
         self.check(&file, is_fresh).map_err(|why| why.and("the line was not used"))?;
-        let (joined, leaf) = self.fetch(&dir.join(FOLDER))?;
+        let offer = if is_fresh { self.site_ca.offer(&dir, &self.name, &self.host)? } else { None };
+        let (joined, leaf) = self.fetch(&dir.join(FOLDER), offer.clone())?;
         if is_empty {
             service_user::give(&dir)?;
         }
+        if let Some(offer) = offer {
+            self.host = site_ca::install(&dir, &offer, joined.site_ca.as_ref(), &self.host)?;
+        }
         if is_fresh {
             init::create(&dir, &self.name, self.host.clone(), false)?;
+            self.write_firmware_url(&file)?;
         }
         // A former member keeps its rules, and so does a gateway that joins again.
         if config::load(Some(file.clone()), Vec::new())?.cluster.is_none() {
@@ -122,6 +132,20 @@ impl Join {
             leaf.name, leaf.hub, joined.cluster
         ))?;
         self.start(&file, is_fresh)
+    }
+
+    /// A device of Jobs gets no firmware from a node without this address, and no push can set it.
+    fn write_firmware_url(&self, file: &Path) -> Result<(), Failure> {
+        let config = config::load(Some(file.to_owned()), Vec::new())?;
+        if config.firmware.url.is_some() || !cfg!(feature = "firmware") {
+            return Ok(());
+        }
+        let (host, port) = (init::first_host(self.host.clone()), config.listen.http.bind.port());
+        let text = format!(
+            "# Written by `outpost leaf join`. Devices download updates from this address.\n[firmware]\nurl = \"https://{host}:{port}\"\n"
+        );
+        // The name sorts before those of other files, which may set the key later.
+        write_drop_in(file, "00-leaf-firmware.toml", &text)
     }
 
     /// An image may run the line of an enrolment at each boot.
@@ -176,13 +200,14 @@ impl Join {
         })
     }
 
-    fn fetch(&self, folder: &Path) -> Result<(Joined, Leaf), Failure> {
+    fn fetch(&self, folder: &Path, site_ca: Option<SiteCa>) -> Result<(Joined, Leaf), Failure> {
         let request = JoinRequest {
             at: self.at.clone(),
             tls_port: self.tls_port,
             token: self.token.clone(),
             name: self.name.clone(),
             folder: folder.to_owned(),
+            site_ca,
         };
         let confirm = |found: &str| same_fingerprint(&self.fingerprint, found);
         let dialer = self.proxy.dialer()?;

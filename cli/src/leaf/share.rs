@@ -1,4 +1,4 @@
-//! `outpost leaf add|show|set|line|rm`: the shares of leaves, through the API of a member.
+//! `outpost leaf add|show|set|assign|line|rm`: the shares of leaves, through the API of a member.
 //!
 //! Standard output has only the line for the gateway, so that a script can pass it on.
 
@@ -8,8 +8,8 @@ use clap::Args;
 use outpost_api::Route;
 use outpost_api::features::sites::ShowSite;
 use outpost_api::leaves::{
-    AddLeaf, LeafChange, LeafChanged, LeafInfo, NewLeafLine, NewLine, RemoveLeaf, RemoveLeafQuery,
-    SetLeaf, ShowLeaf,
+    AddLeaf, AssignDevice, LeafChange, LeafChanged, LeafInfo, NewLeafLine, NewLine, RemoveLeaf,
+    RemoveLeafQuery, SetLeaf, ShowLeaf,
 };
 use outpost_node::system::clock::utc;
 
@@ -51,6 +51,20 @@ pub(super) struct Set {
     unlabel: Vec<String>,
     #[command(flatten)]
     change: Change,
+}
+
+/// Assign a device to another site
+///
+/// The key, the shadows and the updates of the device then go to that site. The former site refuses the key after its next link.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost leaf assign site-7-pump site-8")]
+pub(super) struct Assign {
+    /// Name of the device, as the cloud lists it
+    device: String,
+    /// Name of its new leaf
+    site: String,
+    #[command(flatten)]
+    api: Api,
 }
 
 /// Print a new line for a leaf, such as for a gateway that replaces a broken one
@@ -106,7 +120,7 @@ struct Change {
     /// Topics that the leaf may subscribe to; may be repeated, '' for none; for a new leaf, left out: cmd/NAME/# and all/#
     #[arg(long, value_name = "FILTER")]
     down: Vec<String>,
-    /// Names of its things, with an optional final *; may be repeated, '' for none; for a new leaf, left out: NAME-* and NAME:*
+    /// Names of its things, with an optional final *, or !NAME for an exception; may be repeated, '' for none; for a new leaf, left out: NAME-* and NAME:*
     #[arg(long, value_name = "PATTERN")]
     things: Vec<String>,
     /// A label, by which rules, settings and releases address sites; may be repeated
@@ -153,6 +167,15 @@ impl Set {
             return Err(Failure::usage(text));
         }
         options.print(&options.api.fetch(SetLeaf::call().at(&self.name).json(&request))?)
+    }
+}
+
+impl Assign {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let assigned = self.api.call(AssignDevice::call().at(&self.site).at(&self.device))?;
+        warn(&assigned.warnings);
+        let was = assigned.from.map(|from| format!(", and was at {from}")).unwrap_or_default();
+        output::print(&format!("{} is a device of {}{was}\n", assigned.device, assigned.to))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The hub's side of the joining of a leaf. The gateway runs [`crate::join::join`] with the token of its line.
 //!
-//! The answer begins with one line for the leaf's row, so that a leaf has its share before its first link.
+//! The answer begins with one line for the leaf's row, so that a leaf has its share before its first link. A gateway may offer a
+//! [`SiteCa`] behind its request. A second line of the answer then has the CA that the members keep for the site.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,10 +13,12 @@ use outpost_security::pem;
 use quinn::Connection;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
+use wincode::{SchemaRead, SchemaWrite};
 
+use super::site_ca::SiteCa;
 use crate::ca;
 use crate::cluster::Context;
-use crate::join::{Answer, JOIN_BYTES_MAX, JoinError, JoinRequest, Request, VERSION};
+use crate::join::{Answer, JOIN_BYTES_MAX, JoinError, JoinRequest, Request, UNREADABLE, VERSION};
 use crate::sink::CLOSED_BY_NODE;
 use crate::stats::bump;
 use crate::tls::{ALPN_JOIN, ALPN_LEAF_JOIN};
@@ -35,6 +38,16 @@ pub struct LeafRequest {
     pub token: String,
     pub csr_der: Vec<u8>,
     pub from: IpAddr,
+    /// It stays at the member that the gateway has reached.
+    #[serde(skip)]
+    pub site_ca: Option<SiteCa>,
+}
+
+/// A hub of release 0.1 refuses this form with [`UNREADABLE`], and does not use up the token.
+#[derive(SchemaWrite, SchemaRead)]
+pub(crate) struct RequestWithCa<'a> {
+    pub(crate) request: Request<'a>,
+    pub(crate) site_ca: &'a [u8],
 }
 
 /// The answer to a request that was granted.
@@ -42,6 +55,8 @@ pub struct LeafRequest {
 pub struct LeafGrant {
     pub cert_pem: String,
     pub row: Leaf,
+    /// Absent unless the gateway has offered a CA, and a CA is stored now.
+    pub site_ca: Option<SiteCa>,
 }
 
 impl JoinRequest {
@@ -55,7 +70,7 @@ impl JoinRequest {
         if self.kind() == IdentityKind::Leaf { ALPN_LEAF_JOIN } else { ALPN_JOIN }
     }
 
-    /// Divides an answer into the row of a leaf, which is empty for a member, and the rest.
+    /// Divides an answer into its first line, which is empty for a member, and the rest.
     pub(crate) fn split<'a>(&self, answer: &'a [u8]) -> (&'a [u8], &'a [u8]) {
         let end = answer.iter().position(|byte| *byte == b'\n');
         let end = end.filter(|_| self.kind() == IdentityKind::Leaf);
@@ -89,13 +104,15 @@ async fn exchange(context: &Context, connection: &Connection) -> Option<()> {
     let (mut to, request) = timeout(TRANSFER_TIME, read).await.ok()??;
     let addr = connection.remote_address();
     // Without a time limit: a decision that stops halfway would use up the token.
-    let decided = match parse(&request, addr.ip()) {
+    let request = parse(&request, addr.ip());
+    let offers_ca = request.as_ref().is_ok_and(|request| request.site_ca.is_some());
+    let decided = match request {
         Ok(request) => context.sink.admit_leaf(request).await,
         Err(why) => Err(why),
     };
     let ca_pem = pem::encode_certificate(&context.credentials.now().tls.ca_der);
     let (row, answer) = match &decided {
-        Ok(LeafGrant { cert_pem, row }) => {
+        Ok(LeafGrant { cert_pem, row, .. }) => {
             bump(&context.counters.joins_granted);
             tracing::info!(%addr, leaf = %row.name, "a leaf joined");
             (row.encode(), Answer { version: VERSION, refused: "", cert_pem, ca_pem: &ca_pem })
@@ -106,7 +123,11 @@ async fn exchange(context: &Context, connection: &Connection) -> Option<()> {
             (Vec::new(), Answer { version: VERSION, refused: why, cert_pem: "", ca_pem: "" })
         }
     };
-    let bytes = [row, vec![b'\n'], wire::write_plain(&answer).ok()?].concat();
+    let site_ca = decided.as_ref().ok().and_then(|grant| grant.site_ca.as_ref());
+    let mut lines = vec![row];
+    lines.extend(offers_ca.then(|| site_ca.map(SiteCa::encode).unwrap_or_default()));
+    lines.push(wire::write_plain(&answer).ok()?);
+    let bytes = lines.join(&b'\n');
     let write = async {
         to.write_all(&bytes).await.ok()?;
         to.finish().ok()?;
@@ -118,8 +139,10 @@ async fn exchange(context: &Context, connection: &Connection) -> Option<()> {
 }
 
 fn parse(request: &[u8], from: IpAddr) -> Result<LeafRequest, String> {
-    let request: Request<'_> =
-        wire::read_plain(request).map_err(|_| "the request cannot be read".to_owned())?;
+    let (request, site_ca) = match wire::read_plain::<RequestWithCa<'_>>(request) {
+        Ok(both) => (both.request, Some(SiteCa::decode(both.site_ca).ok_or(UNREADABLE)?)),
+        Err(_) => (wire::read_plain::<Request<'_>>(request).map_err(|_| UNREADABLE)?, None),
+    };
     if request.version != VERSION {
         return Err(format!("this node supports version {VERSION} of joining"));
     }
@@ -127,5 +150,5 @@ fn parse(request: &[u8], from: IpAddr) -> Result<LeafRequest, String> {
         return Err("the name of a leaf is 1 to 63 of a-z, 0-9 and -".to_owned());
     }
     let (name, token) = (request.name.to_owned(), request.token.to_owned());
-    Ok(LeafRequest { name, token, csr_der: request.csr_der.to_vec(), from })
+    Ok(LeafRequest { name, token, csr_der: request.csr_der.to_vec(), from, site_ca })
 }

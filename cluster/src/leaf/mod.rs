@@ -10,6 +10,7 @@
 mod issue;
 pub mod join;
 pub(crate) mod link;
+pub mod site_ca;
 pub(crate) mod uplink;
 
 use std::net::SocketAddr;

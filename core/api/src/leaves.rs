@@ -39,6 +39,12 @@ routes! {
         answer: LeafChanged,
         errors: [404, 409],
     }
+    /// Assign a device to a site.
+    /// The key, the shadows and the updates of the device then go to that site, and no longer to its former one.
+    AssignDevice = PUT "/api/v1/leaves/{name}/devices/{device}" for Admin {
+        answer: DeviceAssigned,
+        errors: [404, 409],
+    }
     /// List the enrolments.
     ListEnrolments = GET "/api/v1/enrolments" for Viewer {
         answer: Enrolments,
@@ -75,7 +81,7 @@ requests! {
         pub up: Option<Vec<String>>,
         /// Filters of the topics that the leaf may subscribe to. Default: `cmd/NAME/#` and `all/#`.
         pub down: Option<Vec<String>>,
-        /// Names of things, with an optional final `*`. Default: `NAME-*` and `NAME:*`.
+        /// Names of things, with an optional final `*`. `!` before a name excepts that name. Default: `NAME-*` and `NAME:*`.
         pub things: Option<Vec<String>>,
         /// Labels to set. Null removes a label.
         #[serde(default)]
@@ -142,6 +148,15 @@ answers! {
         /// The command for the gateway. It holds a secret, and works once.
         pub line: Option<String>,
         pub line_until_wall_ms: Option<u64>,
+        pub warnings: Vec<String>,
+    }
+
+    pub struct DeviceAssigned {
+        /// Its name from now on. The name changes when one of the two sites is an alike site.
+        pub device: String,
+        /// Null for a device that was in no share.
+        pub from: Option<String>,
+        pub to: String,
         pub warnings: Vec<String>,
     }
 

@@ -131,7 +131,7 @@ impl Fleet<'_> {
         marks.filter(|(key, _)| self.table.get(key).is_none()).collect()
     }
 
-    fn reinstate(self, name: &str, record: &[u8]) -> Result<Option<Change>, FleetError> {
+    pub(crate) fn reinstate(self, name: &str, record: &[u8]) -> Result<Option<Change>, FleetError> {
         let id = key_id(name, record);
         if self.file.revokes(&id) {
             return Err(FleetError::RevokedInFile(name.to_owned(), id));

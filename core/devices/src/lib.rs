@@ -3,6 +3,7 @@
 //! A name is looked up in the node's file, then among the stored devices, then among the lines that peers share from
 //! their files. A revoked key counts as absent in all three, and a disabled name is off in all three.
 
+mod alike;
 mod changes;
 mod keys;
 mod leaves;

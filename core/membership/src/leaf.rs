@@ -22,6 +22,8 @@ pub use origins::{ORIGIN_IDS_MAX, Origins};
 pub const LEAF_PREFIX: &str = "leaf/";
 /// Prefix of the rows that take effect when their line is pasted: for a member that becomes a leaf, and for a new hub.
 pub const NEXT_LEAF_PREFIX: &str = "leaf-next/";
+/// Prefix of the rows with the CA of a site's listeners, and its key. Only members hold them.
+pub const SITE_CA_PREFIX: &str = "leaf-ca/";
 /// Labels of one leaf. Higher: each member holds more bytes for each leaf.
 pub const LEAF_LABELS_MAX: usize = 32;
 /// Bytes of the row of a leaf. The largest share and all labels fit.

@@ -568,6 +568,7 @@ fn properties(
             .map(|(key, value)| (shared(body, key), shared(body, value)))
             .collect(),
         origin: None,
+        publisher: None,
     };
     origin::take(&mut properties).then_some(properties).ok_or(invalid("number of user properties"))
 }

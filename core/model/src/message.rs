@@ -42,6 +42,8 @@ pub struct MessageProperties {
     pub user: Vec<(ByteString, ByteString)>,
     /// The id at the node that accepted the message, if a hub has renumbered it. No part of MQTT: clients never see or set it.
     pub origin: Option<MessageId>,
+    /// The client id of the publisher, on the way from a leaf to its hub. No part of MQTT either.
+    pub publisher: Option<ByteString>,
 }
 
 /// A message accepted by a node. Immutable and shared by all its receivers.

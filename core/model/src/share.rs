@@ -6,6 +6,8 @@
 //! | `down` | `cmd/site-7/#` | messages and retained messages to the leaf |
 //! | `things` | `site-7-*` | shadows and their topics, both ways |
 //!
+//! An entry of `things` such as `!site-7-pump` takes one name out of the share.
+//!
 //! No other topic that begins with `$` is ever part of a share.
 
 use std::fmt;
@@ -24,7 +26,8 @@ pub const SHARE_ENTRIES_MAX: usize = 64;
 /// Bytes of one filter or pattern of a share. Fewer: deep topics do not fit; more: a share takes more room in each registry.
 pub const SHARE_ENTRY_BYTES_MAX: usize = 256;
 
-const THINGS: &str = "$aws/things/";
+pub(crate) const THINGS: &str = "$aws/things/";
+const EXCEPT: char = '!';
 
 /// A checked share. Each list is sorted and has no repeats.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -60,7 +63,7 @@ pub enum ShareError {
     )]
     Reserved { list: &'static str, filter: String },
     #[error(
-        "{0:?} is no pattern of things; write a name of a-z A-Z 0-9 : _ - . @, or the beginning of a name and one final *"
+        "{0:?} is no pattern of things; write a name of a-z A-Z 0-9 : _ - . @, the beginning of a name and one final *, or ! and a name"
     )]
     Thing(String),
 }
@@ -119,9 +122,33 @@ impl Share {
         &self.down
     }
 
-    /// Names of things. A final `*` stands for any rest.
+    /// Names of things. A final `*` stands for any rest, and a `!` before a name excepts that name.
     pub fn things(&self) -> &[String] {
         &self.things
+    }
+
+    /// The entries of `things` without the exceptions.
+    pub fn thing_patterns(&self) -> impl Iterator<Item = &str> + Clone {
+        self.things.iter().map(String::as_str).filter(|entry| !entry.starts_with(EXCEPT))
+    }
+
+    /// The names that the share does not have, although a pattern may match them.
+    pub fn excepted_things(&self) -> impl Iterator<Item = &str> {
+        self.things.iter().filter_map(|entry| entry.strip_prefix(EXCEPT))
+    }
+
+    /// This share with or without one thing. An entry is added only where the patterns do not give that result already.
+    pub fn with_thing(&self, thing: &str, is_within: bool) -> Result<Self, ShareError> {
+        let excepted = format!("{EXCEPT}{thing}");
+        if thing.starts_with(EXCEPT) || !is_thing_pattern(&excepted) {
+            return Err(ShareError::Thing(thing.to_owned()));
+        }
+        let mut share = self.clone();
+        share.things.retain(|entry| *entry != thing && *entry != excepted);
+        if share.has_thing(thing) != is_within {
+            share.things.push(if is_within { thing.to_owned() } else { excepted });
+        }
+        Self::new(share.up, share.down, share.things)
     }
 
     /// Whether a topic matches `up`.
@@ -135,7 +162,8 @@ impl Share {
     }
 
     pub fn has_thing(&self, thing: &str) -> bool {
-        self.things.iter().any(|pattern| thing_matches(pattern, thing))
+        self.thing_patterns().any(|pattern| thing_matches(pattern, thing))
+            && self.excepted_things().all(|name| name != thing)
     }
 
     /// Whether the leaf may send a message on this topic to its hub.
@@ -178,6 +206,13 @@ impl Share {
     /// The first pair of entries by which two leaves could write the same topic or thing. `down` may overlap with anything:
     /// that is how one site reads the messages of another site.
     pub fn overlap(&self, other: &Self) -> Option<Overlap> {
+        let is_in_both = |name: &str| self.has_thing(name) && other.has_thing(name);
+        let things_overlap = |a: &str, b: &str| match (a.strip_suffix('*'), b.strip_suffix('*')) {
+            _ if a.starts_with(EXCEPT) || b.starts_with(EXCEPT) => false,
+            (Some(a), Some(b)) => a.starts_with(b) || b.starts_with(a),
+            (None, _) => thing_matches(b, a) && is_in_both(a),
+            (_, None) => thing_matches(a, b) && is_in_both(b),
+        };
         first_overlap("things", &self.things, &other.things, things_overlap)
             .or_else(|| first_overlap("up", &self.up, &other.up, filters_overlap))
     }
@@ -219,15 +254,11 @@ fn is_notification(topic: &str) -> bool {
     topic.ends_with("/update/delta") || topic.ends_with("/update/documents")
 }
 
-fn things_overlap(a: &str, b: &str) -> bool {
-    thing_matches(a, b.trim_end_matches('*')) || thing_matches(b, a.trim_end_matches('*'))
-}
-
 fn first_overlap(
     list: &'static str,
     ours: &[String],
     theirs: &[String],
-    overlap: fn(&str, &str) -> bool,
+    overlap: impl Fn(&str, &str) -> bool,
 ) -> Option<Overlap> {
     ours.iter().find_map(|one| {
         let other = theirs.iter().find(|other| overlap(one, other))?;
@@ -261,6 +292,8 @@ fn sorted(list: &'static str, mut all: Vec<String>) -> Result<Vec<String>, Share
 }
 
 fn is_thing_pattern(pattern: &str) -> bool {
-    let start = pattern.strip_suffix('*').unwrap_or(pattern);
-    !pattern.is_empty() && start.bytes().all(|b| b.is_ascii_alphanumeric() || b":_-.@".contains(&b))
+    let (excepted, open) = (pattern.strip_prefix(EXCEPT), pattern.strip_suffix('*'));
+    let start = excepted.or(open).unwrap_or(pattern);
+    !excepted.unwrap_or(pattern).is_empty()
+        && start.bytes().all(|b| b.is_ascii_alphanumeric() || b":_-.@".contains(&b))
 }

@@ -1,5 +1,7 @@
 //! Finds the leaves whose share has a thing, without visiting every share.
 
+use std::collections::BTreeMap;
+
 use crate::ids::NodeId;
 use crate::share::{Share, thing_matches};
 
@@ -10,10 +12,15 @@ pub struct ThingOwners {
     patterns: Vec<(Box<str>, bool, NodeId)>,
     /// The lengths that a pattern has had, sorted. A fleet's names have few different lengths.
     lengths: Vec<usize>,
+    /// The leaves that except a name.
+    excepted: BTreeMap<Box<str>, Vec<NodeId>>,
 }
 
 impl ThingOwners {
     pub fn insert(&mut self, leaf: NodeId, share: &Share) {
+        for name in share.excepted_things() {
+            self.excepted.entry(name.into()).or_default().push(leaf);
+        }
         for pattern in distinct_patterns(share) {
             let start = pattern.trim_end_matches('*');
             let entry = (Box::from(start), start != pattern, leaf);
@@ -28,6 +35,10 @@ impl ThingOwners {
 
     pub fn remove(&mut self, leaf: NodeId) {
         self.patterns.retain(|(_, _, owner)| *owner != leaf);
+        self.excepted.retain(|_, leaves| {
+            leaves.retain(|other| *other != leaf);
+            !leaves.is_empty()
+        });
     }
 
     /// The leaves that have this thing, each once. There are two only if two members have added overlapping shares at once.
@@ -39,13 +50,15 @@ impl ThingOwners {
             equal
                 .filter(move |(_, is_open, _)| *is_open || start == thing)
                 .map(|(_, _, leaf)| *leaf)
+                .filter(move |leaf| self.excepted.get(thing).is_none_or(|all| !all.contains(leaf)))
         })
     }
 }
 
-/// The patterns of `things` that no other pattern of the share includes. A name matches one of them at most.
+/// The patterns of `things` that no other pattern of the share includes. A name matches one of them at most, and may
+/// still be an exception.
 pub fn distinct_patterns(share: &Share) -> impl Iterator<Item = &str> {
-    let all = share.things().iter().map(String::as_str);
+    let all = share.thing_patterns();
     all.clone().filter(move |pattern| {
         let start = pattern.trim_end_matches('*');
         !all.clone()
@@ -59,7 +72,8 @@ mod tests {
 
     #[test]
     fn the_index_agrees_with_each_share() {
-        let things = [&["a*", "ab*", "a", "abc"][..], &["b", "ba*"], &["bb", "ba"], &["*"]];
+        let things =
+            [&["a*", "ab*", "a", "abc"][..], &["b", "ba*", "!bab"], &["bb", "ba"], &["*", "!c"]];
         let shares = things.map(|patterns| {
             let patterns = patterns.iter().map(ToString::to_string).collect();
             Share::new(Vec::new(), Vec::new(), patterns).unwrap()

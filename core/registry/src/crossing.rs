@@ -109,7 +109,8 @@ impl Down {
         for pattern in distinct_patterns(&site.share) {
             let start = [self.prefix, pattern.trim_end_matches('*')].concat();
             let rows = table.rows_below(&start);
-            rows.filter(|row| thing_matches(pattern, self.thing(row.key()))).for_each(&mut *visit);
+            let is_within = |thing| thing_matches(pattern, thing) && site.share.has_thing(thing);
+            rows.filter(|row| is_within(self.thing(row.key()))).for_each(&mut *visit);
         }
     }
 }

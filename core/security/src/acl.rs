@@ -60,6 +60,8 @@ pub struct Subject {
     pub user: Option<Arc<str>>,
     /// Roles of the account and of the token.
     pub roles: Arc<[Role]>,
+    /// At an alike site, `%u` and `%c` stand for the short and for the whole name.
+    pub site: Option<outpost_model::SiteNames>,
 }
 
 /// Whether a client with these roles has connected to one of `listeners`. `None` stands for all listeners.

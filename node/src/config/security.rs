@@ -58,6 +58,12 @@ impl Acl {
 }
 
 impl Config {
+    /// The names of devices, if this node is an alike site.
+    pub fn site_names(&self) -> Option<outpost_model::SiteNames> {
+        let is_alike = self.cluster.as_ref().is_some_and(|it| !it.mount_roles.is_empty());
+        is_alike.then(|| outpost_model::SiteNames::new(&self.node.name))
+    }
+
     /// The mount points by role, with a closing `/`.
     pub fn mount_points(&self) -> std::collections::BTreeMap<String, String> {
         let of_site = self.cluster.iter().flat_map(|cluster| &cluster.mount_roles);

@@ -9,7 +9,6 @@ use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::ports::Gate;
 use crate::session::SessionMsg;
-use crate::shard::access::mount::unmounted;
 use crate::shard::{Access, Sessions, Shard};
 
 impl Access {
@@ -22,7 +21,7 @@ impl Access {
     ) -> bool {
         self.is_open
             || sessions.get(session).is_some_and(|slot| {
-                slot.mount().is_none_or(|mount| unmounted(mount, topic).is_some())
+                slot.mount().is_none_or(|mount| mount.unmounted(topic).is_some())
                     && self.is_allowed(session, Action::Receive, topic, sessions, gate)
             })
     }

@@ -113,7 +113,7 @@ impl Shard {
             };
             let mount =
                 if self.access.is_open { None } else { self.gate.mount_point(&slot.identity()) };
-            self.remount(session, mount);
+            self.remount(session, mount.as_ref());
         }
         self.access.end_review(&self.sessions, &mut self.events, self.now);
     }
@@ -152,7 +152,7 @@ impl Shard {
         if self.access.set_device_roles(session, self.gate.device_roles(&identity).as_ref()) {
             self.router.rights_changed();
         }
-        self.remount(session, self.gate.mount_point(&identity));
+        self.remount(session, self.gate.mount_point(&identity).as_ref());
         let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
         for (filter, subscriber) in subscriptions {
             let coverage = self.access.coverage(&identity, &filter, &*self.gate);

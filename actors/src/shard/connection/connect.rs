@@ -59,7 +59,7 @@ impl ShardConfig {
                 name.filter(|name| !name.is_empty() && !name.contains(['+', '#', '/', '%', '$']))?;
             prefix = prefix.replace(placeholder, name);
         }
-        let whole = mounted_name(&gate.mount_point(identity).unwrap_or_default(), &prefix)?;
+        let whole = mounted_name(gate.mount_point(identity).as_ref(), &prefix)?;
         let reads = gate.allows(identity, Action::Receive, &format!("{whole}/#"));
         reads.then(|| prefix.into())
     }
@@ -151,7 +151,7 @@ impl Shard {
                 if let Some(will) = &mut connect.will
                     && let Some(mount) = self.gate.mount_point(&identity)
                 {
-                    let Some(topic) = mounted_name(&mount, &will.topic) else {
+                    let Some(topic) = mounted_name(Some(&mount), &will.topic) else {
                         return self.reject(
                             conn,
                             &connect,

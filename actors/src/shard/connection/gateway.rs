@@ -64,8 +64,8 @@ impl Shard {
         let slot = &self.sessions[session];
         let identity = slot.identity();
         if let Some(will) = &mut will {
-            will.topic = mounted_name(slot.mount().unwrap_or_default(), &will.topic)
-                .ok_or(ReasonCode::TopicNameInvalid)?;
+            will.topic =
+                mounted_name(slot.mount(), &will.topic).ok_or(ReasonCode::TopicNameInvalid)?;
             if !self.config.may_publish(&identity, &will.topic, &*self.gate) {
                 return Err(ReasonCode::NotAuthorized);
             }
@@ -129,7 +129,7 @@ impl Shard {
     pub fn allows_publish(&self, conn: ConnId, topic: &str) -> bool {
         self.connections.get(conn).and_then(Connection::session).is_some_and(|session| {
             let slot = &self.sessions[session];
-            mounted_name(slot.mount().unwrap_or_default(), topic)
+            mounted_name(slot.mount(), topic)
                 .is_some_and(|whole| self.config.may_publish(&slot.identity(), &whole, &*self.gate))
         })
     }
@@ -148,8 +148,7 @@ impl Shard {
             .and_then(Connection::session)
             .ok_or(ReasonCode::NotAuthorized)?;
         let slot = &self.sessions[session];
-        let whole = mounted_name(slot.mount().unwrap_or_default(), topic)
-            .ok_or(ReasonCode::TopicNameInvalid)?;
+        let whole = mounted_name(slot.mount(), topic).ok_or(ReasonCode::TopicNameInvalid)?;
         // Dynamic security lets every client receive by default, and restricts subscriptions.
         if !self.gate.allows(&slot.identity(), Action::Subscribe, &whole)
             || !self.access.may_receive(session, &whole, &self.sessions, &*self.gate)

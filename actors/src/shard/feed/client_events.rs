@@ -74,7 +74,8 @@ impl Shard {
         self.raise(CONNECTED, Some(session), |shard| {
             let mut event = connection("client.connected", found, connect, expiry_s);
             event["is_bridge"] = (kind != Kind::Client).into();
-            event["mountpoint"] = json!(shard.sessions[session].mount().map(ToString::to_string));
+            event["mountpoint"] =
+                json!(shard.sessions[session].mount().map(|mount| &*mount.prefix));
             event["receive_maximum"] = connect
                 .receive_max
                 .unwrap_or(u16::MAX)

@@ -103,6 +103,8 @@ pub(crate) struct Feeds {
     ready: BTreeSet<Arc<str>>,
     /// Of the result that is being routed.
     result: Option<ResultOrigin>,
+    /// The last message that has come from a leaf, and the client id of its publisher.
+    pub(crate) leaf_publisher: Option<(outpost_model::MessageId, ByteString)>,
     departure: Option<client_events::Departure>,
     /// The events that a feed names, of those that cost work before they are raised.
     watched: events::Watched,

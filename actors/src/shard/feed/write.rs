@@ -116,7 +116,9 @@ impl Shard {
                 .or(is_passed_on.then_some(message.id.node)),
             remote: from.and_then(|slot| Some(self.connections.get(slot.conn?)?.remote())),
             message: Arc::clone(message),
-            client_id: from.map(SessionSlot::client_id),
+            client_id: from
+                .map(SessionSlot::client_id)
+                .or_else(|| self.feeds.publisher_at_leaf(message).cloned()),
             user: from.and_then(|slot| slot.user.clone()),
             lineage: result.map(|result| result.lineage.clone()).unwrap_or_default(),
         }
@@ -156,5 +158,12 @@ impl Shard {
             &self.config,
         );
         self.shorten_longest();
+    }
+}
+
+impl crate::shard::Feeds {
+    /// The client id of a message that is being routed for a leaf.
+    pub(crate) fn publisher_at_leaf(&self, message: &Message) -> Option<&bytestring::ByteString> {
+        self.leaf_publisher.as_ref().filter(|(id, _)| *id == message.id).map(|(_, client)| client)
     }
 }

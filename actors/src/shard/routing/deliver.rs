@@ -14,7 +14,6 @@ use outpost_telemetry::{Sampler, Step};
 use crate::channel::{Channel, Publish, Recipient, Subscribers};
 use crate::ledger::DropReason;
 use crate::session::SessionMsg;
-use crate::shard::access::mount::unmounted;
 use crate::shard::connection::Connection;
 use crate::shard::feed::Fate;
 use crate::shard::memory::SHED_DIVISOR;
@@ -352,6 +351,7 @@ impl Shard {
         }
         let Some(writer) = self.connections.writer(conn) else { return false };
         let mount = self.sessions.get(session).and_then(|slot| slot.mount());
+        let unmounted = mount.and_then(|mount| mount.unmounted(&message.topic));
         let properties = with_path.as_ref().or(message.properties.as_deref());
         let unwatched = without(properties, WATCHED);
         let is_old = with_path.is_some()
@@ -361,9 +361,7 @@ impl Shard {
             dup: dup || is_old,
             qos,
             retain,
-            topic: mount
-                .and_then(|mount| unmounted(mount, &message.topic))
-                .unwrap_or(&message.topic),
+            topic: unmounted.as_deref().unwrap_or(&message.topic),
             packet_id: id,
             topic_alias: None,
             expiry_s: message.expiry_left_s(self.now.wall_ms),

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use outpost_membership::EventTarget;
 use outpost_membership::wire::{BODY_BYTES_MAX, USER_PROPERTIES_MAX};
 use outpost_model::{Message, MessageId, NodeId, QoS};
@@ -12,12 +13,46 @@ use outpost_model::{Message, MessageId, NodeId, QoS};
 use crate::channel::{Recipient, Source};
 use crate::ledger::DropReason;
 use crate::shard::diagnostics::refusals::cut;
-use crate::shard::{Events, MessageIds, NAME_BYTES_MAX, Peers, Shard, ShardConfig, ShardJournal};
+use crate::shard::session::slot::SessionSlot;
+use crate::shard::{
+    Events, MessageIds, NAME_BYTES_MAX, Peers, Sessions, Shard, ShardConfig, ShardJournal,
+};
 
 /// Room in a frame for what the hub adds to a message of a leaf.
 const ADDED_BYTES: usize = 4_096;
+/// The longest name of a thing. A longer client id does not go up with each message.
+const PUBLISHER_BYTES: usize = 128;
 
 impl Peers {
+    /// At a leaf: adds the client id to a message that goes up, for the rules and sinks of the hub. An id that this node has
+    /// assigned would tell them nothing.
+    pub(crate) fn name_publisher(
+        &self,
+        hub: NodeId,
+        message: &mut Message,
+        from: Option<u32>,
+        sessions: &Sessions,
+    ) {
+        let client_id = from.and_then(|from| sessions.get(from)).map(SessionSlot::client_id);
+        if let Some(client_id) = client_id.filter(|id| is_publisher(id))
+            && self.share_of(hub).is_some_and(|share| share.is_up(&message.topic))
+        {
+            message.properties.get_or_insert_default().publisher = Some(client_id);
+        }
+    }
+
+    /// At a hub: the client id of a leaf's message. An id outside the share gets `LEAF:` before it, so that a stolen leaf cannot
+    /// speak for the device of another site.
+    fn publisher_of(&self, leaf: NodeId, sent: &Message) -> Option<ByteString> {
+        let id = sent.properties.as_ref()?.publisher.as_ref().filter(|id| is_publisher(id))?;
+        let is_own = self.share_of(leaf)?.has_thing(id);
+        Some(if is_own {
+            ByteString::from(&**id)
+        } else {
+            format!("{}:{id}", self.leaf_name(leaf)).into()
+        })
+    }
+
     /// What is wrong with a message of a leaf, for the audit log.
     pub(crate) fn outside_share(
         &self,
@@ -52,7 +87,7 @@ impl Peers {
     ) -> Message {
         let mut message = Message { id: message_ids.next(journal), ..sent.clone() };
         let properties = message.properties.get_or_insert_default();
-        properties.origin = Some(first_id(leaf, sent));
+        (properties.origin, properties.publisher) = (Some(first_id(leaf, sent)), None);
         let share = self.share_of(leaf);
         let is_shared = |to: &str| share.is_some_and(|it| it.is_up(to) || it.is_down(to));
         if let Some(to) = properties.response_topic.take_if(|to| !is_shared(to)) {
@@ -123,6 +158,8 @@ impl Shard {
                 self.now,
             );
         }
+        let publisher = self.peers.publisher_of(leaf, sent);
+        self.feeds.leaf_publisher = publisher.map(|client_id| (message.id, client_id));
         let mut to = self.address_event(&message.topic, Source::Leaf(leaf));
         if is_repeat {
             // The former hub has sent the message here, and may not have got further.
@@ -179,6 +216,12 @@ impl Shard {
             self.route_from_peer(from, message, Some(&only_groups), numbered);
         }
     }
+}
+
+fn is_publisher(client_id: &str) -> bool {
+    client_id.len() <= PUBLISHER_BYTES
+        && !client_id.starts_with("auto-")
+        && !client_id.contains(char::is_control)
 }
 
 /// A leaf gives a QoS 0 message a second number when the link ends before the confirmation.

@@ -182,7 +182,7 @@ impl Shard {
     pub(crate) fn take_publish(&mut self, session: u32, mut publish: Publish) {
         if let Some(mount) = self.sessions.get(session).and_then(|slot| slot.mount()) {
             // The empty name is rejected in its turn, behind held publishes.
-            publish.topic = mounted_name(mount, &publish.topic).unwrap_or_default();
+            publish.topic = mounted_name(Some(mount), &publish.topic).unwrap_or_default();
         }
         self.bridges.note_command_age(session, &mut publish, &self.sessions, self.now);
         if self.access.is_asked(session, &self.sessions) {
@@ -390,7 +390,11 @@ impl Shard {
             expiry_s: publish.expiry_s,
         };
         if let Some(properties) = &mut message.properties {
-            properties.origin = None; // a rule may have copied the properties of a leaf's message
+            // A rule may have copied the properties of a leaf's message.
+            (properties.origin, properties.publisher) = (None, None);
+        }
+        if let Some(hub) = self.peers.hub() {
+            self.peers.name_publisher(hub, &mut message, from, &self.sessions);
         }
         self.span_accept(&mut message, from);
         let message = Arc::new(message);

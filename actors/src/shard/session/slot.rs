@@ -12,6 +12,7 @@ use crate::ports::{Credential, Identity};
 use crate::questions::is_asked;
 use crate::record::RightsRecord;
 use crate::shard::ConnId;
+use crate::shard::Mount;
 use crate::shard::bridge::Kind;
 use crate::shard::diagnostics::refusals::SessionDrops;
 use crate::shard::session::full_queue::OldestRows;
@@ -64,7 +65,7 @@ struct Extras {
 struct Rights {
     /// Roles from the client's token.
     roles: Vec<Role>,
-    mount: Option<Arc<str>>,
+    mount: Option<Mount>,
     /// One of the roles says that a login service decides.
     is_asked: bool,
 }
@@ -186,11 +187,11 @@ impl SessionSlot {
     }
 
     /// The prefix within the session's filters, which its client does not see.
-    pub(crate) fn mount(&self) -> Option<&str> {
-        self.rights()?.mount.as_deref()
+    pub(crate) fn mount(&self) -> Option<&Mount> {
+        self.rights()?.mount.as_ref()
     }
 
-    pub(crate) fn set_mount(&mut self, mount: Option<Arc<str>>) {
+    pub(crate) fn set_mount(&mut self, mount: Option<Mount>) {
         self.rights_mut().mount = mount;
     }
 
@@ -207,15 +208,17 @@ impl SessionSlot {
     pub(crate) fn rights_record(&self) -> Option<RightsRecord> {
         self.rights().map(|rights| RightsRecord {
             roles: rights.roles.iter().map(ToString::to_string).collect(),
-            mount: rights.mount.as_deref().map(Into::into),
+            mount: rights.mount.as_ref().map(|mount| mount.prefix.to_string()),
+            site: rights.mount.as_ref().and_then(|it| Some(it.site.as_ref()?.site().to_owned())),
         })
     }
 
     pub(crate) fn restore_rights(&mut self, record: Option<RightsRecord>) {
-        if let Some(RightsRecord { roles, mount }) = record {
+        if let Some(RightsRecord { roles, mount, site }) = record {
             let roles: Vec<_> = roles.iter().map(|role| Role::restore(role)).collect();
-            *self.rights_mut() =
-                Rights { is_asked: is_asked(&roles), roles, mount: mount.map(Into::into) };
+            let site = site.as_deref().map(outpost_model::SiteNames::new);
+            let mount = mount.map(|prefix| Mount { prefix: prefix.into(), site });
+            *self.rights_mut() = Rights { is_asked: is_asked(&roles), roles, mount };
         }
     }
 

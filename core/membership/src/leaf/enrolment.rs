@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 /// Prefix of the rows of enrolments in the registry, by the beginning of their names. Only members hold them.
 pub const ENROLMENT_PREFIX: &str = "leaf-enrolment/";
+/// Enrolments of a cluster, with those that have expired. A further one is refused with 409 until one is revoked.
+/// `outpost_http_requests_total`
+pub const ENROLMENTS_MAX: usize = 256;
 const ENROLLED_PREFIX: &str = "leaf-enrolled/";
 
 /// An open enrolment.

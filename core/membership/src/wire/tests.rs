@@ -25,6 +25,7 @@ fn with_properties() -> Message {
         correlation_data: Some(Bytes::from_static(&[0, 255])),
         user: vec![("k".into(), "v".into()), ("k".into(), "".into())],
         origin: None,
+        publisher: None,
     };
     Message { properties: Some(Box::new(properties)), ..message(b"21.5") }
 }

@@ -101,3 +101,19 @@ fn share(up: &[&str], down: &[&str], things: &[&str]) -> Result<Share, ShareErro
     let list = |all: &[&str]| all.iter().map(|one| (*one).to_owned()).collect();
     Share::new(list(up), list(down), list(things))
 }
+
+#[test]
+fn a_thing_moves_to_another_share_and_back() {
+    let (one, other) = (Share::of_site("a").unwrap(), Share::of_site("b").unwrap());
+    let taken = other.with_thing("a-pump", true).unwrap();
+    assert!(one.overlap(&taken).is_some() && taken.overlap(&one).is_some());
+    let given = one.with_thing("a-pump", false).unwrap();
+    assert_eq!(given.things(), ["!a-pump", "a-*", "a:*"]);
+    assert!(!given.has_thing("a-pump") && given.has_thing("a-pump2") && taken.has_thing("a-pump"));
+    assert_eq!((given.overlap(&taken), taken.overlap(&given)), (None, None));
+    assert_eq!(given.with_thing("a-pump", true), Ok(one.clone()));
+    assert_eq!(taken.with_thing("a-pump", false), Ok(other));
+    for wrong in ["", "a*", "!a", "a b"] {
+        assert!(one.with_thing(wrong, true).is_err(), "{wrong:?}");
+    }
+}

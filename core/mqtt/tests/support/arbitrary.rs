@@ -60,6 +60,7 @@ fn message_properties(v5: bool) -> BoxedStrategy<MessageProperties> {
                 correlation_data,
                 user,
                 origin: None,
+                publisher: None,
             }
         })
         .boxed()

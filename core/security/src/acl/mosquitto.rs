@@ -80,6 +80,7 @@ impl Acl {
             client_id: "client".into(),
             user: (!is_anonymous).then(|| user.into()),
             roles: roles.into_iter().chain(listeners.find(is_shared)).collect(),
+            site: None,
         };
         let is_reversed = |action| {
             self.fits(there, &who, action)

@@ -74,12 +74,20 @@ impl Template {
 
     /// Whether the filled template equals `level`.
     pub(super) fn is(&self, level: &str, who: &Subject) -> bool {
+        let user = who.user.as_deref().unwrap_or_default();
+        let is_in_short = |site: &outpost_model::SiteNames| {
+            self.is_with(site.short(level), site.short(user), site.short(&who.client_id))
+        };
+        self.is_with(level, user, &who.client_id) || who.site.as_ref().is_some_and(is_in_short)
+    }
+
+    fn is_with(&self, level: &str, user: &str, client_id: &str) -> bool {
         let mut rest = level;
         for part in &self.0 {
             let text: &str = match part {
                 Part::Text(text) => text,
-                Part::ClientId => &who.client_id,
-                Part::User => who.user.as_deref().unwrap_or_default(),
+                Part::ClientId => client_id,
+                Part::User => user,
             };
             let Some(after) = rest.strip_prefix(text) else { return false };
             rest = after;

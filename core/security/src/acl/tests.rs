@@ -150,7 +150,7 @@ fn cve_2017_7650_ids_with_wildcards_widen_nothing() {
         allow(Who::Everyone, Access::ReadWrite, "%c/top"),
     ];
     for id in ["+", "#", "a/b", "", "+/+", "a\0", "7/../8"] {
-        let who = Subject { client_id: id.into(), user: Some(id.into()), roles: Arc::default() };
+        let who = Subject { client_id: id.into(), user: Some(id.into()), ..Subject::default() };
         for topic in [
             "dev/7/x",
             "dev/+/x",
@@ -169,7 +169,7 @@ fn cve_2017_7650_ids_with_wildcards_widen_nothing() {
     let reserved = Subject { client_id: "$SYS".into(), ..device("x") };
     check(&rules, &reserved, Action::Read, "$SYS/top", None, false);
     let tricky =
-        Subject { client_id: "%u".into(), user: Some("root".into()), roles: Arc::default() };
+        Subject { client_id: "%u".into(), user: Some("root".into()), ..Subject::default() };
     check(&rules, &tricky, Action::Read, "dev/root/x", None, false);
     check(&rules, &tricky, Action::Read, "dev/%u/x", Some(0), true);
 }
@@ -363,7 +363,12 @@ fn some_rules() -> impl Strategy<Value = Vec<Rule>> {
 fn someone() -> impl Strategy<Value = Subject> {
     let roles = prop_oneof![Just(vec![]), Just(vec!["r".into()])];
     ("[abc]", "[ab]", roles).prop_map(|(client_id, user, roles): (String, String, Vec<Role>)| {
-        Subject { client_id: client_id.into(), user: Some(user.into()), roles: roles.into() }
+        Subject {
+            client_id: client_id.into(),
+            user: Some(user.into()),
+            roles: roles.into(),
+            site: None,
+        }
     })
 }
 
@@ -412,7 +417,7 @@ fn compile(anonymous: bool, rules: Vec<Rule>) -> Acl {
 }
 
 fn device(id: &str) -> Subject {
-    Subject { client_id: id.into(), user: Some("device".into()), roles: Arc::default() }
+    Subject { client_id: id.into(), user: Some("device".into()), ..Subject::default() }
 }
 
 fn allow(who: Who, access: Access, filter: &str) -> Rule {

@@ -250,6 +250,7 @@ impl Hub {
             let shadows = self.shadows.range((Included(&first), Unbounded));
             let matching = shadows
                 .take_while(|(key, _)| outpost_model::share::thing_matches(pattern, &key.thing));
+            let matching = matching.filter(|(key, _)| share.has_thing(&key.thing));
             matching.for_each(|(_, facts)| scope.moved(None, Some(facts.seq)));
         }
         Scope { share, ..scope }

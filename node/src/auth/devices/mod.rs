@@ -4,11 +4,13 @@ mod endpoint;
 mod file;
 pub(crate) mod sharing;
 
+use std::borrow::Cow;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use outpost_api::features::devices::DeviceInfo;
 use outpost_devices::{Fleet, PREFIX, Source};
+use outpost_model::SiteNames;
 use outpost_security::devices::{Device, DeviceFile, format_date, key_from};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -33,6 +35,8 @@ struct Inner {
     registry: Registry,
     /// This node's name, if it is part of a cluster.
     node: OnceLock<String>,
+    /// Present at an alike site.
+    site: OnceLock<SiteNames>,
     /// The last good content. `None` while the file has been unreadable since the start.
     content: RwLock<Option<Arc<DeviceFile>>>,
     /// Locked while the file is read.
@@ -46,6 +50,7 @@ impl Devices {
         Self(Arc::new(Inner {
             registry: registry.clone(),
             node: OnceLock::new(),
+            site: OnceLock::new(),
             content: RwLock::new(Some(Arc::default())),
             file: Mutex::default(),
             changed: registry.notifier(PREFIX),
@@ -59,19 +64,41 @@ impl Devices {
         self.0.file.lock().set_path(path, self);
     }
 
+    /// Makes this node an alike site. Its devices then have whole names, and are found by their short names too.
+    pub(crate) fn set_site(&self, site: SiteNames) {
+        self.0.site.get_or_init(|| site);
+    }
+
+    /// The name that a device has in its identity, and in the cloud.
+    pub fn whole_name<'a>(&self, name: &'a str) -> Cow<'a, str> {
+        self.0.site.get().map_or(name.into(), |site| site.whole(name))
+    }
+
+    /// The name that a device uses for itself.
+    pub fn short_name<'a>(&self, name: &'a str) -> &'a str {
+        self.0.site.get().map_or(name, |site| site.short(name))
+    }
+
     /// The device with this user name. The caller checks `key`, `client_id`, `until_ms` and `off`.
     pub fn get(&self, name: &str) -> Option<Device> {
-        self.with_file(&*self.content()?, |fleet| Some(fleet.find(name)?.0))
+        self.with_file(&*self.content()?, |fleet| {
+            let found =
+                self.0.site.get().map_or_else(|| fleet.find(name), |it| fleet.find_at(it, name));
+            Some(found?.0)
+        })
     }
 
     pub fn is_removed(&self, name: &str) -> bool {
-        self.with_file(&self.content().unwrap_or_default(), |fleet| fleet.is_removed(name))
+        let names = [&self.whole_name(name), self.short_name(name)];
+        let file = self.content().unwrap_or_default();
+        self.with_file(&file, |fleet| names.iter().any(|name| fleet.is_removed(name)))
     }
 
-    /// A page of the names greater than `after`, including those whose key is revoked.
+    /// A page of the whole names greater than `after`, including those whose key is revoked.
     pub fn names(&self, after: &str) -> Vec<String> {
-        let names = |fleet: Fleet<'_>| {
-            fleet.names(after, DEVICES_PAGE_MAX).into_iter().map(str::to_owned).collect()
+        let names = |fleet: Fleet<'_>| match self.0.site.get() {
+            Some(site) => fleet.whole_names(site, after, DEVICES_PAGE_MAX),
+            None => fleet.names(after, DEVICES_PAGE_MAX).into_iter().map(str::to_owned).collect(),
         };
         self.content().map(|file| self.with_file(&file, names)).unwrap_or_default()
     }

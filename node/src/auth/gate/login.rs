@@ -1,6 +1,6 @@
 //! Logins by certificate, key and password, and their check after a change of credentials.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use outpost_actors::ports::{
     Admission, Admitted, BRIDGE_CLIENTS, BRIDGE_LISTENER, Credential, Credentials, Identity,
@@ -42,7 +42,7 @@ impl NodeGate {
             return match self.account(policy, name) {
                 None if self.devices.is_removed(name) => Admission::Refused(DEVICE_REMOVED),
                 None if self.is_for_service(origin, Some(name)) => Admission::Ask,
-                account => admit(name, account.as_ref(), client_id, Proof::None),
+                account => self.admit_proved(name, account.as_ref(), client_id, Proof::None),
             };
         }
         let user_names = policy.settings.user_names(&origin.listener);
@@ -75,7 +75,7 @@ impl NodeGate {
         let password = credentials.password.as_deref().unwrap_or_default();
         match self.named_account(policy, name) {
             Some((name, account)) if self.is_known_password(&account, password) => {
-                admit(name, Some(&account), client_id, account.proof())
+                self.admit_proved(name, Some(&account), client_id, account.proof())
             }
             Some((_, Account::Device(_))) => Admission::BadCredentials,
             None if user_names == UserNames::Unchecked && !name.is_empty() => {
@@ -112,7 +112,7 @@ impl NodeGate {
         match found.filter(|_| is_right && own.is_some()) {
             Some((name, account)) => {
                 self.passwords.insert(hash, password);
-                admit(name, Some(&account), client_id, account.proof())
+                self.admit_proved(name, Some(&account), client_id, account.proof())
             }
             // mosquitto's code, and the same for all names.
             None if policy.settings.has_dynsec_file => Admission::NotAuthorized,
@@ -190,6 +190,29 @@ impl NodeGate {
                         && who.user.as_deref().is_some_and(|name| self.devices.is_removed(name))
                 }
             }
+    }
+
+    /// Admits a name that has been proved.
+    fn admit_proved(
+        &self,
+        name: &str,
+        account: Option<&Account<'_>>,
+        client_id: &str,
+        proof: Proof,
+    ) -> Admission {
+        match account.map_or(Ok(None), |account| account.terms(client_id)) {
+            Ok(until_ms) => {
+                let user = Admitted::user(Some(self.user_name(name, account)));
+                Admission::Admit(Admitted { until_ms, proof, ..user })
+            }
+            Err(why) => Admission::Refused(why),
+        }
+    }
+
+    /// A device of an alike site has its whole name, whichever name it has logged in with.
+    pub(super) fn user_name(&self, name: &str, account: Option<&Account<'_>>) -> Arc<str> {
+        let is_device = matches!(account, Some(Account::Device(_)));
+        if is_device { self.devices.whole_name(name).into() } else { name.into() }
     }
 
     fn named_account<'a, 'n>(
@@ -284,16 +307,6 @@ impl<'a> Account<'a> {
 /// The fingerprint of a stored hash.
 pub(in crate::auth) fn secret(hash: &[u8]) -> Proof {
     Proof::Secret(fingerprint(hash))
-}
-
-/// Admits a name that has been proved.
-fn admit(name: &str, account: Option<&Account<'_>>, client_id: &str, proof: Proof) -> Admission {
-    match account.map_or(Ok(None), |account| account.terms(client_id)) {
-        Ok(until_ms) => {
-            Admission::Admit(Admitted { until_ms, proof, ..Admitted::user(Some(name.into())) })
-        }
-        Err(why) => Admission::Refused(why),
-    }
 }
 
 /// The user name without the query that SDKs of AWS IoT append, `ann?SDK=…&Version=…`.

@@ -25,6 +25,7 @@ use outpost_actors::ports::{
 use outpost_actors::questions::{
     AccessQuestion, Later, LoginAnswer, LoginQuestion, Question, Verdict,
 };
+use outpost_actors::shard::Mount;
 use outpost_security::devices::Device;
 use outpost_security::{acl, scram};
 use parking_lot::{Mutex, RwLock};
@@ -255,7 +256,7 @@ impl Gate for NodeGate {
         }
     }
 
-    fn mount_point(&self, who: &Identity) -> Option<Arc<str>> {
+    fn mount_point(&self, who: &Identity) -> Option<Mount> {
         let policy = self.policy.read();
         if policy.settings.mounts.is_empty() {
             return None;

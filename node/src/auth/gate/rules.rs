@@ -52,7 +52,8 @@ impl NodeGate {
         let account =
             self.account(&policy, name).filter(|_| policy.settings.listener_roles.is_empty())?;
         let client_id = account.client_id().unwrap_or(name).into();
-        Some(Identity { client_id, user: Some(name.into()), roles: Vec::new() })
+        let user = Some(self.user_name(name, Some(&account)));
+        Some(Identity { client_id, user, roles: Vec::new() })
     }
 
     pub(super) fn authority<'a>(&self, policy: &Policy, who: &'a Identity) -> Authority<'a> {
@@ -82,7 +83,10 @@ impl Policy {
         topic: &str,
     ) -> Verdict<'a> {
         match authority {
-            Authority::Rules(subject) => self.decide_by_rules(&subject, action, topic),
+            Authority::Rules(subject) => {
+                let site = self.settings.site.clone();
+                self.decide_by_rules(&Subject { site, ..subject }, action, topic)
+            }
             Authority::Dynsec(subject) => {
                 Verdict::Dynsec(self.dynsec.decide(subject, dynsec_access(action), topic))
             }
@@ -90,7 +94,7 @@ impl Policy {
                 let mount = self.settings.mount_point(&subject).filter(|_| !topic.starts_with('$'));
                 if is_control(topic) {
                     Verdict::Fixed(false, "clients of the login service do not administer the node")
-                } else if mount.is_some_and(|mount| !topic.starts_with(&**mount)) {
+                } else if mount.is_some_and(|mount| !topic.starts_with(&*mount.prefix)) {
                     Verdict::Fixed(false, "the topic lies outside the client's mount point")
                 } else {
                     Verdict::Fixed(true, "unless the login service refuses it")
@@ -106,8 +110,10 @@ impl Policy {
     pub(super) fn rules_about(&self, authority: Authority<'_>, limit: usize) -> Vec<String> {
         match authority {
             Authority::Rules(subject) | Authority::Service(subject) => {
-                let mount =
-                    self.settings.mount_point(&subject).map(|at| format!("mount point {at:?}"));
+                let mount = self
+                    .settings
+                    .mount_point(&subject)
+                    .map(|at| format!("mount point {:?}", at.prefix));
                 let rules = self.settings.acl.iter().flat_map(|acl| acl.about(&subject));
                 let rules = rules.map(|(index, rule)| format!("rule {}: {rule}", index + 1));
                 mount.into_iter().chain(rules).take(limit).collect()
@@ -121,7 +127,7 @@ impl Policy {
         let mount = self.settings.mount_point(who).filter(|_| !topic.starts_with('$'));
         match (&self.settings.acl, action) {
             (_, Action::Unsubscribe) => Verdict::Fixed(true, "unsubscribing needs no rule"),
-            _ if mount.is_some_and(|mount| !topic.starts_with(&**mount)) => {
+            _ if mount.is_some_and(|mount| !topic.starts_with(&*mount.prefix)) => {
                 Verdict::Fixed(false, "the topic lies outside the client's mount point")
             }
             (None, _) => Verdict::Fixed(!is_control(topic), "there are no access rules"),
@@ -190,5 +196,5 @@ pub(super) fn dynsec_access(action: Action) -> dynsec::Access {
 pub(super) fn subject(who: &Identity, own: Roles) -> Subject {
     let roles =
         if who.roles.is_empty() { own } else { own.iter().chain(&who.roles).cloned().collect() };
-    Subject { client_id: who.client_id.clone(), user: who.user.clone(), roles }
+    Subject { client_id: who.client_id.clone(), user: who.user.clone(), roles, site: None }
 }

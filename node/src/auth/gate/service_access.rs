@@ -43,7 +43,7 @@ impl NodeGate {
                 "refused: this node does not have the login service of the client".into(),
             );
         };
-        let mount = self.mount_point(who).unwrap_or_default();
+        let mount = self.mount_point(who).map(|mount| mount.prefix).unwrap_or_default();
         if let Some((allows, why)) = grant.decide(&with_topic(
             &Facts::default(),
             question,
@@ -92,7 +92,7 @@ impl NodeGate {
             self.services.current().ok_or_else(|| Failure::Down("it was removed".into()))?;
         let (grant, mount) = (
             grant_of(identity).unwrap_or_default(),
-            self.mount_point(identity).unwrap_or_default(),
+            self.mount_point(identity).map(|mount| mount.prefix).unwrap_or_default(),
         );
         // Mosquitto passes on the whole topic, with mount point and share group.
         let topic = match service.config.dialect {

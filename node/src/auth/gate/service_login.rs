@@ -66,8 +66,8 @@ impl NodeGate {
             let (user, roles) = (admitted.user.clone(), admitted.roles.clone());
             let identity = Identity { client_id: login.client_id, user, roles };
             // The shard refuses a will that does not fit below the mount point.
-            let mount = self.mount_point(&identity).unwrap_or_default();
-            let topic = mounted_name(&mount, &will.topic).unwrap_or(will.topic.clone());
+            let mount = self.mount_point(&identity);
+            let topic = mounted_name(mount.as_ref(), &will.topic).unwrap_or(will.topic.clone());
             let (question, purpose) = (Question { topic, ..will }, Purpose::Packet);
             let asked = AccessQuestion { origin: login.origin, identity, question, purpose };
             match self.decide_by_service(&asked, Lane::Login).await {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_actors::ports::{Proof, Roles};
-use outpost_model::Role;
+use outpost_actors::shard::Mount;
+use outpost_model::{Role, SiteNames};
 use outpost_security::acl::{Acl, AclConfig, Subject};
 use outpost_security::scram::Verifier;
 use sha2::{Digest, Sha256};
@@ -34,7 +35,9 @@ pub(super) struct Settings {
     /// Absent: everything is allowed, which only a node on loopback without rules does.
     pub acl: Option<Acl>,
     /// Mount points by role.
-    pub mounts: BTreeMap<String, Arc<str>>,
+    pub mounts: BTreeMap<String, Mount>,
+    /// Present at an alike site.
+    pub site: Option<SiteNames>,
     pub has_devices_file: bool,
     pub has_dynsec_file: bool,
     /// Identifies the rules and the users' roles. 0 without rules.
@@ -71,7 +74,11 @@ impl Settings {
         }
         let rules = config.acl();
         let open = config.listeners().into_iter().filter(Listener::is_anonymous);
-        let roles = config.mount_points().into_iter();
+        let (roles, site) = (config.mount_points().into_iter(), config.site_names());
+        let mount = |prefix: String| {
+            let is_of_site = |site: &SiteNames| prefix.strip_suffix('/') == Some(site.site());
+            Mount { site: site.clone().filter(is_of_site), prefix: prefix.into() }
+        };
         let mounted = config.listener.iter();
         let user_names =
             |one: &Listener| if one.is_anonymous() { one.user_names } else { UserNames::Checked };
@@ -97,11 +104,12 @@ impl Settings {
             scram: ScramUsers::new(verifiers),
             acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
             mounts: roles
-                .map(|(role, prefix)| (role, Arc::from(prefix)))
+                .map(|(role, prefix)| (role, mount(prefix)))
                 .chain(mounted.filter_map(|one| {
-                    Some((Role::at_listener(&one.name).to_string(), one.prefix()?.into()))
+                    Some((Role::at_listener(&one.name).to_string(), mount(one.prefix()?)))
                 }))
                 .collect(),
+            site,
             has_devices_file: config.security.devices_file.is_some(),
             has_dynsec_file: config.security.dynsec_file.is_some(),
             epoch: rules.as_ref().map_or(0, |rules| epoch_of(rules, &users)),
@@ -114,7 +122,7 @@ impl Settings {
     }
 
     /// The mount point of the first role that has one.
-    pub fn mount_point(&self, who: &Subject) -> Option<&Arc<str>> {
+    pub fn mount_point(&self, who: &Subject) -> Option<&Mount> {
         who.roles.iter().find_map(|role| self.mounts.get(&**role))
     }
 }

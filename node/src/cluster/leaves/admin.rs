@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use outpost_api::leaves::{LeafChange, LeafChanged, LeafInfo, LeafRemoved};
 use outpost_membership::leaf::placement::{Knocks, PLACEMENT_PREFIX};
-use outpost_membership::leaf::{LEAF_PREFIX, NEXT_LEAF_PREFIX, check_name, widens_default_share};
+use outpost_membership::leaf::{
+    LEAF_PREFIX, NEXT_LEAF_PREFIX, SITE_CA_PREFIX, check_name, widens_default_share,
+};
 use outpost_model::share::ShareError;
 use outpost_model::{NodeId, Share};
 
@@ -123,6 +125,7 @@ impl LeafAdmin {
         let (leaf, survey) = (self.new_leaf(name, change)?, self.survey().await);
         self.check_releases(&survey, change.force)?;
         self.check_hub(&survey, &leaf)?;
+        self.check_exceptions(&leaf).await?;
         let waits = survey.has(name) && !change.force;
         if survey.has(name) {
             self.check_member(&survey, name)?;
@@ -148,6 +151,9 @@ impl LeafAdmin {
         let latest = next.as_ref().or(present.as_deref());
         let leaf =
             self.changed(latest.ok_or_else(|| Refusal::Unknown(name.to_owned()))?, change)?;
+        if change.things.is_some() {
+            self.check_exceptions(&leaf).await?;
+        }
         let present_hub = present.as_ref().map(|present| present.hub.as_str());
         let (mut changed, mut waits) =
             (LeafChanged::default(), present_hub != Some(leaf.hub.as_str()));
@@ -220,13 +226,27 @@ impl LeafAdmin {
         present: Option<&Leaf>,
         next: Option<&Leaf>,
     ) -> Result<(), Refusal> {
+        self.put_in_force(self.changes_of(name, present, next)).await
+    }
+
+    pub(super) fn changes_of(
+        &self,
+        name: &str,
+        present: Option<&Leaf>,
+        next: Option<&Leaf>,
+    ) -> Vec<Change> {
         let row = |(prefix, leaf): (&str, Option<&Leaf>)| -> Change {
             (format!("{prefix}{name}"), leaf.map(|leaf| leaf.encode().into()))
         };
         let rows = [(LEAF_PREFIX, present), (NEXT_LEAF_PREFIX, next)].into_iter().map(row);
         let placed = present.filter(|leaf| self.can_move(leaf)).map(|it| placement(&it.hub, it));
         let rows = rows.chain([placed.unwrap_or((format!("{PLACEMENT_PREFIX}{name}"), None))]);
-        let rows = rows.filter(|(key, value)| self.registry.get(key) != *value).collect();
+        let is_gone = present.or(next).is_none();
+        let rows = rows.chain(is_gone.then(|| (format!("{SITE_CA_PREFIX}{name}"), None)));
+        rows.filter(|(key, value)| self.registry.get(key) != *value).collect()
+    }
+
+    pub(super) async fn put_in_force(&self, rows: Vec<Change>) -> Result<(), Refusal> {
         self.registry.write(rows).await.map_err(|why| Refusal::Unavailable(why.to_string()))?;
         // The task repeats what cannot be done now.
         self.follower.apply().await;

@@ -3,7 +3,7 @@
 use outpost_api::leaves::{EnrolmentAdded, EnrolmentInfo, LeafChange, NewEnrolment};
 use outpost_cluster::leaf::join::{LeafGrant, LeafRequest};
 use outpost_cluster::tokens::ENROL_TOKEN_PREFIX;
-use outpost_membership::leaf::enrolment::{ENROLMENT_PREFIX, Enrolment};
+use outpost_membership::leaf::enrolment::{ENROLMENT_PREFIX, ENROLMENTS_MAX, Enrolment};
 use outpost_membership::leaf::{LEAF_PREFIX, check_name};
 use outpost_security::digest;
 
@@ -50,6 +50,12 @@ impl LeafAdmin {
         };
         let survey = self.survey().await;
         let _deciding = self.deciding.lock().await;
+        if self.enrolment(prefix).is_none() && self.all_enrolments().len() >= ENROLMENTS_MAX {
+            tracing::warn!("ENROLMENTS_MAX is reached: the enrolment {prefix} is refused");
+            return Err(Refusal::Conflict(format!(
+                "there are {ENROLMENTS_MAX} enrolments (ENROLMENTS_MAX); revoke one that has expired"
+            )));
+        }
         // What would refuse each gateway is said now, before the line is in an image.
         let sample = self.leaf_of(&enrolment, &format!("{prefix}-{SAMPLE}"))?;
         self.check_releases(&survey, false)?;
@@ -113,7 +119,7 @@ impl LeafAdmin {
         let changes = vec![counted, (row.key(), Some(row.encode().into()))];
         self.registry.write(changes).await.map_err(unavailable)?;
         self.follower.apply().await;
-        Ok(LeafGrant { cert_pem, row })
+        Ok(LeafGrant { cert_pem, row, site_ca: None })
     }
 
     fn leaf_of(&self, enrolment: &Enrolment, name: &str) -> Result<Leaf, Refusal> {

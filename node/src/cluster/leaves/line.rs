@@ -5,7 +5,9 @@ use std::fmt::Write as _;
 use outpost_api::leaves::{LeafChanged, NewLine};
 use outpost_cluster::config::DEFAULT_TLS_PORT;
 use outpost_cluster::leaf::join::{LeafGrant, LeafRequest};
+use outpost_cluster::leaf::site_ca::SiteCa;
 use outpost_cluster::tokens::{ENROL_TOKEN_PREFIX, TOKEN_VALID_MAX};
+use outpost_membership::leaf::SITE_CA_PREFIX;
 
 use super::admin::{LeafAdmin, Refusal};
 use super::members::{About, Question, Survey};
@@ -27,11 +29,28 @@ impl LeafAdmin {
     }
 
     /// Decides the request of a gateway. A refusal leaves its token valid.
-    pub async fn admit(&self, request: LeafRequest) -> Result<LeafGrant, String> {
-        let (name, from) = (request.name.clone(), request.from);
+    pub async fn admit(&self, mut request: LeafRequest) -> Result<LeafGrant, String> {
+        let (name, from, offered) = (request.name.clone(), request.from, request.site_ca.take());
         let decided = self.decide(request).await.map_err(|why| why.to_string());
         self.leaves.note_join(&name, from, decided.as_ref().err().map(String::as_str));
-        decided
+        let mut grant = decided?;
+        if let Some(offered) = offered {
+            grant.site_ca = self.keep_site_ca(&name, offered).await;
+        }
+        Ok(grant)
+    }
+
+    /// Returns the CA that the devices of a site trust: the stored one, or else the one that a new gateway offers.
+    async fn keep_site_ca(&self, name: &str, offered: SiteCa) -> Option<SiteCa> {
+        let key = format!("{SITE_CA_PREFIX}{name}");
+        let stored = self.registry.get(&key).and_then(|row| SiteCa::decode(&row));
+        if stored.is_some() && !offered.replaces {
+            return stored;
+        }
+        let offered = SiteCa { replaces: false, ..offered };
+        // The registry logs a failure, and the gateway prints a warning.
+        self.registry.replace(vec![(key, Some(offered.encode().into()))]).await.ok()?;
+        Some(offered)
     }
 
     pub(super) async fn make_line(
@@ -134,7 +153,7 @@ impl LeafAdmin {
         if waits {
             self.write(&name, Some(&row), None).await?;
         }
-        Ok(LeafGrant { cert_pem, row })
+        Ok(LeafGrant { cert_pem, row, site_ca: None })
     }
 
     /// The row that a gateway gets for its line.

@@ -65,6 +65,8 @@ pub(super) struct About {
     /// The filters for which a full queue refuses publishers.
     pub refusing: Vec<String>,
     pub has_replicated_disk: bool,
+    /// Its release reads a share that excepts a thing.
+    pub reads_exceptions: bool,
 }
 
 /// The members of the cluster, with this node.
@@ -308,6 +310,7 @@ impl LeafAdmin {
             places: cluster.leaves_max,
             refusing: refusing.map(|rule| rule.filter.clone()).collect(),
             has_replicated_disk: cluster.replicated_disk,
+            reads_exceptions: true,
         }
     }
 }

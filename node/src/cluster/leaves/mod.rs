@@ -7,6 +7,7 @@
 //! ```
 
 mod admin;
+mod assign;
 mod enrol;
 mod follow;
 mod hubs;

@@ -143,7 +143,10 @@ impl Host for Around<'_> {
     }
 
     fn is_mount_point(&self, login: &Login, prefix: &str) -> bool {
-        self.supervisor.gate.mount_point(&self.identity(login)).as_deref() == Some(prefix)
+        self.supervisor
+            .gate
+            .mount_point(&self.identity(login))
+            .is_some_and(|it| &*it.prefix == prefix)
     }
 
     fn profile_added(&self, health: &mut Health) {

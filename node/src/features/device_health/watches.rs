@@ -88,7 +88,7 @@ impl Watches {
         let all = config.watch.iter().map(|keys| (None, keys)).chain(named);
         let mut all: Vec<Watch> =
             all.filter_map(|(name, keys)| Watch::new(name, keys).ok()).collect();
-        let is_alike = config.cluster.as_ref().is_some_and(|it| !it.mount_roles.is_empty());
+        let is_alike = config.site_names().is_some();
         for watch in all.iter_mut().filter(|_| is_alike) {
             if let Selector::Topic(watch) = &mut watch.selector {
                 watch.set_alike();

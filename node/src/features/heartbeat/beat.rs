@@ -31,7 +31,8 @@ pub(super) async fn beat(
     payload: Payload,
 ) -> Result<HttpResponse, ApiError> {
     let body = within(payload.to_bytes_limited(BEAT_BODY_BYTES_MAX)).await?;
-    tracker.record(&tracker.admit(&id, &rules).await?)?;
+    let sender = tracker.admit(&id, &rules).await?;
+    tracker.record(&sender)?;
     let too_large = |_| {
         let message = format!(
             "the body has more than {BEAT_BODY_BYTES_MAX} bytes; use POST /things/{id}/shadow"
@@ -40,7 +41,7 @@ pub(super) async fn beat(
     };
     let body = body.map_err(too_large)?.map_err(|why| ApiError::bad_request(why.to_string()))?;
     if let Some(payload) = shadow_update(&body).map_err(ApiError::bad_request)? {
-        tracker.things.tell(&id, Fact::Request { has_data: true });
+        tracker.things.tell(&sender.id, Fact::Request { has_data: true });
         update_shadow(&***backend, &rules, ShadowKey::classic(&id), payload).await?;
     }
     let mut response = HttpResponse::NoContent();
@@ -61,7 +62,7 @@ impl Tracker {
     async fn admit(&self, id: &str, rules: &TopicRules) -> Result<Sender, ApiError> {
         let settings = &self.config().heartbeat;
         check_name(id).map_err(|why| ApiError::bad_request(why.to_string()))?;
-        let (own, listed) = (rules.own_identity(id)?, self.devices.get(id));
+        let (whole, own, listed) = (rules.own_name(id)?, rules.identity(), self.devices.get(id));
         let roles = match (&listed, own) {
             (Some(device), _) => &device.roles[..],
             (None, Some(identity)) => &identity.roles[..],
@@ -74,7 +75,7 @@ impl Tracker {
         let topic = rules.write(&settings.topic_of(id)).await?;
         let mut named = roles.iter().filter(|role| role.grant().is_none()).map(|role| &**role);
         let group = named.find(|role| *role != DEFAULT_ROLE);
-        Ok(Sender { id: id.to_owned(), topic, group: group.unwrap_or(DEFAULT_ROLE).to_owned() })
+        Ok(Sender { id: whole, topic, group: group.unwrap_or(DEFAULT_ROLE).to_owned() })
     }
 
     /// A heartbeat counts before the rate is checked, so that one noisy device cannot take its group offline.
@@ -144,6 +145,7 @@ async fn update_shadow(
         return Err(ApiError::bad_request(why));
     }
     rules.write(&key.topic("update")).await?;
+    let key = ShadowKey { thing: rules.whole_thing(&key.thing), ..key };
     let reply =
         within(backend.shadow(ShadowRequest { key, kind: RequestKind::Update, payload })).await?;
     if reply.status == 200 {

@@ -42,13 +42,28 @@ impl TopicRules {
         Box::pin(self.check(Question::new(Action::Receive, topic)))
     }
 
-    /// Refuses a device of another name. A caller with an API role has no identity, and acts for all devices.
-    pub fn own_identity(&self, name: &str) -> Result<Option<&Identity>, ApiError> {
+    /// The whole name of the thing that the caller calls `thing`.
+    pub fn whole_thing(&self, thing: &str) -> String {
+        let mount = self.identity().and_then(|device| self.guard.node.gate.mount_point(device));
+        mount.and_then(|it| it.site).map_or(thing.into(), |site| site.whole(thing)).into_owned()
+    }
+
+    /// The whole name of the device that acts under `name`. Refuses a device of another name. A caller with an API role acts for
+    /// all devices.
+    pub fn own_name(&self, name: &str) -> Result<String, ApiError> {
         let Self { guard, caller } = self;
-        if caller.device.is_some() && caller.name != name {
+        let devices = &guard.node.devices;
+        let whole = devices.whole_name(name);
+        let whole = if whole != name && devices.get(name).is_some() { &*whole } else { name };
+        if caller.device.is_some() && caller.name != whole {
             return Err(guard.forbid(caller, format!("{:?} may not act for {name:?}", caller.name)));
         }
-        Ok(caller.device.as_ref())
+        Ok(whole.to_owned())
+    }
+
+    /// `None`: the caller has an API role.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.caller.device.as_ref()
     }
 
     async fn check(&self, question: Question) -> Result<String, ApiError> {
@@ -57,7 +72,7 @@ impl TopicRules {
         let Self { guard, caller } = self;
         let Some(device) = &caller.device else { return Ok(topic.to_owned()) };
         let (gate, config) = (&guard.node.gate, guard.config());
-        let whole = mounted_name(gate.mount_point(device).as_deref().unwrap_or_default(), topic);
+        let whole = mounted_name(gate.mount_point(device).as_ref(), topic);
         let whole =
             whole.ok_or_else(|| ApiError::bad_request("the topic is too long or too deep"))?;
         // Without rules the gate allows everything, which is meant for this machine only.

@@ -97,6 +97,7 @@ fn properties(
         correlation_data: correlation_data.map(Into::into),
         user: user.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
         origin: None,
+        publisher: None,
     };
     properties.remove_via();
     Ok((properties != MessageProperties::default()).then(|| Box::new(properties)))

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
 use outpost_api::leaves::{
-    AddEnrolment, AddLeaf, Enrolments, LeafChange, LeafChanged, ListEnrolments, NewEnrolment,
-    NewLine, RemoveLeaf, RemoveLeafQuery, RevokeEnrolment, ShowLeaf,
+    AddEnrolment, AddLeaf, AssignDevice, Enrolments, LeafChange, LeafChanged, ListEnrolments,
+    NewEnrolment, NewLine, RemoveLeaf, RemoveLeafQuery, RevokeEnrolment, ShowLeaf,
 };
 
 use crate::cluster::leaves::{LeafAdmin, Refusal};
@@ -31,6 +31,11 @@ pub(in crate::http) fn routes(api: &mut ServiceConfig, admin: &Arc<LeafAdmin>) {
             web::resource("/api/v1/leaves/{name}/line")
                 .post(line)
                 .default_service(method_not_allowed("POST")),
+        )
+        .service(
+            web::resource("/api/v1/leaves/{name}/devices/{device}")
+                .put(assign)
+                .default_service(method_not_allowed("PUT")),
         )
         .service(
             web::resource("/api/v1/enrolments")
@@ -77,6 +82,11 @@ async fn line(
     let body = error::body(body, **max)?;
     let new = if body.is_empty() { NewLine::default() } else { typed::json(&body)? };
     Ok(changed(&within(admin.line(&name, &new)).await??))
+}
+
+async fn assign(admin: Data<LeafAdmin>, path: Path<(String, String)>) -> Answer {
+    let (site, device) = &*path;
+    Ok(answer::<AssignDevice>(&within(admin.assign(device, site)).await??))
 }
 
 async fn enrolments(admin: Data<LeafAdmin>) -> Answer {

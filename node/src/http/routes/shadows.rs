@@ -108,6 +108,7 @@ async fn request(
         RequestKind::Delete => rules.write(&key.topic("delete")),
     }
     .await?;
+    let key = ShadowKey { thing: rules.whole_thing(&key.thing), ..key };
     let reply = within(backend.shadow(ShadowRequest { key, kind, payload })).await?;
     Ok(answer(reply.status, reply.body))
 }

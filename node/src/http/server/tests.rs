@@ -391,6 +391,7 @@ fn an_aws_sdk_publishes_with_the_properties_of_mqtt_5() {
                 correlation_data: Some(Bytes::from_static(b"corr")),
                 user: vec![("unit".into(), "C".into()), ("unit".into(), "K".into())],
                 origin: None,
+                publisher: None,
             })),
         };
         assert_eq!(*api.node.published.lock().expect("free"), [expected]);

@@ -141,7 +141,7 @@ impl Shard {
         else {
             return Some(true);
         };
-        let mount = self.sessions[session].mount().unwrap_or_default();
+        let mount = self.sessions[session].mount();
         let Some(whole) = super::mount::mounted_name(mount, topic) else { return Some(true) };
         let Some(retain) = retain else { return self.service_lets_read(session, &whole) };
         let question = Question { retain, ..Question::new(Action::Publish, whole) };

@@ -49,7 +49,7 @@ async fn check(
     device: Path<String>,
     resource: Resource,
 ) -> Answer {
-    rules.own_identity(&device)?;
+    let device = rules.own_name(&device)?;
     check_name(&device).map_err(|why| ApiError::bad_request(why.to_string()))?;
     let response = server.updaters.answer(&device, resource, &request, &parameters(&request)).await;
     Ok(finish(response.map_err(Refusal::from)?, &request))

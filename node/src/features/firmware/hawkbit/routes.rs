@@ -122,8 +122,8 @@ struct Segments {
 
 impl Call {
     fn of(request: &HttpRequest) -> Result<Self, actix_web::Error> {
-        let path = web::Path::<Segments>::extract(request).into_inner()?.into_inner();
-        TopicRules::extract(request).into_inner()?.own_identity(&path.id)?;
+        let mut path = web::Path::<Segments>::extract(request).into_inner()?.into_inner();
+        path.id = TopicRules::extract(request).into_inner()?.own_name(&path.id)?;
         check_name(&path.id).map_err(|why| ApiError::bad_request(why.to_string()))?;
         let server = Data::<Server>::extract(request).into_inner()?;
         let config = Arc::clone(&server.live.borrow());

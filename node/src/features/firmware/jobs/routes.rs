@@ -127,7 +127,7 @@ async fn pending(
     thing: Path<String>,
     filter: Query<Filter>,
 ) -> Answer {
-    check_rights(&rules, &thing, "get").await?;
+    let thing = check_rights(&rules, &thing, "get").await?;
     if scope(&http).is_control_plane {
         return reply(jobs.executions_of_thing(&thing, &filter));
     }
@@ -148,7 +148,7 @@ async fn describe(
     query: Query<JobExecutionQuery>,
 ) -> Answer {
     let (thing, job) = &*path;
-    check_rights(&rules, thing, &format!("{job}/get")).await?;
+    let thing = &check_rights(&rules, thing, &format!("{job}/get")).await?;
     let members = to_json(&*query);
     let parsed = Parsed::new(Ok(Operation::Describe(job)), members.to_string().as_bytes());
     if scope(&http).is_control_plane {
@@ -165,7 +165,7 @@ async fn start_next(
     limit: Data<BodyMax>,
 ) -> Answer {
     let (thing, job) = &*path;
-    check_rights(&rules, thing, "start-next").await?;
+    let thing = &check_rights(&rules, thing, "start-next").await?;
     if job != NEXT {
         return Err(ApiError::bad_request("PUT starts jobs/$next; update a job with POST"));
     }
@@ -181,16 +181,17 @@ async fn update(
     limit: Data<BodyMax>,
 ) -> Answer {
     let (thing, job) = &*path;
-    check_rights(&rules, thing, &format!("{job}/update")).await?;
+    let thing = &check_rights(&rules, thing, &format!("{job}/update")).await?;
     let parsed = Parsed::new(Ok(Operation::Update(job)), &error::body(body, **limit)?);
     serve(&jobs, thing, parsed, true).await
 }
 
-/// A device needs the rights that the same request needs over MQTT.
-async fn check_rights(rules: &TopicRules, thing: &str, request: &str) -> Result<(), ApiError> {
+/// A device needs the rights that the same request needs over MQTT. Returns the whole name of the thing.
+async fn check_rights(rules: &TopicRules, thing: &str, request: &str) -> Result<String, ApiError> {
     check_thing(thing)?;
     rules.write(&topic(thing, request)).await?;
-    rules.read(&topic(thing, &format!("{request}/accepted"))).await.map(drop)
+    rules.read(&topic(thing, &format!("{request}/accepted"))).await?;
+    Ok(rules.whole_thing(thing))
 }
 
 /// A viewer changes nothing, so its requests neither register a device nor make offers.

@@ -47,7 +47,7 @@ pub(super) fn remove_orphans(store: &DiskStore, config: &Config) {
 /// The endpoint name that a DTLS identity may register.
 pub(super) fn endpoint_of(devices: &Devices, user: &str) -> String {
     let bound = devices.get(user).and_then(|device| device.client_id);
-    bound.as_deref().unwrap_or(user).to_owned()
+    bound.as_deref().unwrap_or(devices.short_name(user)).to_owned()
 }
 
 /// A listed device counts under its own name. A registration without DTLS cannot act for it.

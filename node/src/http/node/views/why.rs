@@ -259,12 +259,12 @@ fn set_verdicts(client: &mut ClientExplanation, verdict: impl Fn(Action) -> Stri
 }
 
 /// The whole topic or filter for one as the client writes it. `None`: it is whole already.
-fn below_mount_point(mount: &str, topic: &str) -> Option<String> {
+fn below_mount_point(mount: &outpost_actors::shard::Mount, topic: &str) -> Option<String> {
     let pattern = TopicFilter::pattern_of(topic);
     let group = &topic[..topic.len() - pattern.len()];
-    // Topics that begin with `$` get no prefix.
-    let is_whole = pattern.starts_with(mount) || pattern.starts_with('$');
-    (!is_whole).then(|| [group, mount, pattern].concat())
+    let whole = mount.whole(pattern);
+    let is_whole = pattern.starts_with(&*mount.prefix) || whole == pattern;
+    (!is_whole).then(|| [group, &whole].concat())
 }
 
 /// An IP address, also as the log writes it. The port is ignored, because each attempt has another.

@@ -166,7 +166,7 @@ impl Peers {
             self.leaves.routes.down.insert(&filter.as_str().into(), id);
             self.change_interest(|interest| interest.add(filter, true), events, now);
         }
-        for pattern in share.things() {
+        for pattern in share.thing_patterns() {
             let start = pattern.trim_end_matches('*').into();
             self.leaves.routes.things.entry(start).or_default().insert(id);
         }
@@ -195,7 +195,7 @@ impl Peers {
             self.change_interest(|interest| interest.remove(filter, true), events, now);
         }
         let things = &mut self.leaves.routes.things;
-        for start in share.things().iter().map(|pattern| pattern.trim_end_matches('*')) {
+        for start in share.thing_patterns().map(|pattern| pattern.trim_end_matches('*')) {
             if things.get_mut(start).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
                 things.remove(start);
             }

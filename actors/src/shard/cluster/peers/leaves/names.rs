@@ -29,8 +29,11 @@ impl Peers {
     /// at a leaf.
     pub(crate) fn leaf_of(&self, message: &Message) -> Option<String> {
         let origin = message.properties.as_ref()?.origin.filter(|_| self.hub().is_none())?;
-        let name = self.leaves.names.get(&origin.node).cloned();
-        Some(name.unwrap_or_else(|| self.name(origin.node)))
+        Some(self.leaf_name(origin.node))
+    }
+
+    pub(crate) fn leaf_name(&self, leaf: NodeId) -> String {
+        self.leaves.names.get(&leaf).cloned().unwrap_or_else(|| self.name(leaf))
     }
 
     pub(super) fn recover_leaf_names(&mut self, journal: &ShardJournal) -> Result<(), ReadError> {

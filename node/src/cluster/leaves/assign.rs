@@ -1,0 +1,89 @@
+//! Assigns a device to another site.
+//!
+//! A device keeps its name, and the shares of both sites change. The name of a device at an alike site contains that site, so
+//! the key of such a device moves to a new name instead.
+
+use outpost_api::leaves::DeviceAssigned;
+use outpost_devices::{Fleet, FleetError};
+use outpost_model::SiteNames;
+use outpost_security::devices::DeviceFile;
+
+use super::admin::{LeafAdmin, Refusal, invalid};
+use crate::auth::devices::with_bytes;
+use crate::leaves::Leaf;
+
+impl LeafAdmin {
+    pub async fn assign(&self, device: &str, site: &str) -> Result<DeviceAssigned, Refusal> {
+        self.check_node()?;
+        let _deciding = self.deciding.lock().await;
+        let to = self.leaves.get(site).ok_or_else(|| Refusal::Unknown(site.to_owned()))?;
+        let from = self.leaves.owner_of(device);
+        let name = new_name(device, from.as_deref(), &to);
+        let mut changed = vec![(&*to, to.share.with_thing(&name, true))];
+        if let Some(from) = from.as_deref().filter(|from| name == device && from.name != site) {
+            changed.push((from, from.share.with_thing(device, false)));
+        }
+        let (mut changes, mut warnings) = (Vec::new(), Vec::new());
+        for (leaf, share) in changed {
+            let leaf = Leaf { share: share.map_err(invalid)?, ..leaf.clone() };
+            if self.next(&leaf.name).is_some() {
+                let text = format!("{} waits for its line; paste that line first", leaf.name);
+                return Err(Refusal::Conflict(text));
+            }
+            self.check_exceptions(&leaf).await?;
+            changes.extend(self.changes_of(&leaf.name, Some(&leaf), None));
+        }
+        let no_key = format!(
+            "the cloud has no key for {device}, and a key that was made at a gateway does not move; `outpost device add {name}` makes one"
+        );
+        if name != device {
+            if let Some(owner) = self.leaves.owner_of(&name).filter(|owner| owner.name != site) {
+                let text = format!("its new name {name} lies in the share of {}", owner.name);
+                return Err(Refusal::Conflict(text));
+            }
+            let renamed = self.with_devices(|fleet| fleet.rename(device, &name));
+            changes.extend(with_bytes(renamed.map_err(|why| match why {
+                FleetError::Unknown(_) => Refusal::Conflict(no_key),
+                why => Refusal::Conflict(why.to_string()),
+            })?));
+            warnings.push(format!("the shadows and the history of {device} keep that name"));
+        } else if self.with_devices(|fleet| fleet.find(device).is_none()) {
+            warnings.push(no_key);
+        }
+        self.put_in_force(changes).await?;
+        let from = from.map(|from| from.name.clone());
+        Ok(DeviceAssigned { device: name, from, to: site.to_owned(), warnings })
+    }
+
+    /// A node of release 0.1 cannot read a share with an exception, and would keep the share before it.
+    pub(super) async fn check_exceptions(&self, leaf: &Leaf) -> Result<(), Refusal> {
+        if leaf.share.excepted_things().next().is_none() {
+            return Ok(());
+        }
+        let members = self.survey().await.answers.into_iter();
+        let mut older: Vec<_> =
+            members.filter(|it| !it.reads_exceptions).map(|it| it.name).collect();
+        let has_linked = self.registry.get(&outpost_sites::report::key(&leaf.name)).is_some();
+        older.extend((has_linked && !self.can_move(leaf)).then(|| leaf.name.clone()));
+        if older.is_empty() {
+            return Ok(());
+        }
+        Err(Refusal::Conflict(format!(
+            "the share of {} would except a thing, which release 0.1 cannot read; first upgrade {}",
+            leaf.name,
+            older.join(", ")
+        )))
+    }
+
+    /// The devices that all members have. The lines of this node's file are among the shared ones.
+    fn with_devices<T>(&self, read: impl FnOnce(Fleet<'_>) -> T) -> T {
+        let file = &DeviceFile::default();
+        self.registry.read(|table| read(Fleet { file, table, node: Some("") }))
+    }
+}
+
+fn new_name(device: &str, from: Option<&Leaf>, to: &Leaf) -> String {
+    let names = |leaf: &Leaf| leaf.alike.then(|| SiteNames::new(&leaf.name));
+    let short = from.and_then(names).map_or(device, |from| from.short(device));
+    names(to).map_or(short.into(), |to| to.whole(short)).into_owned()
+}

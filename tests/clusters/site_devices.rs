@@ -1,0 +1,114 @@
+//! The devices of sites: the same names at alike sites, and a device that moves to another site.
+
+use outpost_node::config::Config;
+use serde_json::json;
+
+use crate::shadows::leaves::{device_key, has_state, logs_in, write};
+use crate::support::api::{self, Caller};
+use crate::support::client::{Client, Options};
+use crate::support::leaves::{Fleet, Station, cluster};
+use crate::support::{http, until};
+
+/// A leaf with the mount point and the rules that its line would write.
+async fn alike(fleet: &Fleet, name: &str) -> Station {
+    let set_up = |config: &mut Config| {
+        cluster(config).mount_roles = vec!["device".into()];
+        let rule = |filter| json!({ "effect": "allow", "who": "role:device", "filter": filter });
+        let rules = json!([rule("+/dev/%u/#"), rule("$aws/things/%u/shadow/#")]);
+        config.security.acl = serde_json::from_value(rules).expect("rules");
+    };
+    fleet.leaf_with(name, json!({ "alike": true }), set_up).await
+}
+
+async fn door(site: &Station, key: &str) -> Client {
+    Client::connect(site.mqtt(), Options::v5("door").login("door", key)).await
+}
+
+async fn has_key(site: &Station, name: &str, is_there: bool) {
+    let path = format!("/api/v1/devices/{name}");
+    let what = format!("{} has a key for {name}: {is_there}", site.name);
+    until(&what, async || (http::get(site.http(), &path).await.0 == 200) == is_there).await;
+}
+
+#[e2e]
+async fn the_cloud_sees_the_same_login_of_two_sites_below_their_names() {
+    let fleet = Fleet::start().await;
+    let other = fleet.member("cloud-2").await;
+    let (one, two) = (alike(&fleet, "shop-1").await, alike(&fleet, "shop-2").await);
+    // One key comes from the cloud, and the other is made at its gateway.
+    let keys = [device_key(&other, "shop-1:door").await, device_key(&two, "door").await];
+    has_key(&one, "shop-1:door", true).await;
+    for (site, key) in [&one, &two].into_iter().zip(&keys) {
+        let (name, thing) = (&site.name, format!("{}:door", site.name));
+        let mut door = door(site, key).await;
+        door.subscribe("$aws/things/door/shadow/update/delta", 1).await;
+        door.publish("dev/door/state", "open", 1).await;
+        let report = json!({ "state": { "reported": { "at": name } } }).to_string();
+        door.publish("$aws/things/door/shadow/update", &report, 1).await;
+        has_state(&other, &thing, json!({ "reported": { "at": name } })).await;
+        write(&other, &thing, json!({ "desired": { "for": name } })).await;
+        let (topic, delta) = door.next_text().await;
+        assert_eq!(topic, "$aws/things/door/shadow/update/delta");
+        assert!(delta.contains(&format!(r#""for":"{name}""#)), "{delta}");
+        let by_http = Caller::basic(site.http(), "door", key);
+        let read = by_http.ask("GET", "/things/door/shadow", "").await;
+        assert_eq!(read.body["state"]["reported"]["at"], **name, "{read:?}");
+        for foreign in ["gate", "shop-3:door", "shop-1-gate"] {
+            let topic = format!("$aws/things/{foreign}/shadow/update");
+            assert!(door.try_publish(&topic, &report, 1).await.is_err(), "{foreign}");
+        }
+        let health = async || http::get(other.http(), &format!("/api/v1/things/{thing}")).await.1;
+        until("the cloud judges the device", async || health().await["node"] == **name).await;
+        assert_eq!(http::get(site.http(), "/things/door/shadow").await.0, 404);
+    }
+    let stranger = Options::v5("door").login("door", &keys[0]);
+    assert!(Client::try_connect(two.mqtt(), stranger).await.is_err());
+}
+
+#[e2e]
+async fn a_device_takes_its_key_and_its_shadow_to_another_site_and_back() {
+    let fleet = Fleet::start().await;
+    let other = fleet.member("cloud-2").await;
+    let (mut from, mut to) = (fleet.leaf("site-7").await, fleet.leaf("site-8").await);
+    let key = device_key(&other, "site-7-pump").await;
+    let neighbour = device_key(&other, "site-7-pump2").await;
+    for speed in 1..=2 {
+        write(&from, "site-7-pump", json!({ "reported": { "speed": speed } })).await;
+        let state = json!({ "reported": { "speed": speed } });
+        has_state(&other, "site-7-pump", state.clone()).await;
+        until("it logs in", async || logs_in(&from, "site-7-pump", &key).await).await;
+        let done = api::run(other.http(), &format!("leaf assign site-7-pump {}", to.name)).await;
+        let said = format!("site-7-pump is a device of {}, and was at {}\n", to.name, from.name);
+        assert_eq!((&done.stdout, &*done.stderr), (&said, ""));
+        until("it logs in there", async || logs_in(&to, "site-7-pump", &key).await).await;
+        has_key(&from, "site-7-pump", false).await;
+        has_state(&to, "site-7-pump", state).await;
+        std::mem::swap(&mut from, &mut to);
+    }
+    assert!(logs_in(&from, "site-7-pump2", &neighbour).await);
+    let things = fleet.ask("GET", "site-7", json!(null)).await.1["things"].clone();
+    assert_eq!(things, json!(["site-7-*", "site-7:*"]));
+    assert_eq!(fleet.ask("PUT", "site-9/devices/site-7-pump", json!(null)).await.0, 404);
+    assert_eq!(fleet.ask("PUT", "site-8/devices/site-7-*", json!(null)).await.0, 400);
+}
+
+#[e2e]
+async fn a_device_of_an_alike_site_keeps_its_short_name_and_its_key_at_another_site() {
+    let fleet = Fleet::start().await;
+    let (mut from, mut to) = (alike(&fleet, "shop-1").await, alike(&fleet, "shop-2").await);
+    let key = device_key(&fleet.hub, "shop-1:door").await;
+    for _ in 0..2 {
+        let [former, next] = [&from, &to].map(|site| format!("{}:door", site.name));
+        has_key(&from, &former, true).await;
+        let connected = door(&from, &key).await;
+        let path = format!("{}/devices/{former}", to.name);
+        let (_, assigned) = fleet.ask("PUT", &path, json!(null)).await;
+        assert_eq!(assigned["device"], next, "{assigned}");
+        has_key(&to, &next, true).await;
+        door(&to, &key).await.publish("dev/door/state", "open", 1).await;
+        connected.ended().await;
+        std::mem::swap(&mut from, &mut to);
+    }
+    let (status, refusal) = fleet.ask("PUT", "shop-2/devices/shop-1:gate", json!(null)).await;
+    assert!(status == 409 && refusal.to_string().contains("has no key"), "{refusal}");
+}
