@@ -44,7 +44,7 @@ impl World {
             && self.link(a, b) == 0
             && open(self, a, b)
             && open(self, b, a)
-            && self.admit_leaf(a.max(b))
+            && self.admit_leaf(a.max(b), a.min(b))
         {
             let number = self.network.new_link();
             self.network.lose(a, b);

@@ -38,11 +38,11 @@ impl World {
         self.mend(leaf);
     }
 
-    /// Whether a hub accepts a link of this node now. The link keeps the row that the hub has at this moment.
-    pub(crate) fn admit_leaf(&mut self, node: usize) -> bool {
+    /// Whether a member accepts a link of this node now. The link keeps the row that the hub has at this moment.
+    pub(crate) fn admit_leaf(&mut self, node: usize, member: usize) -> bool {
         let Some(hub) = self.topology.hub_of(node) else { return true };
         let row = self.site(hub).leaf(self.nodes[node].id);
-        let row = row.filter(|_| !self.leaves.cut.contains(&node));
+        let row = row.filter(|_| hub == member && !self.leaves.cut.contains(&node));
         row.map(|row| self.leaves.rows.insert(node, row)).is_some()
     }
 

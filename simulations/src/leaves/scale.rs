@@ -19,6 +19,8 @@ use crate::world::World;
 
 /// The size of the small fleet. The figures of a leaf are the mean of so many leaves in both fleets.
 const FEW: usize = 10;
+/// The member that takes all leaves in the end.
+const NEXT_HUB: usize = 1;
 const BROADCASTS: usize = 50;
 /// Messages that wait at each leaf when the fleet returns, and commands that wait for each leaf.
 const BACKLOG: usize = 20;
@@ -40,6 +42,9 @@ pub struct Figures {
     /// For one broadcast and one leaf.
     pub broadcast_leaf_ns: u64,
     pub broadcast_hub_ns: u64,
+    /// Virtual time from the change of hub to the rest of the fleet.
+    pub change_ms: u64,
+    pub change_hub_cpu_ms: u64,
     pub violations: Vec<String>,
 }
 
@@ -62,8 +67,9 @@ pub fn compare(leaves: usize, shadows: usize) -> Comparison {
 
 fn measure(leaves: usize, shadows: usize) -> Figures {
     let mut figures = Figures { leaves, shadows: leaves * shadows, ..Figures::default() };
-    let world = &mut World::of_one_hub(1, leaves);
+    let world = &mut World::of_one_hub(1, 2, leaves);
     world.add_device(HUB, &["+/data".to_owned()]);
+    world.add_device(NEXT_HUB, &[]);
     for leaf in world.topology.leaves() {
         world.add_device(leaf, &["all/#".to_owned(), format!("cmd/{}/#", world.name(leaf))]);
     }
@@ -108,12 +114,33 @@ fn measure(leaves: usize, shadows: usize) -> Figures {
     figures.hub_memory_returning = weigh(world, HUB);
     world.settle();
 
-    figures.violations = std::mem::take(&mut world.history.violations);
     figures.violations.extend(delivery::check(world, &mut Tally::default()).into_iter().take(3));
+    change_hub(world, &mut figures);
+    figures.violations.append(&mut world.history.violations);
     figures.violations.extend(
         world.topology.leaves().filter_map(|leaf| difference(world, leaf, shadows)).take(3),
     );
     figures
+}
+
+/// All leaves move to the other member, and then get one broadcast through it.
+fn change_hub(world: &mut World, figures: &mut Figures) {
+    let began = world.clock.now();
+    let (cpu_ns, _) = timed(world, |world| {
+        world.move_leaves(NEXT_HUB);
+        world.settle();
+    });
+    figures.change_ms = (world.leaves.last_work - began) / MS;
+    figures.change_hub_cpu_ms = cpu_ns / 1_000_000;
+    let before = world.history.deliveries.len();
+    world.publish(Published::new(HUB, "all/notice", QoS::AtLeastOnce), None);
+    world.settle();
+    let reached = world.history.deliveries.len() - before;
+    if reached != figures.leaves {
+        figures
+            .violations
+            .push(format!("a broadcast after the change of hub came {reached} times"));
+    }
 }
 
 /// All leaves are cut off, both sides collect a backlog, and all links are mended at once. Returns the time of that.
@@ -159,16 +186,16 @@ fn update(world: &mut World, node: usize, leaf: usize, thing: usize, section: &s
     world.command(node, |shard, now| shard.publish(publish, 0, now));
 }
 
-/// The CPU time of the hub and of all leaves, in nanoseconds.
+/// The CPU time of the present hub and of all leaves, in nanoseconds.
 fn timed(world: &mut World, work: impl FnOnce(&mut World)) -> (u64, u64) {
     world.leaves.cpu_ns = Some(vec![0; world.nodes.len()]);
     work(world);
-    let mut times = world.leaves.cpu_ns.take().into_iter().flatten();
-    (times.next().unwrap_or(0), times.sum())
+    let times = world.leaves.cpu_ns.take().unwrap_or_default();
+    (times[world.topology.hubs[0]], times[world.topology.leaves()].iter().sum())
 }
 
 fn mean(of_leaf: impl FnMut(usize) -> u64) -> u64 {
-    (1..=FEW).map(of_leaf).sum::<u64>() / FEW as u64
+    (NEXT_HUB + 1..).take(FEW).map(of_leaf).sum::<u64>() / FEW as u64
 }
 
 fn stored(world: &World, node: usize) -> u64 {
@@ -199,7 +226,7 @@ fn difference(world: &World, leaf: usize, shadows: usize) -> Option<String> {
 }
 
 impl Figures {
-    fn rows(&self) -> [(&'static str, u64); 12] {
+    fn rows(&self) -> [(&'static str, u64); 14] {
         [
             ("leaves", self.leaves as u64),
             ("shadows", self.shadows as u64),
@@ -213,6 +240,8 @@ impl Figures {
             ("return: CPU ms of the hub", self.return_hub_cpu_ms),
             ("broadcast: CPU ns of a leaf", self.broadcast_leaf_ns),
             ("broadcast: CPU ns of the hub, a leaf", self.broadcast_hub_ns),
+            ("new hub: virtual ms until rest", self.change_ms),
+            ("new hub: CPU ms", self.change_hub_cpu_ms),
         ]
     }
 }

@@ -4,10 +4,11 @@ use outpost_actors::shard::ShardConfig;
 use outpost_shadow::Limits;
 
 use super::rights::Rights;
+use super::site::leaf_row;
 use crate::Options;
 use crate::clock::{MS, Micros, SECOND};
 use crate::topology::Topology;
-use crate::world::{Stage, World};
+use crate::world::{Happening, Stage, World};
 
 pub(super) const HUB: usize = 0;
 /// How long rest must last before it counts. Some timers of the shard wait for a second.
@@ -23,9 +24,10 @@ fn shipped_limits(config: &mut ShardConfig, limits: &mut Limits, _: u64) {
 }
 
 impl World {
-    /// All nodes run, and their links are cut.
-    pub(super) fn of_one_hub(seed: u64, leaves: usize) -> Self {
-        let topology = Topology { nodes: 1, hubs: vec![HUB; leaves], ..Topology::default() };
+    /// All nodes run, and the links of the leaves are cut. A second member is linked to the hub.
+    pub(super) fn of_one_hub(seed: u64, members: usize, leaves: usize) -> Self {
+        let links = (1..members).map(|member| (HUB, member)).collect();
+        let topology = Topology { nodes: members, hubs: vec![HUB; leaves], links };
         let mut world = Self::empty(seed, Options::default(), topology);
         world.stage = Stage::Heal;
         world.make_sites(|index| format!("site-{index:04}"), shipped_limits);
@@ -54,6 +56,24 @@ impl World {
             self.run_for(250 * MS);
         }
         true
+    }
+
+    /// Makes a member the hub of all leaves, in one write as when a hub drains.
+    pub(super) fn move_leaves(&mut self, to: usize) {
+        for leaf in self.topology.leaves() {
+            self.break_link(self.uplink(leaf).0, leaf);
+            // A leaf has one link, so it dials only after it has noticed the end of that link.
+            self.clock.after(self.net_random.range(300 * MS, SECOND), Happening::Dial(to, leaf));
+        }
+        self.topology.hubs.fill(to);
+        let row = |name: &str| leaf_row(name, self.name(to), &Rights::of(name, false));
+        let rows: Vec<_> = self.topology.leaves().map(|leaf| row(self.name(leaf))).collect();
+        self.at(to, |node, now| {
+            node.with_site(|site, node| {
+                rows.iter().for_each(|row| site.write(node, &row.key(), Some(&row.encode()), now));
+            });
+            node.synced(node.disk.last(), now);
+        });
     }
 
     /// Gives each leaf a turn, and waits for the rest after each.

@@ -29,7 +29,7 @@ pub struct Exchange {
 }
 
 pub fn run(seed: u64, messages: usize) -> Exchange {
-    let (mut world, mut random) = (World::of_one_hub(seed, LEAVES.len()), Random::new(seed, 0));
+    let (mut world, mut random) = (World::of_one_hub(seed, 1, LEAVES.len()), Random::new(seed, 0));
     for leaf in LEAVES {
         world.add_device(leaf, &[format!("mail/{}/#", world.name(leaf))]);
     }
