@@ -19,6 +19,9 @@ pub const PATIENCE_MS: u64 = 250;
 /// When so many topics of one family want to move, further ones go behind all other topics. See [`family_of`].
 const CROWD: usize = 8;
 
+/// Deliveries after which the table of topics is made in any case.
+const UNSORTED: usize = 1_024;
+
 /// Memory of a topic, and of the number of a delivery.
 const TOPIC_BYTES: usize = 152;
 const NUMBER_BYTES: usize = 12;
@@ -46,6 +49,9 @@ pub struct QuietTopics {
     /// Deliveries below this number stay where they are. All later ones were noted.
     front: u64,
     topics: BTreeMap<u64, Topic>,
+    /// The hashes and numbers of the first deliveries, while no topic is known. Most queues are short again before a topic wants to
+    /// move, and so never pay for the table of topics.
+    unsorted: Vec<(u64, u64)>,
     /// The topics that want to move: their waiting deliveries, which count more in a crowd, their time, and their hash.
     ranking: BTreeSet<(usize, u64, u64)>,
     /// The number of those topics, by family.
@@ -101,7 +107,9 @@ impl QuietTopics {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.topics.len() * TOPIC_BYTES + self.numbers * NUMBER_BYTES
+        self.topics.len() * TOPIC_BYTES
+            + self.numbers * NUMBER_BYTES
+            + size_of_val(&self.unsorted[..])
     }
 
     pub fn wants_moves(&self) -> bool {
@@ -115,6 +123,23 @@ impl QuietTopics {
     /// Notes a delivery at the end of the queue. `read_at_ms` is the present time if a client reads the queue, and makes a quiet
     /// topic move.
     pub fn push(&mut self, (hash, name): (u64, &str), seq: u64, read_at_ms: Option<u64>) {
+        let is_unused = read_at_ms.is_none() && self.topics.is_empty() && !self.is_stored();
+        if is_unused && self.unsorted.len() < UNSORTED {
+            return self.unsorted.push((hash, seq));
+        }
+        self.sort();
+        self.add((hash, name), seq, read_at_ms);
+    }
+
+    fn sort(&mut self) {
+        for (hash, seq) in std::mem::take(&mut self.unsorted) {
+            if seq >= self.front {
+                self.add((hash, ""), seq, None);
+            }
+        }
+    }
+
+    fn add(&mut self, (hash, name): (u64, &str), seq: u64, read_at_ms: Option<u64>) {
         let front = self.front.max(1);
         if let Some(topic) = self.topics.get_mut(&hash).filter(|it| it.busy_until >= front) {
             topic.busy_until = seq;
@@ -171,6 +196,7 @@ impl QuietTopics {
 
     /// Forgets the topics whose deliveries are all before the front.
     pub fn prune(&mut self) {
+        self.sort();
         let last = |topic: &Topic| topic.waiting.last().copied().unwrap_or(topic.busy_until);
         let passed = self.topics.iter().filter(|(_, topic)| last(topic) < self.front);
         for hash in passed.map(|(hash, _)| *hash).collect::<Vec<_>>() {
@@ -189,6 +215,7 @@ impl QuietTopics {
 
     /// The topics that have changed since the last call; at the first call, all. They must be stored together with the front.
     pub fn take_changes(&mut self) -> Vec<(u64, TopicState)> {
+        self.sort();
         let changed = self.changed.replace(BTreeSet::new());
         let state = |hash| match self.topics.get(&hash) {
             Some(topic) if topic.busy_until > 0 => TopicState::Busy,

@@ -1,7 +1,8 @@
 //! The messages that are not on disk yet, by source.
 
-use std::collections::HashMap;
 use std::sync::Arc;
+
+use hashbrown::HashMap;
 
 use crate::bytes::Reader;
 use crate::last::LastValues;

@@ -63,7 +63,7 @@ impl Template {
             };
             let begins_topic = first_level && place == 0;
             if id.is_empty()
-                || id.contains(['+', '#', '/', '\0'])
+                || id.bytes().any(|byte| matches!(byte, b'+' | b'#' | b'/' | 0))
                 || (begins_topic && id.starts_with('$'))
             {
                 return Filled::Unfit;

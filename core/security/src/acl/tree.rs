@@ -120,7 +120,7 @@ impl Tree {
             self.walk_covering(*child, rest, who, found);
         }
         for (template, child) in &node.templates {
-            if template.fill(who, at == 0) == Filled::Plain && template.is(level, who) {
+            if template.is(level, who) && template.fill(who, at == 0) == Filled::Plain {
                 self.walk_covering(*child, rest, who, found);
             }
         }
