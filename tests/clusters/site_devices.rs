@@ -14,7 +14,8 @@ async fn alike(fleet: &Fleet, name: &str) -> Station {
     let set_up = |config: &mut Config| {
         cluster(config).mount_roles = vec!["device".into()];
         let rule = |filter| json!({ "effect": "allow", "who": "role:device", "filter": filter });
-        let rules = json!([rule("+/dev/%u/#"), rule("$aws/things/%u/shadow/#")]);
+        let denial = json!({ "effect": "deny", "who": "user:door", "filter": "+/dev/+/lock" });
+        let rules = json!([rule("+/dev/%u/#"), rule("$aws/things/%u/shadow/#"), denial]);
         config.security.acl = serde_json::from_value(rules).expect("rules");
     };
     fleet.leaf_with(name, json!({ "alike": true }), set_up).await
@@ -43,6 +44,7 @@ async fn the_cloud_sees_the_same_login_of_two_sites_below_their_names() {
         let mut door = door(site, key).await;
         door.subscribe("$aws/things/door/shadow/update/delta", 1).await;
         door.publish("dev/door/state", "open", 1).await;
+        assert!(door.try_publish("dev/door/lock", "open", 1).await.is_err());
         let report = json!({ "state": { "reported": { "at": name } } }).to_string();
         door.publish("$aws/things/door/shadow/update", &report, 1).await;
         has_state(&other, &thing, json!({ "reported": { "at": name } })).await;

@@ -60,8 +60,16 @@ pub struct Subject {
     pub user: Option<Arc<str>>,
     /// Roles of the account and of the token.
     pub roles: Arc<[Role]>,
-    /// At an alike site, `%u` and `%c` stand for the short and for the whole name.
+    /// At an alike site, `user:`, `%u` and `%c` match the short and the whole name.
     pub site: Option<outpost_model::SiteNames>,
+}
+
+impl Subject {
+    fn user_names(&self) -> impl Iterator<Item = &str> {
+        let short =
+            self.site.as_ref().zip(self.user.as_deref()).map(|(site, user)| site.short(user));
+        self.user.as_deref().into_iter().chain(short)
+    }
 }
 
 /// Whether a client with these roles has connected to one of `listeners`. `None` stands for all listeners.

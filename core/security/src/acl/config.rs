@@ -139,9 +139,7 @@ impl Who {
         match self {
             Self::Everyone => counts,
             Self::Anonymous => who.user.is_none(),
-            Self::User(pattern) => {
-                who.user.as_ref().is_some_and(|user| glob_matches(pattern, user))
-            }
+            Self::User(pattern) => who.user_names().any(|user| glob_matches(pattern, user)),
             Self::Client(pattern) => counts && glob_matches(pattern, &who.client_id),
             Self::Role(role) => who.roles.iter().any(|r| **r == **role),
         }

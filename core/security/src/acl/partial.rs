@@ -25,12 +25,8 @@ impl Readers {
     }
 
     fn candidates<'a>(&'a self, who: &'a Subject) -> impl Iterator<Item = usize> + 'a {
-        let names = who
-            .roles
-            .iter()
-            .map(|role| &**role)
-            .chain(who.user.as_deref())
-            .chain([&*who.client_id]);
+        let names =
+            who.roles.iter().map(|role| &**role).chain(who.user_names()).chain([&*who.client_id]);
         names.filter_map(|name| self.by_name.get(name)).flatten().chain(&self.others).copied()
     }
 }

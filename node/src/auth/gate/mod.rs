@@ -179,8 +179,11 @@ impl NodeGate {
 
 impl Policy {
     fn account(&self, devices: &Devices, name: &str) -> Option<Account<'_>> {
-        (self.settings.users.get(name).map(Account::User))
-            .or_else(|| devices.get(name).map(Account::Device))
+        let users = &self.settings.users;
+        // At an alike site, the device `shop-17:ann` would get the rules of the user `ann`.
+        let device = || devices.get(name).filter(|_| !users.contains_key(devices.short_name(name)));
+        (users.get(name).map(Account::User))
+            .or_else(|| device().map(Account::Device))
             .or_else(|| self.dynsec.client(name).map(Account::Dynsec))
     }
 }

@@ -110,6 +110,7 @@ impl Policy {
     pub(super) fn rules_about(&self, authority: Authority<'_>, limit: usize) -> Vec<String> {
         match authority {
             Authority::Rules(subject) | Authority::Service(subject) => {
+                let subject = Subject { site: self.settings.site.clone(), ..subject };
                 let mount = self
                     .settings
                     .mount_point(&subject)

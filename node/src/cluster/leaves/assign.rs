@@ -63,8 +63,7 @@ impl LeafAdmin {
         let members = self.survey().await.answers.into_iter();
         let mut older: Vec<_> =
             members.filter(|it| !it.reads_exceptions).map(|it| it.name).collect();
-        let has_linked = self.registry.get(&outpost_sites::report::key(&leaf.name)).is_some();
-        older.extend((has_linked && !self.can_move(leaf)).then(|| leaf.name.clone()));
+        older.extend((self.has_linked(leaf) && !self.can_move(leaf)).then(|| leaf.name.clone()));
         if older.is_empty() {
             return Ok(());
         }

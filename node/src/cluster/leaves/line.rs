@@ -24,7 +24,13 @@ impl LeafAdmin {
         self.check_node()?;
         let leaf = self.latest(name).ok_or_else(|| Refusal::Unknown(name.to_owned()))?;
         let survey = self.survey().await;
-        let changed = self.make_line(&survey, &leaf, new.at.as_deref(), new.valid_h).await?;
+        let mut changed = self.make_line(&survey, &leaf, new.at.as_deref(), new.valid_h).await?;
+        if self.has_linked(&leaf) && self.registry.get(&format!("{SITE_CA_PREFIX}{name}")).is_none()
+        {
+            changed.warnings.push(format!(
+                "the members keep no CA of {name}, so its devices trust a new gateway only if you copy ca.pem and ca.key there before you paste the line"
+            ));
+        }
         self.complete(changed, &leaf)
     }
 
@@ -71,12 +77,9 @@ impl LeafAdmin {
         let standby = || survey.answers.iter().find(|about| self.is_standby(&about.name));
         let about = survey.get(hub).or_else(standby).ok_or_else(silent)?;
         // An issuer has no record of the certificates of a member, or of those that another issuer has signed.
-        let has_linked = |present: &Leaf| {
-            self.can_move(present) || self.registry.get(&outpost_sites::report::key(name)).is_some()
-        };
         let has_others = survey.issuers().len() > 1 || !survey.away.is_empty();
         let has_certificate = survey.has(name)
-            || self.leaves.get(name).is_some_and(|present| has_others || has_linked(&present));
+            || self.leaves.get(name).is_some_and(|present| has_others || self.has_linked(&present));
         let question = Question::Token { name: name.clone(), valid_s, has_certificate };
         let (_, token) = self.ask_issuers(survey, &question).await?;
         let (line, warnings) = self.line_text(about, at, &format!("--name {name}"), &token)?;
@@ -154,6 +157,10 @@ impl LeafAdmin {
             self.write(&name, Some(&row), None).await?;
         }
         Ok(LeafGrant { cert_pem, row, site_ca: None })
+    }
+
+    pub(super) fn has_linked(&self, leaf: &Leaf) -> bool {
+        self.can_move(leaf) || self.registry.get(&outpost_sites::report::key(&leaf.name)).is_some()
     }
 
     /// The row that a gateway gets for its line.
