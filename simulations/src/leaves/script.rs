@@ -43,7 +43,11 @@ impl World {
     pub(super) fn settle(&mut self) -> bool {
         let began = self.clock.now();
         self.leaves.last_work = began;
-        while self.clock.now() < self.leaves.last_work + REST_LASTS || !self.is_at_rest() {
+        // One client needs seconds for the backlogs of a large fleet, after the links have come to rest.
+        let last_delivery = |world: &Self| world.history.deliveries.last().map_or(0, |it| it.at);
+        while self.clock.now() < self.leaves.last_work.max(last_delivery(self)) + REST_LASTS
+            || !self.is_at_rest()
+        {
             if self.clock.now() > began + REST_WITHIN {
                 let text = format!(
                     "no rest after {} s: {}",
