@@ -279,6 +279,11 @@ async fn the_query_of_a_leaf_is_audited_and_a_member_without_leaves_blocks_new_o
         "run an older one or do not answer: older",
     )
     .await;
+    // Release 0.1 has leaves, but neither alike sites nor exceptions in a share.
+    *answers.3.lock().expect("no panic") = json!({ "name": "older" });
+    for change in [json!({ "alike": true }), json!({ "things": ["b-*", "!b-pump"] })] {
+        refused(&fleet, "POST", "b", change, "first upgrade older").await;
+    }
     older.shutdown().await;
 
     let audit = fleet.hub.data_dir().join("audit");
@@ -289,10 +294,10 @@ async fn the_query_of_a_leaf_is_audited_and_a_member_without_leaves_blocks_new_o
     assert!(!text.contains("opl-"), "the token is not in the audit log");
 }
 
-/// Links without a node. They put one query on each link, keep the answers, count the links, and answer queries as a release
-/// without leaves does.
+/// Links without a node. They put one query on each link, keep the answers, count the links, and give each query the last field as its
+/// answer. That is null at first, as from a release without leaves.
 #[derive(Default)]
-struct Asker(Mutex<Vec<Value>>, Mutex<Option<LinkHandle>>, AtomicU64);
+struct Asker(Mutex<Vec<Value>>, Mutex<Option<LinkHandle>>, AtomicU64, Mutex<Value>);
 
 impl Asker {
     fn send(&self, frame: &Value) {
@@ -320,7 +325,7 @@ impl PeerSink for Asker {
             let frame: Value = serde_json::from_slice(&bytes).expect("JSON");
             self.0.lock().expect("no panic").extend(frame.get("answer").cloned());
             if let Some(query) = frame.get("query") {
-                self.send(&json!({ "answer": [query[0], null] }));
+                self.send(&json!({ "answer": [query[0], *self.3.lock().expect("no panic")] }));
             }
         }
         Box::pin(std::future::ready(()))

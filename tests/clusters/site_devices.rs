@@ -65,6 +65,15 @@ async fn the_cloud_sees_the_same_login_of_two_sites_below_their_names() {
     }
     let stranger = Options::v5("door").login("door", &keys[0]);
     assert!(Client::try_connect(two.mqtt(), stranger).await.is_err());
+
+    // A key from the cloud replaces the key of the gateway, and its removal does not bring that key back.
+    device_key(&other, "shop-2:door").await;
+    has_key(&two, "shop-2:door", true).await;
+    assert_eq!(http::ask(other.http(), "DELETE", "/api/v1/devices/shop-2:door", "").await.0, 200);
+    has_key(&two, "shop-2:door", false).await;
+    let former = Options::v5("door").login("door", &keys[1]);
+    assert!(Client::try_connect(two.mqtt(), former).await.is_err());
+    assert_eq!(http::get(two.http(), "/api/v1/devices/door").await.1["state"], "disabled");
 }
 
 #[e2e]
@@ -111,6 +120,9 @@ async fn a_device_of_an_alike_site_keeps_its_short_name_and_its_key_at_another_s
         connected.ended().await;
         std::mem::swap(&mut from, &mut to);
     }
+    let (_, spare) = fleet.ask("POST", "shop-1/line", json!(null)).await;
+    assert!(spare["line"].to_string().contains(" --alike "), "release 0.1 must refuse {spare}");
+    assert!(spare["warnings"].to_string().contains("keep no CA of shop-1"), "{spare}");
     let (status, refusal) = fleet.ask("PUT", "shop-2/devices/shop-1:gate", json!(null)).await;
     assert!(status == 409 && refusal.to_string().contains("has no key"), "{refusal}");
 }

@@ -62,7 +62,16 @@ impl Target {
 
     /// The printed command names this node, but a gateway has its own address and CA.
     fn name_leaf(&self, name: &str) {
-        if let Some(leaf) = self.at_node(name).and_then(|device| device.leaf) {
+        let found = self.at_node(name);
+        let site = self.local.as_ref().and_then(|local| local.config.site_names());
+        if let Some(site) = site.filter(|_| found.as_ref().is_some_and(|it| it.state == "disabled"))
+        {
+            let whole = site.whole(name);
+            warn(&format!(
+                "this key does not work, because the cloud has or had {whole}; add or rotate that device there"
+            ));
+        }
+        if let Some(leaf) = found.and_then(|device| device.leaf) {
             if let Some(short) = name.strip_prefix(&format!("{leaf}:")) {
                 warn(&format!("if {leaf} is an alike site, the device calls itself {short} there"));
             }

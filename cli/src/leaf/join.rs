@@ -49,6 +49,9 @@ pub(super) struct Join {
     /// In the line of `outpost leaf enrol`: the beginning of the name; without --name, the rest is random
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
+    /// In the line of an alike site, so that release 0.1 refuses the line; the hub decides whether the site is alike
+    #[arg(long = "alike")]
+    _alike: bool,
     #[arg(skip)]
     name: String,
     /// The token of the line

@@ -9,9 +9,17 @@ use outpost_security::devices::Device;
 use crate::{Change, Fleet, FleetError, Source};
 
 impl<'a> Fleet<'a> {
-    /// Finds a device by either name. The key from the cloud goes first.
+    /// Finds a device by either name.
     pub fn find_at(self, site: &SiteNames, name: &str) -> Option<(Device, Source<'a>)> {
-        self.find(&site.whole(name)).or_else(|| self.find(site.short(name)))
+        let short = Some(site.short(name)).filter(|short| !self.is_overruled(site, short));
+        self.find(&site.whole(name)).or_else(|| self.find(short?))
+    }
+
+    /// Whether the key under a short name does not count, because the whole name has a key or has had one. Otherwise the
+    /// removal of a device in the cloud would bring back an older key of the gateway.
+    pub fn is_overruled(self, site: &SiteNames, name: &str) -> bool {
+        let whole = site.whole(name);
+        whole != name && (self.find(&whole).is_some() || self.is_removed(&whole))
     }
 
     /// Like [`Fleet::names`], with the whole name of each device.

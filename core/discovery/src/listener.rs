@@ -88,6 +88,7 @@ impl Listener {
             |name: &str, key| health.named(name).is_some_and(|thing| thing.has_watch(key));
         let watched =
             Watched::of(&self.watches, &self.options.prefix, message.topic, text, &is_known);
+        let watched = watched.map(|it| self.apart_from_login(it, message.topic, host));
         if let Some((watched, login)) = watched.as_ref().zip(message.will_of) {
             hear_will(health, watched, login, host);
         }

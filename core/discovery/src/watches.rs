@@ -26,7 +26,11 @@ pub(crate) struct Watched<'a> {
     /// Those of all watches that give this name.
     pub keys: Vec<u32>,
     pub preset: Option<Preset>,
+    pub is_alike: bool,
 }
+
+/// Ends the name of a watched device when a login has the plain name.
+pub(crate) const APART: &str = "@watch";
 
 impl TopicWatch {
     /// A topic replaces the usual topics of a preset. The error says what is wrong with the topic.
@@ -54,6 +58,7 @@ impl TopicWatch {
 
     /// The first filter of one device. `prefix` is [`crate::Options::prefix`].
     pub fn topic_of(&self, name: &str, prefix: &str) -> Option<String> {
+        let name = name.strip_suffix(APART).filter(|_| self.is_alike).unwrap_or(name);
         let level = name.strip_prefix(prefix).filter(|_| self.preset.is_some() || self.is_alike);
         Some(self.patterns.first()?.topic_of(level.unwrap_or(name)))
     }
@@ -108,6 +113,7 @@ impl<'a> Watched<'a> {
             meaning,
             keys: watches.iter().map(|watch| watch.key).collect(),
             preset,
+            is_alike: first.is_alike,
         })
     }
 }

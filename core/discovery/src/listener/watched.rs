@@ -5,13 +5,31 @@ use outpost_health::{About, Health, Id, Thing, Values};
 
 use super::{Host, Listener, Message, take};
 use crate::presets::has_battery;
-use crate::watches::Watched;
+use crate::watches::{APART, Watched};
 use crate::{Login, Mode};
 
 /// A sleeper is silent after so many tenths of the time between its reports. One lost report raises no alarm.
 const WAKEUP_TENTHS: u32 = 22;
 
 impl Listener {
+    /// At an alike site, logins and watched devices both have `SITE:` before their names. A watched device with the name of a
+    /// login is another device if that login may not use its topic, and gets a name of its own. A described device has one already.
+    pub(super) fn apart_from_login<'a>(
+        &self,
+        mut watched: Watched<'a>,
+        topic: &str,
+        host: &dyn Host,
+    ) -> Watched<'a> {
+        if watched.is_alike && host.has_credential(&watched.name) && self.matching(topic).is_empty()
+        {
+            let (user, client_id) = (Some(watched.name.to_string()), watched.level.to_owned());
+            if !host.may_publish(&Login { user, client_id, is_bridge: false }, topic) {
+                watched.name.to_mut().push_str(APART);
+            }
+        }
+        watched
+    }
+
     /// One watch may find the same name in the topics of two owners. The name stays with the described device that has it.
     pub(super) fn is_of_other_owner(
         &mut self,

@@ -192,3 +192,19 @@ fn at_an_alike_site_each_watched_device_lies_within_the_share() {
         ["home:1", "site-7-pump", "site-7:Hall", "site-7:door", "site-7:site-70"]
     );
 }
+
+#[test]
+fn at_an_alike_site_a_login_does_not_hide_the_watched_device_of_its_name() {
+    let mut node = Node::new(Mode::Alarm);
+    node.options.prefix = "site-7:".to_owned();
+    node.watch(Some("+/dev/{name}"), None);
+    node.watch(None, Some(Preset::Zigbee2Mqtt));
+    node.rules.watches.iter_mut().for_each(outpost_discovery::TopicWatch::set_alike);
+    node.rules.credentials.insert("site-7:door".to_owned());
+    node.rules.limited.insert("site-7:door".to_owned(), vec!["site-7/dev/door"]);
+    node.connect("z2m/1", None);
+    node.publish("z2m/1", "site-7/dev/door", "1");
+    node.publish("z2m/1", "site-7/zigbee2mqtt/door", r#"{"battery":5}"#);
+    assert_eq!(node.events_in(2), ["door: check"]);
+    assert_eq!(node.names(), ["home:1", "site-7:door@watch"]);
+}

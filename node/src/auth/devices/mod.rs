@@ -88,6 +88,13 @@ impl Devices {
         })
     }
 
+    /// [`describe`] for a device that this node has. A key that the cloud has overruled counts as disabled.
+    pub(crate) fn describe_in(&self, fleet: Fleet<'_>, name: &str) -> Option<DeviceInfo> {
+        let (mut device, source) = fleet.find(name)?;
+        device.off |= self.0.site.get().is_some_and(|site| fleet.is_overruled(site, name));
+        Some(describe(name, &device, source))
+    }
+
     pub fn is_removed(&self, name: &str) -> bool {
         let names = [&self.whole_name(name), self.short_name(name)];
         let file = self.content().unwrap_or_default();

@@ -124,6 +124,7 @@ impl LeafAdmin {
         }
         let (leaf, survey) = (self.new_leaf(name, change)?, self.survey().await);
         self.check_releases(&survey, change.force)?;
+        check_alike(&survey, &leaf)?;
         self.check_hub(&survey, &leaf)?;
         self.check_exceptions(&leaf).await?;
         let waits = survey.has(name) && !change.force;
@@ -404,6 +405,16 @@ impl LeafAdmin {
         changed.warnings.extend(leaf.wide_entries().into_iter().map(warn));
         Ok(LeafChanged { leaf: self.show(&leaf.name)?, ..changed })
     }
+}
+
+/// A member of release 0.1 would drop `alike` from the row with its next change, and a spare gateway would then refuse the devices.
+pub(super) fn check_alike(survey: &Survey, leaf: &Leaf) -> Result<(), Refusal> {
+    let older = survey.of_release_0_1().join(", ");
+    if leaf.alike && !older.is_empty() {
+        let text = format!("release 0.1 does not know alike sites; first upgrade {older}");
+        return Err(Refusal::Conflict(text));
+    }
+    Ok(())
 }
 
 /// The devices of alike sites read and write below the same prefix.

@@ -44,9 +44,12 @@ impl LeafAdmin {
             let renamed = self.with_devices(|fleet| fleet.rename(device, &name));
             changes.extend(with_bytes(renamed.map_err(|why| match why {
                 FleetError::Unknown(_) => Refusal::Conflict(no_key),
+                FleetError::Exists(_) => Refusal::Conflict(format!(
+                    "{site} has a device {name} already; remove that device first"
+                )),
                 why => Refusal::Conflict(why.to_string()),
             })?));
-            warnings.push(format!("the shadows and the history of {device} keep that name"));
+            warnings.push(format!("the shadows, history, jobs and waiting commands of {device} keep that name, and `outpost fleet` lists it until its shadows are deleted"));
         } else if self.with_devices(|fleet| fleet.find(device).is_none()) {
             warnings.push(no_key);
         }
@@ -60,10 +63,9 @@ impl LeafAdmin {
         if leaf.share.excepted_things().next().is_none() {
             return Ok(());
         }
-        let members = self.survey().await.answers.into_iter();
-        let mut older: Vec<_> =
-            members.filter(|it| !it.reads_exceptions).map(|it| it.name).collect();
-        older.extend((self.has_linked(leaf) && !self.can_move(leaf)).then(|| leaf.name.clone()));
+        let survey = self.survey().await;
+        let mut older = survey.of_release_0_1();
+        older.extend((self.has_linked(leaf) && !self.can_move(leaf)).then_some(&*leaf.name));
         if older.is_empty() {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use outpost_membership::leaf::enrolment::{ENROLMENT_PREFIX, ENROLMENTS_MAX, Enro
 use outpost_membership::leaf::{LEAF_PREFIX, check_name};
 use outpost_security::digest;
 
-use super::admin::{LeafAdmin, Refusal, invalid};
+use super::admin::{LeafAdmin, Refusal, check_alike, invalid};
 use super::line::check_address;
 use super::members::Question;
 use crate::leaves::Leaf;
@@ -59,6 +59,7 @@ impl LeafAdmin {
         // What would refuse each gateway is said now, before the line is in an image.
         let sample = self.leaf_of(&enrolment, &format!("{prefix}-{SAMPLE}"))?;
         self.check_releases(&survey, false)?;
+        check_alike(&survey, &sample)?;
         self.check_hub(&survey, &sample)?;
         if survey.issuers().is_empty() {
             let text = "no member with the CA's key is reachable; set cluster.ca_key at one member";

@@ -82,7 +82,8 @@ impl LeafAdmin {
             || self.leaves.get(name).is_some_and(|present| has_others || self.has_linked(&present));
         let question = Question::Token { name: name.clone(), valid_s, has_certificate };
         let (_, token) = self.ask_issuers(survey, &question).await?;
-        let (line, warnings) = self.line_text(about, at, &format!("--name {name}"), &token)?;
+        let naming = format!("--name {name}{}", if leaf.alike { " --alike" } else { "" });
+        let (line, warnings) = self.line_text(about, at, &naming, &token)?;
         Ok(LeafChanged {
             line: Some(line),
             line_until_wall_ms: Some(clock::now().wall_ms + valid_s * 1_000),

@@ -65,8 +65,8 @@ pub(super) struct About {
     /// The filters for which a full queue refuses publishers.
     pub refusing: Vec<String>,
     pub has_replicated_disk: bool,
-    /// Its release reads a share that excepts a thing.
-    pub reads_exceptions: bool,
+    /// Its release reads a share that excepts a thing, and keeps `alike` when it changes a leaf.
+    pub is_after_0_1: bool,
 }
 
 /// The members of the cluster, with this node.
@@ -85,6 +85,11 @@ impl Survey {
 
     pub fn has(&self, name: &str) -> bool {
         self.get(name).is_some() || self.older.iter().chain(&self.away).any(|other| other == name)
+    }
+
+    pub fn of_release_0_1(&self) -> Vec<&str> {
+        let all = self.answers.iter();
+        all.filter(|about| !about.is_after_0_1).map(|about| about.name.as_str()).collect()
     }
 
     pub fn issuers(&self) -> Vec<&str> {
@@ -310,7 +315,7 @@ impl LeafAdmin {
             places: cluster.leaves_max,
             refusing: refusing.map(|rule| rule.filter.clone()).collect(),
             has_replicated_disk: cluster.replicated_disk,
-            reads_exceptions: true,
+            is_after_0_1: true,
         }
     }
 }

@@ -252,9 +252,7 @@ impl Admin {
     }
 
     fn find(&self, name: &str) -> Result<DeviceInfo, ApiError> {
-        let found = self.read(|fleet| {
-            fleet.find(name).map(|(device, source)| describe(name, &device, source))
-        })?;
+        let found = self.read(|fleet| self.devices.describe_in(fleet, name))?;
         let found = found.ok_or_else(|| FleetError::Unknown(name.to_owned()))?;
         Ok(DeviceInfo { leaf: self.leaves.owner_of(name).map(|leaf| leaf.name.clone()), ..found })
     }
