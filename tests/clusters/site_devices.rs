@@ -14,7 +14,7 @@ async fn alike(fleet: &Fleet, name: &str) -> Station {
     let set_up = |config: &mut Config| {
         cluster(config).mount_roles = vec!["device".into()];
         let rule = |filter| json!({ "effect": "allow", "who": "role:device", "filter": filter });
-        let denial = json!({ "effect": "deny", "who": "user:door", "filter": "+/dev/+/lock" });
+        let denial = json!({ "effect": "deny", "who": "user:door", "filter": "+/dev/%u/lock" });
         let rules = json!([rule("+/dev/%u/#"), rule("$aws/things/%u/shadow/#"), denial]);
         config.security.acl = serde_json::from_value(rules).expect("rules");
     };

@@ -284,10 +284,13 @@ impl Sessions {
     #[inline]
     pub(crate) fn write_topics(&mut self, journal: &mut ShardJournal) {
         while let Some(session) = self.overtaking.unwritten.pop_first() {
-            let Some(Some(index)) = self.overtaking.indexes.get_mut(&session) else { continue };
-            let front = (FRONT, TopicState::Quiet(vec![index.topics.front()]));
-            for (hash, state) in index.topics.take_changes().into_iter().chain([front]) {
-                let key = Summary::QueueTopic.key(&[index.number, hash]);
+            let take = |it: &mut Index| (it.number, it.topics.front(), it.topics.take_changes());
+            let Some((number, front, changes)) = self.overtaking.change(session, take) else {
+                continue;
+            };
+            let front = (FRONT, TopicState::Quiet(vec![front]));
+            for (hash, state) in changes.into_iter().chain([front]) {
+                let key = Summary::QueueTopic.key(&[number, hash]);
                 match state {
                     TopicState::Quiet(seqs) => {
                         journal.put(Space::Queues, key, record::encode(&seqs))

@@ -206,5 +206,5 @@ fn at_an_alike_site_a_login_does_not_hide_the_watched_device_of_its_name() {
     node.publish("z2m/1", "site-7/dev/door", "1");
     node.publish("z2m/1", "site-7/zigbee2mqtt/door", r#"{"battery":5}"#);
     assert_eq!(node.events_in(2), ["door: check"]);
-    assert_eq!(node.names(), ["home:1", "site-7:door@watch"]);
+    assert_eq!(node.names(), ["site-7:door@watch"]);
 }
