@@ -10,6 +10,7 @@ use crate::cache::ShadowCache;
 use crate::desired::Merged;
 use crate::document::{Item, Shadow};
 use crate::event::Event;
+use crate::forward::NOT_RESPONSIBLE;
 use crate::hub::{Hub, Output, PeerError};
 use crate::key::ShadowKey;
 use crate::mutations::{Mutation, is_active};
@@ -137,7 +138,13 @@ impl Hub {
             Frame::More(upto) => self.handle_more(peer, upto),
             Frame::WantMembers { members, last } => self.handle_want_members(peer, &members, last),
             Frame::Want(keys) => self.handle_want(peer, keys)?,
-            Frame::Forward { id, key, kind, instead, sent_ms, payload } => {
+            Frame::Forward { id, key, follows: true, .. }
+                if self.peer_mut(peer).refused.contains(&key) =>
+            {
+                self.answer_peer((peer, id), &key, NOT_RESPONSIBLE, Vec::new());
+            }
+            Frame::Forward { id, key, kind, instead, sent_ms, payload, .. } => {
+                self.peer_mut(peer).refused.remove(&key);
                 self.handle_forward((peer, id), &key, (kind, instead), sent_ms, payload, now);
             }
             Frame::CatchUp(number) => self.peer_mut(peer).sending.catch_up = Some(number),

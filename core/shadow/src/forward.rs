@@ -193,6 +193,15 @@ impl Hub {
         if self.peer(from).is_none_or(|peer| !peer.up) || !self.shares(from, key) {
             return;
         }
+        if matches!(status, NOT_RESPONSIBLE | DECLINED) {
+            // A peer has at most `open_max` requests under way, so most of a longer list is outdated.
+            let open_max = self.config.limits.forwards_max;
+            let refused = &mut self.peer_mut(from).refused;
+            if refused.len() >= 2 * open_max {
+                refused.clear();
+            }
+            refused.insert(key.clone());
+        }
         if self.peer_mut(from).relayed && self.shadows.facts(key).is_some() {
             // The feed waits for the disk of each relay, and would arrive after the answer.
             self.peer_mut(from).sending.wanted.insert(key.clone());
@@ -270,6 +279,7 @@ impl Hub {
             kind: request.kind,
             instead: !request.declined.is_empty() && self.peer_mut(to).supports_shared_work,
             sent_ms: self.time_of_request(request, to, now),
+            follows,
             payload: request.payload.clone(),
         };
         let frame = self.frame_to(to, &frame);

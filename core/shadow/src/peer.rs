@@ -42,6 +42,8 @@ pub struct Peer {
     pub clock: Option<Now>,
     /// How far its estimate of this node's time is ahead.
     pub clock_error_ms: u64,
+    /// The shadows whose last request on this link was sent back.
+    pub refused: BTreeSet<ShadowKey>,
     pub sending: Sending,
     pub pace: Pace,
     /// Requested shadows; [`Peer::read`] does not move before they arrive.
@@ -227,6 +229,7 @@ impl Peer {
         self.up = up;
         self.hello_received = false;
         self.their_greeting = None;
+        self.refused.clear();
         self.pace = Pace::default();
         self.begin_reading(false);
         self.restart_sending();

@@ -6,7 +6,8 @@
 //! 1. A request is sent behind earlier ones only over the link that these have taken. Otherwise the request waits for their end.
 //! 2. This node executes only the first request of a queue, and only when no peer can execute that request any more: the peer
 //!    has refused it, or its deadline has passed. The loss of a link proves nothing, because the peer may only stand still.
-//! 3. When a request is executed out of its turn, the requests that were sent behind it are executed again.
+//! 3. When a request is executed out of its turn, the requests that were sent behind it are executed again. A peer that has
+//!    refused a request refuses those too, so that they are executed once.
 
 use std::collections::{BTreeMap, VecDeque};
 

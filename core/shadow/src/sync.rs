@@ -34,6 +34,8 @@ const SUPPORTS_SEPARATE_HASHES: u8 = 1 << 6;
 const SUPPORTS_SHARED_WORK: u8 = 1 << 7;
 /// Flag in the kind of a forwarded request, see [`Frame::Forward`].
 const FORWARDED_INSTEAD: u8 = 1 << 7;
+/// Flag in the time of a forwarded request.
+const FORWARDED_FOLLOWS: u64 = 1 << 63;
 const _: () = assert!(
     SUPPORTS_SEPARATE_HASHES.is_multiple_of(SLOTS),
     "who does not know it sees the slot alone"
@@ -121,6 +123,8 @@ pub enum Frame {
         instead: bool,
         /// The time of the request by the sender's clock, in milliseconds since 1970; 0: not given. See [`crate::deadline`].
         sent_ms: u64,
+        /// An earlier request for this shadow is under way. If the receiver has refused that one, it refuses this one too.
+        follows: bool,
         payload: Vec<u8>,
     },
     /// The result of a forwarded request.
@@ -200,14 +204,16 @@ impl Frame {
                 out.varint(keys.len() as u64);
                 keys.iter().for_each(|key| out.key(key));
             }
-            Self::Forward { id, key, kind, instead, sent_ms, payload } => {
+            Self::Forward { id, key, kind, instead, sent_ms, follows, payload } => {
+                let time =
+                    sent_ms & !FORWARDED_FOLLOWS | if *follows { FORWARDED_FOLLOWS } else { 0 };
                 out.byte(5);
                 out.varint(*id);
                 out.key(key);
                 // Earlier releases send 0 as the number of an update or a delete, and ignore it.
                 let (kind, number) = match kind {
-                    ForwardedKind::Update => (0, *sent_ms),
-                    ForwardedKind::Delete => (1, *sent_ms),
+                    ForwardedKind::Update => (0, time),
+                    ForwardedKind::Delete => (1, time),
                     ForwardedKind::SetHome(node) => (2, node.0),
                 };
                 out.byte(if *instead { kind | FORWARDED_INSTEAD } else { kind });
@@ -412,7 +418,7 @@ fn decode_forward(from: &mut Reader<'_>) -> Result<Frame, WireError> {
     let kind = from.byte()?;
     let number = from.u64()?;
     let instead = kind & FORWARDED_INSTEAD != 0;
-    let (kind, sent_ms) = match kind & !FORWARDED_INSTEAD {
+    let (kind, time) = match kind & !FORWARDED_INSTEAD {
         0 => (ForwardedKind::Update, number),
         1 => (ForwardedKind::Delete, number),
         2 => (ForwardedKind::SetHome(NodeId(number)), 0),
@@ -423,7 +429,8 @@ fn decode_forward(from: &mut Reader<'_>) -> Result<Frame, WireError> {
         key,
         kind,
         instead,
-        sent_ms,
+        sent_ms: time & !FORWARDED_FOLLOWS,
+        follows: time & FORWARDED_FOLLOWS != 0,
         payload: from.bytes(REQUEST_BYTES_MAX)?.to_vec(),
     })
 }

@@ -231,3 +231,19 @@ fn a_paused_home_undoes_nothing_when_the_clocks_have_drifted_apart() {
         assert_eq!(net.nodes[0].hub.stats().accepted, 2, "the home refuses the late update");
     }
 }
+
+#[test]
+fn a_home_that_refuses_a_late_request_executes_none_behind_it() {
+    let mut net = with_clock_error(0);
+    net.ask(1, &lamp(), RequestKind::Update, level(1).to_string().as_bytes(), Some(1));
+    net.now_ms += 600;
+    let conditional = json!({"state": {"desired": {"other": 2}}, "version": 1}).to_string();
+    net.ask(1, &lamp(), RequestKind::Update, conditional.as_bytes(), Some(2));
+    while net.sync_one(1) {}
+    net.now_ms += 1_000;
+    net.settle();
+    let statuses: Vec<u16> = net.nodes[1].replies.iter().map(|reply| reply.1).collect();
+    assert_eq!(statuses, [200, 409]);
+    net.assert_equal("after the pause");
+    assert_eq!(net.state(0, &lamp()).0["desired"], json!({"level": 1}));
+}
