@@ -126,3 +126,27 @@ async fn a_device_of_an_alike_site_keeps_its_short_name_and_its_key_at_another_s
     let (status, refusal) = fleet.ask("PUT", "shop-2/devices/shop-1:gate", json!(null)).await;
     assert!(status == 409 && refusal.to_string().contains("has no key"), "{refusal}");
 }
+
+#[e2e]
+async fn a_device_that_changes_its_name_leaves_no_right_behind_and_outlives_its_site() {
+    let fleet = Fleet::start().await;
+    for (site, alike) in [("site-7", false), ("site-8", false), ("old", true), ("shop", true)] {
+        fleet.add(site, json!({ "alike": alike })).await;
+    }
+    let assign = async |device: &str, site: &str| {
+        let (_, answer) = fleet.ask("PUT", &format!("{site}/devices/{device}"), json!(null)).await;
+        answer["device"].as_str().unwrap_or_else(|| panic!("{answer}")).to_owned()
+    };
+    let things = async |site: &str| fleet.ask("GET", site, json!(null)).await.1["things"].clone();
+    device_key(&fleet.hub, "door").await;
+    assert_eq!(assign("door", "site-7").await, "door");
+    assert_eq!(assign("door", "old").await, "old:door");
+    assert_eq!(things("site-7").await, json!(["site-7-*", "site-7:*"]));
+    assert_eq!(fleet.ask("DELETE", "old", json!(null)).await.0, 200);
+    assert_eq!(assign("old:door", "shop").await, "shop:door");
+
+    device_key(&fleet.hub, "site-7-pump").await;
+    assert_eq!(assign("site-7-pump", "shop").await, "shop:site-7-pump");
+    assert_eq!(assign("shop:site-7-pump", "site-8").await, "site-7-pump");
+    assert_eq!(things("site-7").await, json!(["!site-7-pump", "site-7-*", "site-7:*"]));
+}

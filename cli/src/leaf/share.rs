@@ -174,7 +174,11 @@ impl Assign {
     pub(super) fn run(self) -> Result<(), Failure> {
         let assigned = self.api.call(AssignDevice::call().at(&self.site).at(&self.device))?;
         warn(&assigned.warnings);
-        let was = assigned.from.map(|from| format!(", and was at {from}")).unwrap_or_default();
+        let was = assigned
+            .from
+            .filter(|from| *from != assigned.to)
+            .map(|from| format!(", and was at {from}"))
+            .unwrap_or_default();
         output::print(&format!("{} is a device of {}{was}\n", assigned.device, assigned.to))
     }
 }

@@ -88,11 +88,11 @@ impl Devices {
         })
     }
 
-    /// [`describe`] for a device that this node has. A key that the cloud has overruled counts as disabled.
-    pub(crate) fn describe_in(&self, fleet: Fleet<'_>, name: &str) -> Option<DeviceInfo> {
+    /// A device under the name of its key, for lists. A key that the cloud has overruled counts as disabled.
+    pub(crate) fn listed<'a>(&self, fleet: Fleet<'a>, name: &str) -> Option<(Device, Source<'a>)> {
         let (mut device, source) = fleet.find(name)?;
         device.off |= self.0.site.get().is_some_and(|site| fleet.is_overruled(site, name));
-        Some(describe(name, &device, source))
+        Some((device, source))
     }
 
     pub fn is_removed(&self, name: &str) -> bool {

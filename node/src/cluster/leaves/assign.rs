@@ -5,11 +5,12 @@
 
 use outpost_api::leaves::DeviceAssigned;
 use outpost_devices::{Fleet, FleetError};
+use outpost_membership::leaf::LEAF_PREFIX;
 use outpost_model::SiteNames;
 use outpost_security::devices::DeviceFile;
 
 use super::admin::{LeafAdmin, Refusal, invalid};
-use crate::auth::devices::with_bytes;
+use crate::auth::devices::{check_no_user, with_bytes};
 use crate::leaves::Leaf;
 
 impl LeafAdmin {
@@ -18,10 +19,20 @@ impl LeafAdmin {
         let _deciding = self.deciding.lock().await;
         let to = self.leaves.get(site).ok_or_else(|| Refusal::Unknown(site.to_owned()))?;
         let from = self.leaves.owner_of(device);
-        let name = new_name(device, from.as_deref(), &to);
+        let name = self.new_name(device, from.as_deref(), &to);
         let mut changed = vec![(&*to, to.share.with_thing(&name, true))];
-        if let Some(from) = from.as_deref().filter(|from| name == device && from.name != site) {
-            changed.push((from, from.share.with_thing(device, false)));
+        let owner = self.leaves.owner_of(&name).filter(|owner| owner.name != site);
+        changed.extend(owner.iter().map(|it| (&**it, it.share.with_thing(&name, false))));
+        // The former site must not get a later device of the former name.
+        let names_it =
+            |from: &&Leaf| name != device && from.share.things().iter().any(|it| it == device);
+        if let Some(from) = from.as_deref().filter(names_it) {
+            match changed.iter_mut().find(|(leaf, _)| leaf.name == from.name) {
+                Some((_, share)) => {
+                    *share = share.clone().and_then(|it| it.with_thing(device, false))
+                }
+                None => changed.push((from, from.share.with_thing(device, false))),
+            }
         }
         let (mut changes, mut warnings) = (Vec::new(), Vec::new());
         for (leaf, share) in changed {
@@ -37,15 +48,14 @@ impl LeafAdmin {
             "the cloud has no key for {device}, and a key that was made at a gateway does not move; `outpost device add {name}` makes one"
         );
         if name != device {
-            if let Some(owner) = self.leaves.owner_of(&name).filter(|owner| owner.name != site) {
-                let text = format!("its new name {name} lies in the share of {}", owner.name);
-                return Err(Refusal::Conflict(text));
-            }
+            let own_name = SiteNames::new(site);
+            check_no_user(&self.config.borrow(), own_name.short(&name))
+                .map_err(Refusal::Conflict)?;
             let renamed = self.with_devices(|fleet| fleet.rename(device, &name));
             changes.extend(with_bytes(renamed.map_err(|why| match why {
                 FleetError::Unknown(_) => Refusal::Conflict(no_key),
                 FleetError::Exists(_) => Refusal::Conflict(format!(
-                    "{site} has a device {name} already; remove that device first"
+                    "there is a device {name} already; remove that device first"
                 )),
                 why => Refusal::Conflict(why.to_string()),
             })?));
@@ -81,10 +91,17 @@ impl LeafAdmin {
         let file = &DeviceFile::default();
         self.registry.read(|table| read(Fleet { file, table, node: Some("") }))
     }
-}
 
-fn new_name(device: &str, from: Option<&Leaf>, to: &Leaf) -> String {
-    let names = |leaf: &Leaf| leaf.alike.then(|| SiteNames::new(&leaf.name));
-    let short = from.and_then(names).map_or(device, |from| from.short(device));
-    names(to).map_or(short.into(), |to| to.whole(short)).into_owned()
+    /// The name of a device at the site `to`. The device may be one of an alike site that was removed.
+    fn new_name(&self, device: &str, from: Option<&Leaf>, to: &Leaf) -> String {
+        let names = |leaf: &Leaf| leaf.alike.then(|| SiteNames::new(&leaf.name));
+        let was_leaf =
+            |site: &str| self.registry.read(|it| it.row(&[LEAF_PREFIX, site].concat()).is_some());
+        let removed = device
+            .split_once(':')
+            .filter(|(site, _)| self.leaves.get(site).is_none() && was_leaf(site));
+        let former = from.map_or(removed.map(|(site, _)| SiteNames::new(site)), names);
+        let short = former.map_or(device, |former| former.short(device));
+        names(to).map_or(short.into(), |to| to.whole(short)).into_owned()
+    }
 }

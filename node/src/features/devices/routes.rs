@@ -244,15 +244,20 @@ impl Admin {
         }
         self.read(|fleet| {
             let names = fleet.names(page.after.as_deref().unwrap_or_default(), limit);
-            let found =
-                |name: &&str| fleet.find(name).map(|(device, source)| entry(name, &device, source));
+            let found = |name: &&str| {
+                self.devices
+                    .listed(fleet, name)
+                    .map(|(device, source)| entry(name, &device, source))
+            };
             let next = names.get(limit - 1).map(|name| (*name).to_owned());
             (names.iter().filter_map(found).collect(), next)
         })
     }
 
     fn find(&self, name: &str) -> Result<DeviceInfo, ApiError> {
-        let found = self.read(|fleet| self.devices.describe_in(fleet, name))?;
+        let found = self.read(|fleet| {
+            self.devices.listed(fleet, name).map(|(device, source)| describe(name, &device, source))
+        })?;
         let found = found.ok_or_else(|| FleetError::Unknown(name.to_owned()))?;
         Ok(DeviceInfo { leaf: self.leaves.owner_of(name).map(|leaf| leaf.name.clone()), ..found })
     }
