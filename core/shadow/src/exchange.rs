@@ -108,6 +108,10 @@ impl Hub {
 
     fn try_frame(&mut self, peer: NodeId, frame: &[u8], now: Now) -> Result<(), PeerError> {
         match self.peer(peer) {
+            // The link of a leaf that has moved to another hub, or was removed, is about to close.
+            None if self.sites.hub_of(peer).is_some() || self.lost_homes.is_forgotten(peer) => {
+                return Ok(());
+            }
             None => return Err(PeerError::TooMany { peer }),
             Some(known) if !known.up => return Ok(()),
             Some(_) => {}

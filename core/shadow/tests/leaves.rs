@@ -58,6 +58,22 @@ fn versions_count_by_one_wherever_a_request_arrives() {
 }
 
 #[test]
+fn the_last_frame_of_a_leaf_that_has_moved_or_is_removed_is_no_fault() {
+    for has_moved in [true, false] {
+        let mut net = fleet(&Limits::default(), &Rules::default());
+        net.update(A, &ShadowKey::classic("a-1"), &json!({"state": {"reported": {"n": 1}}}));
+        while net.sync_one(A) {}
+        let frame = net.wire[&(A, HUB)][0].clone();
+        let (leaf, hub, now) = (net.nodes[A].id, net.nodes[MEMBER].id, net.now(HUB));
+        let moved = LeafShare { leaf, hub, share: Share::of_site("a").unwrap() };
+        let former = &mut net.nodes[HUB].hub;
+        former.set_leaves(has_moved.then_some(moved).as_slice(), now);
+        assert!(former.handle_peer_frame(leaf, &frame, now).is_ok(), "{has_moved}");
+        assert_eq!(former.stats().shadows, 0);
+    }
+}
+
+#[test]
 fn a_leaf_decides_no_shadow_outside_its_share() {
     let mut net = fleet(&Limits::default(), &Rules::default());
     net.cut(HUB, A);
