@@ -39,6 +39,18 @@ fn entries_are_read_after_their_sync_and_stay_the_same_over_a_crash() {
 }
 
 #[test]
+fn an_entry_that_was_read_before_a_restart_is_acknowledged_before_the_first_sync() {
+    let mut world = World::new();
+    open(&mut world, &["t/#"], false);
+    send(&mut world, 0, &[("a", 1), ("b", 1)]);
+    let (seq, now) = (read(&mut world)[0].seq, world.now());
+    world.reopen(0);
+    world.shard_mut(0).ack_feed(FEED, seq, now).unwrap();
+    world.sync();
+    assert_eq!(take(&mut world), ["b"]);
+}
+
+#[test]
 fn qos0_in_memory_keeps_its_place_among_stored_entries() {
     let mut world = World::new();
     open(&mut world, &["t/#"], false);

@@ -24,6 +24,7 @@ mod leaves;
 mod moves;
 mod nodes;
 mod portions;
+mod restarts;
 mod steps;
 
 /// Rounds after which something goes in a circle.
@@ -444,31 +445,6 @@ impl World {
         self.link_up = false;
         self.lose_in_flight();
         self.unlink(0, 1);
-    }
-
-    /// The process dies and starts again on what was synced. Its connections and links are gone.
-    pub fn crash(&mut self, node: usize) {
-        self.check_ledgers();
-        for wire in self.wires.iter_mut().filter(|w| w.node == node) {
-            wire.open = false;
-        }
-        if self.link_up {
-            self.cut_link();
-        }
-        let state = &mut self.nodes[node];
-        state.config.life = state.config.life.wrapping_add(LIFE);
-        state.store = Arc::new(state.store.crash());
-        let gate = Arc::clone(&state.gate);
-        state.shard = open(&state.config, &state.store, gate, state.probe.as_ref(), self.now);
-        self.sync();
-    }
-
-    /// A node starts again with an empty disk.
-    pub fn wipe(&mut self, node: usize) {
-        let number = self.nodes[node].store.store_id() + 1_000;
-        self.nodes[node].store = Arc::new(MemoryStore::new(number));
-        self.nodes[node].config.store_id = number;
-        self.crash(node);
     }
 
     /// Sets the clocks to 1970.

@@ -137,7 +137,8 @@ impl Shard {
         let mut read = Vec::new();
         for (name, seq) in cursors {
             let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
-            let end = seq.saturating_add(1).min(self.feeds.of(session).readable_below);
+            // The reader may have got the entries from the shard before a restart, so they need not be readable here yet.
+            let end = seq.saturating_add(1).min(self.sessions[session].next_seq);
             read.push((
                 session,
                 end,
