@@ -2,7 +2,7 @@
 
 use super::case::{Case, RELINK, TRANSIT, counted, end, is_will, time};
 use super::missing::{self, Drops, Receiver};
-use super::{Check, Excuse, MESSAGES_LISTED_MAX, Verdict, Violation};
+use super::{Check, Excuse, MESSAGES_LISTED_MAX, Step, Verdict, Violation};
 use crate::record::{Arrival, ClientIndex, Kind, REMOVED, Sent, Stream};
 use crate::scenario::Fault;
 use crate::timeline::Micros;
@@ -22,6 +22,7 @@ struct Flow<'a> {
 
 pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     let (record, all_drops) = (case.record, Drops::of(case));
+    verdict.steps = vec![Step::default(); case.episodes.len()];
     let acknowledged = |stream: &Stream| stream.sent.iter().filter_map(Sent::acknowledged).count();
     let counts: Vec<usize> = record.streams.iter().map(acknowledged).collect();
     for (client, subscriber) in
@@ -121,6 +122,9 @@ impl Flow<'_> {
             }
         }
         let is_presence = stream.kind == Kind::Presence;
+        if is_persistent && matches!(stream.kind, Kind::Plain | Kind::Meter) {
+            self.count_steps(&mut verdict.steps);
+        }
         self.wrong(verdict, Check::Once, &repeated, "with QoS 2 came again to");
         self.wrong(
             verdict,
@@ -136,6 +140,21 @@ impl Flow<'_> {
             missing::find(case, verdict, check, (stream, &self.arrived), receiver, &excuse);
         verdict.owed += if is_persistent { missing.len() as u64 } else { 0 };
         self.wrong(verdict, check, &missing, "never reached");
+    }
+
+    fn count_steps(&self, steps: &mut [Step]) {
+        let mut counts = vec![0_u64; self.stream.sent.len()];
+        for arrival in self.arrivals.iter().filter(|it| !it.is_retained_copy) {
+            counts.get_mut(arrival.number as usize).into_iter().for_each(|count| *count += 1);
+        }
+        for (sent, count) in self.stream.sent.iter().zip(counts) {
+            let begun = self.case.episodes.partition_point(|it| it.began <= sent.at);
+            if let Some(step) = begun.checked_sub(1).filter(|_| sent.acknowledged().is_some()) {
+                steps[step].due += 1;
+                steps[step].missing += u64::from(count == 0);
+                steps[step].repeated += count.saturating_sub(1) * u64::from(self.stream.qos == 2);
+            }
+        }
     }
 
     /// After a reconnect, the client library sends a mix of QoS 1 and 2 again in the order of its packet ids. That is not

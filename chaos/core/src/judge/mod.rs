@@ -25,7 +25,7 @@ use case::Case;
 pub use excuses::Excuse;
 pub use plants::Plant;
 pub use verdict::{
-    Check, Coverage, Excused, MESSAGES_LISTED_MAX, Outcome, VIOLATIONS_LISTED_MAX, Verdict,
+    Check, Coverage, Excused, MESSAGES_LISTED_MAX, Outcome, Step, VIOLATIONS_LISTED_MAX, Verdict,
     Violation,
 };
 
@@ -79,6 +79,7 @@ pub fn so_far(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verd
         matches!(check, Check::Once | Check::Order | Check::Share | Check::Service | Check::Nodes)
     };
     verdict.violations.retain(|it| is_certain(it.check));
+    verdict.steps.clear();
     verdict
 }
 

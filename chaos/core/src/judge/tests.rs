@@ -1,6 +1,7 @@
 //! Each check on a small record: once as a sound run, then falsified, then with the conditions of each excuse.
 
 mod run;
+mod steps;
 mod windows;
 
 use run::{A, B, C, LEAF, Run, cut, s};

@@ -36,6 +36,18 @@ pub struct Verdict {
     pub violations: Vec<Violation>,
     /// The deliveries to persistent sessions that are missing without an excuse.
     pub owed: u64,
+    /// For each fault of the time line.
+    pub steps: Vec<Step>,
+}
+
+/// What persistent sessions have got of the messages that were sent from one fault until the next. No excuse counts here.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Step {
+    /// Deliveries of acknowledged messages that were due.
+    pub due: u64,
+    pub missing: u64,
+    /// Further arrivals of QoS 2.
+    pub repeated: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -179,7 +191,12 @@ impl Verdict {
             coverage: Default::default(),
             not_checked: None,
         };
-        Self { checks: Check::ALL.map(outcome).into(), violations: Vec::new(), owed: 0 }
+        Self {
+            checks: Check::ALL.map(outcome).into(),
+            violations: Vec::new(),
+            owed: 0,
+            steps: Vec::new(),
+        }
     }
 
     pub fn has_passed(&self) -> bool {

@@ -15,7 +15,7 @@ mod text;
 
 use serde::Serialize;
 
-use crate::judge::Verdict;
+use crate::judge::{Step, Verdict};
 use crate::scenario::{NodeIndex, Role, Scenario};
 use crate::timeline::{Episode, Micros, Timeline};
 pub use checks::{Check, Excuse, Violation};
@@ -122,6 +122,8 @@ pub struct FaultRow {
     pub ended_s: Option<f64>,
     pub effect: String,
     pub took_effect: bool,
+    /// `None`: the run is not judged yet.
+    pub deliveries: Option<Step>,
     /// The figures of the clients at `nodes`.
     #[serde(flatten)]
     pub clients: Comparison,
@@ -181,7 +183,7 @@ impl Report {
             acknowledged,
             delivered,
             checks,
-            faults: fault_rows(run, &acks),
+            faults: fault_rows(run, &acks, &judged.steps),
             modes: mode_rows(run, &acks),
             nodes: (0..scenario.nodes.len()).map(|node| node_row(run, &acks, node)).collect(),
             step_s: seconds(step),
@@ -216,7 +218,7 @@ pub fn shown(text: &str) -> String {
     line
 }
 
-fn fault_rows(run: Run<'_>, acks: &comparison::Acks) -> Vec<FaultRow> {
+fn fault_rows(run: Run<'_>, acks: &comparison::Acks, steps: &[Step]) -> Vec<FaultRow> {
     let row = |(number, episode): (usize, &Episode)| {
         let mut nodes = vec![episode.fault.node()];
         nodes.extend(episode.fault.path().and_then(|path| path.to));
@@ -229,6 +231,7 @@ fn fault_rows(run: Run<'_>, acks: &comparison::Acks) -> Vec<FaultRow> {
             ended_s: episode.ended.map(seconds),
             effect: shown(&episode.effect),
             took_effect: episode.took_effect,
+            deliveries: steps.get(number).copied(),
             clients: acks.compare(&nodes, span, Some(number)),
         }
     };

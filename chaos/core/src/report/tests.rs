@@ -176,7 +176,12 @@ fn failed(listed: usize, left_out: u64, summary: &str, messages: Vec<String>) ->
         summary: summary.into(),
         messages,
     };
-    Verdict { checks: vec![outcome], violations: vec![violation; listed], owed: 0 }
+    Verdict {
+        checks: vec![outcome],
+        violations: vec![violation; listed],
+        owed: 0,
+        steps: Vec::new(),
+    }
 }
 
 fn stats(outbox: u64, cut_off: u64) -> serde_json::Value {

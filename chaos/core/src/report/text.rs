@@ -115,6 +115,13 @@ fn local_clients(out: &mut String, fault: &FaultRow) {
             put!(out, "    {name:<6}  {:>8.1} acks/s  p95 {p95}\n", window.acknowledged_per_s);
         }
     }
+    if let Some(step) = fault.deliveries {
+        let [due, missing, repeated] = [step.due, step.missing, step.repeated].map(count);
+        put!(
+            out,
+            "    all sessions, until the next fault: {due} deliveries due, {missing} missing, {repeated} of QoS 2 repeated\n"
+        );
+    }
 }
 
 /// Such as `12,345`.
