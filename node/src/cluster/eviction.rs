@@ -103,11 +103,16 @@ impl Evictor {
         let Ok(lsn) = self.store.submit(rows) else { return false };
         let (cluster, all) = (Arc::clone(cluster), Arc::clone(evictions));
         let stored = Arc::clone(&progress.borrow().stored);
-        let record =
-            move || all.since(&stored).try_for_each(|it| cluster.record_eviction(it.name()));
-        if let Ok(Err(why)) = spawn_blocking(record).await {
-            warn!("the CA's folder lacks an eviction and cannot issue the replacement: {why}");
-        }
+        let record = move || {
+            for name in all.since(&stored).map(Eviction::name) {
+                if let Err(why) = cluster.record_eviction(name) {
+                    warn!(
+                        "the CA's folder lacks the eviction of {name}, and cannot issue its replacement: {why}"
+                    );
+                }
+            }
+        };
+        _ = spawn_blocking(record).await;
         while self.store.synced() < lsn {
             tokio::time::sleep(RETRY).await;
         }
