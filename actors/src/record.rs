@@ -311,6 +311,9 @@ pub struct PeerRecord {
     /// This node's messages up to this number are older than any that it has sent to the peer's store.
     #[n(16)]
     pub met_after: Option<u64>,
+    /// The peer's last event that this node has kept for a leaf.
+    #[n(17)]
+    pub last_copy: Option<u64>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

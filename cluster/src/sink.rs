@@ -53,10 +53,10 @@ pub trait PeerSink: Send + Sync + 'static {
         self.leaf(NodeId::from_name(name)).is_some()
     }
 
-    /// A leaf wants a link, and may become a leaf of this node. A leaf of an earlier release has no greeting. Returns
-    /// [`Welcome::is_handed_over`], or the reason why the leaf should knock again.
-    fn take_leaf(&self, _id: NodeId, _: Option<Greeting>) -> BoxFuture<'_, Result<bool, String>> {
-        Box::pin(std::future::ready(Ok(false)))
+    /// A leaf wants a link, and may become a leaf of this node. A leaf of an earlier release has no greeting. `Err`: the
+    /// reason why the leaf should knock again.
+    fn take_leaf(&self, _id: NodeId, _: Option<Greeting>) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// At a leaf: the first words on a connection.

@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
-use outpost_simulations::leaves::{scale, turns};
+use outpost_simulations::leaves::{hubs, scale, turns};
 use outpost_simulations::tally::{JUDGED_PERCENT_MIN, SWEEP_SEEDS_MIN, Tally};
 use outpost_simulations::{Mutant, Options, fleet, run};
 
@@ -46,6 +46,9 @@ struct Arguments {
     /// Add leaves, of which one may be stolen.
     #[arg(long, conflicts_with_all = ["relay", "rules", "fleet", "nodes"])]
     leaves: bool,
+    /// Let leaves change their hubs, which fail, are cut off, and lose their disks.
+    #[arg(long, conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "queued", "paged", "fleet", "leaves", "nodes", "mutant"])]
+    hubs: bool,
     /// Measure one hub with 10 leaves and with this many.
     #[arg(long, value_name = "LEAVES", requires = "leaves", conflicts_with = "mutant", value_parser = clap::value_parser!(u16).range(10..10_000))]
     scale: Option<u16>,
@@ -191,8 +194,11 @@ fn run_one(
     arguments: &Arguments,
     tally: &std::sync::Mutex<Tally>,
 ) -> Result<u64, ()> {
-    let Ok(outcome) = std::panic::catch_unwind(|| run(seed, options)) else {
-        println!("seed {seed} PANICKED; again: {}", options.replay_command(seed));
+    let again = options.replay_command(seed) + if arguments.hubs { " --hubs" } else { "" };
+    let run =
+        || if arguments.hubs { hubs::run(seed, options.trace, None) } else { run(seed, options) };
+    let Ok(outcome) = std::panic::catch_unwind(run) else {
+        println!("seed {seed} PANICKED; again: {again}");
         return Err(());
     };
     tally.lock().expect("no panic while counting").add(&outcome.tally);
@@ -204,10 +210,7 @@ fn run_one(
         outcome.violations.iter().for_each(|text| println!("  {text}"));
     } else if let Some(first) = outcome.violations.first() {
         let more = outcome.violations.len() - 1;
-        println!(
-            "seed {seed} failed: {first} (and {more} more); again: {}",
-            options.replay_command(seed)
-        );
+        println!("seed {seed} failed: {first} (and {more} more); again: {again}");
     }
     if outcome.violations.is_empty() { Ok(outcome.hash) } else { Err(()) }
 }

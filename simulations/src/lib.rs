@@ -227,13 +227,18 @@ pub struct Outcome {
 pub fn run(seed: u64, options: Options) -> Outcome {
     let mut world = World::new(seed, options);
     world.run();
-    let history = world.history;
-    Outcome {
-        hash: history.hash(),
-        steps: history.steps,
-        faults: history.faults,
-        messages: (history.publishes.len(), history.deliveries.len()),
-        violations: history.violations,
-        tally: history.tally,
+    Outcome::of(world)
+}
+
+impl Outcome {
+    fn of(World { history, .. }: World) -> Self {
+        Self {
+            hash: history.hash(),
+            steps: history.steps,
+            faults: history.faults,
+            messages: (history.publishes.len(), history.deliveries.len()),
+            violations: history.violations,
+            tally: history.tally,
+        }
     }
 }

@@ -34,29 +34,32 @@ impl World {
     // ---- nodes -------------------------------------------------------------------------------------------------
 
     pub(crate) fn dial(&mut self, a: usize, b: usize) {
+        if self.can_connect(a, b) && self.admit_leaf(a.max(b), a.min(b)) {
+            self.begin_link(a, b);
+        }
+        let pause = self.net_random.range(100 * MS, 800 * MS);
+        if self.topology.has(a, b) {
+            self.clock.after(pause, Happening::Dial(a, b));
+        }
+    }
+
+    pub(crate) fn can_connect(&mut self, a: usize, b: usize) -> bool {
         let at = self.clock.now();
         let open = |world: &mut Self, from, to| {
             let way = world.network.direction(from, to);
             way.sender == End::Down && way.blocked_until <= at
         };
         let both_up = self.nodes[a].is_up() && self.nodes[b].is_up();
-        if both_up
-            && self.link(a, b) == 0
-            && open(self, a, b)
-            && open(self, b, a)
-            && self.admit_leaf(a.max(b), a.min(b))
-        {
-            let number = self.network.new_link();
-            self.network.lose(a, b);
-            self.pairs.insert(pair(a, b), number);
-            for (node, peer) in [(a, b), (b, a)] {
-                let delay = self.net_random.range(MS, 30 * MS);
-                self.clock.after(delay, Happening::EndUp(node, peer, number));
-            }
-        }
-        let pause = self.net_random.range(100 * MS, 800 * MS);
-        if self.topology.has(a, b) {
-            self.clock.after(pause, Happening::Dial(a, b));
+        both_up && self.link(a, b) == 0 && open(self, a, b) && open(self, b, a)
+    }
+
+    pub(crate) fn begin_link(&mut self, a: usize, b: usize) {
+        let number = self.network.new_link();
+        self.network.lose(a, b);
+        self.pairs.insert(pair(a, b), number);
+        for (node, peer) in [(a, b), (b, a)] {
+            let delay = self.net_random.range(MS, 30 * MS);
+            self.clock.after(delay, Happening::EndUp(node, peer, number));
         }
     }
 

@@ -352,6 +352,7 @@ impl World {
         let now = self.now_at(node);
         // Idle turns would count as the CPU time of a leaf.
         if !self.has_leaves()
+            || self.nodes[node].rules.as_ref().is_some_and(|rules| !rules.is_idle())
             || self.nodes[node].next_tick_ms(now).is_some_and(|due| due <= now.mono_ms)
         {
             self.call(node, Node::tick);

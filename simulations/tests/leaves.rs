@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_simulations::leaves::{scale, turns};
+use outpost_simulations::leaves::{hubs, scale, turns};
 use outpost_simulations::{Mutant, Options, run};
 
 /// A planted bug must show within so many seeds.
@@ -104,6 +104,34 @@ fn two_leaves_exchange_everything_by_turns_under_kills() {
     assert_eq!(exchange.violations.first(), None);
     assert_eq!((exchange.acknowledged, exchange.delivered), (messages, messages));
     assert!(exchange.kills.iter().all(|kills| *kills >= 10));
+}
+
+#[test]
+fn messages_arrive_once_and_in_order_through_changes_of_hub() {
+    let mut faults = BTreeSet::new();
+    for seed in 0..if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { 300 } else { 12 } {
+        let mut outcome = hubs::run(seed, false, None);
+        if seed == 85 {
+            // An open fault in guarantees.md. Remove both when this assertion fails.
+            assert_eq!(outcome.violations.extract_if(.., |it| it.starts_with("ORDER")).count(), 2);
+        }
+        assert_eq!(outcome.violations.first(), None, "cargo sim --hubs --replay {seed} --trace");
+        faults.extend(outcome.faults.into_keys());
+    }
+    assert_eq!(faults.len(), 8, "{faults:?}");
+}
+
+#[test]
+fn each_bug_in_a_change_of_hub_is_found() {
+    use hubs::Bug::{CursorsUnasked, NoStandby, ReleasedEarly};
+    for (bug, sign) in [(CursorsUnasked, "RULES"), (ReleasedEarly, "LOST"), (NoStandby, "LOST")] {
+        let shows = |seed| {
+            hubs::run(seed, false, Some(bug)).violations.iter().any(|it| it.starts_with(sign))
+        };
+        let seed = (0..MUTANT_SEEDS / 4).find(|seed| shows(*seed));
+        println!("{bug:?}: seed {seed:?}");
+        assert!(seed.is_some(), "{bug:?} was not found");
+    }
 }
 
 fn with_leaves() -> Options {

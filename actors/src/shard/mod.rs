@@ -110,9 +110,9 @@ pub use disk_share::DiskShare;
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
 pub use feed::{
-    ALARM as ALARM_EVENTS, EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, is_event_topic,
+    ALARM as ALARM_EVENTS, EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, RULE_FEEDS,
+    is_event_topic, is_of_each_node,
 };
-pub use feed::{RULE_FEEDS, is_of_each_node};
 pub use routing::publish::LocalPublish;
 pub use routing::recording::{
     Missed, RECORDED_PAYLOAD_BYTES_MAX, RECORDING, RECORDING_BYTES_MAX, Recorded, Recording,

@@ -31,6 +31,31 @@ fn lose_hub(world: &mut World) {
     world.attach(LEAF, &share(), NEW);
 }
 
+/// A change of hub while the former hub lives.
+fn hand_over(world: &mut World) {
+    world.unlink(OLD, LEAF);
+    world.place(LEAF, &share(), NEW, &MEMBERS);
+    for has_cursors in [false, true] {
+        let now = world.now();
+        let fetched = world.shard_mut(NEW).fetch_leaf_cursors(node_id(LEAF), node_id(OLD), now);
+        assert_eq!(fetched, has_cursors);
+        world.skip(1);
+    }
+    world.attach(LEAF, &share(), NEW);
+}
+
+fn open_sinks(world: &mut World) {
+    for node in MEMBERS {
+        let (filters, now) = (vec![TopicFilter::new("a/#").expect("a filter")], world.now());
+        let spec = FeedSpec { filters, cluster: false, stores_qos0: false };
+        world.shard_mut(node).open_feed("sink/db", &spec, now);
+    }
+}
+
+fn in_sink(world: &mut World, node: usize) -> usize {
+    world.shard_mut(node).read_feed("sink/db", 0, 9, 1 << 20).unwrap().len()
+}
+
 fn send_all(world: &mut World, node: usize, topic: &str, qos: u8, payloads: &[&str]) {
     payloads.iter().for_each(|payload| send(world, node, publish(topic, payload, qos, 1)));
 }
@@ -127,8 +152,10 @@ fn a_returning_hub_keeps_its_commands_until_the_new_hub_has_fetched_them() {
     world.relink(OLD, &[NEW, THIRD]);
     settle(&mut world);
     assert_eq!(world.drain(device), sent);
-    settle(&mut world);
+    // The rebuilt hub has no cursor in the sender's events, so it first looks for gaps at the standby.
+    (0..4).for_each(|_| settle(&mut world));
     assert_eq!(MEMBERS.map(|node| world.leaf(node, LEAF).messages), [0; 3]);
+    assert_eq!(world.shard(LEAF).stats().leaves.repeats, 0);
 }
 
 #[test]
@@ -184,6 +211,58 @@ fn a_command_on_its_way_to_the_hub_keeps_its_copy() {
 }
 
 #[test]
+fn a_command_that_only_a_standby_has_got_outlasts_a_change_of_hub() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 2);
+    world.unlink(THIRD, OLD);
+    send_all(&mut world, THIRD, "cmd/a/x", 2, &["cut off"]);
+    (0..4).for_each(|_| settle(&mut world));
+    assert_eq!(world.drain(device), ["cut off"], "the hub has fetched it from the standby");
+    hand_over(&mut world);
+    world.relink(THIRD, &[OLD]);
+    settle(&mut world);
+    assert_eq!(world.drain(device), [""; 0]);
+}
+
+#[test]
+fn a_reading_whose_acknowledgement_was_lost_reaches_the_sink_of_one_hub() {
+    let mut world = fleet();
+    open_sinks(&mut world);
+    send_all(&mut world, LEAF, "a/t", 1, &["1", "2"]);
+    hand_over(&mut world);
+    send_all(&mut world, LEAF, "a/t", 1, &["3"]);
+    assert_eq!([OLD, NEW].map(|node| in_sink(&mut world, node)), [2, 1]);
+}
+
+#[test]
+fn readings_for_an_absent_member_keep_their_order_over_a_change_of_hub() {
+    let mut world = fleet();
+    open_sinks(&mut world);
+    let reader = subscriber(&mut world, THIRD, "a/#", 2);
+    world.unlink(OLD, THIRD);
+    send_all(&mut world, LEAF, "a/t", 2, &["1", "2"]);
+    hand_over(&mut world);
+    send_all(&mut world, LEAF, "a/t", 2, &["3"]);
+    assert_eq!(world.drain(reader), ["1", "2", "3"]);
+    assert_eq!([OLD, NEW].map(|node| in_sink(&mut world, node)), [2, 1]);
+    world.relink(OLD, &[THIRD]);
+    assert_eq!(world.drain(reader), [""; 0]);
+}
+
+#[test]
+fn a_member_that_has_restarted_takes_no_reading_twice() {
+    let mut world = fleet();
+    let reader = subscriber(&mut world, THIRD, "a/#", 2);
+    send_all(&mut world, LEAF, "a/t", 2, &["1"]);
+    assert_eq!(world.drain(reader), ["1"]);
+    world.take_down(THIRD);
+    world.relink(THIRD, &[NEW]);
+    lose_hub(&mut world);
+    assert_eq!(world.shard(THIRD).stats().leaves.repeats, 1);
+    assert_eq!(world.shard(THIRD).stats().queued, 0);
+}
+
+#[test]
 fn readings_that_waited_at_a_lost_hub_reach_the_absent_member_and_repeat_nowhere() {
     let mut world = fleet();
     let [present, absent] = [NEW, THIRD].map(|node| subscriber(&mut world, node, "a/#", 2));
@@ -209,16 +288,27 @@ fn readings_that_waited_at_a_lost_hub_reach_the_absent_member_and_repeat_nowhere
 #[test]
 fn readings_that_waited_for_the_sink_of_a_lost_hub_reach_the_sink_of_the_next() {
     let mut world = fleet();
-    for node in MEMBERS {
-        let (filters, now) = (vec![TopicFilter::new("a/#").expect("a filter")], world.now());
-        let spec = FeedSpec { filters, cluster: false, stores_qos0: false };
-        world.shard_mut(node).open_feed("sink/db", &spec, now);
-    }
+    open_sinks(&mut world);
     send_all(&mut world, LEAF, "a/t", 1, &["1", "2"]);
     settle(&mut world);
     lose_hub(&mut world);
-    let mut count = |node| world.shard_mut(node).read_feed("sink/db", 0, 9, 1 << 20).unwrap().len();
-    assert_eq!([count(NEW), count(THIRD)], [2, 0]);
+    assert_eq!([NEW, THIRD].map(|node| in_sink(&mut world, node)), [2, 0]);
+}
+
+#[test]
+fn a_leaf_keeps_each_copy_until_the_sink_has_passed_it_while_readings_go_on() {
+    let mut world = fleet();
+    open_sinks(&mut world);
+    for _ in 0..10 {
+        send_all(&mut world, LEAF, "a/t", 1, &["1", "2"]);
+        world.skip(1_000);
+    }
+    assert_eq!(copies(&world), 20);
+    let (shard, now) = (OLD, world.now());
+    let last = world.shard_mut(shard).read_feed("sink/db", 0, 20, 1 << 20).unwrap()[19].seq;
+    world.shard_mut(shard).ack_feed("sink/db", last, now).unwrap();
+    settle(&mut world);
+    assert_eq!(copies(&world), 0);
 }
 
 #[test]

@@ -190,7 +190,7 @@ async fn welcome(
     let has_greeting = tls::has_greeting(connection);
     let greeting = if has_greeting { Some(greeting(peer, connection).await?) } else { None };
     let taken = context.sink.take_leaf(tls::node_id(peer), greeting).await;
-    let is_handed_over = taken.map_err(|why| Refused(CLOSED_LEAF_WAITS, why))?;
+    taken.map_err(|why| Refused(CLOSED_LEAF_WAITS, why))?;
     own_leaf(context, peer)?;
     let turn = wait_for_turn(context, connection).await?;
     // Read again, because the row may have changed during the wait.
@@ -202,7 +202,7 @@ async fn welcome(
     connection.set_send_window(SEND_WINDOW_BYTES);
     let answer = if has_greeting {
         let wall_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
-        let welcome = Welcome { row: Leaf::clone(&row), wall_ms, is_handed_over };
+        let welcome = Welcome { row: Leaf::clone(&row), wall_ms };
         serde_json::to_vec(&welcome).expect("texts and numbers")
     } else {
         row.encode()

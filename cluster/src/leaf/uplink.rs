@@ -109,7 +109,7 @@ pub(super) async fn greet(
         welcome.and_then(|it| it.row.check().map(|()| it).map_err(|why| why.to_string()))
     } else {
         let row = Leaf::decode(&bytes).map_err(|why| why.to_string());
-        row.map(|row| Welcome { row, wall_ms: 0, is_handed_over: false })
+        row.map(|row| Welcome { row, wall_ms: 0 })
     };
     let welcome = welcome.map_err(|why| format!("the share from the hub cannot be used: {why}"))?;
     let row = Arc::new(welcome.row.clone());

@@ -15,7 +15,7 @@ pub mod placement;
 #[cfg(test)]
 mod tests;
 
-pub use custody::{CustodyNote, NOTE_LEAVES};
+pub use custody::{CustodyNote, LeafCursors, NOTE_LEAVES};
 pub use origins::{ORIGIN_IDS_MAX, Origins};
 
 /// Prefix of the rows of leaves in the registry. Only members hold them.

@@ -45,6 +45,11 @@ impl TopicCursors {
         self.by_topic.get(&topic).copied()
     }
 
+    /// The highest cursor, or 0.
+    pub fn last(&self) -> u64 {
+        self.by_seq.last().map_or(0, |(seq, _)| *seq)
+    }
+
     pub fn covers(&self, topic: TopicId, seq: u64) -> bool {
         self.get(topic).is_some_and(|cursor| seq <= cursor)
     }
@@ -63,6 +68,14 @@ impl TopicCursors {
         let (_, topic) = self.by_seq.pop_first()?;
         self.by_topic.remove(&topic);
         Some(topic)
+    }
+}
+
+impl FromIterator<(TopicId, u64)> for TopicCursors {
+    fn from_iter<I: IntoIterator<Item = (TopicId, u64)>>(cursors: I) -> Self {
+        let mut all = Self::default();
+        cursors.into_iter().for_each(|(topic, seq)| all.advance(topic, seq));
+        all
     }
 }
 

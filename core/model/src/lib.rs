@@ -31,3 +31,6 @@ pub use thing_owners::ThingOwners;
 pub use time::{Hlc, HlcClock, Now};
 pub use topic::TopicFilter;
 pub use topic_table::TopicTable;
+
+/// The beginning of each client id that a node assigns.
+pub const ASSIGNED_ID_PREFIX: &str = "auto-";

@@ -43,6 +43,9 @@ const SWEEP_ROWS: usize = 2_048;
 /// A larger batch may fill only half of the queue, so that single revocations overtake an import.
 const SMALL_BATCH_ROWS: usize = 16;
 
+/// At a leaf: the wall time since which this hub may lack rows that other members have. `None`: the hub lacks none.
+pub type LagsSince = fn(NodeId, &Table) -> Option<u64>;
+
 #[derive(Default)]
 pub struct Peers {
     links: BTreeMap<NodeId, Link>,
@@ -52,6 +55,7 @@ pub struct Peers {
     owners: ThingOwners,
     downs: Vec<Down>,
     ups: Vec<Up>,
+    lags_since: Option<LagsSince>,
     /// Entries of `sites` that changes have given something to send.
     woken: BTreeSet<NodeId>,
     /// The first row that was dropped from the last frame of a leaf, until it is taken.
@@ -104,6 +108,11 @@ impl Peers {
     /// Lists rows that come up from leaves. Call this before the first link, at the hub and at the leaf.
     pub fn take_up(&mut self, up: Up) {
         self.ups.push(up);
+    }
+
+    /// Lets a leaf keep the copies that its hub may only not have got yet. Call this before the first link.
+    pub fn keep_while_hub_lags(&mut self, lags_since: LagsSince) {
+        self.lags_since = Some(lags_since);
     }
 
     /// A link to a member is up.
@@ -160,6 +169,11 @@ impl Peers {
             return self.handle_frame(peer, frame, table).map(Received::Rows);
         };
         let mut dropped = None;
+        if matches!(frame, Frame::Swept(_))
+            && let Some(since_ms) = self.lags_since.and_then(|lags_since| lags_since(peer, table))
+        {
+            link.keep_copies_since(since_ms, &self.downs, table);
+        }
         let received = link.receive(frame, &self.downs, table, &mut dropped);
         if let Some((what, rows)) = dropped {
             self.outside = Some((peer, what));

@@ -92,6 +92,11 @@ impl Row {
         &self.0[self.body_at()..]
     }
 
+    /// The wall time of the write, or a later time.
+    pub fn stamp_ms(&self) -> u64 {
+        self.number(8)
+    }
+
     pub fn wins_over(&self, other: &Self) -> bool {
         self.body() > other.body()
     }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::crossing::{Down, OwnKeys, Site, Up, down_of};
+use crate::crossing::{Down, Keys, OwnKeys, Site, Up, down_of};
 use crate::frame::Frame;
 use crate::peers::{CHANGED_KEYS_MAX, FRAME_BYTES, Window};
 use crate::row::{Row, WriteKind};
@@ -100,6 +100,16 @@ impl SiteLink {
         } else if !self.outdated.contains(&down.prefix) {
             self.outdated.push(down.prefix);
         }
+    }
+
+    /// At the leaf, before the end of a sweep: keeps the later copies, unless their thing has left the share.
+    pub fn keep_copies_since(&mut self, since_ms: u64, downs: &[Down], table: &Table) {
+        let share = &self.site.share;
+        self.unconfirmed.retain(|key| {
+            let is_shared = down_of(downs, key)
+                .is_some_and(|down| down.keys == Keys::All || share.has_thing(down.thing(key)));
+            !is_shared || table.row(key).is_none_or(|row| row.stamp_ms() < since_ms)
+        });
     }
 
     pub fn is_settled(&self) -> bool {

@@ -462,7 +462,7 @@ impl PeerSink for NodeSink {
         &self,
         id: NodeId,
         greeting: Option<Greeting>,
-    ) -> BoxFuture<'_, Result<bool, String>> {
+    ) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(self.admin.take(id, greeting))
     }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_model::{Meter, NodeId, Observe};
-use outpost_registry::{Peers, Row, RowError, Table, Update, WriteKind};
+use outpost_registry::{LagsSince, Peers, Row, RowError, Table, Update, WriteKind};
 use outpost_store::{Lsn, ReadError, Store, StoreEvent, SubmitError};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -121,6 +121,11 @@ impl Registry {
     /// Lists rows that a hub sends to its leaves. Call this before the first link.
     pub fn send_down(&self, down: Down) {
         self.0.writer.lock().peers.send_down(down);
+    }
+
+    /// See [`Peers::keep_while_hub_lags`].
+    pub fn keep_while_hub_lags(&self, lags_since: LagsSince) {
+        self.0.writer.lock().peers.keep_while_hub_lags(lags_since);
     }
 
     /// Lists rows that a leaf sends to its hub. Call this before the first link, on every node.

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use outpost_actors::shard::LocalPublish;
+use outpost_membership::leaf::CustodyNote;
 use outpost_membership::{Lane, PeerFrame, wire};
 use outpost_model::NodeId;
 
+use super::hubs::Bug;
 use crate::Mutant;
 use crate::clock::Micros;
 use crate::network::{Carried, End};
@@ -41,7 +43,8 @@ impl World {
     /// Whether a member accepts a link of this node now. The link keeps the row that the hub has at this moment.
     pub(crate) fn admit_leaf(&mut self, node: usize, member: usize) -> bool {
         let Some(hub) = self.topology.hub_of(node) else { return true };
-        let row = self.site(hub).leaf(self.nodes[node].id);
+        let row =
+            self.site(hub).leaf(self.nodes[node].id).filter(|_| self.leaves.admissions.is_none());
         let row = row.filter(|_| hub == member && !self.leaves.cut.contains(&node));
         row.map(|row| self.leaves.rows.insert(node, row)).is_some()
     }
@@ -93,6 +96,12 @@ impl World {
 
     /// Plants a bug in what a hub does with a frame. False: the frame is lost.
     fn mishandle(&mut self, (from, to): (usize, usize), frame: &mut PeerFrame) -> bool {
+        let bug = self.leaves.admissions.as_ref().and_then(|admissions| admissions.bug);
+        if bug == Some(Bug::ReleasedEarly)
+            && matches!(frame, PeerFrame::Custody(CustodyNote::Released { .. }))
+        {
+            return false; // without releases, a leaf deletes a message at its acknowledgement
+        }
         match (self.options.mutant, frame) {
             (Some(Mutant::RemovalsVanish), PeerFrame::Retained { entry, .. }) => {
                 return self.is_member(to) || entry.message.is_some();

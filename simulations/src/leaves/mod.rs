@@ -10,6 +10,7 @@
 
 mod faults;
 mod forged;
+pub mod hubs;
 pub(crate) mod judges;
 mod links;
 mod meter;
@@ -67,6 +68,8 @@ pub(crate) struct Leaves {
     workload: Option<Workload>,
     watch: Option<Watch>,
     thief: Option<Thief>,
+    /// In runs with changes of hub, a link begins only after a knock.
+    admissions: Option<hubs::Admissions>,
     /// Both directions of each leaf's link.
     link_bytes: BTreeMap<usize, u64>,
     /// The CPU time of each node, while it is measured.

@@ -4,8 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::task::Poll;
 
 use bytes::Bytes;
+use outpost_membership::leaf::LEAF_PREFIX;
+use outpost_membership::leaf::placement::{HUB_PREFIX, PLACEMENT_PREFIX};
 use outpost_model::{NodeId, Now};
-use outpost_registry::{Copied, Frame, Peers, Row, Side, Table, Up, Update, WriteKind};
+use outpost_registry::{Copied, Down, Frame, Peers, Row, Side, Table, Up, Update, WriteKind};
 use outpost_store::{Lsn, Op, Space, Store};
 
 use crate::disk::Disk;
@@ -48,6 +50,7 @@ impl Registry {
             below(COPIES).map(|(key, mark)| (key, Copied::from_bytes(&mark).expect("a mark")));
         let mut peers = Peers::default();
         outpost_devices::DOWN.into_iter().for_each(|down| peers.send_down(down));
+        peers.send_down(Down::all(HUB_PREFIX));
         peers.take_up(REPORTS);
         Self {
             table: Table::new(rows.collect()).with_copies(copies.collect()),
@@ -125,8 +128,10 @@ impl Registry {
             change(COPIES, key, mark.map(Copied::to_bytes).as_ref().map(|mark| &mark[..]))
         });
         disk.submit_beyond_backlog(dropped.chain(rows).chain(marks).collect());
-        self.has_new_leaves |=
-            update.keys().any(|key| key.starts_with(outpost_membership::leaf::LEAF_PREFIX));
+        let is_of_leaves = |key: &str| {
+            [LEAF_PREFIX, PLACEMENT_PREFIX, HUB_PREFIX].iter().any(|it| key.starts_with(it))
+        };
+        self.has_new_leaves |= update.keys().any(is_of_leaves);
         self.peers.handle_changes(&update.rows, source);
         self.table.apply(update);
     }

@@ -26,16 +26,28 @@ fn shipped_limits(config: &mut ShardConfig, limits: &mut Limits, _: u64) {
 impl World {
     /// All nodes run, and the links of the leaves are cut. A second member is linked to the hub.
     pub(super) fn of_one_hub(seed: u64, members: usize, leaves: usize) -> Self {
-        let links = (1..members).map(|member| (HUB, member)).collect();
-        let topology = Topology { nodes: members, hubs: vec![HUB; leaves], links };
-        let mut world = Self::empty(seed, Options::default(), topology);
-        world.stage = Stage::Heal;
-        world.make_sites(|index| format!("site-{index:04}"), shipped_limits);
+        let mut world = Self::of_members(seed, Options::default(), members, leaves, shipped_limits);
         world.start_all();
         for leaf in world.topology.leaves() {
             world.cut(leaf);
             world.set_share(HUB, leaf, &Rights::of(world.name(leaf), false));
         }
+        world
+    }
+
+    /// Stopped members that all dial each other, and leaves of the first member.
+    pub(super) fn of_members(
+        seed: u64,
+        options: Options,
+        members: usize,
+        leaves: usize,
+        tune: fn(&mut ShardConfig, &mut Limits, u64),
+    ) -> Self {
+        let links = (0..members).flat_map(|a| (a + 1..members).map(move |b| (a, b))).collect();
+        let topology = Topology { nodes: members, hubs: vec![HUB; leaves], links };
+        let mut world = Self::empty(seed, options, topology);
+        world.stage = Stage::Heal;
+        world.make_sites(|index| format!("site-{index:04}"), tune);
         world
     }
 

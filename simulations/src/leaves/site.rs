@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use outpost_actors::shard::LeafSpec;
 use outpost_membership::PeerFrame;
+use outpost_membership::leaf::placement::{HUB_PREFIX, PLACEMENT_PREFIX, Placement};
 use outpost_membership::leaf::{LEAF_PREFIX, Leaf};
 use outpost_model::{NodeId, Now, Share};
 use outpost_registry::Side;
@@ -32,11 +33,15 @@ pub enum Belief {
 #[derive(Default)]
 pub struct Site {
     pub belief: Belief,
+    /// A planted bug.
+    pub is_no_standby: bool,
     registry: Option<Registry>,
     /// At a leaf: its row, from the join or from the last link.
     own: Option<Leaf>,
     /// At a member: the leaves of all hubs.
     leaves: BTreeMap<NodeId, Arc<Leaf>>,
+    /// At a member: the leaves that can change their hub.
+    placed: BTreeSet<NodeId>,
     /// The shares that the cores of a hub enforce. Only a planted bug makes them differ from the rows.
     enforced: BTreeMap<NodeId, Share>,
     /// Peers whose links this node is closing. Their frames are not read any more.
@@ -66,12 +71,28 @@ impl Site {
     }
 
     pub fn crash(&mut self) {
-        *self = Self { belief: self.belief, own: self.own.take(), ..Self::default() };
+        let Self { belief, is_no_standby, .. } = *self;
+        *self = Self { belief, is_no_standby, own: self.own.take(), ..Self::default() };
     }
 
     /// The row of a leaf, at a member.
     pub fn leaf(&self, id: NodeId) -> Option<Arc<Leaf>> {
         self.leaves.get(&id).cloned()
+    }
+
+    pub fn can_move(&self, id: NodeId) -> bool {
+        self.placed.contains(&id)
+    }
+
+    /// At a leaf.
+    pub fn last_hub(&self) -> &str {
+        self.own.as_ref().map_or("", |own| &own.hub)
+    }
+
+    /// At a leaf: takes the row with which a link begins.
+    pub fn take_welcome(&mut self, node: &mut Node, row: &Leaf, now: Now) {
+        self.own = Some(row.clone());
+        self.apply_own_row(node, now);
     }
 
     /// The share of a leaf by its row at this node.
@@ -182,10 +203,17 @@ impl Site {
             .table
             .scan(LEAF_PREFIX, None)
             .filter_map(|(_, value)| Leaf::decode(value).ok());
-        let before = std::mem::replace(
-            &mut self.leaves,
-            rows.map(|row| (row.id(), Arc::new(row))).collect(),
-        );
+        self.placed.clear();
+        let rows = rows.map(|row| {
+            let placement = registry.table.get(&format!("{PLACEMENT_PREFIX}{}", row.name));
+            let placement = placement.and_then(|it| serde_json::from_slice::<Placement>(it).ok());
+            let placed = placement.and_then(|placement| placement.apply(&row));
+            self.placed.extend(placed.as_ref().map(Leaf::id));
+            (row.id(), Arc::new(placed.unwrap_or(row)))
+        });
+        let before = std::mem::replace(&mut self.leaves, rows.collect());
+        let is_standby = !self.is_no_standby
+            && registry.table.get(&format!("{HUB_PREFIX}{}", node.name)).is_some();
         let me = node.id;
         for (id, _) in
             before.iter().filter(|(id, row)| row.hub_id() == me && self.leaves.get(id) != Some(row))
@@ -201,12 +229,13 @@ impl Site {
         let (mut all, mut own) = (Vec::new(), Vec::new());
         for ((id, row), share) in self.leaves.iter().zip(self.enforced.values()) {
             all.push(LeafShare { leaf: *id, hub: row.hub_id(), share: share.clone() });
-            own.extend((row.hub_id() == me).then(|| LeafSpec {
+            let (is_hub, can_move) = (row.hub_id() == me, self.placed.contains(id));
+            own.extend((is_hub || (is_standby && can_move)).then(|| LeafSpec {
                 id: *id,
                 name: row.name.clone(),
                 share: share.clone(),
-                standby_for: None,
-                was_linked: false,
+                standby_for: (!is_hub).then(|| row.hub_id()),
+                was_linked: can_move,
             }));
         }
         if let Some((shard, hub)) = node.cores() {

@@ -40,7 +40,7 @@ impl Sessions {
 impl MessageIds {
     fn new_client_id(&mut self, journal: &mut ShardJournal) -> ByteString {
         let id = self.next(journal);
-        format!("auto-{:08x}-{:x}", id.node.0 >> 32, id.seq).into()
+        format!("{}{:08x}-{:x}", outpost_model::ASSIGNED_ID_PREFIX, id.node.0 >> 32, id.seq).into()
     }
 }
 

@@ -34,7 +34,7 @@ impl Shard {
     }
 
     /// At a hub: raises the event in a message of a leaf. `false`: the message is no event about a device of the share.
-    pub(crate) fn raise_for_leaf(&mut self, leaf: NodeId, sent: &Message) -> bool {
+    pub(crate) fn raise_for_leaf(&mut self, leaf: NodeId, sent: &Message, numbered: bool) -> bool {
         if *sent.topic != *HEALTH || sent.id.node != leaf || sent.payload.len() > EVENT_BYTES {
             return false;
         }
@@ -55,12 +55,12 @@ impl Shard {
             event["message"] = format!("{site}: {message}").into();
         }
         event["leaf"] = site.into();
-        if !self.peers.is_repeat(sent.id) {
+        if !self.peers.is_repeat(sent.id) && self.peers.routed_before(leaf, sent).is_none() {
             let feeds = [HEALTH, ALARM].map(|topic| self.readers_of(topic)).concat();
             let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
             self.raise_health(event);
             self.note_receivers(leaf, 0, &feeds);
-            self.peers.note_origin(sent.id);
+            self.peers.note_origin(sent.id, numbered);
         }
         true
     }

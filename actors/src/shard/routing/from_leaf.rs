@@ -3,6 +3,7 @@
 //! The rows of all deliveries join the batch that moves the leaf's cursor. So the message is either still the leaf's, or
 //! completely the hub's.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -120,7 +121,7 @@ impl Shard {
         target: Option<&EventTarget>,
         numbered: bool,
     ) {
-        if self.raise_for_leaf(leaf, sent) {
+        if self.raise_for_leaf(leaf, sent, numbered) {
             return;
         }
         if let Some(what) = self.peers.outside_share(leaf, sent, target, &self.config) {
@@ -135,9 +136,14 @@ impl Shard {
             self.note_qos0(leaf, sent.id.seq);
         }
         let is_repeat = self.peers.is_repeat(first_id(leaf, sent));
-        if is_repeat && sent.qos == QoS::AtMostOnce {
+        let owed = self.peers.routed_before(leaf, sent).filter(|_| numbered).cloned();
+        if (is_repeat && sent.qos == QoS::AtMostOnce)
+            || owed.as_ref().is_some_and(BTreeSet::is_empty)
+        {
             return;
         }
+        let is_new = owed.is_none();
+        let is_here = is_repeat || owed.as_ref().is_some_and(|it| !it.contains(&self.config.node));
         let mut message = self.peers.take_into_custody(
             leaf,
             sent,
@@ -147,6 +153,7 @@ impl Shard {
         );
         message.accepted_wall_ms = message.accepted_wall_ms.min(self.now.wall_ms);
         message.retain = message.retain && self.may_retain_for(leaf, &message);
+        let retains = message.retain && is_new;
         let message = Arc::new(message);
         if self.diagnostics.is_tracing() {
             self.diagnostics.trace_accepted(
@@ -161,14 +168,16 @@ impl Shard {
         let publisher = self.peers.publisher_of(leaf, sent);
         self.feeds.leaf_publisher = publisher.map(|client_id| (message.id, client_id));
         let mut to = self.address_event(&message.topic, Source::Leaf(leaf));
-        if is_repeat {
-            // The former hub has sent the message here, and may not have got further.
+        if is_here || !is_new {
+            // Without the cursors of the former hub, it is unknown how far the message has got beyond this node.
             let is_left = |recipient: &&Recipient| match recipient {
-                Recipient::Feed(feed) => self.feeds.is_local(*feed),
-                Recipient::Peer { .. } | Recipient::Group(_) | Recipient::ClusterGroup(_) => true,
-                Recipient::Session { .. } | Recipient::LeafLink { .. } | Recipient::Local(_) => {
-                    false
-                }
+                Recipient::Feed(feed) if self.feeds.is_local(*feed) => is_new,
+                Recipient::Group(_) | Recipient::ClusterGroup(_) => is_new,
+                Recipient::Peer { peer, .. } => owed.as_ref().is_none_or(|it| it.contains(peer)),
+                Recipient::Feed(_)
+                | Recipient::Session { .. }
+                | Recipient::LeafLink { .. }
+                | Recipient::Local(_) => !is_here,
             };
             to.recipients = to.recipients.iter().filter(is_left).cloned().collect();
         } else if self.is_recording(to.channel) {
@@ -176,8 +185,8 @@ impl Shard {
         }
         let has_receivers = !to.recipients.is_empty();
         self.span_accept_from_peer(&message);
-        self.ledger.accept(has_receivers, message.retain, false);
-        if message.retain {
+        self.ledger.accept(has_receivers, retains, false);
+        if retains {
             self.retain_for(leaf, &message, numbered);
         }
         if has_receivers {
@@ -187,7 +196,9 @@ impl Shard {
         if message.qos > QoS::AtMostOnce {
             self.note_receivers(leaf, message.id.seq, &to.recipients);
         }
-        self.peers.note_origin(message.origin());
+        if !is_here {
+            self.peers.note_origin(message.origin(), numbered);
+        }
         self.span_routed(&message, has_receivers);
     }
 
@@ -206,10 +217,7 @@ impl Shard {
         }
         if !self.peers.is_repeat(origin) {
             self.route_from_peer(from, message, target, numbered);
-            self.peers.note_origin(origin);
-            if numbered && self.peers.hub().is_some() {
-                self.peers.store_origin(origin, &mut self.journal);
-            }
+            self.peers.note_origin(origin, numbered);
         } else if let Some(target) = target {
             // The former hub may have chosen another node for the share groups.
             let only_groups = EventTarget { hops: 1, ..target.clone() };
@@ -220,7 +228,7 @@ impl Shard {
 
 fn is_publisher(client_id: &str) -> bool {
     client_id.len() <= PUBLISHER_BYTES
-        && !client_id.starts_with("auto-")
+        && !client_id.starts_with(outpost_model::ASSIGNED_ID_PREFIX)
         && !client_id.contains(char::is_control)
 }
 

@@ -13,7 +13,7 @@ pub const ORIGIN_IDS_MAX: usize = 1 << 18;
 /// The ids of one node, in a large fleet and in a small one.
 const OF_ONE_NODE: (usize, usize) = (64, 1 << 16);
 
-/// The latest ids of each node, in the order of their numbers. A leaf stores them, and a member does not.
+/// The latest ids of each node, in the order of their numbers.
 #[derive(Debug, Default)]
 pub struct Origins(BTreeMap<NodeId, VecDeque<u64>>);
 

@@ -3,6 +3,8 @@
 //! A leaf has one link, so no vote is needed: the member that takes the link writes itself into the leaf's [`Placement`]. If two
 //! members do so during a cut, the registry keeps one of the writes, and the leaf is taken again where it links next.
 
+use outpost_model::Now;
+use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use serde::{Deserialize, Serialize};
 
 use super::Leaf;
@@ -19,6 +21,9 @@ pub const HUBS_MAX: usize = 8;
 pub const ADOPTION_WAIT_MS: u64 = 30_000;
 /// A longer pause between two knocks means that the leaf has had a link in between.
 const KNOCK_PAUSE_MS: u64 = 20_000;
+
+/// Time in which two linked members exchange their registries.
+const CATCH_UP_MS: u64 = 10_000;
 
 /// The hub of a leaf that can change its hub by itself. A leaf of an earlier release has no such row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +44,9 @@ pub struct HubRow {
     pub store: u64,
     /// False while the member drains.
     pub is_open: bool,
+    /// Since this wall time, the member may lack rows of the registry. Its leaves keep their later copies. See [`InStep`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lags_since_ms: Option<u64>,
 }
 
 /// The first words of a leaf on a new connection.
@@ -58,9 +66,6 @@ pub struct Welcome {
     /// The hub's clock.
     #[serde(default)]
     pub wall_ms: u64,
-    /// The last hub lives and has its store, so the leaf need not send again what that hub has acknowledged.
-    #[serde(default)]
-    pub is_handed_over: bool,
 }
 
 /// A member, as the member at which a leaf knocks sees it.
@@ -116,6 +121,30 @@ impl Knocks {
     }
 }
 
+/// Whether a member has the registry of the other members that take leaves.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct InStep {
+    /// On the monotonic clock: since when the member has had links to all of them.
+    linked_ms: Option<u64>,
+    /// The last wall time at which the member was in step.
+    last_wall_ms: Option<u64>,
+}
+
+impl InStep {
+    /// Returns [`HubRow::lags_since_ms`]. `stored` is its present value.
+    pub fn note(&mut self, others: &[Candidate], stored: Option<u64>, now: Now) -> Option<u64> {
+        let is_linked = others.iter().all(|one| one.is_reachable);
+        self.linked_ms = is_linked.then(|| self.linked_ms.unwrap_or(now.mono_ms));
+        if others.is_empty() || self.linked_ms.is_some_and(|it| now.mono_ms >= it + CATCH_UP_MS) {
+            self.last_wall_ms = Some(now.wall_ms);
+            return None;
+        }
+        // A link can be dead for a while before it ends, and the clocks of members may differ.
+        let known = self.last_wall_ms.map(|last_ms| last_ms.saturating_sub(2 * SKEW_LIMIT_MS));
+        Some(stored.or(known).unwrap_or(0))
+    }
+}
+
 impl Placement {
     /// The row that moves a leaf. `row` is the leaf's row as stored.
     pub fn at(hub: &str, row: &Leaf) -> Self {
@@ -157,7 +186,7 @@ impl Knock<'_> {
         }
     }
 
-    /// See [`Welcome::is_handed_over`].
+    /// Whether the leaf's last hub is another member that lives and has its store. The new hub then asks for its cursors.
     pub fn is_handed_over(&self) -> bool {
         let last = self.others.iter().find(|one| one.name == self.greeting.hub);
         last.is_some_and(|last| last.is_reachable && self.greeting.knows(last))
@@ -206,6 +235,20 @@ mod tests {
         let away = Candidate { is_reachable: false, ..b };
         assert_eq!(decide(&rebuilt, away.clone(), false, 0), Admission::Wait);
         assert_eq!(decide(&rebuilt, away, false, ADOPTION_WAIT_MS), Admission::Take);
+    }
+
+    #[test]
+    fn a_member_lags_after_its_start_and_from_the_loss_of_a_link() {
+        let (linked, mut in_step) = ([member("b", 1)], InStep::default());
+        let away = [Candidate { is_reachable: false, ..member("b", 1) }];
+        let (mut stored, mut seen) = (None, Vec::new());
+        for (others, s) in [(&linked, 0), (&linked, 10), (&away, 50), (&linked, 60), (&linked, 70)]
+        {
+            let now = Now { mono_ms: s * 1_000, wall_ms: 1_000_000 + s * 1_000 };
+            stored = in_step.note(others, stored, now);
+            seen.push(stored);
+        }
+        assert_eq!(seen, [Some(0), None, Some(890_000), Some(890_000), None]);
     }
 
     #[test]

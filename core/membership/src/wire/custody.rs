@@ -5,7 +5,8 @@ use outpost_model::NodeId;
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::{FrameError, read, written};
-use crate::leaf::{CustodyNote, NOTE_LEAVES};
+use crate::leaf::{CustodyNote, LeafCursors, NOTE_LEAVES};
+use crate::{TOPIC_CURSORS_MAX, TopicId};
 
 pub(super) const CUSTODY: u8 = 100;
 
@@ -14,10 +15,11 @@ struct Body<'a> {
     /// A reader skips the kinds of later releases.
     kind: u8,
     number: u64,
-    /// The second number of `Released`, or the leaf of `Fetch` and `Copies`.
+    /// The second number of `Released`, or the one leaf of a note.
     other: u64,
-    /// The senders of `Ask`, or the leaves of `Complete`.
+    /// The senders of `Ask`, the leaves of `Complete`, or the topics of `Cursors`.
     senders: Vec<(u64, u64)>,
+    /// In `Cursors`: the leaf's store, the released number, and then the members.
     leaves: Vec<u64>,
     messages: Vec<&'a [u8]>,
 }
@@ -40,14 +42,27 @@ pub(super) fn encode(note: &CustodyNote) -> Result<Bytes, FrameError> {
         }
         CustodyNote::Confirm(leaves) => Body { leaves: ids(leaves), ..of(7, 0, 0) },
         CustodyNote::Complete(leaves) => Body { senders: pairs(leaves), ..of(8, 0, 0) },
+        CustodyNote::AskCursors(leaf) => of(9, 0, leaf.0),
+        CustodyNote::Cursors(leaf, LeafCursors { store, released, events, topics, owed }) => {
+            let senders = topics.iter().map(|(topic, seq)| (topic.0, *seq)).collect();
+            let leaves = [vec![*store, *released], ids(owed)].concat();
+            Body { senders, leaves, ..of(10, *events, leaf.0) }
+        }
     };
     written(CUSTODY, &body)
 }
 
 pub(super) fn decode(body: &Bytes) -> Result<Option<CustodyNote>, FrameError> {
     let Body { kind, number, other, senders, leaves, messages } = read(CUSTODY, body)?;
-    if senders.len().max(leaves.len()).max(messages.len()) > NOTE_LEAVES {
+    let senders_max = if kind == 10 { TOPIC_CURSORS_MAX } else { NOTE_LEAVES };
+    if senders.len() > senders_max || leaves.len().max(messages.len()) > NOTE_LEAVES {
         return Err(FrameError::Body { kind: CUSTODY, why: "its lists are too long".to_owned() });
+    }
+    if let (10, &[store, released, ref owed @ ..]) = (kind, &leaves[..]) {
+        let topics = senders.into_iter().map(|(topic, seq)| (TopicId(topic), seq)).collect();
+        let owed = owed.iter().copied().map(NodeId).collect();
+        let cursors = LeafCursors { store, released, events: number, topics, owed };
+        return Ok(Some(CustodyNote::Cursors(NodeId(other), cursors)));
     }
     let leaves = leaves.into_iter().map(NodeId).collect();
     let senders = senders.into_iter().map(|(id, seq)| (NodeId(id), seq)).collect();
@@ -64,6 +79,7 @@ pub(super) fn decode(body: &Bytes) -> Result<Option<CustodyNote>, FrameError> {
         }
         7 => Some(CustodyNote::Confirm(leaves)),
         8 => Some(CustodyNote::Complete(senders)),
+        9 => Some(CustodyNote::AskCursors(leaf)),
         _ => None,
     })
 }

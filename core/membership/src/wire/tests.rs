@@ -108,6 +108,17 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::Barrier { number: 3 },
         PeerFrame::BarrierPassed { number: 3 },
         PeerFrame::Custody(crate::leaf::CustodyNote::KeepsQos0),
+        PeerFrame::Custody(crate::leaf::CustodyNote::AskCursors(NodeId(4))),
+        PeerFrame::Custody(crate::leaf::CustodyNote::Cursors(
+            NodeId(4),
+            crate::leaf::LeafCursors {
+                store: 5,
+                released: 3,
+                events: 6,
+                topics: vec![(crate::TopicId(7), 8)],
+                owed: vec![NodeId(9)],
+            },
+        )),
         PeerFrame::Custody(crate::leaf::CustodyNote::Released { seq: 3, qos0: 4 }),
         PeerFrame::Custody(crate::leaf::CustodyNote::Cleared { upto: 3, leaves: vec![NodeId(4)] }),
         PeerFrame::Custody(crate::leaf::CustodyNote::Fetch { leaf: NodeId(4), after: 3 }),

@@ -122,6 +122,35 @@ fn a_restored_hub_brings_no_replaced_key_back() {
 }
 
 #[test]
+fn a_leaf_keeps_the_copies_that_a_lagging_hub_may_not_have_yet() {
+    let mut star = Star::new();
+    for (_, peers) in &mut star.nodes {
+        peers.send_down(Down::all("lags").depends_on(|row| row.key() == "lags"));
+        peers.keep_while_hub_lags(|_, table| table.get("lags").map(|_| 500));
+    }
+    let old = Row::after(None, "device/a-old", Some(b"k"), Replace, 499).unwrap();
+    star.commit(HUB, Update::of_rows(vec![old]), None);
+    ["device/a-1", "device/a-2"].into_iter().for_each(|key| star.write(HUB, key, Some("k")));
+    star.link(1);
+    star.settle();
+
+    star.nodes[HUB].0 = Table::new(Vec::new());
+    star.write(HUB, "lags", Some(""));
+    star.link(1);
+    star.settle();
+    assert_eq!(star.keys(1), ["device/a-1", "device/a-2", "lags"]);
+
+    star.things[1] = "a-1";
+    star.link(1);
+    star.settle();
+    assert_eq!(star.keys(1), ["device/a-1", "lags"], "a key outside the share never stays");
+
+    star.write(HUB, "lags", None);
+    star.settle();
+    assert_eq!(star.keys(1), [""; 0]);
+}
+
+#[test]
 fn a_former_member_keeps_only_its_share_and_its_own_rows() {
     let mut star = Star::new();
     for key in ["device/a-1", "device/b-1", "key/admin", "report/a/1", "report/b/1"] {

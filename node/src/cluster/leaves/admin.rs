@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outpost_api::leaves::{LeafChange, LeafChanged, LeafInfo, LeafRemoved};
-use outpost_membership::leaf::placement::{Knocks, PLACEMENT_PREFIX};
+use outpost_membership::leaf::placement::{InStep, Knocks, PLACEMENT_PREFIX};
 use outpost_membership::leaf::{
     LEAF_PREFIX, NEXT_LEAF_PREFIX, SITE_CA_PREFIX, check_name, widens_default_share,
 };
@@ -36,6 +36,7 @@ pub(crate) struct LeafAdmin {
     /// Gateways join one after the other, so that their questions to an issuer stay within `PEER_QUERIES_MAX`.
     pub(super) joining: tokio::sync::Mutex<()>,
     pub(super) knocks: parking_lot::Mutex<BTreeMap<NodeId, Knocks>>,
+    pub(super) in_step: parking_lot::Mutex<InStep>,
 }
 
 /// A request that has changed nothing.
@@ -70,6 +71,7 @@ impl LeafAdmin {
             deciding: tokio::sync::Mutex::default(),
             joining: tokio::sync::Mutex::default(),
             knocks: parking_lot::Mutex::default(),
+            in_step: parking_lot::Mutex::default(),
         });
         peers.serve(SUBJECT, Arc::<Self>::downgrade(&admin));
         admin
@@ -308,7 +310,7 @@ impl LeafAdmin {
         conflict.map_or(Ok(leaf), |why| Err(Refusal::Conflict(why)))
     }
 
-    fn with_next_rows(&self) -> Vec<Arc<Leaf>> {
+    pub(super) fn with_next_rows(&self) -> Vec<Arc<Leaf>> {
         let next = self.registry.scan(NEXT_LEAF_PREFIX, None, usize::MAX);
         let next = next.iter().filter_map(|(_, row)| Leaf::decode(row).ok().map(Arc::new));
         self.leaves.all().values().cloned().chain(next).collect()

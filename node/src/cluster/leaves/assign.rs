@@ -35,11 +35,16 @@ impl LeafAdmin {
             }
         }
         let (mut changes, mut warnings) = (Vec::new(), Vec::new());
+        let mut others = self.with_next_rows();
+        others.retain(|other| changed.iter().all(|(leaf, _)| leaf.name != other.name));
         for (leaf, share) in changed {
             let leaf = Leaf { share: share.map_err(invalid)?, ..leaf.clone() };
             if self.next(&leaf.name).is_some() {
                 let text = format!("{} waits for its line; paste that line first", leaf.name);
                 return Err(Refusal::Conflict(text));
+            }
+            if let Some(why) = others.iter().find_map(|other| leaf.conflict(other)) {
+                return Err(Refusal::Conflict(why));
             }
             self.check_exceptions(&leaf).await?;
             changes.extend(self.changes_of(&leaf.name, Some(&leaf), None));

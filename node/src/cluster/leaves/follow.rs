@@ -19,7 +19,7 @@ use outpost_store::disk::DiskStore;
 use outpost_store::{Op, Space, Store};
 use tracing::{error, info, warn};
 
-use super::hubs::hub_rows;
+use super::hubs::{hub_rows, lags_since};
 use crate::cluster::links::Links;
 use crate::config::Config;
 use crate::leaves::{Leaf, LeafTable, Leaves};
@@ -79,7 +79,10 @@ impl Follower {
         let note = Arc::new(move |leaf: NodeId, what: &str| counting.note_outside(leaf, what));
         shadows.on_outside(note.clone());
         registry.on_outside(note);
-        registry.send_down(Down::all(HUB_PREFIX));
+        // A leaf compares its copies again when its hub no longer lags.
+        registry
+            .send_down(Down::all(HUB_PREFIX).depends_on(|row| row.key().starts_with(HUB_PREFIX)));
+        registry.keep_while_hub_lags(lags_since);
         let rows = if leaves.is_leaf() { Vec::new() } else { read_rows(registry, &[]) };
         leaves.set_table(table(&rows));
         shadows.set_sites(match leaves.own() {
@@ -120,7 +123,7 @@ impl Follower {
     pub async fn apply(&self) -> bool {
         let mut known = self.rows.lock().await;
         if let Some(own) = self.leaves.own() {
-            return self.set_hub(own, false).await;
+            return self.set_hub(own).await;
         }
         let rows = read_rows(&self.registry, &known);
         let me = self.leaves.node_name();
@@ -175,8 +178,7 @@ impl Follower {
     /// At a leaf: takes the row with which a link begins.
     pub async fn take_welcome(&self, welcome: Welcome) -> bool {
         let (_in_order, row) = (self.rows.lock().await, Arc::new(welcome.row));
-        let former = self.leaves.own().filter(|own| own.hub != row.hub);
-        if let Some(former) = &former {
+        if let Some(former) = self.leaves.own().filter(|own| own.hub != row.hub) {
             info!("the hub of this leaf is {} now, and was {}", row.hub, former.hub);
         }
         if self.leaves.own().as_ref() != Some(&row) {
@@ -188,15 +190,12 @@ impl Follower {
             self.leaves.set_own(Arc::clone(&row));
             self.links.close_outdated();
         }
-        self.set_hub(row, former.is_some() && welcome.is_handed_over).await
+        self.set_hub(row).await
     }
 
-    async fn set_hub(&self, own: Arc<Leaf>, is_handed_over: bool) -> bool {
+    async fn set_hub(&self, own: Arc<Leaf>) -> bool {
         self.shadows.set_sites(Sites::Leaf(own.hub_id(), own.share.clone()));
         let set = move |shard: &mut Shard, now| {
-            if is_handed_over {
-                shard.trust_last_hub(now);
-            }
             shard.set_hub(own.hub_id(), &own.hub, own.share.clone(), now);
         };
         self.data_thread.with(set).await.is_ok()

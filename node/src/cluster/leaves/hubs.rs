@@ -13,6 +13,7 @@ use outpost_membership::leaf::placement::{
     Placement, successor,
 };
 use outpost_model::NodeId;
+use outpost_registry::Table;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -23,8 +24,10 @@ use crate::system::clock;
 
 /// Interval at which a member with leaves in its cluster looks for its own drain, and for hubs that are gone.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Time for a written move to take effect at this node.
+/// Time for a written move to take effect at this node, and then for the answer of the last hub.
 const MOVE_TIME: Duration = Duration::from_secs(5);
+/// The first pause between two questions to the last hub.
+const FETCH_PAUSE: Duration = Duration::from_millis(20);
 
 /// This member and the others, at one moment.
 struct View {
@@ -47,6 +50,13 @@ pub(super) fn hub_rows(registry: &Registry) -> Vec<(String, HubRow)> {
         Some((key[HUB_PREFIX.len()..].to_owned(), serde_json::from_slice(&value).ok()?))
     };
     registry.scan(HUB_PREFIX, None, 8 * HUBS_MAX).into_iter().filter_map(read).collect()
+}
+
+/// See [`outpost_registry::LagsSince`].
+pub(super) fn lags_since(hub: NodeId, table: &Table) -> Option<u64> {
+    let is_hub = |(key, _): &(&str, _)| NodeId::from_name(&key[HUB_PREFIX.len()..]) == hub;
+    let (_, row) = table.scan(HUB_PREFIX, None).find(is_hub)?;
+    serde_json::from_slice::<HubRow>(row).ok()?.lags_since_ms
 }
 
 /// The change that makes a member the hub of a leaf. `row` is the leaf's row as stored.
@@ -78,8 +88,8 @@ impl LeafAdmin {
     }
 
     /// See [`outpost_cluster::PeerSink::take_leaf`]. A leaf that is not this node's afterwards is refused by the caller.
-    pub async fn take(&self, id: NodeId, greeting: Option<Greeting>) -> Result<bool, String> {
-        let Some(leaf) = self.leaves.by_id(id) else { return Ok(false) };
+    pub async fn take(&self, id: NodeId, greeting: Option<Greeting>) -> Result<(), String> {
+        let Some(leaf) = self.leaves.by_id(id) else { return Ok(()) };
         let (name, me) = (&leaf.name, self.leaves.node_name());
         let Some(greeting) = &greeting else {
             if leaf.hub == me && self.can_move(&leaf) {
@@ -87,7 +97,7 @@ impl LeafAdmin {
                 let (row, pinned) = (leaf.key(), format!("{PLACEMENT_PREFIX}{name}"));
                 self.store(vec![(row, Some(leaf.encode().into())), (pinned, None)]).await?;
             }
-            return Ok(false);
+            return Ok(());
         };
         let view = self.view().await.ok_or("a part of this node is restarting")?;
         let since_ms = self.knocks.lock().entry(id).or_default().note(clock::now().mono_ms);
@@ -109,7 +119,30 @@ impl LeafAdmin {
             }
         }
         self.knocks.lock().remove(&id);
-        Ok(knock.is_handed_over())
+        // The leaf must learn with this link whether this node lags.
+        let offer = self.own_offer(&view);
+        if !offer.is_empty() {
+            _ = self.store(offer).await; // the registry logs a failure
+        }
+        if knock.is_handed_over()
+            && timeout(MOVE_TIME, self.fetch_cursors(id, &greeting.hub)).await.is_err()
+        {
+            warn!(
+                "{} does not say which messages of leaf {name} it has; rules and sinks may get the last ones twice",
+                greeting.hub
+            );
+        }
+        Ok(())
+    }
+
+    async fn fetch_cursors(&self, leaf: NodeId, last_hub: &str) {
+        let last_hub = NodeId::from_name(last_hub);
+        let fetch = move |shard: &mut Shard, now| shard.fetch_leaf_cursors(leaf, last_hub, now);
+        let mut pause = FETCH_PAUSE;
+        while !matches!(self.data_thread.with(fetch).await, Ok(true)) {
+            sleep(pause).await;
+            pause = (pause * 2).min(LOOK_EVERY / 2);
+        }
     }
 
     /// Makes this node the hub of a leaf, and waits until that is in force here.
@@ -156,7 +189,11 @@ impl LeafAdmin {
         let stored = self.registry.get(&key);
         let has_place = stored.is_some() || others.len() < HUBS_MAX;
         let offers = about.places > 0 && !about.is_guessed && has_place;
-        let row = HubRow { address: about.address, store: me.store, is_open: me.is_open };
+        let present = stored.as_ref().and_then(|row| serde_json::from_slice::<HubRow>(row).ok());
+        let lags = present.filter(|row| row.store == me.store).and_then(|row| row.lags_since_ms);
+        let lags_since_ms = self.in_step.lock().note(others, lags, clock::now());
+        let row =
+            HubRow { address: about.address, store: me.store, is_open: me.is_open, lags_since_ms };
         let value = (offers || self.leaves.count_own() > 0)
             .then(|| serde_json::to_vec(&row).expect("texts and a number").into());
         if value == stored { Vec::new() } else { vec![(key, value)] }

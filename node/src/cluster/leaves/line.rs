@@ -25,8 +25,7 @@ impl LeafAdmin {
         let leaf = self.latest(name).ok_or_else(|| Refusal::Unknown(name.to_owned()))?;
         let survey = self.survey().await;
         let mut changed = self.make_line(&survey, &leaf, new.at.as_deref(), new.valid_h).await?;
-        if self.has_linked(&leaf) && self.registry.get(&format!("{SITE_CA_PREFIX}{name}")).is_none()
-        {
+        if self.has_linked(&leaf) && self.site_ca(name).is_none() {
             changed.warnings.push(format!(
                 "the members keep no CA of {name}, so its devices trust a new gateway only if you copy ca.pem and ca.key there before you paste the line"
             ));
@@ -35,28 +34,44 @@ impl LeafAdmin {
     }
 
     /// Decides the request of a gateway. A refusal leaves its token valid.
-    pub async fn admit(&self, mut request: LeafRequest) -> Result<LeafGrant, String> {
-        let (name, from, offered) = (request.name.clone(), request.from, request.site_ca.take());
+    pub async fn admit(&self, request: LeafRequest) -> Result<LeafGrant, String> {
+        let (name, from) = (request.name.clone(), request.from);
         let decided = self.decide(request).await.map_err(|why| why.to_string());
         self.leaves.note_join(&name, from, decided.as_ref().err().map(String::as_str));
-        let mut grant = decided?;
-        if let Some(offered) = offered {
-            grant.site_ca = self.keep_site_ca(&name, offered).await;
-        }
-        Ok(grant)
+        decided
     }
 
     /// Returns the CA that the devices of a site trust: the stored one, or else the one that a new gateway offers.
-    async fn keep_site_ca(&self, name: &str, offered: SiteCa) -> Option<SiteCa> {
-        let key = format!("{SITE_CA_PREFIX}{name}");
-        let stored = self.registry.get(&key).and_then(|row| SiteCa::decode(&row));
-        if stored.is_some() && !offered.replaces {
-            return stored;
+    async fn keep_site_ca(
+        &self,
+        survey: &Survey,
+        name: &str,
+        offered: SiteCa,
+    ) -> Result<SiteCa, Refusal> {
+        // A rebuilt member may not have the row yet.
+        for member in survey.answers.iter().filter(|_| !offered.replaces) {
+            let answer = self.ask(&member.name, &Question::SiteCa(name.to_owned())).await;
+            if let Ok(stored) = serde_json::from_value(answer) {
+                return Ok(stored);
+            }
         }
+        self.store_site_ca(name, offered).await
+    }
+
+    async fn store_site_ca(&self, name: &str, offered: SiteCa) -> Result<SiteCa, Refusal> {
         let offered = SiteCa { replaces: false, ..offered };
-        // The registry logs a failure, and the gateway prints a warning.
-        self.registry.replace(vec![(key, Some(offered.encode().into()))]).await.ok()?;
-        Some(offered)
+        let row = (format!("{SITE_CA_PREFIX}{name}"), Some(offered.encode().into()));
+        self.registry.replace(vec![row]).await.map_err(|why| {
+            let me = self.leaves.node_name();
+            Refusal::Unavailable(format!(
+                "{me} cannot store the CA of {name}: {why}; paste the line again"
+            ))
+        })?;
+        Ok(offered)
+    }
+
+    pub(super) fn site_ca(&self, name: &str) -> Option<SiteCa> {
+        SiteCa::decode(&self.registry.get(&format!("{SITE_CA_PREFIX}{name}"))?)
     }
 
     pub(super) async fn make_line(
@@ -123,9 +138,15 @@ impl LeafAdmin {
         Ok((line, warning.into_iter().collect()))
     }
 
-    async fn decide(&self, request: LeafRequest) -> Result<LeafGrant, Refusal> {
+    async fn decide(&self, mut request: LeafRequest) -> Result<LeafGrant, Refusal> {
+        let offered = request.site_ca.take();
         if request.token.trim().starts_with(ENROL_TOKEN_PREFIX) {
-            return self.enrol(request).await;
+            let mut grant = self.enrol(request).await?;
+            if let Some(offered) = offered {
+                // The name is new, so no other CA stays in force. The gateway prints a warning.
+                grant.site_ca = self.store_site_ca(&grant.row.name, offered).await.ok();
+            }
+            return Ok(grant);
         }
         let _joining = self.joining.lock().await;
         let (name, survey) = (request.name.clone(), self.survey().await);
@@ -153,11 +174,16 @@ impl LeafAdmin {
             self.adopt(&row).await.map_err(Refusal::Unavailable)?;
             me.clone_into(&mut row.hub);
         }
+        // Before the token is used, so that a failure cannot leave the CA of a stolen gateway in force.
+        let site_ca = match offered {
+            Some(offered) => Some(self.keep_site_ca(&survey, &name, offered).await?),
+            None => None,
+        };
         let cert_pem = self.ask_issuer(&issuer, &Question::Sign(request)).await?;
         if waits {
             self.write(&name, Some(&row), None).await?;
         }
-        Ok(LeafGrant { cert_pem, row, site_ca: None })
+        Ok(LeafGrant { cert_pem, row, site_ca })
     }
 
     pub(super) fn has_linked(&self, leaf: &Leaf) -> bool {

@@ -39,6 +39,8 @@ pub(super) enum Question {
     /// For an enrolment, whose token the asking member has checked.
     SignNew(LeafRequest),
     Revoke(String),
+    /// The kept CA of this site.
+    SiteCa(String),
     /// To a hub: pass a query on to this leaf, and wait so many milliseconds.
     ForLeaf(String, Value, u16),
 }
@@ -253,6 +255,7 @@ impl LeafAdmin {
                 self.data_thread.with(count).await.ok().map(|count: u64| count.into())
             }
             _ if self.leaves.is_leaf() => None,
+            Question::SiteCa(name) => Some(json!(self.site_ca(&name))),
             Question::About => Some(json!(self.about())),
             Question::ForLeaf(leaf, query, time_ms) => {
                 self.leaves.is_hub_of(&leaf).then_some(())?;

@@ -34,9 +34,6 @@ const SAVE_EVERY_MS: u64 = 3_600_000;
 /// Retained messages of newly described topics that one round reads.
 const UNREAD_TOPICS: usize = 500;
 
-/// The start of the client ids that the shard chooses.
-const ASSIGNED_IDS: &str = "auto-";
-
 #[derive(Default)]
 pub(super) struct Rounds {
     config: Option<Arc<Config>>,
@@ -324,7 +321,9 @@ impl Supervisor {
         let known = health.find(client_id).and_then(|id| health.thing(id));
         let known = known
             .filter(|thing| thing.kind() == Kind::Device && !thing.has_source(Source::Hardware));
-        let watch = watches.naming(who, config).filter(|_| !client_id.starts_with(ASSIGNED_IDS));
+        let watch = watches
+            .naming(who, config)
+            .filter(|_| !client_id.starts_with(outpost_model::ASSIGNED_ID_PREFIX));
         let is_proven_otherwise = known.is_some_and(|thing| thing.has_source(Source::Certificate));
         if (known.is_none() && watch.is_none())
             || is_proven_otherwise

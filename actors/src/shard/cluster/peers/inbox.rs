@@ -101,10 +101,12 @@ impl Peers {
 
     #[inline(never)]
     fn acknowledge_due(&mut self, connections: &mut Connections, journal: &mut ShardJournal) {
+        self.write_origins(journal);
         while let Some(id) = self.acks_due.pop_first() {
             let Some(peer) = self.all.get_mut(&id) else { continue };
             let Inbox { in_order, ahead } = &mut peer.inbox;
-            if std::mem::take(&mut ahead.is_ack_due) {
+            let has_overtaken = std::mem::take(&mut ahead.is_ack_due);
+            if has_overtaken {
                 let count = ahead.handled;
                 journal.hold(AfterSync::Peer(id, PeerFrame::AheadAck { count }));
             }
@@ -119,6 +121,8 @@ impl Peers {
                 if let Some(release) = self.release_at_once(id, seq) {
                     journal.hold(AfterSync::Peer(id, release));
                 }
+            } else if has_overtaken && peer.record.last_copy > Some(peer.record.events_seen) {
+                self.write_peer(id, journal);
             }
         }
     }
@@ -227,6 +231,9 @@ impl Shard {
         peer.traffic.events_in += u64::from(is_new);
         peer.traffic.duplicates_in += u64::from(!is_new);
         if !event.is_ahead {
+            if peer.record.events_seen == 0 {
+                peer.first_event = event.seq;
+            }
             peer.record.events_seen = peer.record.events_seen.max(event.seq);
         }
         let lane = peer.inbox.lane(event.is_ahead);

@@ -432,6 +432,9 @@ impl Shard {
             peer.state.progress = LwwPeer::from_disk(0, Hlc(peer.record.state_own.unwrap_or(0)));
             self.peers.write_peer(id, &mut self.journal);
         }
+        if is_first {
+            self.fetch_again(id);
+        }
         let has_our_store_id = hello.your_store_id == self.peers.identity.store_id();
         let hello = &self.hello_for_this_store(id, hello, is_first);
         let Some(peer) = self.peers.all.get_mut(&id) else { return };

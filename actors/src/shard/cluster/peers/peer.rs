@@ -26,6 +26,8 @@ const CHECKED: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
+    /// The first event that this store has got from the peer, if that was since the start.
+    pub(super) first_event: u64,
     pub(super) phase: LinkPhase,
     /// Until then QoS 1 and 2 are kept for all its subscribers, so that a change of the path loses none.
     pub(super) relayed_until_ms: u64,
@@ -180,6 +182,11 @@ impl Peer {
     /// Whether the outbox is longer than its window.
     pub(crate) fn has_tail(&self) -> bool {
         self.tail.is_some()
+    }
+
+    /// The number of the last event in the outbox.
+    pub(crate) fn last_owed(&self) -> Option<u64> {
+        self.tail.as_ref().map(|tail| tail.head.last).or(self.outbox.back().map(|owed| owed.seq))
     }
 
     /// Whether the outbox has this event or an earlier one.

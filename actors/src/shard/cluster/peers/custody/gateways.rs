@@ -136,7 +136,7 @@ impl Shard {
                 Ok(Some(message)) => {
                     let copy = self.message_ids.renumbered(&message, &mut self.journal);
                     self.enqueue_peer(leaf, true, None, false, copy);
-                    self.peers.note_copy(leaf, None, self.now);
+                    self.peers.note_copy(leaf, self.now);
                     self.peers.custody.handed_over += 1;
                     self.end_held(leaf, seq, None);
                 }

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use outpost_membership::{Hello, TopicId};
-use outpost_model::{NodeId, Now};
+use outpost_model::NodeId;
 use outpost_store::Space;
 
 use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
@@ -39,12 +39,6 @@ impl Peers {
 }
 
 impl Shard {
-    /// The last hub lives and still has the messages, so the next hub need not get them. Call this before [`Shard::set_hub`].
-    pub fn trust_last_hub(&mut self, now: Now) {
-        self.set_now(now);
-        self.release_copies(u64::MAX);
-    }
-
     pub(in crate::shard::cluster::peers) fn keep_copy(
         &mut self,
         seq: u64,

@@ -29,6 +29,14 @@ pub(super) struct Lack {
     pub(super) source: Option<NodeId>,
     /// The last fetched message, by the source's numbers.
     pub(super) after: u64,
+    /// This node has most of the messages. See [`super::gaps`].
+    pub(super) is_gap: bool,
+}
+
+impl Lack {
+    pub(super) fn all_of(source: Option<NodeId>) -> Self {
+        Self { source, after: 0, is_gap: false }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +80,7 @@ impl Peers {
         self.leaves.fills.asked.remove(&member);
         for link in self.all.outer.values_mut().filter_map(|peer| peer.leaf.as_deref_mut()) {
             link.is_confirmed &= link.standby_for != Some(member);
+            link.gaps.remove(&member);
         }
         if !self.leaves.fills.wanted.is_empty() {
             self.leaves.wake(now);
@@ -131,6 +140,8 @@ impl Shard {
             CustodyNote::Copies { leaf, upto, is_last, messages } => {
                 self.take_copies(from, leaf, (upto, is_last), &messages)?;
             }
+            CustodyNote::AskCursors(leaf) => self.send_cursors(from, leaf),
+            CustodyNote::Cursors(leaf, cursors) => self.take_cursors(from, leaf, cursors),
             CustodyNote::Confirm(leaves) => self.confirm(from, leaves),
             CustodyNote::Complete(leaves) => {
                 for (leaf, gateway) in leaves {
@@ -241,14 +252,26 @@ impl Shard {
             }
             for row in messages {
                 let message = record::decode_message(row).map_err(|why| why.to_string())?;
-                if self.peers.share_of(leaf).is_some_and(|share| share.goes_down(&message.topic)) {
+                let origin = message.origin();
+                let is_here = lack.is_gap && self.peers.has_got(leaf, origin, self.config.node);
+                if let Some(link) = self.peers.leaf_link_mut(leaf).filter(|_| !lack.is_gap) {
+                    link.fetched.insert(origin.node, origin.seq);
+                }
+                let share = self.peers.share_of(leaf);
+                if !is_here && share.is_some_and(|share| share.goes_down(&message.topic)) {
                     let copy = self.message_ids.renumbered(&message, &mut self.journal);
                     self.enqueue_peer(leaf, true, None, false, copy);
-                    self.peers.note_copy(leaf, None, self.now);
+                    self.peers.note_copy(leaf, self.now);
                 }
             }
             self.set_lack(leaf, (!is_last).then_some(Lack { after: upto, ..lack }));
-            if is_last && lack.after > 0 {
+            if let Some(link) = self.peers.leaf_link_mut(leaf) {
+                link.gaps.get_mut(&from).into_iter().for_each(|gap| gap.after = upto);
+                if !lack.is_gap || link.filled.is_some_and(|filled| filled.source == lack.source) {
+                    link.filled = Some(Lack { after: upto, ..lack });
+                }
+            }
+            if is_last && lack.after > 0 && !lack.is_gap {
                 let (leaf, from) = (self.peers.name(leaf), self.peers.name(from));
                 let text = format!("the earlier messages for leaf {leaf} have come from {from}");
                 self.events.log(LogLevel::Info, text);
@@ -265,7 +288,7 @@ impl Shard {
         for leaf in &leaves {
             let lack = self.peers.lack_of(*leaf);
             if lack.is_some_and(|lack| lack.source.is_none_or(|it| forgotten.contains(&it))) {
-                self.set_lack(*leaf, Some(Lack { source: Some(standby), after: 0 }));
+                self.set_lack(*leaf, Some(Lack::all_of(Some(standby))));
                 self.peers.want_fill(*leaf, self.now);
             }
         }

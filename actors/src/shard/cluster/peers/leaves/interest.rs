@@ -10,8 +10,9 @@ use outpost_membership::interest::LocalInterest;
 use outpost_membership::{Interest, PeerFrame};
 use outpost_model::Now;
 use outpost_model::share::thing_of_crossing_topic;
-use outpost_model::{Message, MessageId, NodeId, Share, TopicFilter, TopicTable};
+use outpost_model::{Message, MessageId, NodeId, QoS, Share, TopicFilter, TopicTable};
 
+use super::LeafLink;
 use crate::channel::Recipient;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{Events, Peers, Retained, Router, Shard};
@@ -140,6 +141,23 @@ impl Peers {
                 link.shadow_filters = of_shadows;
             }
         }
+    }
+
+    /// Counts the filters of a leaf a second time, and returns them. The caller removes them after a change of the leaf's share
+    /// or hub. Otherwise members would keep no messages for the leaf between the two frames of that change.
+    pub(super) fn keep_interest(
+        &mut self,
+        id: NodeId,
+        events: &mut Events,
+        now: Now,
+    ) -> Vec<(String, bool)> {
+        let Some(link) = self.leaf_link(id).filter(|link| !link.is_hub) else { return Vec::new() };
+        let down = link.share.down().iter().map(|filter| (filter.clone(), true));
+        let kept: Vec<_> = down.chain(link.shadow_filters.iter().cloned()).collect();
+        for (filter, durable) in &kept {
+            self.change_interest(|interest| interest.add(filter, *durable), events, now);
+        }
+        kept
     }
 
     /// Enters the share of a leaf or hub into the tables.
@@ -308,12 +326,16 @@ impl Shard {
         waits: bool,
         message: &Arc<Message>,
     ) {
+        let is_for_all = |link: &LeafLink| link.can_move && link.share.is_down(&message.topic);
+        if message.qos > QoS::AtMostOnce && self.peers.leaf_link(id).is_some_and(is_for_all) {
+            self.peers.note_last_copy(sent.node, sent.seq);
+        }
         if self.peers.holds_for_gateway(id, message) {
             self.hold_new(id, None, message);
             return self.peers.wake_gateway(id, self.now);
         }
         self.enqueue_peer(id, durable, None, waits, Arc::clone(message));
-        self.peers.note_copy(id, Some(sent), self.now);
+        self.peers.note_copy(id, self.now);
     }
 }
 

@@ -106,6 +106,7 @@ impl Shard {
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return false };
         peer.begin_link(link, now.mono_ms, false);
         peer.exchange = Exchange::default();
+        peer.leaf.iter_mut().for_each(|link| link.fetch = None);
         let hello = Hello {
             store_id,
             your_store_id: peer.record.store_id,
@@ -269,13 +270,14 @@ impl Shard {
         Ok(())
     }
 
-    fn leaf_link_hello(&mut self, id: NodeId, hello: &Hello) -> Result<(), String> {
+    /// Learns which store the other end has. Returns whether that is the known store.
+    pub(super) fn meet_store(&mut self, id: NodeId, store_id: u64) -> bool {
         let is_leaf = self.peers.is_leaf(id);
-        let Some(peer) = self.peers.all.get(&id) else { return Ok(()) };
-        let is_same_store = peer.record.store_id == hello.store_id;
+        let Some(peer) = self.peers.all.get(&id) else { return true };
+        let is_same_store = peer.record.store_id == store_id;
         let told = peer.leaf.as_ref().map_or(0, |link| link.gateway);
         let is_replaced = if told != 0 {
-            told != hello.store_id && peer.owed() > 0
+            told != store_id && peer.owed() > 0
         } else {
             // A restored store still has its sessions.
             !is_same_store && peer.record.store_id != 0 && self.peers.predecessor(peer).is_none()
@@ -289,13 +291,19 @@ impl Shard {
         }
         if !is_same_store {
             let record =
-                self.peers.record_of(id, hello.store_id, &self.message_ids, &self.clocks, self.now);
+                self.peers.record_of(id, store_id, &self.message_ids, &self.clocks, self.now);
             self.peers.inherit_topic_cursors(&mut self.journal, id, &record);
-            let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+            let Some(peer) = self.peers.all.get_mut(&id) else { return true };
             (peer.record, peer.retained.progress) = (record, LwwPeer::default());
             self.peers.write_peer(id, &mut self.journal);
             self.peers.set_needs_list(id, is_leaf, &mut self.journal);
         }
+        is_same_store
+    }
+
+    fn leaf_link_hello(&mut self, id: NodeId, hello: &Hello) -> Result<(), String> {
+        let is_leaf = self.peers.is_leaf(id);
+        let is_same_store = self.meet_store(id, hello.store_id);
         let is_ours = hello.your_store_id == self.peers.store_id_for(id);
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| is_leaf) {
             link.has_linked = true;

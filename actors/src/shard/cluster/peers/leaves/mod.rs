@@ -6,39 +6,38 @@
 //! ```
 //! This file has the table of leaves. `link` checks each frame, `interest` finds the leaves of a topic, and `budget` limits all
 //! outboxes together. Each message has a second copy until it has left the hub: `copies`, `qos0` and `release` are for the way up,
-//! and `standby` and `fill` are for the way down. Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
+//! and `standby`, `fill` and `gaps` are for the way down. `cursors` lets a new hub continue where the last hub has ended. Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
 
 mod budget;
 mod copies;
+mod cursors;
 mod figures;
 mod fill;
+mod gaps;
 mod interest;
 mod link;
 mod names;
 mod qos0;
 mod release;
+mod rows;
 mod seen;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use minicbor::{Decode, Encode};
+use outpost_membership::interest::LocalInterest;
 use outpost_membership::leaf::Origins;
 use outpost_model::{MessageId, NodeId, Now, Share};
-use outpost_store::{ReadError, Space};
+use outpost_store::Space;
 
-use crate::record;
 use crate::shard::cluster::peers::links::{interest_key, record_key};
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Events, LogLevel, Peers, Retained, Router, Shard, ShardJournal};
+use crate::shard::{LogLevel, Peers, Shard, ShardJournal};
 pub use copies::LEAF_COPIES_MAX;
 pub use figures::{LeafStats, LeafTotals};
 pub use interest::LEAF_FILTERS_MAX;
 pub use qos0::UNCONFIRMED_BYTES_MAX;
-
-/// Prefix of a node's id in `Space::Meta`, for its [`LinkRecord`].
-const PREFIX: &[u8] = b"leaf_link/";
 
 /// Pause between two steps of the work on second copies. Shorter: more frames; longer: a sink gets more messages twice when its
 /// hub is lost.
@@ -79,8 +78,7 @@ pub(crate) struct Leaves {
     standbys: usize,
     /// The first ids of the latest messages that have crossed a hub.
     origins: Origins,
-    /// At a leaf: the number of first ids that it has stored.
-    seen: u64,
+    seen: seen::Seen,
     /// Leaves that may be due a release.
     releasing: BTreeSet<NodeId>,
     due_ms: Option<u64>,
@@ -125,37 +123,23 @@ pub(crate) struct LeafLink {
     release: release::Release,
     /// `None`: this node lacks no earlier message for the leaf.
     lack: Option<fill::Lack>,
+    /// Where the last fill of this start has ended.
+    filled: Option<fill::Lack>,
+    /// The last message of each first node that a fill of this start has brought.
+    fetched: gaps::Senders,
+    /// The members that this store has met only after its fill began. Their copies may have messages that no other node has.
+    unfetched: BTreeSet<NodeId>,
     /// At a standby: the hub lacks none either.
     is_confirmed: bool,
     /// Until the leaf links here: the store of the gateway that the messages are for, as an earlier hub has named it. 0: unknown.
     /// For a gateway with another store, the messages wait until its devices subscribe.
     gateway: u64,
-}
-
-#[derive(Debug, Encode, Decode)]
-struct LinkRecord {
-    #[n(0)]
-    name: String,
-    #[n(1)]
-    up: Vec<String>,
-    #[n(2)]
-    down: Vec<String>,
-    #[n(3)]
-    things: Vec<String>,
-    #[n(4)]
-    is_hub: bool,
-    #[n(5)]
-    restarts: u64,
-    #[n(6)]
-    needs_list: bool,
-    #[n(7)]
-    standby_for: Option<u64>,
-    #[n(8)]
-    lacks_filters: Option<bool>,
-    #[n(9)]
-    lack: Option<(Option<u64>, u64)>,
-    #[n(10)]
-    gateway: Option<u64>,
+    /// Each standby gets the messages for this leaf too.
+    can_move: bool,
+    fetch: Option<cursors::Fetch>,
+    routed: Option<Box<cursors::Routed>>,
+    /// By standby.
+    gaps: BTreeMap<NodeId, gaps::Gap>,
 }
 
 impl LeafLink {
@@ -176,8 +160,15 @@ impl LeafLink {
             has_linked: false,
             release: release::Release::default(),
             lack: None,
+            filled: None,
+            unfetched: BTreeSet::new(),
+            fetched: BTreeMap::new(),
             is_confirmed: false,
             gateway: 0,
+            can_move: false,
+            fetch: None,
+            routed: None,
+            gaps: BTreeMap::new(),
         }
     }
 
@@ -229,11 +220,6 @@ impl Peers {
         is_repeat
     }
 
-    /// Call this after the message is routed, so that a message that crashes its link is no repeat on the next link.
-    pub(crate) fn note_origin(&mut self, origin: MessageId) {
-        self.leaves.origins.insert(origin);
-    }
-
     /// The share that applies between this node and a leaf or hub.
     pub(crate) fn share_of(&self, id: NodeId) -> Option<&Arc<Share>> {
         self.leaf_link(id).map(|link| &link.share)
@@ -274,50 +260,6 @@ impl Peers {
     pub(crate) fn needs_list(&self, id: NodeId) -> bool {
         self.leaf_link(id).is_some_and(|link| link.needs_list)
     }
-
-    pub(super) fn write_leaf_link(&self, id: NodeId, journal: &mut ShardJournal) {
-        let Some(link) = self.leaf_link(id) else { return };
-        let record = LinkRecord {
-            name: link.name.clone(),
-            up: link.share.up().to_vec(),
-            down: link.share.down().to_vec(),
-            things: link.share.things().to_vec(),
-            is_hub: link.is_hub,
-            restarts: link.restarts,
-            needs_list: link.needs_list,
-            standby_for: link.standby_for.map(|hub| hub.0),
-            lacks_filters: Some(link.lacks_filters),
-            gateway: Some(link.gateway),
-            lack: link.lack.map(|lack| (lack.source.map(|id| id.0), lack.after)),
-        };
-        journal.put(Space::Meta, key(id), record::encode(&record));
-    }
-
-    fn recover_leaf_link(
-        &mut self,
-        key: &[u8],
-        row: &[u8],
-        retained: &mut Retained,
-        router: &mut Router,
-        events: &mut Events,
-        now: Now,
-    ) -> Option<()> {
-        let id = NodeId(u64::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?));
-        let record: LinkRecord = record::decode("leaf link", row).ok()?;
-        let LinkRecord { name, up, down, things, is_hub, restarts, needs_list, .. } = record;
-        let share = Share::new(up, down, things).ok()?;
-        let mut link = LeafLink { restarts, needs_list, ..LeafLink::new(name, share, is_hub) };
-        link.standby_for = record.standby_for.map(NodeId);
-        link.lacks_filters = record.lacks_filters == Some(true);
-        link.release.is_recovered = true;
-        link.gateway = record.gateway.unwrap_or(0);
-        link.lack = record.lack.map(|(id, after)| fill::Lack { source: id.map(NodeId), after });
-        self.all.outer.entry(id).or_default().leaf = Some(Box::new(link));
-        self.leaves.hub = is_hub.then_some(id);
-        self.route_share(id, retained, router, events, now);
-        self.want_fill(id, now);
-        Some(())
-    }
 }
 
 impl Shard {
@@ -341,10 +283,10 @@ impl Shard {
             if id != self.config.node {
                 let lacks_filters = standby_for.is_some();
                 let link = LeafLink::new(name, share, false);
-                let lack = Some(fill::Lack { source: standby_for, after: 0 });
+                let lack = Some(fill::Lack::all_of(standby_for));
                 self.set_leaf_link(id, LeafLink { standby_for, lacks_filters, lack, ..link });
                 if was_linked {
-                    self.keep_all_for_stranger(id);
+                    self.note_movable(id);
                 }
             }
         }
@@ -390,31 +332,6 @@ impl Shard {
         self.settle();
     }
 
-    /// At start, before the rows of peers: those rows do not say which peers are members.
-    pub(crate) fn recover_leaf_links(&mut self) -> Result<(), ReadError> {
-        let store = self.journal.shared_store();
-        store.visit(Space::Meta, PREFIX, &mut |key, row| {
-            if self
-                .peers
-                .recover_leaf_link(
-                    key,
-                    row,
-                    &mut self.retained,
-                    &mut self.router,
-                    &mut self.events,
-                    self.now,
-                )
-                .is_none()
-            {
-                let text = "the record of a leaf or hub cannot be read; it is left out";
-                self.events.log(LogLevel::Warn, text.to_owned());
-            }
-        })?;
-        self.retained.index_shares();
-        self.peers.recover_origins(&self.journal)?;
-        self.peers.recover_leaf_names(&self.journal)
-    }
-
     /// Removes a leaf or the hub with all its rows.
     pub(super) fn remove_leaf_link(&mut self, id: NodeId) {
         self.leaf_link_down(id);
@@ -436,7 +353,7 @@ impl Shard {
             self.journal.delete(Space::Peers, interest_key(id, &filter));
         }
         self.journal.delete(Space::Peers, record_key(id));
-        self.journal.delete(Space::Meta, key(id));
+        self.journal.delete(Space::Meta, rows::key(id));
         self.peers.leaves.hub.take_if(|hub| *hub == id);
         let Some(link) = peer.leaf else { return };
         let (kind, name) = (if link.is_hub { "hub" } else { "leaf" }, link.name);
@@ -464,12 +381,13 @@ impl Shard {
         }
     }
 
-    /// A rebuilt hub has lost the filters of its leaves.
-    fn keep_all_for_stranger(&mut self, id: NodeId) {
-        let peer = self.peers.all.outer.get_mut(&id).filter(|peer| peer.record.store_id == 0);
-        let link = peer.and_then(|peer| peer.leaf.as_deref_mut());
-        if let Some(link) = link.filter(|link| !link.lacks_filters) {
-            link.lacks_filters = true;
+    /// A leaf has had a link to some member. A hub that has never met the leaf is rebuilt, and has lost the leaf's filters.
+    fn note_movable(&mut self, id: NodeId) {
+        let Some(peer) = self.peers.all.outer.get_mut(&id) else { return };
+        let (is_stranger, Some(link)) = (peer.record.store_id == 0, &mut peer.leaf) else { return };
+        if !link.can_move || (is_stranger && !link.lacks_filters) {
+            link.can_move = true;
+            link.lacks_filters |= is_stranger;
             self.peers.write_leaf_link(id, &mut self.journal);
             self.router.receivers_changed();
         }
@@ -482,6 +400,7 @@ impl Shard {
             return;
         }
         self.leaf_link_down(id);
+        let kept = self.peers.keep_interest(id, &mut self.events, self.now);
         self.peers.unroute_share(
             id,
             &mut self.retained,
@@ -519,9 +438,13 @@ impl Shard {
             &mut self.events,
             self.now,
         );
+        for (filter, durable) in kept {
+            let remove = |interest: &mut LocalInterest| interest.remove(&filter, durable);
+            self.peers.change_interest(remove, &mut self.events, self.now);
+        }
         self.peers.want_fill(id, self.now);
         if self.peers.all.get(&id).is_some_and(|peer| peer.owed() > 0) {
-            self.peers.note_copy(id, None, self.now);
+            self.peers.note_copy(id, self.now);
         }
     }
 
@@ -537,8 +460,4 @@ impl Shard {
         self.end_former_stores();
         self.cluster_state.drop_foreign_state(&self.clocks, &mut self.journal, &self.config);
     }
-}
-
-fn key(id: NodeId) -> Vec<u8> {
-    [PREFIX, &id.0.to_be_bytes()].concat()
 }

@@ -3,7 +3,7 @@
 //! The work goes in rounds. A round has the leaf's last event, and for each member, sink and rule the last message that it got from
 //! this leaf. The round ends when all of them have passed their message. The other side is [`super::copies`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_membership::PeerFrame;
 use outpost_membership::leaf::CustodyNote;
@@ -53,6 +53,10 @@ impl Release {
 }
 
 impl Peers {
+    pub(super) fn last_release(&self, leaf: NodeId) -> u64 {
+        self.leaf_link(leaf).map_or(0, |link| link.release.sent.0)
+    }
+
     /// The release that can go with an acknowledgement, because no message of the leaf waits here.
     pub(in crate::shard::cluster::peers) fn release_at_once(
         &mut self,
@@ -138,6 +142,22 @@ impl Shard {
         has_more
     }
 
+    /// The members that have not confirmed all messages of a leaf.
+    pub(super) fn members_owed(&self, leaf: NodeId) -> BTreeSet<NodeId> {
+        let Some(Release { waits, round, is_recovered, .. }) =
+            self.peers.leaf_link(leaf).map(|link| &link.release)
+        else {
+            return BTreeSet::new();
+        };
+        let recovered = is_recovered.then(|| self.all_waits(leaf));
+        let all = [Some(waits), round.as_ref().map(|round| &round.waits), recovered.as_ref()];
+        let members = all.into_iter().flatten().flat_map(|waits| &waits.members);
+        let is_owed = |(id, seq): &(&NodeId, &u64)| {
+            self.peers.get(**id).is_some_and(|peer| peer.owes_upto(**seq))
+        };
+        members.filter(is_owed).map(|(id, _)| *id).collect()
+    }
+
     fn has_passed(&self, waits: &mut Waits) -> bool {
         waits.members.retain(|id, seq| self.peers.get(*id).is_some_and(|it| it.owes_upto(*seq)));
         self.keep_open_feeds(&mut waits.feeds);
@@ -151,7 +171,9 @@ impl Shard {
     fn keep_open_feeds(&self, feeds: &mut BTreeMap<u32, u64>) {
         feeds.retain(|feed, end| {
             let slot = self.sessions.get(*feed).filter(|_| self.feeds.contains(*feed));
-            slot.is_some_and(|it| it.queued > 0 && it.next_seq - u64::from(it.queued) < *end)
+            let body =
+                slot.filter(|it| it.queued > 0).and_then(|it| self.scheduler.session(it.cell));
+            body.is_some_and(|it| it.outbound.cold().start < *end)
         });
     }
 

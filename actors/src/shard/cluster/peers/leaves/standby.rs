@@ -7,20 +7,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_membership::PeerFrame;
 use outpost_membership::leaf::{CustodyNote, NOTE_LEAVES};
-use outpost_model::{MessageId, NodeId, Now};
+use outpost_model::{NodeId, Now};
 
+use super::Peer;
+use super::gaps::{Coverage, Senders};
 use crate::shard::{Peers, Shard};
 
-/// A hub waits no longer for a message that a standby has named. A full outbox at the sender may have dropped that message.
-const SENDER_WAIT_MS: u64 = 600_000;
+/// When the sender of a message that a standby has named sends nothing for this time, the hub fetches the message from the
+/// standby. Shorter: a leaf gets more repeats to drop; longer: a command waits longer behind a crashed or cut-off member.
+const SENDER_WAIT_MS: u64 = 10_000;
 
 /// Copies that are deleted in one turn. Higher: a turn takes longer.
 const STEP_COPIES: usize = 8_192;
 
 #[derive(Debug, Default)]
 pub(super) struct Standby {
-    /// At a standby: the next question for each hub.
-    unasked: BTreeMap<NodeId, Question>,
+    /// At a standby: the leaves of the next question to each hub.
+    unasked: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// At a standby: the number up to which each leaf's copies are still to be deleted.
     cleared: BTreeMap<NodeId, u64>,
     /// At a hub: the oldest question of each standby, and all its later ones as one.
@@ -33,9 +36,11 @@ pub(super) struct Standby {
 #[derive(Debug, Default)]
 struct Question {
     upto: u64,
-    senders: BTreeMap<NodeId, u64>,
+    senders: Senders,
     leaves: BTreeSet<NodeId>,
+    /// The senders have not got on since then.
     since_ms: u64,
+    progress: u64,
 }
 
 impl Standby {
@@ -55,21 +60,19 @@ impl Peers {
         self.leaf_link(leaf)?.standby_for
     }
 
-    /// Notes a copy for the next question to the leaf's hub. `sent` is the message as it came from a member.
-    pub(in crate::shard::cluster::peers) fn note_copy(
-        &mut self,
-        leaf: NodeId,
-        sent: Option<MessageId>,
-        now: Now,
-    ) {
+    /// Notes a copy for the next question to the leaf's hub.
+    pub(in crate::shard::cluster::peers) fn note_copy(&mut self, leaf: NodeId, now: Now) {
         let Some(hub) = self.standby_for(leaf) else { return };
         self.want_confirmation(leaf);
-        let question = self.leaves.standby.unasked.entry(hub).or_default();
-        question.leaves.insert(leaf);
-        if let Some(MessageId { node, seq }) = sent {
-            question.senders.insert(node, seq);
-        }
+        self.leaves.standby.unasked.entry(hub).or_default().insert(leaf);
         self.leaves.wake(now);
+    }
+
+    /// Notes the number of a member's message for a leaf. It reaches the disk with the cursor of that member.
+    pub(super) fn note_last_copy(&mut self, member: NodeId, seq: u64) {
+        if let Some(peer) = self.all.members.get_mut(&member) {
+            peer.record.last_copy = peer.record.last_copy.max(Some(seq));
+        }
     }
 
     /// A link to a member has begun. Questions and answers may have been lost with the last link.
@@ -77,7 +80,7 @@ impl Peers {
         self.fill_again(member, now);
         let waiting = self.all.outer.iter().filter(|(_, peer)| peer.owed() > 0).map(|(id, _)| *id);
         for leaf in waiting.filter(|id| self.standby_for(*id) == Some(member)).collect::<Vec<_>>() {
-            self.note_copy(leaf, None, now);
+            self.note_copy(leaf, now);
         }
     }
 
@@ -91,15 +94,13 @@ impl Peers {
         match note {
             CustodyNote::Ask { upto, senders, mut leaves } => {
                 leaves.retain(|leaf| self.is_leaf(*leaf));
-                let senders: Vec<_> =
-                    senders.into_iter().filter(|it| self.contains(it.0)).collect();
                 let questions = self.leaves.standby.asked.entry(from).or_default();
                 if questions.len() < 2 {
                     questions.push(Question { since_ms: now.mono_ms, ..Question::default() });
                 }
                 let last = questions.last_mut().expect("there is one now");
                 last.upto = upto;
-                last.senders.extend(senders);
+                last.senders = senders.into_iter().collect();
                 last.leaves.extend(leaves);
             }
             CustodyNote::Cleared { upto, mut leaves } => {
@@ -110,14 +111,6 @@ impl Peers {
         }
         self.leaves.wake(now);
         Ok(())
-    }
-
-    /// Whether this hub has the messages that a standby has named. A member without a link has them on its own disk.
-    fn has_all_of(&self, question: &Question, now: Now) -> bool {
-        let lacks = |(id, seq): (&NodeId, &u64)| {
-            self.get(*id).is_some_and(|peer| peer.is_up() && peer.record.events_seen < *seq)
-        };
-        now.mono_ms > question.since_ms + SENDER_WAIT_MS || !question.senders.iter().any(lacks)
     }
 
     /// Whether a leaf has got all that this hub had for the leaf up to a number. The outbox of a rebuilt hub is empty too, so
@@ -140,9 +133,12 @@ impl Shard {
 
     fn ask_hubs(&mut self) {
         let upto = self.message_ids.last();
-        for (hub, question) in std::mem::take(&mut self.peers.leaves.standby.unasked) {
-            let senders: Vec<_> = question.senders.into_iter().take(NOTE_LEAVES).collect();
-            for leaves in Vec::from_iter(question.leaves).chunks(NOTE_LEAVES) {
+        for (hub, leaves) in std::mem::take(&mut self.peers.leaves.standby.unasked) {
+            let own =
+                self.peers.get(hub).and_then(Peer::last_owed).map(|seq| (self.config.node, seq));
+            let others = self.peers.iter().filter_map(|(id, it)| Some((id, it.record.last_copy?)));
+            let senders: Vec<_> = own.into_iter().chain(others).take(NOTE_LEAVES).collect();
+            for leaves in Vec::from_iter(leaves).chunks(NOTE_LEAVES) {
                 let ask =
                     CustodyNote::Ask { upto, senders: senders.clone(), leaves: leaves.into() };
                 self.peers.send_to_peer(hub, PeerFrame::Custody(ask), &mut self.events);
@@ -150,22 +146,44 @@ impl Shard {
         }
     }
 
+    /// Takes the leaves from a question for which this hub has all messages that the standby has.
+    fn take_complete(&mut self, standby: NodeId, question: &mut Question) -> Vec<NodeId> {
+        question.senders.remove(&self.config.node);
+        let lacking = self.peers.lacking(&question.senders);
+        let progress = self.peers.progress_of(&lacking);
+        if std::mem::replace(&mut question.progress, progress) != progress {
+            question.since_ms = self.now.mono_ms;
+        }
+        let may_fetch = self.now.mono_ms > question.since_ms + SENDER_WAIT_MS;
+        let mut complete = Vec::new();
+        question.leaves.retain(|leaf| {
+            let coverage = self.cover((standby, *leaf), &lacking, may_fetch);
+            complete.extend((coverage == Coverage::Complete).then_some(*leaf));
+            coverage == Coverage::Open
+        });
+        complete
+    }
+
     fn answer_standbys(&mut self) {
         let mut asked = std::mem::take(&mut self.peers.leaves.standby.asked);
         let mut open = std::mem::take(&mut self.peers.leaves.standby.open);
-        let (peers, last) = (&self.peers, self.message_ids.last());
+        let last = self.message_ids.last();
         // A standby asks again on its next link.
         asked.retain(|standby, questions| {
-            while questions.first().is_some_and(|first| peers.has_all_of(first, self.now)) {
-                let Question { upto, leaves, .. } = questions.remove(0);
-                for leaf in leaves {
+            while let Some(first) = questions.first_mut() {
+                for leaf in self.take_complete(*standby, first) {
                     let pairs = open.entry((*standby, leaf)).or_default();
                     pairs.truncate(1);
-                    pairs.push((upto, last));
+                    pairs.push((first.upto, last));
                 }
+                if !first.leaves.is_empty() {
+                    break;
+                }
+                questions.remove(0);
             }
-            !questions.is_empty() && peers.is_linked(*standby)
+            !questions.is_empty() && self.peers.is_linked(*standby)
         });
+        let peers = &self.peers;
         let mut answers = BTreeMap::<(NodeId, u64), Vec<NodeId>>::new();
         open.retain(|&(standby, leaf), pairs| {
             let is_source = peers.lack_of(leaf).is_some_and(|lack| lack.source == Some(standby));
@@ -200,7 +218,7 @@ impl Shard {
                 if count > 0 {
                     self.peers.leaves.standby.cleared.insert(leaf, upto);
                 } else {
-                    self.peers.note_copy(leaf, None, self.now); // the rows are not synced yet
+                    self.peers.note_copy(leaf, self.now); // the rows are not synced yet
                 }
             }
         }

@@ -1,0 +1,132 @@
+//! The stored row of a leaf or a hub.
+
+use minicbor::{Decode, Encode};
+use outpost_model::{NodeId, Now, Share};
+use outpost_store::{ReadError, Space};
+
+use super::{LeafLink, cursors, fill};
+use crate::record;
+use crate::shard::{Events, LogLevel, Peers, Retained, Router, Shard, ShardJournal};
+
+/// Prefix of a node's id in `Space::Meta`, for its [`LinkRecord`].
+const PREFIX: &[u8] = b"leaf_link/";
+
+#[derive(Debug, Encode, Decode)]
+struct LinkRecord {
+    #[n(0)]
+    name: String,
+    #[n(1)]
+    up: Vec<String>,
+    #[n(2)]
+    down: Vec<String>,
+    #[n(3)]
+    things: Vec<String>,
+    #[n(4)]
+    is_hub: bool,
+    #[n(5)]
+    restarts: u64,
+    #[n(6)]
+    needs_list: bool,
+    #[n(7)]
+    standby_for: Option<u64>,
+    #[n(8)]
+    lacks_filters: Option<bool>,
+    #[n(9)]
+    lack: Option<(Option<u64>, u64)>,
+    #[n(10)]
+    gateway: Option<u64>,
+    #[n(11)]
+    is_gap: Option<bool>,
+    #[n(12)]
+    can_move: Option<bool>,
+    #[n(13)]
+    routed: Option<cursors::RoutedRecord>,
+}
+
+impl Peers {
+    pub(in crate::shard::cluster::peers) fn write_leaf_link(
+        &self,
+        id: NodeId,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(link) = self.leaf_link(id) else { return };
+        let record = LinkRecord {
+            name: link.name.clone(),
+            up: link.share.up().to_vec(),
+            down: link.share.down().to_vec(),
+            things: link.share.things().to_vec(),
+            is_hub: link.is_hub,
+            restarts: link.restarts,
+            needs_list: link.needs_list,
+            standby_for: link.standby_for.map(|hub| hub.0),
+            lacks_filters: Some(link.lacks_filters),
+            gateway: Some(link.gateway),
+            is_gap: link.lack.map(|lack| lack.is_gap),
+            can_move: Some(link.can_move),
+            routed: self.routed(id).map(cursors::Routed::record),
+            lack: link.lack.map(|lack| (lack.source.map(|id| id.0), lack.after)),
+        };
+        journal.put(Space::Meta, key(id), record::encode(&record));
+    }
+
+    fn recover_leaf_link(
+        &mut self,
+        key: &[u8],
+        row: &[u8],
+        retained: &mut Retained,
+        router: &mut Router,
+        events: &mut Events,
+        now: Now,
+    ) -> Option<()> {
+        let id = NodeId(u64::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?));
+        let record: LinkRecord = record::decode("leaf link", row).ok()?;
+        let LinkRecord { name, up, down, things, is_hub, restarts, needs_list, .. } = record;
+        let share = Share::new(up, down, things).ok()?;
+        let mut link = LeafLink { restarts, needs_list, ..LeafLink::new(name, share, is_hub) };
+        link.standby_for = record.standby_for.map(NodeId);
+        link.lacks_filters = record.lacks_filters == Some(true);
+        link.release.is_recovered = true;
+        link.gateway = record.gateway.unwrap_or(0);
+        link.can_move = record.can_move == Some(true);
+        link.routed = record.routed.map(|routed| Box::new(routed.into()));
+        let is_gap = record.is_gap == Some(true);
+        link.lack =
+            record.lack.map(|(id, after)| fill::Lack { source: id.map(NodeId), after, is_gap });
+        self.all.outer.entry(id).or_default().leaf = Some(Box::new(link));
+        self.leaves.hub = is_hub.then_some(id);
+        self.route_share(id, retained, router, events, now);
+        self.want_fill(id, now);
+        Some(())
+    }
+}
+
+impl Shard {
+    /// At start, before the rows of peers: those rows do not say which peers are members.
+    pub(crate) fn recover_leaf_links(&mut self) -> Result<(), ReadError> {
+        let store = self.journal.shared_store();
+        store.visit(Space::Meta, PREFIX, &mut |key, row| {
+            if self
+                .peers
+                .recover_leaf_link(
+                    key,
+                    row,
+                    &mut self.retained,
+                    &mut self.router,
+                    &mut self.events,
+                    self.now,
+                )
+                .is_none()
+            {
+                let text = "the record of a leaf or hub cannot be read; it is left out";
+                self.events.log(LogLevel::Warn, text.to_owned());
+            }
+        })?;
+        self.retained.index_shares();
+        self.peers.recover_origins(&self.journal)?;
+        self.peers.recover_leaf_names(&self.journal)
+    }
+}
+
+pub(super) fn key(id: NodeId) -> Vec<u8> {
+    [PREFIX, &id.0.to_be_bytes()].concat()
+}

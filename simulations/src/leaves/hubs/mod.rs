@@ -1,0 +1,231 @@
+//! Runs with `--hubs`: three leaves change between three members, by order and because a hub is out of reach, down or rebuilt.
+//!
+//! The last member has the clients of the cloud and keeps its disk. `admission` plays the part of a node that takes a leaf.
+
+mod admission;
+mod judge;
+
+use std::collections::BTreeMap;
+
+pub(super) use admission::Admissions;
+use outpost_model::QoS;
+
+use super::rights::Rights;
+use crate::clock::{MS, Micros, SECOND};
+use crate::history::Published;
+use crate::random::Random;
+use crate::rules::Rules;
+use crate::tally::Tally;
+use crate::world::World;
+use crate::{Options, Outcome};
+
+const MEMBERS: usize = 3;
+const LEAVES: usize = 3;
+const CLOUD: usize = MEMBERS - 1;
+const STEP: Micros = 50 * MS;
+const FAULTS: usize = 8;
+/// Longer than the wait of a standby.
+const LONG: Micros = 45 * SECOND;
+
+/// A planted bug.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bug {
+    /// A new hub does not ask the last hub for its cursors.
+    CursorsUnasked,
+    /// A leaf keeps no copy of a message that the hub has acknowledged.
+    ReleasedEarly,
+    /// Members keep no messages for the leaves of other hubs.
+    NoStandby,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    /// The operator names another hub, at any member.
+    Order,
+    /// A leaf cannot reach its hub.
+    CutFromHub,
+    /// A leaf reaches no member.
+    Offline,
+    CrashOfMember,
+    CrashOfLeaf,
+    /// A member is down for long, and returns with its disk.
+    Outage,
+    /// Two members cannot reach each other.
+    Partition,
+    /// A member is down, and returns with an empty disk. That happens once in a run, to a cluster that was whole.
+    LostDisk,
+}
+
+const KINDS: [Fault; 8] = [
+    Fault::Order,
+    Fault::CutFromHub,
+    Fault::Offline,
+    Fault::CrashOfMember,
+    Fault::CrashOfLeaf,
+    Fault::Outage,
+    Fault::Partition,
+    Fault::LostDisk,
+];
+
+struct Run {
+    world: World,
+    random: Random,
+    /// The members that are down, with the time of their return.
+    down: BTreeMap<usize, Micros>,
+    /// Since when all members have been linked, if they are now.
+    whole_since: Option<Micros>,
+    facts: judge::Facts,
+}
+
+pub fn run(seed: u64, is_traced: bool, bug: Option<Bug>) -> Outcome {
+    let options = Options { trace: is_traced, ..Options::default() };
+    let mut world = World::of_members(seed, options, MEMBERS, LEAVES, super::small_windows);
+    world.leaves.admissions = Some(Admissions::new(bug));
+    for member in &mut world.nodes[..MEMBERS] {
+        member.rules = Some(Rules::default());
+        member.site.iter_mut().for_each(|site| site.is_no_standby = bug == Some(Bug::NoStandby));
+    }
+    world.start_all();
+    let (random, facts) = (Random::new(seed, 13), judge::Facts::default());
+    let mut run = Run { world, random, down: BTreeMap::new(), whole_since: None, facts };
+    run.set_up();
+    let kinds: Vec<Fault> = KINDS
+        .into_iter()
+        .filter(|kind| *kind == Fault::Order || run.random.permille(600))
+        .collect();
+    for _ in 0..FAULTS {
+        let fault = kinds[run.random.index(kinds.len())];
+        run.strike(fault);
+        let most = if run.random.permille(400) { 2 * SECOND } else { LONG };
+        let pause = run.random.range(0, most);
+        run.work(pause);
+    }
+    run.work(LONG + 5 * SECOND);
+    run.end()
+}
+
+impl Run {
+    fn set_up(&mut self) {
+        let world = &mut self.world;
+        world.add_device(CLOUD, &["plant/#".to_owned()]);
+        for leaf in world.topology.leaves() {
+            let name = world.name(leaf).to_owned();
+            world.add_device(leaf, &[format!("cmd/{name}/#"), format!("mail/{name}/#")]);
+            let mut rights = Rights::of(&name, false);
+            rights.up.push(format!("plant/{name}/#"));
+            world.set_share(0, leaf, &rights);
+        }
+        self.wait(10 * SECOND);
+    }
+
+    fn strike(&mut self, fault: Fault) {
+        let leaf = MEMBERS + self.random.index(LEAVES);
+        let (hub, member) = (self.world.uplink(leaf).0, self.random.index(MEMBERS));
+        let other = (hub + 1 + self.random.index(MEMBERS - 1)) % MEMBERS;
+        let now = self.world.clock.now();
+        let until = now + self.random.range(SECOND, LONG);
+        // Messages are under way when the fault strikes.
+        (0..self.random.index(12)).for_each(|_| self.publish());
+        self.world.run_for(self.random.range(0, 30 * MS));
+        let world = &mut self.world;
+        match fault {
+            Fault::Order => {
+                world.history.fault(now, "order", || format!("node {leaf} to {other}"));
+                world.write_placement(member, leaf, other);
+            }
+            Fault::CutFromHub => world.separate(hub, leaf, now + LONG, "cut from the hub"),
+            Fault::Offline => {
+                (0..MEMBERS).for_each(|it| world.separate(it, leaf, until, "offline"))
+            }
+            Fault::Partition => world.separate(hub, other, until, "partition"),
+            Fault::CrashOfLeaf => world.crash(leaf, "crash of a leaf"),
+            Fault::CrashOfMember => self.stop(hub, now, "crash of a member"),
+            Fault::Outage => self.stop(hub, now + LONG, "outage"),
+            Fault::LostDisk => {
+                let is_whole = self.whole_since.is_some_and(|since| since + 5 * SECOND < now);
+                if is_whole && hub != CLOUD && self.facts.lost_disk.is_none() {
+                    if self.random.permille(500) {
+                        // Readings then wait on the disk that is lost.
+                        self.world.separate(hub, CLOUD, now + 5 * SECOND, "partition");
+                        self.work(4 * SECOND);
+                    }
+                    self.stop(hub, until + 4 * SECOND, "lost disk");
+                    self.facts.note_lost_disk(&mut self.world, hub);
+                    self.world.nodes[hub].put_back(self.random.bits(), &BTreeMap::new());
+                }
+            }
+        }
+    }
+
+    fn stop(&mut self, member: usize, until: Micros, name: &'static str) {
+        self.world.crash(member, name);
+        self.world.nodes[member].is_retired = true;
+        self.down.entry(member).or_insert(until);
+    }
+
+    /// A reading, a command, or a message between two sites. Client 0 is in the cloud, and each leaf has one client.
+    fn publish(&mut self) {
+        let [from, to] = [0; 2].map(|_| self.random.index(LEAVES));
+        let [sender, receiver] = [from, to].map(|leaf| self.world.name(MEMBERS + leaf));
+        let part = self.random.index(3);
+        let (client, topic) = match self.random.index(5) {
+            0 | 1 => (0, format!("cmd/{receiver}/{part}")),
+            2 if from != to => (1 + from, format!("mail/{receiver}/{sender}/{part}")),
+            _ => (1 + from, format!("plant/{sender}/{part}")),
+        };
+        if self.world.clients[client].is_welcomed() {
+            self.world.publish(Published::new(client, &topic, QoS::ExactlyOnce), None);
+        }
+    }
+
+    fn work(&mut self, span: Micros) {
+        for _ in 0..span / STEP {
+            if self.random.permille(150) {
+                self.publish();
+            }
+            self.wait(STEP);
+        }
+    }
+
+    fn wait(&mut self, span: Micros) {
+        for _ in 0..span / STEP {
+            let now = self.world.clock.now();
+            for (member, _) in self.down.extract_if(.., |_, until| *until <= now) {
+                self.world.nodes[member].is_retired = false;
+                self.world.start(member);
+            }
+            self.world.offer_and_knock();
+            if self.random.permille(200) {
+                (0..MEMBERS).for_each(|member| self.world.plan_turn(member)); // for the rules
+            }
+            self.world.run_for(STEP);
+            let is_whole = (0..MEMBERS).all(|it| self.world.link(it, (it + 1) % MEMBERS) > 0);
+            self.whole_since = is_whole.then(|| self.whole_since.unwrap_or(now));
+            self.facts.note_step(&self.world, self.whole_since);
+        }
+    }
+
+    fn end(mut self) -> Outcome {
+        self.wait(LONG);
+        self.world.nodes.iter_mut().flat_map(|node| &mut node.rules).for_each(Rules::flush);
+        (0..MEMBERS).for_each(|member| self.world.plan_turn(member));
+        let mut tally = Tally::default();
+        if self.world.settle() {
+            let found = judge::judge(&self.world, &self.facts, &mut tally);
+            self.world.history.violations.extend(found);
+        }
+        self.world.history.tally = tally;
+        Outcome::of(self.world)
+    }
+}
+
+impl World {
+    fn separate(&mut self, a: usize, b: usize, until: Micros, name: &'static str) {
+        self.history.fault(self.clock.now(), name, || format!("nodes {a} and {b} until {until}"));
+        for (from, to) in [(a, b), (b, a)] {
+            let way = self.network.direction(from, to);
+            way.blocked_until = way.blocked_until.max(until);
+        }
+        self.break_link(a, b);
+    }
+}
