@@ -266,6 +266,7 @@ impl Shard {
             }
             self.set_lack(leaf, (!is_last).then_some(Lack { after: upto, ..lack }));
             if let Some(link) = self.peers.leaf_link_mut(leaf) {
+                link.unfetched.remove(&from);
                 link.gaps.get_mut(&from).into_iter().for_each(|gap| gap.after = upto);
                 if !lack.is_gap || link.filled.is_some_and(|filled| filled.source == lack.source) {
                     link.filled = Some(Lack { after: upto, ..lack });
