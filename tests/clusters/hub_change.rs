@@ -101,6 +101,18 @@ async fn a_command_moves_an_absent_leaf_with_its_backlog_and_a_leaving_hub_moves
     assert_eq!(fleet.hub.status().await["evicted"], json!([]));
 }
 
+#[e2e]
+async fn a_drain_ends_only_when_the_leaves_have_another_hub() {
+    let fleet = Fleet::start().await;
+    let (other, site) = (fleet.member("cloud-2").await, fleet.leaf("site-7").await);
+    fleet.has_standby(&site, &other).await;
+    let drain = api::run(fleet.hub.http(), "drain --yes").await;
+    assert_eq!(drain.code, Some(0), "{drain:?}");
+    let leaf = http::ask(fleet.hub.http(), "GET", "/api/v1/leaves/site-7", "").await.1;
+    assert_eq!(leaf["hub"], "cloud-2", "{leaf}");
+    links_to(&site, "cloud-2").await;
+}
+
 /// A load balancer that sends each flow to the present backend, from a port of its own.
 async fn balance(front: UdpSocket, backend: watch::Receiver<SocketAddr>) {
     let (front, mut flows, mut answers) = (Arc::new(front), BTreeMap::new(), JoinSet::new());

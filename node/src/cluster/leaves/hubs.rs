@@ -87,6 +87,11 @@ impl LeafAdmin {
         self.leaves.all().values().filter(is_bound).count()
     }
 
+    /// The leaves that a drain of this hub still has to give away.
+    pub fn count_movable(&self) -> usize {
+        self.leaves.count_own().saturating_sub(self.count_bound())
+    }
+
     /// See [`outpost_cluster::PeerSink::take_leaf`]. A leaf that is not this node's afterwards is refused by the caller.
     pub async fn take(&self, id: NodeId, greeting: Option<Greeting>) -> Result<(), String> {
         let Some(leaf) = self.leaves.by_id(id) else { return Ok(()) };

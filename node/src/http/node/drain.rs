@@ -127,7 +127,17 @@ impl NodeBackend {
         Ok(self.with_left_behind(remaining).await)
     }
 
-    async fn with_left_behind(&self, remaining: Remaining) -> DrainProgress {
+    async fn with_left_behind(&self, mut remaining: Remaining) -> DrainProgress {
+        if self.links.departures().phase() == DrainPhase::Draining {
+            // If this node stopped now, a standby would take these leaves only after its wait.
+            let movable = self.leaf_admin.count_movable() as u64;
+            remaining.waits.extend(Wait::counted(
+                "moving_leaves",
+                movable,
+                "site",
+                "on the way to another hub",
+            ));
+        }
         let mut progress = remaining.into_api();
         if progress.leave {
             progress.left_behind = Some(left_behind(&self.figures().await).into_api());
