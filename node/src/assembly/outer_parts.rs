@@ -41,6 +41,7 @@ impl Node {
         store_failed: Arc<Mutex<Option<String>>>,
         clock: CertificateClock,
     ) -> Result<(), StartError> {
+        let last_look = clock_step::LastLook::now();
         all_running(&self.tree, |child| VITAL.contains(&child.role)).await?;
         if config.cluster.is_some() {
             let follower = Arc::clone(self.leaf_admin.follower());
@@ -99,7 +100,12 @@ impl Node {
             let (data_thread, shadows) = (self.data_thread.clone(), self.shadows.clone());
             let links = links.clone();
             self.tasks.start("clock-steps", move || {
-                clock_step::watch(data_thread.clone(), shadows.clone(), links.clone())
+                clock_step::watch(
+                    last_look.clone(),
+                    data_thread.clone(),
+                    shadows.clone(),
+                    links.clone(),
+                )
             });
         }
         let (upkeep, problems) = (self.audit_upkeep.clone(), self.problems.clone());

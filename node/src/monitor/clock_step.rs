@@ -1,5 +1,7 @@
 //! Detects that the wall clock was set, and notifies the parts that order writes by it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use outpost_model::Now;
@@ -18,12 +20,28 @@ const STEP_MS: u64 = 500;
 /// A step of this size restarts the links, because times sent on them are wrong.
 const RELINK_MS: u64 = 20_000;
 
+/// The wall clock minus the monotonic clock, at the last look. Clones share it.
+#[derive(Clone)]
+pub struct LastLook(Arc<AtomicI64>);
+
+impl LastLook {
+    /// Call this before the first link, at whose beginning a leaf may take the time of its hub.
+    pub fn now() -> Self {
+        Self(Arc::new(distance(now()).into()))
+    }
+}
+
 /// Compares the clocks at intervals. Only nodes of a cluster need it.
-pub async fn watch(data_thread: DataThreadHandle, shadows: ShadowHandle, links: Links) {
-    let mut distance_ms = distance(now());
+pub async fn watch(
+    last: LastLook,
+    data_thread: DataThreadHandle,
+    shadows: ShadowHandle,
+    links: Links,
+) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let before_ms = std::mem::replace(&mut distance_ms, distance(now()));
+        let distance_ms = distance(now());
+        let before_ms = last.0.swap(distance_ms, Ordering::Relaxed);
         let step_ms = distance_ms.abs_diff(before_ms);
         if step_ms <= STEP_MS {
             continue;
