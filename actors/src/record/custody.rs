@@ -21,6 +21,9 @@ pub struct FormerRecord {
     /// Held messages up to this number were for earlier stores than the last one. The last store's clients have had them.
     #[n(4)]
     pub after: Option<u64>,
+    /// No held message has a key of version 0.1.
+    #[cbor(n(5), default)]
+    pub is_migrated: bool,
 }
 
 /// A client that has requested held messages (`Space::Peers`, key: id of the lost peer, 11, client id).

@@ -48,7 +48,7 @@ pub struct QueueHead {
 }
 
 /// The part of an outbox that is on disk only: the rows of `owner` from `from` to `last`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct OutboxHead {
     #[n(0)]
     pub by: WrittenBy,
@@ -72,4 +72,13 @@ pub struct OutboxHead {
     /// Some messages may be for share groups.
     #[n(8)]
     pub has_groups: bool,
+    /// The rows have the keys of messages that are held for a lost store.
+    #[cbor(n(9), default)]
+    pub is_held: bool,
+    /// Held messages that a receiver has got.
+    #[cbor(n(10), default)]
+    pub taken: u64,
+    /// Other tails whose rows are being moved into this one. The figures above include them.
+    #[cbor(n(11), default)]
+    pub sources: Vec<OutboxHead>,
 }

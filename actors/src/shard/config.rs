@@ -61,8 +61,6 @@ pub struct ShardConfig {
     pub leaf_outboxes_bytes_max: u64,
     /// At a leaf: QoS 0 messages for the hub wait through a cut.
     pub keeps_qos0: bool,
-    /// Messages held for one lost store. Unlike those of an outbox, each has an entry in memory.
-    pub held_messages_max: u64,
     /// Replaces some of the limits in bytes above.
     pub disk_share: Option<DiskShare>,
     /// Fixed at the start.
@@ -180,7 +178,6 @@ impl ShardConfig {
             leaf_outboxes_messages_max: 4_000_000,
             leaf_outboxes_bytes_max: 1 << 30,
             keeps_qos0: false,
-            held_messages_max: 1_000_000,
             disk_share: None,
             paging: Paging::default(),
             peer_window_bytes: PEER_WINDOW_BYTES_MIN..=PEER_WINDOW_BYTES_MAX,

@@ -27,7 +27,8 @@ impl DiskShare {
 impl ShardConfig {
     pub(super) fn share_disk(&mut self, sessions: &Sessions, peers: &Peers) {
         let Some(share) = self.disk_share else { return };
-        let outboxes = || peers.every().map(|(_, peer)| peer.quota().bytes());
+        let outboxes =
+            || peers.every().map(|(_, peer)| peer.quota().bytes()).chain(peers.held_bytes());
         let queued = sessions.queued_bytes();
         let waiting = queued + outboxes().sum::<u64>();
         let of_sessions = share.limit(queued, waiting);

@@ -17,7 +17,7 @@ use crate::shard::scheduler::Scheduler;
 use crate::shard::session::Sessions;
 use crate::shard::session::slot::SessionSlot;
 
-/// An idle connection, including the driver's part.
+/// A flat charge for an idle connection of any transport. A plain one takes less, and one with TLS or QUIC takes more.
 const CONNECTION_BYTES: u64 = 2_048;
 
 /// A session with its cell, without its deliveries.
@@ -204,8 +204,9 @@ impl Shard {
         let (sessions, connections) = (self.sessions.len() as u64, self.connections.len() as u64);
         let of_sessions = sessions * SESSION_BYTES + self.router.subscription_bytes;
         let of_topics = self.router.channel_bytes() + self.sessions.overtaking.memory_bytes();
-        let of_bodies = self.journal.counted_bodies() as u64 * BODY_BYTES;
-        let all = connections * CONNECTION_BYTES + of_sessions + of_topics + of_bodies;
+        let of_backlogs =
+            self.journal.counted_bodies() as u64 * BODY_BYTES + self.peers.entry_bytes();
+        let all = connections * CONNECTION_BYTES + of_sessions + of_topics + of_backlogs;
         self.budget.set(Class::Sessions, all);
         let retained = self.retained.bytes() + self.retained.len() as u64 * RETAINED_BYTES;
         self.budget.set(Class::Retained, retained);

@@ -8,7 +8,7 @@ use outpost_store::{MemoryStore, Op, Space, Store};
 
 use crate::leaves::{A, HUB, MEMBER, shares};
 use crate::takeover::numbers;
-use crate::world::{Client, World, fleeting, node_id, publish, v5};
+use crate::world::{Client, World, fleeting, publish, v5};
 
 #[test]
 fn receivers_share_bodies_over_crashes_and_each_gets_all() {
@@ -125,20 +125,6 @@ fn messages_of_a_share_group_leave_the_tail_for_another_member() {
     assert_eq!(read(&mut world, 1, "remote"), numbers(1, 20));
     assert_eq!(read(&mut world, 1, "worker"), [""; 0]);
     assert_nothing_is_left(&world, 0);
-}
-
-#[test]
-fn a_forgotten_node_leaves_held_messages_up_to_their_limit_and_the_rest_is_counted() {
-    let mut world = with_backlog(|config| config.held_messages_max = 15);
-    assert_eq!(read(&mut world, 0, "local"), numbers(1, 40));
-    let now = world.now();
-    world.shard_mut(0).forget_peer(node_id(1), now);
-    world.sync();
-    assert_eq!(world.shard(0).ledger().dropped[DropReason::Drained as usize], 25);
-    world.crash(0);
-    world.skip(1_000);
-    let stats = world.shard(0).stats();
-    assert_eq!((stats.outbox, stats.custody.held, stats.bodies), (0, 15, 15));
 }
 
 #[test]
@@ -294,7 +280,7 @@ fn the_outlook_follows_a_growing_and_a_shrinking_backlog() {
 }
 
 /// A mesh whose nodes keep little in memory.
-fn paged(nodes: usize, limits: impl Fn(&mut ShardConfig)) -> World {
+pub fn paged(nodes: usize, limits: impl Fn(&mut ShardConfig)) -> World {
     let mut world = World::with(nodes, |config| {
         (config.paging, config.memory_bytes_max) = (Paging::TINY, 1 << 40);
         limits(config);
@@ -351,12 +337,12 @@ fn read(world: &mut World, node: usize, name: &str) -> Vec<String> {
 }
 
 /// Changes rows behind the back of a node that is about to crash.
-fn change(store: &MemoryStore, batch: Vec<Op>) {
+pub fn change(store: &MemoryStore, batch: Vec<Op>) {
     store.submit(batch).expect("room");
     store.sync_all();
 }
 
-fn assert_nothing_is_left(world: &World, node: usize) {
+pub fn assert_nothing_is_left(world: &World, node: usize) {
     let rows = world.store(node).snapshot().into_keys();
     let left =
         rows.filter(|(space, _)| matches!(space, Space::Queues | Space::Outbox | Space::Messages));

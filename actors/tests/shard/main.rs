@@ -19,6 +19,7 @@ mod forget;
 mod full_queues;
 mod handover;
 mod heap;
+mod held_backlogs;
 mod hub_change;
 mod idle_memory;
 mod large_messages;

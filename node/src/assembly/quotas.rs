@@ -8,9 +8,6 @@ use crate::monitor::disk_room::room_bytes;
 /// The default limits in messages, which only keep counters from overflowing.
 const MESSAGES_DEFAULT: u64 = 1_000_000_000;
 
-/// Bytes of the memory budget for each message that is held for a lost store.
-const HELD_BYTES: u64 = 512;
-
 /// Sets the limits of queues and outboxes. Where the size of the disk or the memory is unknown, those of
 /// [`ShardConfig::new`] stay.
 pub(super) fn configure(config: &Config, shard: &mut ShardConfig) {
@@ -32,10 +29,6 @@ fn set(limits: &Limits, room_bytes: Option<u64>, shard: &mut ShardConfig) {
     shard.outbox_messages_max = messages(limits.outbox_messages_max, shard.outbox_messages_max);
     shard.leaf_outboxes_messages_max =
         messages(limits.leaf_outboxes_messages_max, shard.leaf_outboxes_messages_max);
-    shard.held_messages_max = match limits.outbox_messages_max {
-        None if has_budget => (shard.memory_bytes_max / HELD_BYTES).max(10_000),
-        _ => shard.outbox_messages_max,
-    };
     shard.queue_bytes_max = limits.queue_bytes_max.unwrap_or(shard.queue_bytes_max);
     shard.node_queue_bytes_max = limits.node_queue_bytes_max.unwrap_or(shard.node_queue_bytes_max);
     shard.outbox_bytes_max = limits.outbox_bytes_max.unwrap_or(shard.outbox_bytes_max);
@@ -83,7 +76,6 @@ mod tests {
                 (shard.queue_messages_max, shard.outbox_messages_max),
                 (1_000_000_000, 1_000_000_000)
             );
-            assert_eq!(shard.held_messages_max, 131_072);
             assert!(shard.disk_share.is_some_and(|it| it.sets_queue && it.sets_outbox));
         }
     }
@@ -92,7 +84,7 @@ mod tests {
     fn a_written_limit_applies_although_it_is_an_old_default() {
         let alone =
             on_a_gateway(&Limits { outbox_messages_max: Some(1_000_000), ..Limits::default() });
-        assert_eq!((alone.outbox_messages_max, alone.held_messages_max), (1_000_000, 1_000_000));
+        assert_eq!(alone.outbox_messages_max, 1_000_000);
         let edited = on_a_gateway(&Limits { queue_messages_max: Some(7), ..generated() });
         assert_eq!((edited.queue_messages_max, edited.outbox_bytes_max), (7, 256 << 20));
         assert!(edited.disk_share.is_some_and(|it| !it.sets_outbox && it.sets_leaf_outboxes));

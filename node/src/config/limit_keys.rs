@@ -50,8 +50,7 @@ section! {
         /// `outpost_mqtt_queued_bytes`.
         pub node_queue_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Messages that wait for one peer of the cluster; `queue_full` applies above the limit. Left out: only
-        /// `outbox_bytes_max` applies, but two messages for each kilobyte of `memory_bytes_max` are held for a peer that
-        /// has lost its disk. Lower: a cut link loses messages; higher: held messages take more memory. Metrics:
+        /// `outbox_bytes_max` applies. Lower: a cut link loses messages; higher: a backlog takes more of the disk. Metrics:
         /// `outpost_peers_outbox`, `outpost_peers_outboxes_full`, `outpost_peers_outbox_marks_total`.
         pub outbox_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
         /// Bytes that wait for one peer, in addition to the limit in messages. Left out: half of the disk space for the

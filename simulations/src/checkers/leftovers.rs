@@ -15,13 +15,17 @@ pub fn check(world: &World) -> Vec<String> {
         let rows = node.disk.rows();
         // Messages for a lost store are held for longer than a run. Their keys have one byte more than those of an outbox.
         let held = rows.keys().filter(|(space, key)| *space == Space::Outbox && key.len() == 17);
+        let holders: BTreeSet<&[u8]> = held.clone().map(|(_, key)| &key[..8]).collect();
         let held: BTreeSet<&[u8]> =
             held.filter(|_| stats.custody.lost_stores > 0).map(|(_, key)| &key[8..16]).collect();
         let is_held = |space: Space, key: &[u8]| {
             if let (Space::Queues, Some(summary)) = (space, key.strip_prefix(&[0; 8])) {
                 // The totals, and the count of a body that is held for several stores.
                 let is_count = summary[0] == 2 && held.contains(&summary[9..]);
-                return is_count || (summary == [1] && !held.is_empty());
+                // The index and the head of held messages.
+                let is_index = summary[0] == 3 && held.contains(&summary[9..]);
+                let is_head = summary[0] == 5 && holders.contains(&summary[1..]);
+                return is_count || is_index || is_head || (summary == [1] && !held.is_empty());
             }
             let is_row = space == Space::Messages || (space == Space::Outbox && key.len() == 17);
             is_row && key.get(8..16).is_some_and(|number| held.contains(number))

@@ -9,7 +9,7 @@
 //! | 2, message id | the number of deliveries that share the body, if more than one |
 //! | 3, peer xor topic, message number | empty: the index of an outbox by topic |
 //! | 4, session number | [`QueueHead`](crate::record::QueueHead) |
-//! | 5, peer | [`OutboxHead`](crate::record::OutboxHead) |
+//! | 5, peer | [`OutboxHead`](crate::record::OutboxHead); with the inverted id, that of the messages held for the peer's lost store |
 //! | 6, peer, last message number | the same, of an outbox that is being deleted |
 //! | 7, session number, topic | the waiting deliveries of a quiet topic, or none for a busy one; topic 0 has the front of this index |
 

@@ -8,6 +8,7 @@ use outpost_membership::{EventTarget, PeerFrame};
 use outpost_model::{Message, NodeId, QoS, TopicFilter, topic};
 
 use crate::channel::{Recipient, Source};
+use crate::record::{self, SessionPart};
 use crate::shard::cluster::peers::links::{PEER_WINDOW, STALLED_BYTES_MAX};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::link_waits::is_memory_crowded;
@@ -266,11 +267,14 @@ impl Shard {
         if message.qos > QoS::AtMostOnce && self.journal.stalled().is_some() {
             return false; // not acknowledged, so the peer keeps the message
         }
-        let is_part = event.target.as_ref().is_some_and(|target| target.session.is_some());
-        if message.qos == QoS::AtMostOnce || is_part {
-            return true; // a session that arrives may exceed the limit: two full queues become one
+        if message.qos == QoS::AtMostOnce {
+            return true;
         }
         let has_full = self.sessions.has_full_receiver(&self.peers, &self.config);
+        if let Some(part) = event.target.as_ref().and_then(|target| target.session.as_deref()) {
+            // A session that arrives may exceed the limit: two full queues become one.
+            return !has_full || self.peers.is_leaf(id) || !self.waits_for_heir(part);
+        }
         if (has_full || is_memory_crowded(&self.budget)) && self.waits_for_reader(id, event) {
             return false;
         }
@@ -301,6 +305,17 @@ impl Shard {
             .iter()
             .any(|r| self.is_full(r) && !self.takeover.may_pass_on(r, &self.peers, &self.config))
             && !away.iter().any(|share| self.is_passing_full(share, message))
+    }
+
+    /// Whether a held message waits for the receiver that has requested it, which has no room but keeps reading.
+    fn waits_for_heir(&mut self, part: &[u8]) -> bool {
+        let Ok(part) = record::decode::<SessionPart>("session part", part) else { return false };
+        let Some(session) = self.sessions.of_client(&part.client_id) else { return false };
+        let slot = &self.sessions[session];
+        self.takeover.is_of_request(&part, &self.sessions)
+            && (slot.conn.is_some() || self.feeds.contains(session))
+            && self.sessions.is_crowded(slot, &self.budget, &self.config)
+            && self.sessions.makes_link_wait(session, &mut self.events, self.now)
     }
 
     /// Whether an event waits for a receiver that has no room but keeps reading. A rule in `limits.queue_full` decides instead.

@@ -251,9 +251,6 @@ impl Shard {
             self.drop_outbox(id); // in a copy of another node's store; that node sends these messages
         } else {
             self.hold_outbox(id, Loss::Forgotten);
-            if self.peers.get(id).is_some_and(|peer| peer.owed() > 0) {
-                self.drop_outbox(id); // more than can be held
-            }
         }
         let dropped = (self.ledger.dropped_all() - before) as usize;
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);

@@ -47,6 +47,8 @@ pub(crate) struct Owed {
     pub(crate) durable: bool,
     /// Part of a session that migrates to the peer. Never dropped.
     pub(crate) is_part: bool,
+    /// A held message that a receiver has got. It stays for other receivers, and the ledger has it as delivered.
+    pub(crate) is_taken: bool,
 }
 
 /// A message and its target, as read from disk.
@@ -70,6 +72,7 @@ impl Owed {
             has_target: target.is_some(),
             durable: false,
             is_part: target.as_ref().is_some_and(|target| target.session.is_some()),
+            is_taken: false,
             target,
         }
     }
@@ -79,12 +82,26 @@ impl Owed {
         let record = record::decode::<OutboxRecord>("outbox", row).ok();
         let bytes = record.as_ref().and_then(|record| record.bytes).unwrap_or(0);
         let topic = record.as_ref().and_then(|row| row.topic).map_or(TopicId::UNKNOWN, TopicId);
-        Self { durable: true, ..Self::on_disk(seq, bytes, topic, record.and_then(target_of)) }
+        let is_taken = record.as_ref().is_some_and(|record| record.taken == Some(true));
+        Self {
+            durable: true,
+            is_taken,
+            ..Self::on_disk(seq, bytes, topic, record.and_then(target_of))
+        }
     }
 
     /// For a message whose target, if it has one, is in memory.
     pub(super) fn row(&self) -> bytes::Bytes {
-        record::encode(&outbox_record(self.bytes, self.topic, self.target.as_deref()))
+        let EventTarget { groups, hops, session } =
+            self.target.as_deref().cloned().unwrap_or_default();
+        record::encode(&OutboxRecord {
+            groups,
+            hops,
+            bytes: Some(self.bytes),
+            session: session.map(|part| part.to_vec().into()),
+            topic: Some(self.topic.0),
+            taken: self.is_taken.then_some(true),
+        })
     }
 }
 
@@ -154,6 +171,7 @@ impl Peers {
         if self.all.get(&id).is_some_and(Peer::has_tail) {
             self.tails.changed.insert(id);
         }
+        self.count_window(id);
         let (Some(level), Some(peer)) = (changed, self.all.get(&id)) else { return };
         let text = format!(
             "{} messages, {} bytes wait for peer {} (limits.outbox_messages_max, outbox_bytes_max)",
@@ -525,16 +543,6 @@ pub(super) fn outbox_key(peer: NodeId, seq: u64) -> Vec<u8> {
     [peer.0.to_be_bytes(), seq.to_be_bytes()].concat()
 }
 
-pub(super) fn outbox_record(
-    bytes: u32,
-    topic: TopicId,
-    target: Option<&EventTarget>,
-) -> OutboxRecord {
-    let EventTarget { groups, hops, session } = target.cloned().unwrap_or_default();
-    let session = session.map(|part| part.to_vec().into());
-    OutboxRecord { groups, hops, bytes: Some(bytes), session, topic: Some(topic.0), taken: None }
-}
-
 /// Rows of earlier releases are the bare message id when there are no groups.
 fn shares_of(id: &[u8], row: &[u8]) -> Option<Arc<EventTarget>> {
     if row == id {
@@ -543,7 +551,7 @@ fn shares_of(id: &[u8], row: &[u8]) -> Option<Arc<EventTarget>> {
     target_of(record::decode("outbox", row).ok()?)
 }
 
-pub(super) fn target_of(record: OutboxRecord) -> Option<Arc<EventTarget>> {
+fn target_of(record: OutboxRecord) -> Option<Arc<EventTarget>> {
     let OutboxRecord { groups, hops, session, .. } = record;
     let session = session.map(|part| Vec::from(part).into());
     (!groups.is_empty() || session.is_some())

@@ -7,9 +7,12 @@ use outpost_store::{ReadError, Space};
 
 use crate::record::{OutboxHead, WrittenBy};
 use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
-use crate::shard::cluster::peers::tail::Tail;
+use crate::shard::cluster::peers::tail::{HELD, Tail};
 use crate::shard::durability::summary::{Summary, Trust, visit_except};
 use crate::shard::{LogLevel, Shard};
+
+/// Held messages under the keys of version 0.1, with their node. That version had all of them in memory.
+type EarlierHeld = Vec<(NodeId, Owed)>;
 
 impl Shard {
     /// After the rows of peers and of lost stores. `before` describes the last start.
@@ -19,6 +22,7 @@ impl Shard {
         before: WrittenBy,
     ) -> Result<(), ReadError> {
         let store = self.journal.shared_store();
+        let mut earlier_held = Vec::new();
         let (mut tails, mut skipped) = (BTreeMap::new(), Vec::new());
         for kind in [Summary::Outbox, Summary::Dropped] {
             for (key, head) in kind.read::<OutboxHead>(&*store)? {
@@ -27,17 +31,22 @@ impl Shard {
                     self.journal.delete(Space::Queues, key);
                     continue;
                 };
+                let (first, is_repaired) = (head.first, head.by != before);
                 let mut tail = Tail::of(head);
-                if trust != Trust::All || self.peers.holds_for(tail.owner()) {
-                    self.recount_tail(&mut tail, head.by != before)?;
+                if trust != Trust::All || self.peers.has_earlier_held(tail.owner()) {
+                    self.recount_tail(&mut tail, is_repaired, &mut earlier_held)?;
                 }
-                skipped.push(tail.keys());
+                skipped.extend(tail.sources.iter().chain([&tail]).map(Tail::keys));
                 if matches!(kind, Summary::Dropped) {
                     self.peers.drop_tail(tail, &mut self.journal);
                     continue;
                 }
-                if trust == Trust::All && !self.peers.holds_for(id) {
-                    skipped.push(outbox_key(id, 0)..outbox_key(id, head.first));
+                if tail.head.is_held && tail.owner() == id {
+                    self.ledger.owed += self.peers.recover_held(tail, self.now);
+                    continue;
+                }
+                if trust == Trust::All && !self.peers.has_earlier_held(id) {
+                    skipped.push(outbox_key(id, 0)..outbox_key(id, first));
                 }
                 tails.insert(id, tail);
             }
@@ -49,11 +58,15 @@ impl Shard {
             })?;
         }
         visit_except(&*store, Space::Outbox, Vec::new(), skipped, &mut |key, row| {
-            if self.recover_outbox_row(key, row).is_none() {
+            if self.recover_outbox_row(key, row, &mut earlier_held).is_none() {
                 let text = "a record of the outbox cannot be read; it is left out";
                 self.events.log(LogLevel::Warn, text.to_owned());
             }
         })?;
+        for (node, owed) in earlier_held {
+            self.migrate_held(node, owed);
+        }
+        self.peers.note_held_migrated(&mut self.journal);
         self.recover_copies();
         for (id, tail) in tails {
             self.peers.all.entry(id).or_default();
@@ -67,32 +80,53 @@ impl Shard {
         Ok(())
     }
 
-    /// Counts the rows of a tail and their bodies, and restores the held messages among them.
-    fn recount_tail(&mut self, tail: &mut Tail, is_repaired: bool) -> Result<(), ReadError> {
-        let (keys, mut messages, mut bytes) = (tail.keys(), 0, 0);
+    /// Counts the rows of a tail and their bodies.
+    fn recount_tail(
+        &mut self,
+        tail: &mut Tail,
+        is_repaired: bool,
+        earlier_held: &mut EarlierHeld,
+    ) -> Result<(), ReadError> {
+        let (keys, before) = (tail.keys(), tail.head.messages);
+        (tail.head.messages, tail.head.bytes, tail.head.taken) = (0, 0, 0);
+        for source in &mut tail.sources {
+            self.recount_tail(source, is_repaired, earlier_held)?;
+            tail.head.messages += source.head.messages;
+            tail.head.bytes += source.head.bytes;
+        }
         let store = self.journal.shared_store();
         store.visit_range(Space::Outbox, &keys.start, Some(&keys.end), &mut |key, row| {
             let Some((id, seq)) = split(key) else { return };
-            if key.len() > keys.start.len() {
-                self.recover_held_row(id, seq, row);
-                return;
-            }
-            (messages, bytes) = (messages + 1, bytes + u64::from(Owed::of_row(seq, row).bytes));
             self.journal.count_body(self.peers.own_message(seq, &self.config));
+            match key.get(16) {
+                None | Some(&HELD) => tail.count(&Owed::of_row(seq, row)),
+                Some(_) => earlier_held.push((id, Owed::of_row(seq, row))),
+            }
         })?;
-        let head = &mut tail.head;
-        if is_repaired || messages != head.messages {
+        if is_repaired || tail.head.messages != before {
             // A message that the index lacks would be overtaken by its own topic.
-            head.indexed_from = head.last + 1;
+            tail.head.indexed_from = tail.head.last + 1;
         }
-        (head.messages, head.bytes) = (messages, bytes);
         Ok(())
     }
 
-    fn recover_outbox_row(&mut self, key: &[u8], row: &[u8]) -> Option<()> {
+    fn recover_outbox_row(
+        &mut self,
+        key: &[u8],
+        row: &[u8],
+        earlier_held: &mut EarlierHeld,
+    ) -> Option<()> {
         let (id, seq) = split(key)?;
-        if key.len() > 16 {
-            return self.recover_held_row(id, seq, row);
+        self.journal.count_body(self.peers.own_message(seq, &self.config));
+        if let Some(kind) = key.get(16) {
+            let owed = Owed::of_row(seq, row);
+            if *kind == HELD {
+                self.ledger.owed += u64::from(!owed.is_taken);
+                self.peers.recover_held_row(id, &owed, self.now);
+            } else {
+                earlier_held.push((id, owed));
+            }
+            return Some(());
         }
         let owed = Owed { target: None, ..Owed::of_row(seq, row) };
         let (bytes, has_groups) = (owed.bytes, owed.has_target && !owed.is_part);
@@ -102,7 +136,6 @@ impl Shard {
         peer.outbox.push_back(owed);
         self.add_outbox_quota(id, 1, bytes.into());
         self.ledger.owed += 1;
-        self.journal.count_body(self.peers.own_message(seq, &self.config));
         if has_groups {
             self.peers.watch_stranded(id, self.now);
         }

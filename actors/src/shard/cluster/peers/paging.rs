@@ -27,6 +27,9 @@ const DELETE_EVERY_MS: u64 = 10;
 /// A topic with fewer known events is looked up in the tail again.
 const KNOWN_EVENTS_MIN: usize = 8;
 
+/// An entry of a window, with its place in the table of topics. `tests/shard/heap.rs` compares this with the heap.
+const ENTRY_BYTES: u64 = 184;
+
 /// The work on tails that is left to do.
 #[derive(Debug, Default)]
 pub(super) struct Tails {
@@ -35,6 +38,8 @@ pub(super) struct Tails {
     /// Tails of outboxes that are dropped, by owner and last number. The ledger has their messages as dropped.
     pub(super) dropped: BTreeMap<(u64, u64), Tail>,
     delete_ms: u64,
+    /// The memory of the entries in all windows.
+    window_memory: u64,
 }
 
 impl Peer {
@@ -142,11 +147,12 @@ impl Peers {
     pub(crate) fn write_heads(&mut self, journal: &mut ShardJournal) {
         while let Some(id) = self.tails.changed.pop_first() {
             let key = Summary::Outbox.key(&[id.0]);
-            match self.all.get(&id).and_then(|peer| peer.tail.as_ref().zip(peer.first_owed())) {
+            let of_peer = self.all.get(&id).and_then(|it| it.tail.as_deref().zip(it.first_owed()));
+            match of_peer.or_else(|| Some((self.custody.queue_at(id)?, 0))) {
                 Some((tail, first)) => {
                     // A start skips the rows before `first`, and must find a leaf's copies.
                     let first = self.first_copy(id).unwrap_or(first);
-                    let head = OutboxHead { by: journal.written_by(), first, ..tail.head };
+                    let head = OutboxHead { first, ..tail.record(journal) };
                     journal.put(Space::Queues, key, record::encode(&head));
                 }
                 None => journal.delete(Space::Queues, key),
@@ -156,8 +162,25 @@ impl Peers {
 
     /// Deletes the rows of a tail in the background.
     pub(super) fn drop_tail(&mut self, tail: Tail, journal: &mut ShardJournal) {
-        write_dropped(&tail, journal);
-        self.tails.dropped.insert((tail.head.owner, tail.head.last), tail);
+        for tail in tail.split() {
+            write_dropped(&tail, journal);
+            if !tail.is_empty() {
+                self.tails.dropped.insert((tail.head.owner, tail.head.last), tail);
+            }
+        }
+    }
+
+    /// The memory of the windows and of the lists of held messages, without the messages themselves.
+    #[inline]
+    pub(crate) fn entry_bytes(&self) -> u64 {
+        self.tails.window_memory + self.custody.contents_bytes
+    }
+
+    pub(super) fn count_window(&mut self, id: NodeId) {
+        let Some(peer) = self.all.get_mut(&id) else { return };
+        self.tails.window_memory -= peer.window_memory;
+        peer.window_memory = peer.outbox.len() as u64 * ENTRY_BYTES;
+        self.tails.window_memory += peer.window_memory;
     }
 
     pub(crate) fn dropped_due_ms(&self) -> Option<u64> {
@@ -175,11 +198,12 @@ impl Peers {
             return;
         }
         let Some((key, mut tail)) = self.tails.dropped.pop_first() else { return };
+        tail.follow_syncs(journal);
         let rows = (!journal.is_busy()).then(|| tail.take(PAGE_ROWS, journal).ok()).flatten();
         self.tails.delete_ms =
             now.mono_ms + if rows.is_some() { DELETE_EVERY_MS } else { REREAD_MS };
         for owed in rows.iter().flatten() {
-            journal.delete(Space::Outbox, outbox_key(tail.owner(), owed.seq));
+            tail.delete_row(owed.seq, journal);
             journal.release_body(self.own_message(owed.seq, config));
         }
         if rows.is_some() {
@@ -196,7 +220,7 @@ fn write_dropped(tail: &Tail, journal: &mut ShardJournal) {
     if tail.is_empty() {
         return journal.delete(Space::Queues, key);
     }
-    let head = OutboxHead { by: journal.written_by(), ..tail.head };
+    let head = tail.record(journal);
     journal.put(Space::Queues, key, record::encode(&head));
 }
 
@@ -224,6 +248,11 @@ impl Shard {
                 self.ledger.drop(DropReason::Damaged, messages);
                 return self.release_outbox_quota(id, messages, bytes);
             }
+            // See `custody::returning` for the work that a returned tail waits for.
+            let is_void = tail.head.is_held && peer.record.acked >= Some(tail.head.from);
+            if is_void || tail.head.from >= tail.complete_below() {
+                return;
+            }
             let page =
                 match tail.take(PAGE_ROWS.min(rows.end() - peer.outbox.len()), &mut self.journal) {
                     Ok(page) => page,
@@ -235,13 +264,15 @@ impl Shard {
                 };
             for mut owed in page {
                 if tail.owner() != id {
-                    self.journal.delete(Space::Outbox, outbox_key(tail.owner(), owed.seq));
+                    tail.delete_row(owed.seq, &mut self.journal);
+                    owed.is_taken = false;
                     self.journal.put(Space::Outbox, outbox_key(id, owed.seq), owed.row());
                 }
                 peer.overtaking.insert(owed.topic, owed.seq);
                 owed.late_ms = 0;
                 peer.outbox.push_back(owed);
             }
+            self.peers.count_window(id);
         }
     }
 
@@ -263,7 +294,11 @@ impl Shard {
         for seq in tail.awaiting_sync() {
             self.journal.hold_for_reading(AfterSync::Outbox { peer: id, seq });
         }
+        let is_returned = tail.head.is_held;
         (peer.tail, peer.sent_upto) = (Some(Box::new(tail)), peer.sent_upto.max(last));
+        if is_returned {
+            self.peers.note_returned(id, self.now);
+        }
         self.peers.tails.changed.insert(id);
         self.add_outbox_quota(id, messages, bytes);
     }

@@ -65,6 +65,8 @@ pub(crate) struct Peer {
     pub(super) barriers: Barriers,
     /// The window of the outbox: its first messages.
     pub(super) outbox: VecDeque<Owed>,
+    /// The memory of the window, as it was last counted.
+    pub(super) window_memory: u64,
     /// The messages behind the window.
     pub(super) tail: Option<Box<Tail>>,
     /// Messages at the front of `outbox` that were sent on this link.
@@ -243,7 +245,7 @@ impl Peer {
     pub(super) fn check(&self, id: NodeId) {
         let Self { outbox, sent, quota, overtaking, .. } = self;
         assert!(*sent <= outbox.len(), "{sent} of {} events sent to peer {id}", outbox.len());
-        let tail = self.tail.as_ref().map(|tail| tail.head).unwrap_or_default();
+        let tail = self.tail.as_ref().map(|tail| tail.head.clone()).unwrap_or_default();
         let is_behind = |last: &Owed| self.tail.is_none() || last.seq < tail.from;
         assert!(outbox.back().is_none_or(is_behind), "the tail of the outbox of peer {id}");
         assert_eq!(

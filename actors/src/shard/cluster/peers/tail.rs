@@ -5,7 +5,9 @@
 //!  [ sent | unsent ] ◀── refill ── from ............ last ◀── new messages
 //! ```
 //! Each row of the tail also has a row in an index by topic, so that a quiet topic can overtake. The store may not show a change
-//! before its sync, so the tail remembers changes until then.
+//! before its sync, so the tail remembers changes until then. The messages that are held for a lost store are a tail without a window.
+
+mod merging;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -20,9 +22,14 @@ use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
 use crate::shard::durability::journal::has_reached;
 use crate::shard::durability::summary::Summary;
 
+/// The last byte in the key of a held message. Version 0.1 wrote a 1, and the id of the node instead of the inverted id.
+pub(super) const HELD: u8 = 2;
+
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
+    /// Without its `sources`, which are in the next field.
     pub(super) head: OutboxHead,
+    pub(super) sources: Vec<Tail>,
     /// Rows with a change that is not synced, and the batch of the last change. `None`: the row is deleted.
     unsynced: BTreeMap<u64, (u32, Option<Owed>)>,
     /// Those changes in the order of their batches.
@@ -45,8 +52,15 @@ impl Tail {
         Self::of(OutboxHead { owner: owner.0, from, last: from, ..OutboxHead::default() })
     }
 
-    pub(super) fn of(head: OutboxHead) -> Self {
-        Self { head, ..Self::default() }
+    pub(super) fn of(mut head: OutboxHead) -> Self {
+        let sources = head.sources.drain(..).map(Self::of).collect();
+        Self { head, sources, ..Self::default() }
+    }
+
+    /// The head as it is stored.
+    pub(super) fn record(&self, journal: &ShardJournal) -> OutboxHead {
+        let sources = self.sources.iter().map(|source| source.record(journal)).collect();
+        OutboxHead { by: journal.written_by(), sources, ..self.head }
     }
 
     pub(super) fn owner(&self) -> NodeId {
@@ -60,7 +74,7 @@ impl Tail {
 
     /// Whether the index has all rows.
     pub(super) fn is_indexed(&self) -> bool {
-        self.head.from >= self.head.indexed_from
+        self.head.from >= self.head.indexed_from && self.sources.is_empty()
     }
 
     /// The keys of its rows.
@@ -69,20 +83,26 @@ impl Tail {
     }
 
     pub(super) fn insert(&mut self, owed: Owed, journal: &mut ShardJournal) {
+        self.count(&owed);
+        journal.put(Space::Queues, self.index_key(owed.topic, owed.seq), bytes::Bytes::new());
+        self.replace(owed, journal);
+    }
+
+    /// Adds a message to the figures of the head.
+    pub(super) fn count(&mut self, owed: &Owed) {
         let head = &mut self.head;
         (head.messages, head.bytes) = (head.messages + 1, head.bytes + u64::from(owed.bytes));
+        head.taken += u64::from(owed.is_taken);
         head.last = head.last.max(owed.seq);
         head.has_groups |= owed.has_target && !owed.is_part;
         if owed.topic == TopicId::UNKNOWN {
             head.indexed_from = head.indexed_from.max(owed.seq + 1);
         }
-        journal.put(Space::Queues, self.index_key(owed.topic, owed.seq), bytes::Bytes::new());
-        self.replace(owed, journal);
     }
 
     /// Writes the row of a message that is counted already.
     pub(super) fn replace(&mut self, owed: Owed, journal: &mut ShardJournal) {
-        journal.put(Space::Outbox, outbox_key(self.owner(), owed.seq), owed.row());
+        journal.put(Space::Outbox, self.key(owed.seq), owed.row());
         self.unsynced_topics.insert((owed.topic, owed.seq));
         self.note_change(owed.seq, Some(owed), journal);
     }
@@ -90,8 +110,13 @@ impl Tail {
     /// Deletes a message that [`Tail::get`] has returned.
     pub(super) fn remove(&mut self, owed: &Owed, journal: &mut ShardJournal) {
         self.uncount(owed, journal);
-        journal.delete(Space::Outbox, outbox_key(self.owner(), owed.seq));
-        self.note_change(owed.seq, None, journal);
+        self.delete_row(owed.seq, journal);
+    }
+
+    /// Deletes the row of a message that is not counted any more.
+    pub(super) fn delete_row(&mut self, seq: u64, journal: &mut ShardJournal) {
+        journal.delete(Space::Outbox, self.key(seq));
+        self.note_change(seq, None, journal);
     }
 
     /// Takes the first messages out of the tail. Their rows stay.
@@ -123,7 +148,7 @@ impl Tail {
         if let Some((_, owed)) = self.unsynced.get(&seq) {
             return Ok(owed.clone());
         }
-        let row = journal.store().get(Space::Outbox, &outbox_key(self.owner(), seq))?;
+        let row = journal.store().get(Space::Outbox, &self.key(seq))?;
         Ok(row.map(|row| Owed::of_row(seq, &row)))
     }
 
@@ -134,18 +159,22 @@ impl Tail {
         count: usize,
         journal: &ShardJournal,
     ) -> Result<Page, ReadError> {
-        let (from, end) = (from.max(self.head.from), self.head.last + 1);
-        let start = outbox_key(self.owner(), from);
+        let (from, end) = (from.max(self.head.from), self.complete_below());
+        if from >= end {
+            return Ok(Page { rows: Vec::new(), next: from });
+        }
+        let start = self.key(from);
         let stored = journal.store().scan(Space::Outbox, &start[..8], &start, count)?;
         let seq_of = |key: &[u8]| key.get(8..)?.first_chunk().copied().map(u64::from_be_bytes);
         let last = stored.last().filter(|_| stored.len() == count).and_then(|(key, _)| seq_of(key));
         let next = last.map_or(end, |last| end.min(last.saturating_add(1))).max(from);
-        // The key of a held message is longer.
+        // Version 0.1 kept held messages between these rows, under longer keys.
         let stored = stored.iter().filter(|(key, _)| key.len() == start.len());
         let stored = stored.filter_map(|(key, row)| Some((seq_of(key)?, row)));
         let stored = stored.filter(|(seq, _)| *seq < next && !self.unsynced.contains_key(seq));
         let mut rows: Vec<Owed> = stored.map(|(seq, row)| Owed::of_row(seq, row)).collect();
-        rows.extend(self.unsynced.range(from..next).filter_map(|(_, (_, owed))| owed.clone()));
+        let unsynced = self.unsynced.range(from..next).filter_map(|(_, (_, owed))| owed.clone());
+        rows.extend(unsynced.take(count + 1));
         rows.sort_unstable_by_key(|owed| owed.seq);
         let next = rows.get(count).map_or(next, |owed| owed.seq);
         rows.truncate(count);
@@ -190,6 +219,36 @@ impl Tail {
         self.unsynced.values().flat_map(|(_, owed)| owed).filter(|it| !it.durable).map(|it| it.seq)
     }
 
+    /// Takes the place of [`Tail::note_durable`] in a tail that belongs to no outbox. Returns the changes that are not synced.
+    pub(super) fn follow_syncs(&mut self, journal: &ShardJournal) -> usize {
+        while let Some((mark, seq)) = self.changes.front().copied()
+            && has_reached(journal.synced_mark(), mark)
+        {
+            self.note_durable(seq, journal);
+        }
+        self.changes.len()
+    }
+
+    /// Moves the beginning towards the first row, so that later scans need not pass the deleted rows.
+    pub(super) fn skip_deleted(&mut self, journal: &ShardJournal) {
+        let mut count = 1;
+        while self.head.from < self.complete_below()
+            && let Ok(Page { rows, next }) = self.page(self.head.from, count, journal)
+        {
+            self.head.from = rows.first().map_or(next, |owed| owed.seq);
+            if !rows.is_empty() {
+                return;
+            }
+            count *= 2; // the store still shows rows whose deletion is not synced
+        }
+    }
+
+    fn key(&self, seq: u64) -> Vec<u8> {
+        let mut key = outbox_key(self.owner(), seq);
+        key.extend(self.head.is_held.then_some(HELD));
+        key
+    }
+
     fn index_key(&self, topic: TopicId, seq: u64) -> Vec<u8> {
         Summary::Topic.key(&[self.head.owner ^ topic.0, seq])
     }
@@ -197,6 +256,7 @@ impl Tail {
     fn uncount(&mut self, owed: &Owed, journal: &mut ShardJournal) {
         self.head.messages = self.head.messages.saturating_sub(1);
         self.head.bytes = self.head.bytes.saturating_sub(owed.bytes.into());
+        self.head.taken = self.head.taken.saturating_sub(owed.is_taken.into());
         self.unsynced_topics.remove(&(owed.topic, owed.seq));
         journal.delete(Space::Queues, self.index_key(owed.topic, owed.seq));
     }

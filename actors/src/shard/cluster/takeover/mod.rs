@@ -241,7 +241,7 @@ impl Retained {
 
 impl MessageIds {
     /// The event that carries a part, with a new id of this node.
-    fn message_of_part(
+    pub(crate) fn message_of_part(
         &mut self,
         message: Option<&Message>,
         journal: &mut ShardJournal,

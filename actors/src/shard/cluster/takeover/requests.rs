@@ -95,7 +95,7 @@ impl Takeover {
     }
 
     /// Whether a part belongs to a request for held messages. Feeds and bridges take no other parts.
-    pub(super) fn is_of_request(&self, part: &SessionPart, sessions: &Sessions) -> bool {
+    pub(crate) fn is_of_request(&self, part: &SessionPart, sessions: &Sessions) -> bool {
         let session = sessions.of_client(&part.client_id);
         let absence = session.and_then(|session| self.absences.all.get(&session));
         match part.kind {

@@ -3,17 +3,22 @@
 //! The new gateway has no sessions, and would drop them. They are held like the messages for the lost store of a member, and go
 //! back into the leaf's outbox when one of its filters matches.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 use outpost_model::{Message, NodeId, Now, QoS};
-use outpost_store::Space;
+use outpost_store::{ReadError, Space};
 
-use crate::record;
+use crate::shard::cluster::peers::custody::contents::Found;
 use crate::shard::cluster::peers::custody::held::FormerStore;
-use crate::shard::cluster::peers::custody::stores::{FILTER, RECORD, row_key};
-use crate::shard::cluster::peers::custody::{HELD_MS_MAX, RETRY_MS, STEP_MESSAGES};
+use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
+use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss, RETRY_MS, STEP_MESSAGES};
+use crate::shard::cluster::peers::tail::Page;
 use crate::shard::{LogLevel, Peers, Shard, ShardJournal};
+
+impl FormerStore {
+    fn has_unoffered(&self) -> bool {
+        !self.queue.is_empty() && self.queue.head.last > self.offered
+    }
+}
 
 impl Peers {
     /// A member that has become a leaf has a former store too, which is that of a forgotten node.
@@ -28,10 +33,8 @@ impl Peers {
     /// Whether a device of the replaced gateway had subscribed to a topic. A former standby knows that only from the held messages.
     pub(in crate::shard::cluster::peers) fn was_wanted(&self, leaf: NodeId, topic: &str) -> bool {
         self.former_gateway(leaf).is_some_and(|former| {
-            let of_topic = (topic.into(), 0)..=(topic.into(), u64::MAX);
             let mut found = former.interest.wants(topic).is_some()
-                || !former.unindexed.is_empty()
-                || former.by_topic.range(of_topic).next().is_some();
+                || (!former.queue.is_empty() && former.contents.may_have(topic, 0));
             former.interest.shares(topic, |_, _| found = true);
             found
         })
@@ -45,36 +48,68 @@ impl Peers {
     ) -> bool {
         let Some(former) = self.former_gateway(leaf) else { return false };
         let topic = &message.topic;
-        let mut earlier = former.by_topic.range((topic.clone(), 0)..=(topic.clone(), u64::MAX));
+        let has_earlier = former.has_unoffered() && former.contents.may_have(topic, former.offered);
         message.qos > QoS::AtMostOnce
             && self.standby_for(leaf).is_none()
-            && (!former.unindexed.is_empty()
-                || earlier.next().is_some()
-                || !self.has_subscribed(leaf, topic))
+            && (has_earlier || !self.has_subscribed(leaf, topic))
     }
 
     /// The filters or the link of a leaf have changed.
     pub(in crate::shard::cluster::peers) fn wake_gateway(&mut self, leaf: NodeId, now: Now) {
-        if self.former_gateway(leaf).is_some_and(|former| !former.held.is_empty()) {
-            self.wake_custody(0, now);
+        if self.former_gateway(leaf).is_some_and(|former| !former.queue.is_empty()) {
+            let former = self.former_mut(leaf, now);
+            (former.offered, former.offering) = (0, None);
         }
     }
 
     /// Whether a message up to this number is still held.
     pub(in crate::shard::cluster::peers) fn holds_upto(&self, leaf: NodeId, upto: u64) -> bool {
-        self.former_gateway(leaf).is_some_and(|it| it.held.range(..=upto).next().is_some())
+        self.former_gateway(leaf)
+            .is_some_and(|it| !it.queue.is_empty() && it.queue.head.from <= upto)
     }
 
-    /// The held messages behind a number: the number and the bytes of each, and whether the message is on disk.
+    /// The held messages behind a number. `None`: there are none.
     pub(in crate::shard::cluster::peers) fn held_for_gateway(
-        &self,
+        &mut self,
         leaf: NodeId,
-        after: u64,
+        (after, count): (u64, usize),
         journal: &ShardJournal,
-    ) -> impl Iterator<Item = (u64, usize, bool)> {
-        let behind = (Bound::Excluded(after), Bound::Unbounded);
-        let held = self.former_gateway(leaf).into_iter().flat_map(move |it| it.held.range(behind));
-        held.map(|(seq, held)| (*seq, held.bytes as usize, journal.is_synced(held.mark)))
+    ) -> Result<Option<Page>, ReadError> {
+        let has_later = |it: &FormerStore| !it.queue.is_empty() && it.queue.head.last > after;
+        let has_later = self.former_gateway(leaf).is_some_and(has_later);
+        let Some(former) = self.custody.former.get_mut(&leaf).filter(|_| has_later) else {
+            return Ok(None);
+        };
+        former.queue.follow_syncs(journal);
+        former.queue.page(after + 1, count, journal).map(Some)
+    }
+
+    /// A standby keeps all messages as copies, and the new hub holds them.
+    fn is_due_at_gateway(&self, leaf: NodeId, topic: &str) -> bool {
+        self.standby_for(leaf).is_some() || self.has_subscribed(leaf, topic)
+    }
+
+    /// The next held message that the new gateway may want.
+    fn next_for_gateway(
+        &mut self,
+        leaf: NodeId,
+        journal: &ShardJournal,
+    ) -> Result<Found, ReadError> {
+        let Some(former) = self.former_gateway(leaf) else { return Ok(Found::End) };
+        let new = (former.offering.is_none() && former.has_unoffered()).then(|| {
+            let FormerStore { contents, queue, offered, .. } = former;
+            let topics = contents.topics_with("").filter(|it| self.is_due_at_gateway(leaf, it));
+            (contents.search(topics, *offered, None, queue), queue.head.last)
+        });
+        let Some(former) = self.custody.former.get_mut(&leaf) else { return Ok(Found::End) };
+        former.offering = former.offering.take().or(new);
+        let Some((search, last)) = &mut former.offering else { return Ok(Found::End) };
+        let found = search.peek(&former.queue, journal)?;
+        if matches!(found, Found::End) {
+            (former.offered, former.offering) = (*last, None);
+            return Ok(if former.has_unoffered() { Found::NotYet } else { Found::End });
+        }
+        Ok(found)
     }
 
     fn has_subscribed(&self, leaf: NodeId, topic: &str) -> bool {
@@ -86,21 +121,17 @@ impl Peers {
 impl Shard {
     /// A leaf has come with a new store.
     pub(in crate::shard::cluster::peers) fn hold_for_gateway(&mut self, id: NodeId) {
-        let rows = self.config.held_messages_max.try_into().unwrap_or(usize::MAX);
-        self.load_tail(id, rows..=rows);
         let filters = self.peers.all.get(&id).map(|peer| peer.interest.durable_filters());
         let (name, now) = (self.peers.name(id), self.now);
         let former = self.peers.former_mut(id, now);
         (former.record.name, former.record.since_ms) = (name.clone(), now.wall_ms);
         (former.record.is_forgotten, former.until_ms) = (false, now.mono_ms + HELD_MS_MAX);
-        self.journal.put(Space::Peers, row_key(id, RECORD, ""), record::encode(&former.record));
+        former.write_record(id, &mut self.journal);
         for filter in filters.into_iter().flatten() {
             self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
             self.peers.add_former_filter(id, &filter, &mut self.journal, &mut self.events, now);
         }
-        for owed in self.take_owed(id, |_| true) {
-            self.hold_owed(id, &owed, false);
-        }
+        self.hold_all_owed(id, Loss::Replaced);
         self.router.receivers_changed();
         let text = format!(
             "leaf {name} has a new store; {} messages wait for {} hours until its devices subscribe again",
@@ -111,49 +142,42 @@ impl Shard {
     }
 
     /// Moves some held messages that the new gateway wants into its outbox.
-    pub(super) fn serve_gateway(&mut self, leaf: NodeId) {
-        let Some(former) = self.peers.former_gateway(leaf).filter(|it| it.unindexed.is_empty())
-        else {
-            return;
-        };
-        let (mut due, mut from) = (Vec::new(), Bound::Unbounded);
-        while let Some((topic, _)) = former.by_topic.range((from, Bound::Unbounded)).next() {
-            let last = (topic.clone(), u64::MAX);
-            // A standby keeps all messages as copies, and the new hub holds them.
-            if self.peers.standby_for(leaf).is_some() || self.peers.has_subscribed(leaf, topic) {
-                let of_topic = former.by_topic.range((topic.clone(), 0)..=last.clone());
-                due.extend(of_topic.take(STEP_MESSAGES).map(|(_, seq)| *seq));
-            }
-            from = Bound::Excluded(last);
-        }
-        due.sort_unstable();
-        let has_more = due.len() >= STEP_MESSAGES;
-        for seq in due.into_iter().take(STEP_MESSAGES) {
+    ///
+    /// # Errors
+    /// The milliseconds after which the work goes on.
+    pub(super) fn serve_gateway(&mut self, leaf: NodeId) -> Result<(), u64> {
+        for _ in 0..STEP_MESSAGES {
+            let seq =
+                match self.peers.next_for_gateway(leaf, &self.journal).map_err(|_| RETRY_MS)? {
+                    Found::Message(seq) => seq,
+                    Found::NotYet => break,
+                    Found::End => return Ok(()),
+                };
             if self.peers.all.get(&leaf).is_some_and(|peer| peer.quota.is_full()) {
-                return self.peers.wake_custody(RETRY_MS, self.now);
+                return Err(RETRY_MS);
             }
-            match self.read_held(leaf, seq) {
-                Ok(Some(message)) => {
-                    let copy = self.message_ids.renumbered(&message, &mut self.journal);
-                    self.enqueue_peer(leaf, true, None, false, copy);
-                    self.peers.note_copy(leaf, self.now);
-                    self.peers.custody.handed_over += 1;
-                    self.end_held(leaf, seq, None);
-                }
-                Ok(None) => {}
-                Err(after_ms) => return self.peers.wake_custody(after_ms, self.now),
+            let found = self.read_held(leaf, seq)?;
+            let former = self.peers.custody.former.get_mut(&leaf);
+            if let Some((search, _)) = former.and_then(|former| former.offering.as_mut()) {
+                search.advance();
+            }
+            if let Some((owed, message)) = found
+                && self.peers.is_due_at_gateway(leaf, &message.topic)
+            {
+                let copy = self.message_ids.renumbered(&message, &mut self.journal);
+                self.end_held(leaf, &owed, None);
+                self.enqueue_peer(leaf, true, None, false, copy);
+                self.peers.note_copy(leaf, self.now);
+                self.peers.custody.handed_over += 1;
             }
         }
-        if has_more {
-            self.peers.wake_custody(0, self.now);
-        }
+        Err(0)
     }
 
     /// The leaf is removed.
     pub(in crate::shard::cluster::peers) fn end_former_gateway(&mut self, leaf: NodeId) {
         if self.peers.former_gateway(leaf).is_some() {
-            self.peers.former_mut(leaf, self.now).until_ms = 0;
-            self.expire_former(leaf);
+            self.end_former(leaf);
         }
     }
 }

@@ -2,16 +2,16 @@
 //!
 //! Each filter of a client has a cursor on disk, so a repeated request gets no message twice.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use bytestring::ByteString;
 use outpost_model::Now;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, NodeId, QoS};
 use outpost_store::Space;
 
 use crate::record::{self, DeliveryRecord, HeirRecord, PartKind, SessionPart, WantedRecord};
-use crate::shard::cluster::peers::custody::held::{FormerStore, Held};
+use crate::shard::cluster::peers::custody::contents::{Found, Search};
+use crate::shard::cluster::peers::custody::held::{FormerStore, SYNC_RETRY_MS};
 use crate::shard::cluster::peers::custody::stores::{CLIENT, HEIR, row_key};
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
 use crate::shard::routing::subscribe::options_of;
@@ -37,32 +37,29 @@ pub(super) struct Heirs {
 struct Heir {
     record: HeirRecord,
     /// The messages that the open request still gets, once they are looked up.
-    due: Option<VecDeque<u64>>,
+    due: Option<Search>,
 }
 
 impl Heirs {
-    pub(super) fn has_open_request(&self, lost: NodeId) -> bool {
-        self.open.range((lost, String::new())..).next().is_some_and(|key| key.0 == lost)
+    /// The nodes with an open request for the messages of a lost node.
+    pub(super) fn requesting(&self, lost: NodeId) -> impl Iterator<Item = NodeId> {
+        let keys = self.open.range((lost, String::new())..).take_while(move |key| key.0 == lost);
+        keys.filter_map(|key| self.all.get(key)?.record.request).map(|(node, _)| NodeId(node))
     }
 }
 
 impl FormerStore {
-    /// The numbers of the messages that a client has not been served, in order.
-    fn find(&self, client_id: &str, wanted: &[WantedRecord]) -> VecDeque<u64> {
-        let of_client = (client_id.to_owned(), 0)..=(client_id.to_owned(), u64::MAX);
-        let mut found: BTreeSet<u64> =
-            self.by_client.range(of_client).map(|(_, seq)| *seq).collect();
-        for WantedRecord { filter, after, .. } in wanted.iter().filter(|it| it.after < u64::MAX) {
+    /// The messages that a client has not been served.
+    fn find(&self, client_id: &str, wanted: &[WantedRecord]) -> Search {
+        let open = wanted.iter().filter(|it| it.after < u64::MAX);
+        let after = open.clone().map(|it| it.after).min().unwrap_or(u64::MAX);
+        let topics = open.flat_map(|WantedRecord { filter, .. }| {
             // Without the last slash, because `a/#` matches `a`.
             let fixed = filter.split(['+', '#']).next().unwrap_or_default();
-            let prefix = fixed.strip_suffix('/').unwrap_or(fixed);
-            let from = self.by_topic.range((ByteString::from(prefix), 0)..);
-            let near = from.take_while(|(topic, _)| topic.starts_with(prefix));
-            let matching =
-                near.filter(|(topic, seq)| seq > after && pattern_matches(filter, topic));
-            found.extend(matching.map(|(_, seq)| *seq));
-        }
-        found.into_iter().collect()
+            let near = self.contents.topics_with(fixed.strip_suffix('/').unwrap_or(fixed));
+            near.filter(|topic| pattern_matches(filter, topic))
+        });
+        self.contents.search(topics, after, Some(client_id), &self.queue)
     }
 }
 
@@ -213,7 +210,7 @@ impl Shard {
             self.close_request(key, false);
             return Ok(());
         }
-        let sent = if former.unindexed.is_empty() {
+        let sent = if former.contents.is_read() {
             heir.due.get_or_insert_with(|| former.find(client_id, &heir.record.wanted));
             self.send_held(key, NodeId(to), budget)
         } else {
@@ -233,29 +230,30 @@ impl Shard {
     fn send_held(&mut self, key: &Key, to: NodeId, budget: &mut usize) -> Result<(), u64> {
         let lost = key.0;
         loop {
-            let heir = self.peers.custody.heirs.all.get(key);
-            let Some(&seq) = heir.and_then(|heir| heir.due.as_ref()?.front()) else {
-                return Ok(());
-            };
-            let has_room = to == self.config.node
-                || self.peers.get(to).is_some_and(|peer| {
-                    peer.is_up() && peer.owed() < SERVED_AHEAD_MAX && !peer.quota.is_full()
-                });
-            if !has_room {
-                return Err(RETRY_MS);
-            }
-            *budget = budget.checked_sub(1).ok_or(0_u64)?;
-            let message = self.read_held(lost, seq)?;
-            let is_will =
-                message.as_ref().and_then(|message| self.retained.will_flag(message, &self.config));
             let custody = &mut self.peers.custody;
-            let held = custody.former.get(&lost).and_then(|former| former.held.get(&seq));
-            let moving = held.and_then(Held::delivery);
+            let due = custody.heirs.all.get_mut(key).and_then(|heir| heir.due.as_mut());
+            let Some((due, former)) = due.zip(custody.former.get(&lost)) else { return Ok(()) };
+            let seq = match due.peek(&former.queue, &self.journal).map_err(|_| RETRY_MS)? {
+                Found::Message(seq) => seq,
+                Found::NotYet => {
+                    *budget = budget.saturating_sub(STEP_MESSAGES / 8);
+                    return Err(0);
+                }
+                Found::End => return Ok(()),
+            };
+            self.wait_for_room(to, &key.1)?;
+            *budget = budget.checked_sub(1).ok_or(0_u64)?;
+            let found = self.read_held(lost, seq)?;
+            let custody = &mut self.peers.custody;
             let Some(Heir { record, due }) = custody.heirs.all.get_mut(key) else { return Ok(()) };
-            due.as_mut().map(VecDeque::pop_front);
+            due.iter_mut().for_each(Search::advance);
+            let Some((owed, message)) = found else { continue };
+            let is_will = self.retained.will_flag(&message, &self.config);
+            let is_plain = custody.former[&lost].is_plain(&owed, &message.topic);
+            let moving = owed.delivery().filter(|part| !owed.is_taken && part.client_id == key.1);
             let is_moving = moving.is_some();
             let part = moving.or_else(|| {
-                let delivery = delivery_for(&record.wanted, message.as_ref()?)?;
+                let delivery = delivery_for(&record.wanted, &message).filter(|_| is_plain)?;
                 let delivery = DeliveryRecord { is_will, ..delivery };
                 Some(SessionPart {
                     client_id: key.1.clone(),
@@ -266,15 +264,29 @@ impl Shard {
                 })
             });
             record.wanted.iter_mut().for_each(|one| one.after = one.after.max(seq));
-            let (Some(part), Some(message)) = (part, message) else { continue };
+            let Some(part) = part else { continue };
             custody.handed_over += 1;
-            self.send_or_receive_part(to, &part, Some(&message));
             if is_moving {
-                self.end_held(lost, seq, None);
+                self.end_held(lost, &owed, None);
             } else {
-                self.peers.mark_taken(lost, seq, &mut self.journal, &mut self.ledger);
+                self.peers.mark_taken(lost, owed, &mut self.journal, &mut self.ledger);
             }
+            self.send_or_receive_part(to, &part, Some(&message));
         }
+    }
+
+    /// Fails with the milliseconds to wait, while the outbox for a node or the queue of a client here is full.
+    fn wait_for_room(&self, to: NodeId, client_id: &str) -> Result<(), u64> {
+        let (is_full, is_reading) = if to == self.config.node {
+            let Some(slot) = self.sessions.of_client(client_id).map(|it| &self.sessions[it]) else {
+                return Ok(());
+            };
+            (self.sessions.is_crowded(slot, &self.budget, &self.config), slot.conn.is_some())
+        } else {
+            let peer = self.peers.get(to).filter(|peer| peer.is_up()).ok_or(RETRY_MS)?;
+            (peer.owed() >= SERVED_AHEAD_MAX || peer.quota.is_full(), true)
+        };
+        if is_full { Err(if is_reading { SYNC_RETRY_MS } else { RETRY_MS }) } else { Ok(()) }
     }
 
     /// Answers the open request of an heir. With `keeps` its filters are remembered as served.

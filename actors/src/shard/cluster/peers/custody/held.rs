@@ -1,28 +1,32 @@
 //! Held messages: the outbox of a store that is lost. Its filters stay in force, so later messages are held too.
 //!
-//! Each held message has an entry in memory, so their number has a limit of its own. Held messages never hold up a publisher: the oldest message makes room.
+//! The messages are a [`Tail`], so only the disk bounds them. They never hold up a publisher: the oldest message makes room.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytestring::ByteString;
 use outpost_membership::interest::PeerInterest;
 use outpost_membership::{EVENT_SHARES_MAX, EventTarget, Interest, PeerFrame, TopicId};
-use outpost_model::{Message, NodeId, QoS};
+use outpost_model::{Message, NodeId, Now, QoS};
 use outpost_store::Space;
 
 use crate::channel::Recipient;
-use crate::ledger::DropReason;
-use crate::ledger::Ledger;
-use crate::record::{self, FormerRecord, OutboxRecord, PartKind, SessionPart, WantedRecord};
+use crate::ledger::{DropReason, Ledger};
+use crate::record::{self, FormerRecord, PartKind, SessionPart, WantedRecord};
+use crate::shard::cluster::peers::custody::contents::{Contents, Search};
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES, address_of};
-use crate::shard::cluster::peers::outbox::{outbox_key, outbox_record, target_of};
-use crate::shard::{Peers, Shard, ShardJournal};
+use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::peers::tail::{Page, Tail};
+use crate::shard::{Peers, Shard, ShardConfig, ShardJournal};
+
+/// The names of held topics may take one part in so many of the memory budget. Without a name, a search reads all messages.
+const NAMES_SHARE: u64 = 16;
 
 /// Pause of work that waits for the next sync.
 pub(super) const SYNC_RETRY_MS: u64 = 20;
 
-pub(super) const HELD_LIMIT: &str = "limits.outbox_messages_max or outbox_bytes_max";
+const HELD_LIMIT: &str = "limits.outbox_messages_max or outbox_bytes_max";
 
 /// The lost store of one node. Several lost stores of the same node share one.
 #[derive(Debug, Default)]
@@ -37,40 +41,22 @@ pub(super) struct FormerStore {
     pub(super) clients: BTreeMap<String, u64>,
     /// The filters that clients have been served. These clients get new messages directly.
     pub(super) served: PeerInterest,
-    pub(super) held: BTreeMap<u64, Held>,
-    pub(super) bytes: u64,
-    /// Messages that a receiver has got. They stay for other receivers, and the ledger has them as delivered.
-    pub(super) taken: BTreeSet<u64>,
-    /// Messages that are not in the tables below yet, because their topic has to be read from disk.
-    pub(super) unindexed: BTreeSet<u64>,
-    /// Messages for ordinary subscribers.
-    pub(super) by_topic: BTreeSet<(ByteString, u64)>,
-    pub(super) by_group: BTreeSet<(String, u64)>,
-    /// Deliveries of sessions that were on their way to the store.
-    pub(super) by_client: BTreeSet<(String, u64)>,
+    pub(super) queue: Tail,
+    pub(super) contents: Contents,
+    /// No taken message has a lower number.
+    pub(super) taken_from: u64,
+    /// For a replaced gateway: the messages up to this number that its devices want have left.
+    pub(super) offered: u64,
+    /// The search for further ones, and the number up to which it goes.
+    pub(super) offering: Option<(Search, u64)>,
 }
 
-#[derive(Debug, Clone)]
-pub(super) struct Held {
-    pub(super) bytes: u32,
-    pub(super) topic_id: TopicId,
-    /// Absent until the message is indexed.
-    pub(super) topic: Option<ByteString>,
-    pub(super) target: Option<Arc<EventTarget>>,
-    /// The batch after which the message can be read.
-    pub(super) mark: u32,
-}
-
-impl Held {
+impl Owed {
     /// The delivery of a session that this message is.
     pub(super) fn delivery(&self) -> Option<SessionPart> {
         let part = self.target.as_ref()?.session.as_ref()?;
         let part: SessionPart = record::decode("session part", part).ok()?;
         matches!(part.kind, PartKind::Delivery { .. }).then_some(part)
-    }
-
-    pub(super) fn is_part(&self) -> bool {
-        self.target.as_ref().is_some_and(|target| target.session.is_some())
     }
 
     pub(super) fn groups(&self) -> &[String] {
@@ -81,7 +67,7 @@ impl Held {
 impl FormerStore {
     /// Messages that no receiver has taken.
     pub(super) fn waiting(&self) -> u64 {
-        (self.held.len() - self.taken.len()) as u64
+        self.queue.head.messages.saturating_sub(self.queue.head.taken)
     }
 
     pub(super) fn note_served(&mut self, wanted: &[WantedRecord]) {
@@ -97,52 +83,12 @@ impl FormerStore {
         !self.record.is_forgotten || !self.clients.is_empty()
     }
 
-    fn insert(&mut self, seq: u64, held: Held, is_taken: bool) {
-        self.bytes += u64::from(held.bytes);
-        self.taken.extend(is_taken.then_some(seq));
-        self.held.insert(seq, held);
-        self.unindexed.insert(seq);
+    /// Whether a message is for ordinary subscribers, and not only for share groups or a moving session.
+    pub(super) fn is_plain(&self, owed: &Owed, topic: &str) -> bool {
+        owed.target.as_ref().is_none_or(|target| {
+            !owed.is_part && target.hops == 0 && self.interest.wants(topic).is_some()
+        })
     }
-
-    fn index(&mut self, seq: u64, topic: &str) {
-        let Some(held) = self.held.get_mut(&seq).filter(|_| self.unindexed.remove(&seq)) else {
-            return;
-        };
-        // Copied once for each topic: the name of a message keeps its whole packet in memory.
-        let topic = ByteString::from(topic);
-        let known = self.by_topic.range((topic.clone(), 0)..).next().map(|(name, _)| name);
-        let topic = known.filter(|name| **name == topic).cloned().unwrap_or(topic);
-        let is_plain = held.target.as_ref().is_none_or(|target| {
-            !held.is_part() && target.hops == 0 && self.interest.wants(&topic).is_some()
-        });
-        self.by_topic.extend(is_plain.then(|| (topic.clone(), seq)));
-        self.by_group.extend(held.groups().iter().map(|group| (group.clone(), seq)));
-        let delivery = held.delivery().filter(|_| !self.taken.contains(&seq));
-        self.by_client.extend(delivery.map(|part| (part.client_id, seq)));
-        held.topic = Some(topic);
-    }
-
-    /// Returns the message, and whether a receiver had taken it.
-    fn remove(&mut self, seq: u64) -> Option<(Held, bool)> {
-        let held = self.held.remove(&seq)?;
-        self.bytes -= u64::from(held.bytes);
-        self.unindexed.remove(&seq);
-        if let Some(topic) = &held.topic {
-            self.by_topic.remove(&(topic.clone(), seq));
-        }
-        for group in held.groups() {
-            self.by_group.remove(&(group.clone(), seq));
-        }
-        if let Some(part) = held.delivery() {
-            self.by_client.remove(&(part.client_id, seq));
-        }
-        Some((held, self.taken.remove(&seq)))
-    }
-}
-
-/// The key of the outbox, and one byte more.
-fn held_key(node: NodeId, seq: u64) -> Vec<u8> {
-    [outbox_key(node, seq), vec![1]].concat()
 }
 
 impl Peers {
@@ -172,40 +118,70 @@ impl Peers {
         found
     }
 
-    pub(super) fn write_held(&self, node: NodeId, seq: u64, journal: &mut ShardJournal) {
-        let Some(former) = self.custody.former.get(&node) else { return };
-        let Some(held) = former.held.get(&seq) else { return };
-        let record = outbox_record(held.bytes, held.topic_id, held.target.as_deref());
-        let taken = former.taken.contains(&seq).then_some(true);
-        let row = record::encode(&OutboxRecord { taken, ..record });
-        journal.put(Space::Outbox, held_key(node, seq), row);
+    /// A former store whose messages are about to change.
+    pub(super) fn change_held(&mut self, node: NodeId) -> Option<&mut FormerStore> {
+        let former = self.custody.former.get_mut(&node)?;
+        self.tails.changed.insert(address_of(node));
+        Some(former)
     }
 
     /// A receiver has got a held message.
     pub(super) fn mark_taken(
         &mut self,
         node: NodeId,
-        seq: u64,
+        owed: Owed,
         journal: &mut ShardJournal,
         ledger: &mut Ledger,
     ) {
-        let former = self.custody.former.get_mut(&node);
-        if former.is_some_and(|it| it.held.contains_key(&seq) && it.taken.insert(seq)) {
-            ledger.delivered += 1;
-            self.write_held(node, seq, journal);
-        }
+        let Some(former) = self.change_held(node).filter(|_| !owed.is_taken) else { return };
+        former.taken_from = former.taken_from.min(owed.seq);
+        former.queue.head.taken += 1;
+        former.queue.replace(Owed { is_taken: true, ..owed }, journal);
+        ledger.delivered += 1;
     }
 
-    /// Removes a held message and its row. The caller settles the ledger and the body.
-    pub(super) fn remove_held(
+    fn note_contents(
         &mut self,
         node: NodeId,
-        seq: u64,
-        journal: &mut ShardJournal,
-    ) -> Option<(Held, bool)> {
-        let removed = self.custody.former.get_mut(&node)?.remove(seq)?;
-        journal.delete(Space::Outbox, held_key(node, seq));
-        Some(removed)
+        owed: &Owed,
+        topic: Option<&str>,
+        config: &ShardConfig,
+    ) {
+        let custody = &mut self.custody;
+        let Some(FormerStore { contents, .. }) = custody.former.get_mut(&node) else { return };
+        let room = config.memory_bytes_max / NAMES_SHARE;
+        let (has_room, before) = (room == 0 || custody.contents_bytes < room, contents.bytes);
+        contents.note(owed, topic, has_room);
+        custody.contents_bytes += contents.bytes - before;
+    }
+
+    /// At start: the head of held messages. Returns how many of them are owed.
+    pub(crate) fn recover_held(&mut self, queue: Tail, now: Now) -> u64 {
+        self.tails.changed.insert(queue.owner());
+        let former = self.former_mut(address_of(queue.owner()), now);
+        former.queue = queue;
+        former.waiting()
+    }
+
+    /// At start: a held message that no head has counted, and that the index may lack.
+    pub(crate) fn recover_held_row(&mut self, address: NodeId, owed: &Owed, now: Now) {
+        self.tails.changed.insert(address);
+        let queue = &mut self.former_mut(address_of(address), now).queue;
+        queue.count(owed);
+        queue.head.from = queue.head.from.min(owed.seq);
+        queue.head.indexed_from = queue.head.last + 1;
+    }
+
+    /// Whether held messages may lie between the rows of a node's outbox, where version 0.1 keeps them.
+    pub(crate) fn has_earlier_held(&self, node: NodeId) -> bool {
+        self.custody.former.get(&node).is_some_and(|former| !former.record.is_migrated)
+    }
+
+    pub(crate) fn note_held_migrated(&mut self, journal: &mut ShardJournal) {
+        for (node, former) in self.custody.former.iter_mut().filter(|it| !it.1.record.is_migrated) {
+            former.record.is_migrated = true;
+            former.write_record(*node, journal);
+        }
     }
 }
 
@@ -217,95 +193,117 @@ impl Shard {
         target: Option<Arc<EventTarget>>,
         message: &Message,
     ) {
-        if message.qos == QoS::AtMostOnce {
-            return;
-        }
+        let Some(former) = self.peers.custody.former.get(&node) else { return };
         // If the node's present store or a client of the lost store gets the message too, this copy is a spare.
         let present = self.peers.get(node).filter(|peer| peer.interest_received);
-        let served = self.peers.custody.former.get(&node).map(|former| &former.served);
-        let mut others = present.map(|peer| &peer.interest).into_iter().chain(served);
-        let is_taken = target.is_none() && others.any(|it| it.wants(&message.topic) == Some(true));
-        let held = Held {
-            bytes: message.cost_bytes() as u32,
-            topic_id: TopicId::of(&message.topic),
-            topic: None,
-            target,
-            mark: self.journal.mark(),
-        };
+        let wants = |interest: &PeerInterest| interest.wants(&message.topic) == Some(true);
+        let is_taken = target.is_none()
+            && (wants(&former.served) || present.is_some_and(|peer| wants(&peer.interest)));
+        // Past its time, a store collects only for the clients that may have subscribed again during a cut.
+        let is_over =
+            self.now.mono_ms >= former.until_ms && (is_taken || present.is_some_and(Peer::is_up));
+        if message.qos == QoS::AtMostOnce || is_over {
+            return;
+        }
+        let before = (former.queue.head.messages, former.queue.head.bytes);
+        let (bytes, topic) = (message.cost_bytes() as u32, TopicId::of(&message.topic));
+        let owed = Owed { is_taken, ..Owed::on_disk(message.id.seq, bytes, topic, target) };
         self.ledger.owed += 1;
         self.journal.need_body(message);
-        self.hold(node, message.id.seq, held, is_taken);
-        if let Some(former) = self.peers.custody.former.get_mut(&node) {
-            former.index(message.id.seq, &message.topic);
-        }
-        self.trim_held(node);
+        self.peers.note_contents(node, &owed, Some(&message.topic), &self.config);
+        self.hold(node, owed);
+        self.trim_held(node, Some(before));
     }
 
     /// Holds a message that is owed, and whose body is counted.
-    pub(super) fn hold(&mut self, node: NodeId, seq: u64, held: Held, is_taken: bool) {
-        let Some(former) = self.peers.custody.former.get_mut(&node) else { return };
-        if former.held.contains_key(&seq) {
-            // It waited for two stores of the node.
+    pub(super) fn hold(&mut self, node: NodeId, owed: Owed) {
+        let Some(former) = self.peers.change_held(node) else { return };
+        let (seq, has_groups) = (owed.seq, !owed.groups().is_empty());
+        former.offered = former.offered.min(seq.saturating_sub(1));
+        if owed.is_taken {
+            former.taken_from = former.taken_from.min(seq);
             self.ledger.delivered += 1;
-            return self.journal.release_body(self.peers.own_message(seq, &self.config));
         }
-        let has_groups = !held.groups().is_empty();
-        former.insert(seq, held, is_taken);
-        self.ledger.delivered += u64::from(is_taken);
-        self.peers.write_held(node, seq, &mut self.journal);
+        former.queue.follow_syncs(&self.journal);
+        if let Some(was_taken) = former.queue.add(owed, &mut self.journal) {
+            // It waited for two stores of the node.
+            self.ledger.delivered += u64::from(!was_taken);
+            self.journal.release_body(self.peers.own_message(seq, &self.config));
+        }
         if has_groups {
             self.peers.wake_custody(RETRY_MS, self.now);
         }
     }
 
     /// Ends a held message. If no receiver has taken it, it is dropped for the reason, or delivered without one.
-    pub(super) fn end_held(&mut self, node: NodeId, seq: u64, why: Option<DropReason>) {
-        let Some((_, is_taken)) = self.peers.remove_held(node, seq, &mut self.journal) else {
-            return;
-        };
+    pub(super) fn end_held(&mut self, node: NodeId, owed: &Owed, why: Option<DropReason>) {
+        let Some(former) = self.peers.change_held(node) else { return };
+        former.queue.remove(owed, &mut self.journal);
         match why {
-            _ if is_taken => {}
+            _ if owed.is_taken => {}
             Some(why) => self.ledger.drop(why, 1),
             None => self.ledger.delivered += 1,
         }
-        self.journal.release_body(self.peers.own_message(seq, &self.config));
+        self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
     }
 
-    /// Keeps the held messages within the limits of an outbox. Messages that a receiver has taken go first.
-    pub(super) fn trim_held(&mut self, node: NodeId) {
-        let mut limits = self.config.outbox_limits();
-        limits.messages = limits.messages.min(self.config.held_messages_max);
-        while let Some(former) = self.peers.custody.former.get(&node)
-            && (former.held.len() as u64 > limits.messages || former.bytes > limits.bytes)
-            && let Some(&seq) = former.taken.first().or(former.held.keys().next())
-        {
-            let effect = format!(
-                "the oldest messages for the lost store of {} are dropped",
-                former.record.name
-            );
-            self.events.log_limit(HELD_LIMIT, None, &effect, self.now);
-            self.end_held(node, seq, Some(DropReason::OutboxFull));
-        }
-    }
-
-    /// Reads the topics of some held messages.
-    pub(super) fn index_held(&mut self, node: NodeId) {
+    /// Keeps the held messages within the limits of an outbox. Messages that a receiver has taken go first. The others only make
+    /// room for a new message, so a lower limit drops none: `before` has the count and the bytes without that message.
+    pub(super) fn trim_held(&mut self, node: NodeId, before: Option<(u64, u64)>) {
+        let (limits, mut rows) = (self.config.outbox_limits(), 1);
         for _ in 0..STEP_MESSAGES {
-            let former = self.peers.custody.former.get(&node);
-            let Some(&seq) = former.and_then(|former| former.unindexed.first()) else { return };
-            let message = match self.read_held(node, seq) {
-                Ok(Some(message)) => message,
-                Ok(None) => continue,
-                Err(after_ms) => return self.peers.wake_custody(after_ms, self.now),
-            };
-            if let Some(former) = self.peers.custody.former.get_mut(&node) {
-                former.index(seq, &message.topic);
+            let Some(former) = self.peers.custody.former.get_mut(&node) else { return };
+            let FormerStore { queue, taken_from, .. } = former;
+            let has_taken = queue.head.taken > 0 && *taken_from <= queue.head.last;
+            let Some(kept) = (if has_taken { Some((0, 0)) } else { before }) else { return };
+            let fits = queue.head.messages <= limits.messages.max(kept.0)
+                && queue.head.bytes <= limits.bytes.max(kept.1);
+            if fits || !queue.sources.is_empty() || queue.is_empty() {
+                return;
             }
+            let from = if has_taken { *taken_from } else { 0 };
+            let Ok(page) = queue.page(from, rows, &self.journal) else { return };
+            let found = page.rows.into_iter().find(|owed| owed.is_taken || !has_taken);
+            let next = found.as_ref().map_or(page.next, |owed| owed.seq + 1);
+            *(if has_taken { taken_from } else { &mut queue.head.from }) = next;
+            let Some(owed) = found else {
+                if rows >= STEP_MESSAGES {
+                    break;
+                }
+                rows *= 8;
+                continue;
+            };
+            let name = &former.record.name;
+            let effect = format!("the oldest messages for the lost store of {name} are dropped");
+            self.events.log_limit(HELD_LIMIT, None, &effect, self.now);
+            self.end_held(node, &owed, Some(DropReason::OutboxFull));
         }
         self.peers.wake_custody(0, self.now);
     }
 
-    /// Reads a held message. A damaged one is dropped.
+    /// Adds a page of held messages to the [`Contents`].
+    ///
+    /// # Errors
+    /// The milliseconds after which the work goes on.
+    pub(super) fn read_contents(&mut self, node: NodeId) -> Result<(), u64> {
+        let former = self.peers.custody.former.get(&node).filter(|it| !it.contents.is_read());
+        let Some(FormerStore { queue, contents, .. }) = former else { return Ok(()) };
+        let page = queue.page(contents.read_below, STEP_MESSAGES, &self.journal);
+        let Page { rows, next } = page.map_err(|_| RETRY_MS)?;
+        let is_last = next > queue.head.last;
+        for owed in rows {
+            let lacks_topic = self.peers.custody.former[&node].contents.lacks_topic(&owed);
+            let found = if lacks_topic { self.read_held(node, owed.seq)? } else { None };
+            let topic = found.as_ref().map(|(_, message)| &*message.topic);
+            self.peers.note_contents(node, &owed, topic, &self.config);
+        }
+        if let Some(former) = self.peers.custody.former.get_mut(&node) {
+            former.contents.read_below = if is_last { u64::MAX } else { next };
+        }
+        if is_last { Ok(()) } else { Err(0) }
+    }
+
+    /// Reads a held message, if it is still there. A damaged one is dropped.
     ///
     /// # Errors
     /// The milliseconds after which to try again.
@@ -313,33 +311,27 @@ impl Shard {
         &mut self,
         node: NodeId,
         seq: u64,
-    ) -> Result<Option<Arc<Message>>, u64> {
-        let former = self.peers.custody.former.get(&node);
-        let Some(held) = former.and_then(|former| former.held.get(&seq)) else { return Ok(None) };
-        if !self.journal.is_synced(held.mark) {
+    ) -> Result<Option<(Owed, Arc<Message>)>, u64> {
+        let Some(former) = self.peers.custody.former.get_mut(&node) else { return Ok(None) };
+        former.queue.follow_syncs(&self.journal);
+        let Some(owed) = former.queue.get(seq, &self.journal).map_err(|_| RETRY_MS)? else {
+            return Ok(None);
+        };
+        if !owed.durable {
             return Err(SYNC_RETRY_MS);
         }
         let found = self.read_owed(node, seq, false).map_err(|_| RETRY_MS)?;
         if found.is_none() {
-            self.end_held(node, seq, Some(DropReason::Damaged));
+            self.end_held(node, &owed, Some(DropReason::Damaged));
         }
-        Ok(found.map(|(message, _)| message))
+        Ok(found.map(|(message, _)| (owed, message)))
     }
 
-    /// At start: the row of a held message.
-    pub(crate) fn recover_held_row(&mut self, node: NodeId, seq: u64, row: &[u8]) -> Option<()> {
-        let record: OutboxRecord = record::decode("held message", row).ok()?;
-        let is_taken = record.taken == Some(true);
-        let held = Held {
-            bytes: record.bytes.unwrap_or(0),
-            topic_id: record.topic.map_or(TopicId::UNKNOWN, TopicId),
-            topic: None,
-            target: target_of(record),
-            mark: 0,
-        };
-        self.peers.former_mut(node, self.now).insert(seq, held, is_taken);
-        self.ledger.owed += u64::from(!is_taken);
-        self.journal.count_body(self.peers.own_message(seq, &self.config));
-        Some(())
+    /// At start: gives a held message of version 0.1 its present key. All rows change in one batch.
+    pub(crate) fn migrate_held(&mut self, node: NodeId, owed: Owed) {
+        self.journal.delete(Space::Outbox, [outbox_key(node, owed.seq), vec![1]].concat());
+        self.peers.former_mut(node, self.now);
+        self.ledger.owed += 1;
+        self.hold(node, owed);
     }
 }

@@ -6,20 +6,23 @@
 //!              ├─ a session of that node subscribes again and requests them ──▶ that session       (`heirs`)
 //!              ├─ the node is a leaf, and a device subscribes there again ──▶ the outbox            (`gateways`)
 //!              ├─ a share group has a member ──▶ that member
-//!              ├─ the store returns ──▶ the outbox
+//!              ├─ the store returns ──▶ the outbox                                                   (`returning`)
 //!              └─ after `HELD_MS_MAX` ──▶ dropped and counted
 //! ```
 
+mod contents;
 mod gateways;
 mod heirs;
 mod held;
+mod returning;
 mod share_groups;
 mod stores;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_model::{Meter, NodeId, Now, Observe};
 
+use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::{Clocks, ClusterState, Peers, Shard, ShardConfig, Takeover};
 use heirs::Heirs;
 use held::FormerStore;
@@ -50,6 +53,10 @@ pub(crate) struct Custody {
     heirs: Heirs,
     /// Peers without a link whose outbox has messages of share groups.
     stranded: BTreeMap<NodeId, Stranded>,
+    /// Peers whose outbox has got held messages back, and is not in order yet.
+    returned: BTreeSet<NodeId>,
+    /// The memory of the names of all held messages.
+    pub(super) contents_bytes: u64,
     due_ms: Option<u64>,
     handed_over: u64,
 }
@@ -94,6 +101,11 @@ impl Custody {
         Some(address_of(address)).filter(|node| self.former.contains_key(node))
     }
 
+    /// The messages of the former store with this address, if it has any.
+    pub(super) fn queue_at(&self, address: NodeId) -> Option<&Tail> {
+        self.former.get(&address_of(address)).map(|it| &it.queue).filter(|it| !it.is_empty())
+    }
+
     /// The name of a node whose store is lost.
     pub(super) fn name(&self, node: NodeId) -> Option<&str> {
         self.former.get(&node).map(|former| &*former.record.name)
@@ -119,14 +131,20 @@ impl Peers {
         self.custody.former.get(&node).map_or(0, FormerStore::waiting)
     }
 
+    /// The bytes that are held for each lost store.
+    pub(crate) fn held_bytes(&self) -> impl Iterator<Item = u64> {
+        self.custody.former.values().map(|former| former.queue.head.bytes)
+    }
+
     /// The names of the nodes whose held messages may still find a receiver, with the number of those messages.
     pub(crate) fn awaited_held(&self) -> impl Iterator<Item = (&str, u64)> {
         let Custody { former, heirs, .. } = &self.custody;
         let awaited = former.iter().filter(|(node, former)| {
             !former.record.is_forgotten
                 || !former.clients.is_empty()
-                || !former.by_group.is_empty()
-                || heirs.has_open_request(**node)
+                || !former.contents.groups.is_empty()
+                || (former.queue.head.has_groups && !former.contents.is_read())
+                || heirs.requesting(**node).next().is_some()
         });
         awaited.map(|(_, former)| (&*former.record.name, former.waiting()))
     }
@@ -146,7 +164,7 @@ impl Peers {
         CustodyStats {
             held: former.values().map(FormerStore::waiting).sum(),
             held_awaited: self.awaited_held().map(|(_, count)| count).sum(),
-            held_bytes: former.values().map(|former| former.bytes).sum(),
+            held_bytes: self.held_bytes().sum(),
             lost_stores: former.len(),
             handed_over: *handed_over,
             receipts,
@@ -196,7 +214,7 @@ impl Peers {
         self.custody.due_ms.into_iter().chain(takeover.receipts_due_ms()).min()
     }
 
-    fn wake_custody(&mut self, after_ms: u64, now: Now) {
+    pub(super) fn wake_custody(&mut self, after_ms: u64, now: Now) {
         self.custody.wake_at(now.mono_ms + after_ms);
     }
 }
@@ -216,11 +234,30 @@ impl Shard {
             self.hand_over_stranded(node);
         }
         for node in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
-            self.index_held(node);
-            self.hand_over_held_groups(node);
-            self.serve_gateway(node);
+            if let Err(after_ms) = self.continue_former(node) {
+                self.peers.wake_custody(after_ms, self.now);
+            }
+            if let Some(former) = self.peers.custody.former.get_mut(&node) {
+                former.queue.skip_deleted(&self.journal);
+            }
             self.expire_former(node);
         }
+        for node in std::mem::take(&mut self.peers.custody.returned) {
+            if let Err(after_ms) = self.continue_return(node) {
+                self.peers.custody.returned.insert(node);
+                self.peers.wake_custody(after_ms, self.now);
+            }
+            self.pump(node);
+        }
         self.serve_heirs();
+    }
+
+    /// Fails with the milliseconds after which the work goes on.
+    fn continue_former(&mut self, node: NodeId) -> Result<(), u64> {
+        self.continue_holding(node)?;
+        self.trim_held(node, None);
+        self.read_contents(node)?;
+        self.serve_gateway(node)?;
+        self.hand_over_held_groups(node)
     }
 }

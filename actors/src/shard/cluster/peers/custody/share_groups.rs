@@ -12,6 +12,7 @@ use outpost_model::{Message, NodeId, Now, QoS};
 use crate::channel::Destination;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
+use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::{Peers, Shard, ShardConfig, ShardJournal};
 
 /// Time without a link after which a peer's messages of share groups go to other members. Shorter: a brief cut repeats
@@ -84,8 +85,9 @@ impl Peers {
                 stranded.waiting.entry(group.clone()).or_default().insert(owed.seq);
             }
         }
-        stranded.searched = page?.next - 1;
-        Some(0)
+        let before = std::mem::replace(&mut stranded.searched, page?.next - 1);
+        let is_merging = tail.is_some_and(|tail| !tail.sources.is_empty());
+        Some(if is_merging && before == stranded.searched { SYNC_RETRY_MS } else { 0 })
     }
 }
 
@@ -153,43 +155,49 @@ impl Shard {
     }
 
     /// Passes some held messages of share groups to members at other nodes.
-    pub(super) fn hand_over_held_groups(&mut self, id: NodeId) {
-        let mut from = String::new();
-        for _ in 0..STEP_MESSAGES {
-            let Some(former) = self.peers.custody.former.get(&id) else { return };
-            let Some((group, seq)) = former.by_group.range((from.clone(), 0)..).next().cloned()
-            else {
-                if !former.by_group.is_empty() {
-                    self.peers.wake_custody(RETRY_MS, self.now);
-                }
-                return;
-            };
-            // While the store may return, its members are as good as absent members elsewhere.
-            let must_be_connected = !former.record.is_forgotten;
-            let message = match self.read_held(id, seq) {
-                Ok(Some(message)) => message,
-                Ok(None) => continue,
-                Err(after_ms) => return self.peers.wake_custody(after_ms, self.now),
-            };
-            if self.pass_to_member(&group, &message, must_be_connected) {
-                self.remove_held_group(id, seq, group);
-            } else {
-                from = group + "\0"; // the next group
-            }
-        }
-        self.peers.wake_custody(if from.is_empty() { 0 } else { RETRY_MS }, self.now);
+    ///
+    /// # Errors
+    /// The milliseconds after which the work goes on.
+    pub(super) fn hand_over_held_groups(&mut self, id: NodeId) -> Result<(), u64> {
+        let former = self.peers.custody.former.get(&id);
+        let groups = former.map(|former| former.contents.groups.clone()).unwrap_or_default();
+        let rows = STEP_MESSAGES.div_ceil(groups.len().max(1));
+        let waits =
+            groups.into_iter().map(|(group, from)| self.pass_held_on(id, &group, from, rows));
+        waits.filter_map(Result::err).min().map_or(Ok(()), Err)
     }
 
-    fn remove_held_group(&mut self, id: NodeId, seq: u64, group: String) {
-        let Some(former) = self.peers.custody.former.get_mut(&id) else { return };
-        let Some(held) = former.held.get_mut(&seq) else { return };
-        held.target = held.target.as_ref().and_then(|target| without_group(target, &group));
-        former.by_group.remove(&(group, seq));
-        let is_plain = held.topic.clone().is_some_and(|it| former.by_topic.contains(&(it, seq)));
-        if held.target.is_some() || is_plain {
-            self.peers.write_held(id, seq, &mut self.journal);
+    /// Passes on the messages of one group among so many `rows` from the number `from` on.
+    fn pass_held_on(&mut self, id: NodeId, group: &str, from: u64, rows: usize) -> Result<(), u64> {
+        let Some(former) = self.peers.custody.former.get(&id) else { return Ok(()) };
+        // While the store may return, its members are as good as absent members elsewhere.
+        let must_be_connected = !former.record.is_forgotten;
+        let page = former.queue.page(from, rows, &self.journal).map_err(|_| RETRY_MS)?;
+        for row in page.rows.iter().filter(|owed| owed.groups().iter().any(|it| it == group)) {
+            let Some((_, message)) = self.read_held(id, row.seq)? else { continue };
+            if !self.pass_to_member(group, &message, must_be_connected) {
+                return Err(RETRY_MS);
+            }
+            self.remove_held_group(id, &message, group);
+        }
+        let Some(former) = self.peers.custody.former.get_mut(&id) else { return Ok(()) };
+        if page.next > former.queue.head.last {
+            former.contents.groups.remove(group);
+            return Ok(());
+        }
+        former.contents.groups.insert(group.to_owned(), page.next);
+        Err(0)
+    }
+
+    fn remove_held_group(&mut self, id: NodeId, message: &Message, group: &str) {
+        let Some(former) = self.peers.change_held(id) else { return };
+        let Ok(Some(owed)) = former.queue.get(message.id.seq, &self.journal) else { return };
+        let target = owed.target.as_ref().and_then(|target| without_group(target, group));
+        if target.is_some() || former.is_plain(&owed, &message.topic) {
+            let rest = Owed { has_target: target.is_some(), target, ..owed };
+            former.queue.replace(rest, &mut self.journal);
         } else {
-            self.end_held(id, seq, None);
+            self.end_held(id, &owed, None);
         }
     }
 

@@ -1,22 +1,22 @@
-//! The beginning and the end of a former store: a node is forgotten or comes with an empty store, the store returns, or the
-//! time is over.
+//! The beginning and the end of a former store: a node is forgotten or comes with an empty store, or the time is over.
 
 use bytes::Bytes;
 use outpost_membership::interest::PeerInterest;
 use outpost_membership::{Hello, Interest, PeerFrame};
-use outpost_model::{Hlc, LwwPeer, NodeId, Now};
+use outpost_model::{NodeId, Now};
 use outpost_store::Space;
 use outpost_telemetry::Step;
 
 use crate::ledger::DropReason;
-use crate::record::{self, FormerRecord, PeerRecord};
-use crate::shard::cluster::peers::custody::held::{FormerStore, HELD_LIMIT, Held};
-use crate::shard::cluster::peers::custody::{Loss, lost_key};
+use crate::record::{self, FormerRecord, OutboxHead, PeerRecord};
+use crate::shard::cluster::peers::custody::held::{FormerStore, SYNC_RETRY_MS};
+use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, address_of, lost_key};
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::{Events, LogLevel, Peers, Shard, ShardJournal};
 
-/// Time that messages are held for a lost store. Shorter: clients and volumes that return later miss them; longer: a node that
+/// Time that messages are held for a lost store, unless a cut keeps them from their receivers. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
 pub const HELD_MS_MAX: u64 = 24 * 3_600_000;
 
@@ -24,7 +24,7 @@ pub const HELD_MS_MAX: u64 = 24 * 3_600_000;
 /// does not get the held messages; more: each link begins with more frames.
 pub const FORMER_IDS_MAX: usize = 8;
 
-/// Shortest time that messages are held after a start, as the clock may be ahead at boot.
+/// Shortest time that messages are held after a start, as the clock may be ahead at boot, and after the end of a cut.
 const AFTER_START_MS: u64 = 300_000;
 
 /// The byte after the node id in the keys of `Space::Peers`. A filter or a client id follows, except for the record.
@@ -41,14 +41,23 @@ fn durable(pattern: String) -> Interest {
     Interest { pattern, durable: true, live: false }
 }
 
+impl FormerStore {
+    pub(super) fn write_record(&self, id: NodeId, journal: &mut ShardJournal) {
+        journal.put(Space::Peers, row_key(id, RECORD, ""), record::encode(&self.record));
+    }
+}
+
 impl Peers {
     pub(super) fn former_mut(&mut self, id: NodeId, now: Now) -> &mut FormerStore {
         let until_ms = now.mono_ms + HELD_MS_MAX;
         self.wake_custody(0, now);
         self.custody.former.entry(id).or_insert_with(|| {
             // A salvaged store has held messages without their record.
-            let record = FormerRecord { name: id.to_string(), ..FormerRecord::default() };
-            FormerStore { record, until_ms, ..FormerStore::default() }
+            let record =
+                FormerRecord { name: id.to_string(), is_migrated: true, ..FormerRecord::default() };
+            let head =
+                OutboxHead { owner: address_of(id).0, is_held: true, ..OutboxHead::default() };
+            FormerStore { record, until_ms, queue: Tail::of(head), ..FormerStore::default() }
         })
     }
 
@@ -65,6 +74,24 @@ impl Peers {
             journal.delete(Space::Peers, row_key(id, FILTER, filter));
             events.log_limit("PEER_FILTERS_MAX", None, "further filters of a lost store end", now);
         }
+    }
+
+    /// Whether held messages stay past their time, because a receiver is being served, or cannot ask for them during a cut.
+    fn keeps_held(&self, id: NodeId, me: NodeId, now: Now) -> bool {
+        let Some(former) = self.custody.former.get(&id) else { return false };
+        let could_ask =
+            |peer: &Peer| peer.is_up() && now.mono_ms >= peer.linked_ms + AFTER_START_MS;
+        let present = self.all.get(&id).filter(|_| !former.record.is_forgotten);
+        let is_cut_off = match present {
+            Some(peer) => !could_ask(peer),
+            None => !self.is_empty() && !self.iter().any(|(_, peer)| could_ask(peer)),
+        };
+        let is_served = former.offering.is_some()
+            || (self.is_leaf(id) && !former.contents.is_read())
+            || self.custody.heirs.requesting(id).any(|node| node == me || self.contains(node));
+        // After a further loss, these messages would be held under the keys that are being deleted.
+        let overlaps = present.is_some_and(|peer| peer.owes_upto(former.queue.head.last));
+        !former.queue.is_empty() && (is_served || overlaps || (is_cut_off && former.waiting() > 0))
     }
 
     /// The lost stores of a peer, for the beginning of a link.
@@ -88,9 +115,8 @@ impl Shard {
         };
         let former = self.peers.custody.former.get(&id);
         let stores = former.map_or(&[][..], |former| &former.record.stores);
-        if let Some(index) = stores.iter().position(|record| is_it(record.store_id)) {
-            let record = stores[index].clone();
-            self.return_to_outbox(id, &record, index == 0);
+        if let Some(record) = stores.iter().find(|record| is_it(record.store_id)).cloned() {
+            self.return_to_outbox(id, &record);
             return Some(record);
         }
         // A backup knows this node, and has the sessions that the outbox is for.
@@ -116,21 +142,12 @@ impl Shard {
         None
     }
 
-    /// Moves the outbox and the filters of a peer to its former store. Messages beyond the limit of held ones stay in the outbox.
+    /// Moves the outbox and the filters of a peer to its former store.
     pub(crate) fn hold_outbox(&mut self, id: NodeId, loss: Loss) {
-        let rows = self.config.held_messages_max.try_into().unwrap_or(usize::MAX);
-        self.load_tail(id, rows..=rows);
-        if self.peers.get(id).is_some_and(Peer::has_tail) {
-            let effect = match loss {
-                Loss::Replaced => "the later messages for a lost store go to the node's new store",
-                Loss::Forgotten => "the later messages for a forgotten node are dropped",
-            };
-            self.events.log_limit(HELD_LIMIT, None, effect, self.now);
-        }
         let Some(peer) = self.peers.get(id) else { return };
         let filters = peer.interest.all().into_iter().filter(|interest| interest.durable);
         let filters: Vec<String> = filters.map(|interest| interest.pattern).collect();
-        let first = peer.outbox.iter().map(|owed| owed.seq).min();
+        let first = peer.first_owed();
         let first = first.unwrap_or_else(|| self.message_ids.next(&mut self.journal).seq);
         self.peers.former_mut(id, self.now).served = PeerInterest::default();
         let after = first.saturating_sub(1);
@@ -149,18 +166,7 @@ impl Shard {
                 self.now,
             );
         }
-        // A moving session goes on to the node's present store. The former store gets copies of the parts.
-        let is_copied = |owed: &Owed| owed.is_part && loss == Loss::Replaced;
-        let outbox = self.peers.get(id).into_iter().flat_map(|peer| &peer.outbox);
-        let copies: Vec<Owed> = outbox.filter(|owed| is_copied(owed)).cloned().collect();
-        for owed in copies {
-            self.ledger.owed += 1;
-            self.journal.share_body(self.peers.own_message(owed.seq, &self.config));
-            self.hold_owed(id, &owed, true);
-        }
-        for owed in self.take_owed(id, |owed| !is_copied(owed)) {
-            self.hold_owed(id, &owed, false);
-        }
+        self.hold_all_owed(id, loss);
         self.span_queue_ended(Step::Forward(id), 0, DropReason::Drained);
         self.peers.custody.stranded.remove(&id);
         let (name, now) = (self.peers.peer_name(id), self.now);
@@ -173,22 +179,80 @@ impl Shard {
         (former.record.name, former.record.since_ms) = (name, now.wall_ms);
         former.until_ms = now.mono_ms + HELD_MS_MAX;
         self.mark_lost(id, loss);
-        self.trim_held(id);
     }
 
-    pub(super) fn hold_owed(&mut self, id: NodeId, owed: &Owed, is_copy: bool) {
-        let target = self.peers.target_of_owed(id, owed, &self.journal, &self.config);
-        let is_damaged = owed.has_target && target.is_none();
-        let (bytes, topic_id, mark) = (owed.bytes, owed.topic, self.journal.mark());
-        let held = Held { bytes, topic_id, topic: None, target, mark };
+    /// Moves an outbox to the former store of its peer. [`Shard::continue_holding`] moves the rows of a long one.
+    pub(super) fn hold_all_owed(&mut self, id: NodeId, loss: Loss) {
+        let rows = self.config.paging.outbox_linked;
+        self.load_tail(id, rows..=rows);
+        let tail = self.take_tail(id);
+        let former = self.peers.former_mut(id, self.now);
+        (former.contents.read_below, former.offered, former.offering) = (0, 0, None);
+        match tail {
+            // These messages were held until their store returned, and nothing has been held since.
+            Some(tail) if tail.head.is_held && former.queue.is_empty() => {
+                self.ledger.delivered += tail.head.taken;
+                former.queue = tail;
+            }
+            Some(tail) => former.queue.absorb(tail),
+            None => {}
+        }
+        self.peers.change_held(id);
+        // A moving session goes on to the node's present store. The former store gets copies of the parts.
+        let is_copied = |owed: &Owed| owed.is_part && loss == Loss::Replaced;
+        let window: Vec<Owed> =
+            self.peers.all.get(&id).into_iter().flat_map(|it| it.outbox.clone()).collect();
+        self.take_owed(id, |owed| !is_copied(owed));
+        for owed in window {
+            let target = self.peers.target_of_owed(id, &owed, &self.journal, &self.config);
+            if is_copied(&owed) {
+                self.ledger.owed += 1;
+                self.journal.share_body(self.peers.own_message(owed.seq, &self.config));
+            }
+            let is_taken = is_copied(&owed);
+            self.hold_owed(id, Owed { target, is_taken, message: None, durable: false, ..owed });
+        }
+    }
+
+    /// Moves a page of a long outbox.
+    ///
+    /// # Errors
+    /// The milliseconds after which the work goes on.
+    pub(super) fn continue_holding(&mut self, id: NodeId) -> Result<(), u64> {
+        if self.peers.custody.former.get(&id).is_none_or(|it| it.queue.sources.is_empty()) {
+            return Ok(());
+        }
+        let Some(former) = self.peers.change_held(id) else { return Ok(()) };
+        former.queue.follow_syncs(&self.journal);
+        let rows = former.queue.take_from_source(STEP_MESSAGES, &mut self.journal);
+        for owed in rows.map_err(|_| RETRY_MS)?.ok_or(SYNC_RETRY_MS)? {
+            if owed.is_part
+                && self.peers.contains(id)
+                && let Ok(Some((message, _))) = self.read_owed(id, owed.seq, false)
+            {
+                // The present store may have later events already, so the part needs a new number.
+                let part =
+                    self.message_ids.message_of_part(Some(&message), &mut self.journal, self.now);
+                self.enqueue_peer(id, true, owed.target, false, part);
+                self.ledger.delivered += 1;
+                self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
+            } else {
+                self.hold_owed(id, owed);
+            }
+        }
+        Err(0)
+    }
+
+    fn hold_owed(&mut self, id: NodeId, owed: Owed) {
+        let is_damaged = owed.has_target && owed.target.is_none();
         // Other parts than deliveries have no message, and their session stays here.
-        let is_void = held.is_part() && !is_copy && held.delivery().is_none();
-        if is_damaged && !is_copy {
+        let is_void = owed.is_part && !owed.is_taken && owed.delivery().is_none();
+        if is_damaged && !owed.is_taken {
             self.ledger.drop(DropReason::Damaged, 1);
         } else if is_damaged || is_void {
             self.ledger.delivered += 1;
         } else {
-            return self.hold(id, owed.seq, held, is_copy);
+            return self.hold(id, owed);
         }
         self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
     }
@@ -204,64 +268,18 @@ impl Shard {
                 *self.peers.former_mut(id, self.now).clients.entry(client_id).or_insert(latest);
             self.journal.put(Space::Peers, key, after.to_be_bytes().to_vec().into());
         }
-        let record = &mut self.peers.former_mut(id, self.now).record;
-        record.is_forgotten = loss == Loss::Forgotten;
-        let row = record::encode(&*record);
-        self.journal.put(Space::Peers, row_key(id, RECORD, ""), row);
+        let former = self.peers.former_mut(id, self.now);
+        former.record.is_forgotten = loss == Loss::Forgotten;
+        former.write_record(id, &mut self.journal);
         self.write_state(&lost_key(id), Some(vec![loss as u8].into()));
         self.router.receivers_changed();
         self.peers.wake_custody(0, self.now);
     }
 
-    /// A lost store is back. It gets the held messages, and those for the store that stood in for it.
-    fn return_to_outbox(&mut self, id: NodeId, record: &PeerRecord, is_first: bool) {
-        let Some(former) = self.peers.custody.former.get(&id) else { return };
-        let (seqs, filters): (Vec<u64>, _) =
-            (former.held.keys().copied().collect(), former.interest.all());
-        let mut returned = Vec::with_capacity(seqs.len());
-        for seq in seqs {
-            if !is_first && record.acked.is_some_and(|acked| seq <= acked) {
-                // The message is for a still earlier store, and this one would take it for a repeat.
-                self.end_held(id, seq, Some(DropReason::Drained));
-            } else if let Some((held, is_taken)) =
-                self.peers.remove_held(id, seq, &mut self.journal)
-            {
-                self.ledger.owed += u64::from(is_taken);
-                returned.push(Owed::on_disk(seq, held.bytes, held.topic_id, held.target));
-            }
-        }
-        let text = format!(
-            "peer {} has its store back, and gets the {} messages that were held for it",
-            self.peers.peer_name(id),
-            returned.len()
-        );
-        self.events.log(LogLevel::Info, text);
-        self.put_back_owed(id, returned);
-        self.remove_former(id);
-        self.write_state(&lost_key(id), None);
-        self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
-        if let Some(peer) = self.peers.get_mut(id) {
-            peer.record = record.clone();
-            peer.retained.progress = LwwPeer::from_disk(0, Hlc(record.retained_own.unwrap_or(0)));
-            peer.state.progress = LwwPeer::from_disk(0, Hlc(record.state_own.unwrap_or(0)));
-        }
-        // The filters count until the peer has sent its list. Above the limit of filters the list alone counts.
-        if !filters.is_empty() {
-            _ = self.peers.apply_interest(
-                id,
-                &PeerFrame::InterestAdd(filters),
-                &mut self.router,
-                &mut self.connections,
-                &mut self.journal,
-            );
-        }
-    }
-
     /// Drops the held messages of all stores now.
     pub(crate) fn end_former_stores(&mut self) {
         for id in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
-            self.peers.former_mut(id, self.now).until_ms = 0;
-            self.expire_former(id);
+            self.end_former(id);
         }
     }
 
@@ -272,20 +290,26 @@ impl Shard {
             let until_ms = former.until_ms;
             return self.peers.custody.wake_at(until_ms);
         }
+        if self.peers.keeps_held(id, self.config.node, self.now) {
+            return self.peers.wake_custody(AFTER_START_MS, self.now);
+        }
+        self.end_former(id);
+    }
+
+    /// Drops the held messages of a store.
+    pub(super) fn end_former(&mut self, id: NodeId) {
+        let Some(former) = self.remove_former(id) else { return };
         if former.waiting() > 0 {
             let text = format!(
                 "{} messages for the lost store of node {} are dropped, as no client has subscribed to them again (HELD_MS_MAX){}",
                 former.waiting(),
                 former.record.name,
-                examples(former)
+                self.examples(id, &former)
             );
             self.events.log(LogLevel::Warn, text);
         }
-        let seqs: Vec<u64> = self.peers.former_mut(id, self.now).held.keys().copied().collect();
-        for seq in seqs {
-            self.end_held(id, seq, Some(DropReason::Drained));
-        }
-        self.remove_former(id);
+        self.ledger.drop(DropReason::Drained, former.waiting());
+        self.peers.drop_tail(former.queue, &mut self.journal);
         // The last node to hold messages has written the mark last.
         let writer = self.cluster_state.entry(&lost_key(id)).map(|entry| entry.stamp.node);
         if writer.is_some_and(|node| node == self.config.node || !self.peers.contains(node)) {
@@ -296,8 +320,25 @@ impl Shard {
         }
     }
 
-    fn remove_former(&mut self, id: NodeId) {
-        let Some(former) = self.peers.custody.former.remove(&id) else { return };
+    /// The oldest topic that no receiver has taken, and a client that has not come back.
+    fn examples(&mut self, id: NodeId, former: &FormerStore) -> String {
+        let page = former.queue.page(0, STEP_MESSAGES, &self.journal);
+        let first = page.into_iter().flat_map(|it| it.rows).find(|owed| !owed.is_taken);
+        let found = first.and_then(|owed| self.read_owed(id, owed.seq, false).ok()?);
+        let example = |what: &str, name: Option<&str>| {
+            name.map_or_else(String::new, |name| {
+                format!("; the first {what} is {:?}", name.chars().take(200).collect::<String>())
+            })
+        };
+        example("topic", found.as_ref().map(|(message, _)| &*message.topic))
+            + &example("missing client", former.clients.keys().next().map(|id| &**id))
+    }
+
+    /// The caller settles the messages.
+    pub(super) fn remove_former(&mut self, id: NodeId) -> Option<FormerStore> {
+        self.peers.change_held(id);
+        let former = self.peers.custody.former.remove(&id)?;
+        self.peers.custody.contents_bytes -= former.contents.bytes;
         let filters = former.interest.all().into_iter().map(|it| row_key(id, FILTER, &it.pattern));
         let clients = former.clients.keys().map(|client_id| row_key(id, CLIENT, client_id));
         for key in filters.chain(clients).chain([row_key(id, RECORD, "")]) {
@@ -305,6 +346,7 @@ impl Shard {
         }
         self.end_heirs(id);
         self.router.receivers_changed();
+        Some(former)
     }
 
     /// At start: a row of `Space::Peers` that belongs to a former store.
@@ -336,17 +378,4 @@ impl Shard {
         }
         Some(())
     }
-}
-
-/// The oldest topic that no receiver has taken, and a client that has not come back.
-fn examples(former: &FormerStore) -> String {
-    let mut waiting = former.held.iter().filter(|(seq, _)| !former.taken.contains(seq));
-    let topic = waiting.find_map(|(_, held)| held.topic.as_deref());
-    let example = |what: &str, name: Option<&str>| {
-        name.map_or_else(String::new, |name| {
-            format!("; the first {what} is {:?}", name.chars().take(200).collect::<String>())
-        })
-    };
-    example("topic", topic)
-        + &example("missing client", former.clients.keys().next().map(|id| &**id))
 }

@@ -211,8 +211,12 @@ impl Shard {
             let page = tail.page(*upto + 1, PAGE.0, &self.journal)?;
             (rows, end) = (page.rows.iter().map(row).collect(), Some(page.next - 1));
         }
-        let held = self.peers.held_for_gateway(leaf, *upto, &self.journal).take(PAGE.0 + 1);
-        rows.extend(held.take_while(|(seq, ..)| end.is_none_or(|end| *seq <= end)));
+        if let Some(held) = self.peers.held_for_gateway(leaf, (*upto, PAGE.0), &self.journal)? {
+            let both = end.unwrap_or(u64::MAX).min(held.next - 1);
+            rows.extend(held.rows.iter().map(row));
+            rows.retain(|(seq, ..)| *seq <= both);
+            end = Some(both);
+        }
         if rows.is_empty() && end.is_none() {
             return Ok(true);
         }

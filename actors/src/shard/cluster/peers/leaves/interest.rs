@@ -332,7 +332,7 @@ impl Shard {
         }
         if self.peers.holds_for_gateway(id, message) {
             self.hold_new(id, None, message);
-            return self.peers.wake_gateway(id, self.now);
+            return self.peers.wake_custody(0, self.now);
         }
         self.enqueue_peer(id, durable, None, waits, Arc::clone(message));
         self.peers.note_copy(id, self.now);
