@@ -7,9 +7,12 @@ use std::sync::Arc;
 
 use mimalloc::MiMalloc;
 use outpost_actors::ports::OpenGate;
+use outpost_actors::shadow_driver::ShadowDriver;
 use outpost_actors::shard::{Shard, ShardConfig};
+use outpost_model::Hlc;
 use outpost_mqtt::packet::Publish;
-use outpost_store::MemoryStore;
+use outpost_shadow::{Hub, HubConfig, Limits, Rules, ShadowRows};
+use outpost_store::{MemoryStore, Space, Store};
 
 use crate::world::{World, fleeting, node_id, publish, v5};
 
@@ -19,7 +22,7 @@ const COUNTS: [usize; 2] = [850, 1_150];
 #[test]
 #[allow(clippy::print_stdout, reason = "the figures are for the calibration of the charges")]
 fn the_budget_is_within_a_quarter_of_the_heap() {
-    let things: [(&str, Add); 15] = [
+    let things: [(&str, Add); 18] = [
         ("retained readings", |world, count| retained(world, count, 20, 20)),
         ("retained documents", |world, count| retained(world, count, 20, 2_000)),
         ("retained long topics", |world, count| retained(world, count, 1_000, 20)),
@@ -37,6 +40,9 @@ fn the_budget_is_within_a_quarter_of_the_heap() {
         ("queued readings", |world, count| queued(world, count, 20)),
         ("queued documents", |world, count| queued(world, count, 2_000)),
         ("first deliveries of absent clients", waiting),
+        ("readings for an absent peer", |world, count| outbox(world, count, 20, 1)),
+        ("documents for an absent peer", |world, count| outbox(world, count, 2_000, 1)),
+        ("topics held for a lost store", held),
     ];
     let empty = measure(|_, _| {}, 0);
     let mut wrong = Vec::new();
@@ -49,12 +55,64 @@ fn the_budget_is_within_a_quarter_of_the_heap() {
     assert_eq!(wrong, []);
 }
 
+#[test]
+#[allow(clippy::print_stdout, reason = "the figures are for the calibration of the charges")]
+fn shadows_are_counted_within_a_quarter_of_the_heap() {
+    let mut wrong = Vec::new();
+    for (section, keys, hot_max) in
+        [("reported", 3, 1), ("reported", 3, 2_000), ("reported", 50, 2_000), ("desired", 5, 2_000)]
+    {
+        let (charged, heap) = measure_shadows(section, keys, hot_max);
+        let name = format!("{keys} keys of {section}, {hot_max} in memory");
+        println!("{name:<42}: {charged:>5} B charged, {heap:>5} B on the heap");
+        wrong.extend((charged.abs_diff(heap) > heap / 4).then_some(name));
+    }
+    assert_eq!(wrong, [""; 0]);
+}
+
+/// The bytes that a hub charges for each shadow, and those that its end frees.
+fn measure_shadows(section: &str, keys: usize, hot_max: usize) -> (usize, usize) {
+    const COUNT: usize = 1_000;
+    let (store, now) = (Arc::new(MemoryStore::new(1)), World::new().now());
+    let config = HubConfig {
+        node: node_id(0),
+        node_name: "edge-1".to_owned(),
+        limits: Limits { hot_shadows_max: hot_max, ..Limits::default() },
+        hlc_ahead_ms_max: 300_000,
+        rules: Rules::default(),
+    };
+    let mut hub = Hub::new(config, 1, Hlc::default());
+    hub.read_rows_from(Box::new(StoredRows(Arc::clone(&store))));
+    let mut driver = ShadowDriver::new(hub, 10);
+    let values: Vec<String> = (0..keys).map(|key| format!(r#""sensor_{key}":21.5"#)).collect();
+    let update = format!(r#"{{"state":{{"{section}":{{{}}}}}}}"#, values.join(","));
+    for number in 0..COUNT {
+        let topic = format!("$aws/things/device-{number:07}/shadow/update");
+        driver.request(&topic, update.as_bytes(), "app", 0, now);
+        driver.write(&*store);
+        driver.release(store.sync_all());
+        while driver.poll_action().is_some() {}
+    }
+    let (stats, before) = (driver.hub().stats(), LIVE.get());
+    assert_eq!(stats.records, COUNT);
+    drop(driver);
+    (stats.bytes / COUNT, (before - LIVE.get()) as usize / COUNT)
+}
+
+struct StoredRows(Arc<MemoryStore>);
+
+impl ShadowRows for StoredRows {
+    fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.get(Space::Shadows, key).expect("readable").map(|row| row.to_vec())
+    }
+}
+
 type Add = fn(&mut World, usize);
 
 /// The bytes that a shard charges, and those that its end frees.
 fn measure(add: Add, count: usize) -> (usize, usize) {
     let config = ShardConfig { connections_max: 32, ..ShardConfig::new(node_id(0), 1) };
-    let mut world = World::with(1, |it| it.connections_max = config.connections_max);
+    let mut world = World::with(2, |it| it.connections_max = config.connections_max);
     add(&mut world, count);
     world.sync();
     let charged: u64 = world.shard(0).stats().memory.iter().sum();
@@ -117,6 +175,21 @@ fn queued(world: &mut World, count: usize, bytes: usize) {
 fn waiting(world: &mut World, count: usize) {
     absent(world, count / 50, 1);
     send(world, (0..count).map(|n| publish(&topic(n / 50, 20), &"x".repeat(200), 1, 1)));
+}
+
+fn outbox(world: &mut World, count: usize, bytes: usize, topics: usize) {
+    world.join();
+    let client = world.connect_to(1, v5("remote"));
+    world.subscribe(client, "site/#", 1);
+    world.cut_link();
+    send(world, (0..count).map(|n| publish(&topic(n % topics, 20), &"x".repeat(bytes), 1, 1)));
+}
+
+fn held(world: &mut World, count: usize) {
+    outbox(world, count, 20, count);
+    world.forget_at(&[0], 1);
+    world.crash(0); // ends the channels
+    world.pass(5_000);
 }
 
 struct Metered;

@@ -28,6 +28,8 @@ use crate::wire::{Reader, WireError, Writer};
 const ROW_WITH_FACTS: u8 = 0xf1;
 /// Approximate size of an index entry with its feed entry, without names.
 const ENTRY_BYTES: usize = 300;
+/// The place of a shadow in the table of those in memory. The allocator adds about an eighth to the shadow itself.
+const HOT_BYTES: usize = 224;
 /// The cache evicts one part in this many at once.
 const LET_GO: usize = 8;
 
@@ -307,7 +309,7 @@ impl ShadowCache {
     }
 
     fn keep(&mut self, key: ShadowKey, shadow: Arc<Shadow>, commit: u64) {
-        let bytes = shadow.memory_bytes();
+        let bytes = HOT_BYTES + shadow.memory_bytes() * 9 / 8;
         let old = self.hot.insert(key, Hot { shadow, turn: self.turn, commit, bytes });
         self.hot_bytes = self.hot_bytes + bytes - old.map_or(0, |old| old.bytes);
     }
