@@ -98,6 +98,8 @@ pub struct Node {
     /// Its clients are served by I/O threads, and whether such a thread may stall now.
     pub(crate) has_io_threads: bool,
     pub(crate) paging: Option<Paging>,
+    /// The first start at which the summaries of backlogs were wrong.
+    pub(crate) miscount: Option<String>,
     pub(crate) may_stall: bool,
     pub(crate) mutant: Option<Mutant>,
     process: Option<Process>,
@@ -125,6 +127,7 @@ impl Node {
             rules: None,
             has_io_threads: false,
             paging: None,
+            miscount: None,
             may_stall: false,
             process: None,
             wanted: VecDeque::new(),
@@ -155,6 +158,9 @@ impl Node {
         }
         let queued =
             self.has_io_threads.then(|| Queued::new(random, config.out_bytes_max, self.mutant));
+        if self.paging.is_some() && self.miscount.is_none() {
+            self.miscount = crate::checkers::recount::compare(&self.disk, &config, now);
+        }
         let store: Arc<dyn Store> = self.disk.clone();
         let mut shard = Shard::open(config, Arc::new(OpenGate), store, now)
             .expect("reads of a memory store do not fail");

@@ -138,6 +138,13 @@ fn backlogs_that_are_not_in_memory_keep_the_same_promises() {
 }
 
 #[test]
+fn a_summary_that_disagrees_with_its_rows_is_found() {
+    let options = Options { paged: true, mutant: Some(Mutant::OutboxLost), ..Options::default() };
+    let mut violations = (0..MUTANT_SEEDS).flat_map(|seed| run(seed, options).violations);
+    assert!(violations.any(|text| text.starts_with("RECOUNT")));
+}
+
+#[test]
 fn rules_count_each_accepted_message_once() {
     assert_eq!(failures(sweep(40), Options { rules: true, ..Options::default() }), "");
 }

@@ -8,6 +8,7 @@ mod leftovers;
 mod matching;
 pub(crate) mod one_broker;
 pub(crate) mod order;
+pub(crate) mod recount;
 mod residence;
 mod retained;
 mod rules;
@@ -25,7 +26,7 @@ pub fn check(world: &mut World) {
     let counted = [delivery::check, exactly_once::check, order::check];
     let mut all = counted.map(|checker| checker(world, &mut tally)).to_vec();
     world.history.tally = tally;
-    let checkers: [fn(&World) -> Vec<String>; 9] = [
+    let checkers: [fn(&World) -> Vec<String>; 10] = [
         matching::check,
         retained::check,
         rules::check,
@@ -33,6 +34,7 @@ pub fn check(world: &mut World) {
         shares::check,
         residence::check,
         leftovers::check,
+        recount::check,
         ledger::check,
         crossings::check,
     ];
