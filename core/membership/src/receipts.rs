@@ -45,6 +45,8 @@ pub enum Recorded {
     Repeat,
     /// The message is new, and this run has to be stored.
     New(Run),
+    /// The same, and the second run has made room for the first.
+    Replaced(Run, Run),
     /// The message is new, and there is no room for its run.
     Full,
 }
@@ -75,7 +77,7 @@ impl Receipts {
         self.covering(id, topic).is_some()
     }
 
-    /// Notes a message that is about to be queued. Without `has_room` no run is added.
+    /// Notes a message that is about to be queued. Without `has_room`, a new run can only replace an old one.
     pub fn record(&mut self, id: MessageId, topic: TopicId, way: Way, has_room: bool) -> Recorded {
         let before = self.run_before(id, topic);
         let is_open = |run: &Run| match way {
@@ -85,20 +87,35 @@ impl Receipts {
         let is_near = |run: &Run| id.seq.saturating_sub(run.last) <= GAP_MAX;
         // Forwarded messages take a run each, and leave half of the room to the direct ones.
         let limit = if way == Way::Forwarded { RECEIPT_RUNS_MAX / 2 } else { RECEIPT_RUNS_MAX };
+        let mut given_up = None;
         let run = match before {
             // A link brings no message twice. This one may have waited for the disk while a later one did not.
             Some(run) if is_open(&run) && is_near(&run) => {
                 Run { last: run.last.max(id.seq), ..run }
             }
             Some(run) if id.seq <= run.last => return Recorded::Repeat,
-            _ if !has_room || self.runs.len() >= limit => return Recorded::Full,
-            _ => Run { node: id.node, topic, first: id.seq, last: id.seq },
+            _ => {
+                if !has_room || self.runs.len() >= limit {
+                    let Some(oldest) = self.take_oldest(id, topic) else { return Recorded::Full };
+                    given_up = Some(oldest);
+                }
+                Run { node: id.node, topic, first: id.seq, last: id.seq }
+            }
         };
         self.runs.insert((run.node, topic, run.first), run.last);
         if let Way::Direct(link) = way {
             self.open.insert((run.node, topic), (run.first, link));
         }
-        Recorded::New(run)
+        given_up.map_or(Recorded::New(run), |oldest| Recorded::Replaced(run, oldest))
+    }
+
+    /// Removes the oldest run of a topic, unless it is the last one before this message. Each move begins new runs, so a client
+    /// that keeps moving would otherwise have receipts only for messages of which no copy is left.
+    fn take_oldest(&mut self, MessageId { node, seq }: MessageId, topic: TopicId) -> Option<Run> {
+        let mut earlier = self.runs.range((node, topic, 0)..(node, topic, seq));
+        let ((&(_, _, first), &last), _) = earlier.next().zip(earlier.next())?;
+        self.runs.remove(&(node, topic, first));
+        Some(Run { node, topic, first, last })
     }
 
     /// Messages may be left out from now on, so the next ones begin new runs.
@@ -224,6 +241,17 @@ mod tests {
                 |topic: &TopicId| receipts.record(id(1), *topic, way, true) != Recorded::Full;
             assert_eq!(topics.take_while(is_new).count(), RECEIPT_RUNS_MAX / 2);
         }
+    }
+
+    #[test]
+    fn full_receipts_keep_the_latest_messages() {
+        let last = 2 * RECEIPT_RUNS_MAX as u64;
+        let mut receipts = direct(&(1..=last).map(|link| (10 * link, link)).collect::<Vec<_>>());
+        assert_eq!(receipts.len(), RECEIPT_RUNS_MAX);
+        assert_eq!(receipts.record(id(10 * last), TOPIC, Way::Forwarded, true), Recorded::Repeat);
+        let before = runs(&receipts);
+        assert_eq!(receipts.record(id(5), TOPIC, Way::Forwarded, true), Recorded::Full);
+        assert_eq!(runs(&receipts), before, "an old backlog pushes no later run out");
     }
 
     fn id(seq: u64) -> MessageId {

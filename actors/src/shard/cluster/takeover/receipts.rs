@@ -164,7 +164,7 @@ impl Takeover {
             Some((_, Some(rest))) => journal.write_run(number, rest),
             Some((run, None)) => {
                 self.absences.runs -= 1;
-                journal.delete(Space::Meta, run_key(number, run));
+                journal.delete_run(number, run);
             }
             None => {}
         }
@@ -213,7 +213,7 @@ impl Takeover {
     pub(super) fn delete_receipts(&mut self, absence: &Absence, journal: &mut ShardJournal) {
         self.absences.runs -= absence.receipts.len();
         for run in absence.receipts.iter() {
-            journal.delete(Space::Meta, run_key(absence.number, run));
+            journal.delete_run(absence.number, run);
         }
         journal.delete(Space::Meta, head_key(absence.number));
     }
@@ -236,6 +236,10 @@ impl Sessions {
 }
 
 impl ShardJournal {
+    pub(super) fn delete_run(&mut self, number: u64, run: Run) {
+        self.delete(Space::Meta, run_key(number, run));
+    }
+
     pub(super) fn write_run(&mut self, number: u64, run: Run) {
         self.put(Space::Meta, run_key(number, run), run.last.to_be_bytes().to_vec().into());
     }

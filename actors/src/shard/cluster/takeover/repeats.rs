@@ -29,7 +29,10 @@ impl Takeover {
             stay.admit(candidate, &mut self.migrations.seen, receipts.as_deref_mut(), has_room);
         absences.runs += receipts.map_or(0, |receipts| receipts.len()) - before;
         absences.repeats += u64::from(verdict == Verdict::Repeat(Evidence::Receipt));
-        absences.refused += u64::from(verdict == Verdict::New(Some(Recorded::Full)));
+        absences.refused += u64::from(matches!(
+            verdict,
+            Verdict::New(Some(Recorded::Full | Recorded::Replaced(..)))
+        ));
         verdict
     }
 
@@ -71,7 +74,11 @@ impl Takeover {
             Verdict::New(Some(Recorded::New(run))) => {
                 journal.write_run(sessions[session].number, run)
             }
-            Verdict::New(Some(Recorded::Full)) => {
+            Verdict::New(Some(recorded @ (Recorded::Full | Recorded::Replaced(..)))) => {
+                if let Recorded::Replaced(run, oldest) = recorded {
+                    journal.delete_run(sessions[session].number, oldest);
+                    journal.write_run(sessions[session].number, run);
+                }
                 let key = if has_room { "RECEIPT_RUNS_MAX" } else { "NODE_RECEIPT_RUNS_MAX" };
                 let effect = "messages may come twice when an absent node returns or is forgotten";
                 events.log_limit(key, sessions.client_id(session), effect, now);
