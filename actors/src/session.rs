@@ -27,6 +27,8 @@ pub(crate) enum SessionMsg {
     Transmit,
     /// From a subscriber. `durable`: its row is written; `waits`: held until [`SessionMsg::RowsSynced`].
     Deliver { delivery: Delivery, durable: bool, waits: bool },
+    /// From a subscriber: the delivery with this sequence number is written, and memory has no room for it.
+    Stored(u64),
     /// From the routing: a publish of the client is settled.
     Accepted { id: PacketId, qos: QoS, reason: ReasonCode, same_link: bool },
     /// From the routing: the answer to a SUBSCRIBE or (`true`) an UNSUBSCRIBE.
@@ -92,6 +94,7 @@ impl SessionActor {
                 state.outbound.hold(&open);
             }
             SessionMsg::Restored(delivery, progress) => state.outbound.restore(delivery, progress),
+            SessionMsg::Stored(seq) => state.outbound.push_cold(seq),
             SessionMsg::Transmit => {}
         }
         state.transmit(now, fx);

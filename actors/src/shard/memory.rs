@@ -15,6 +15,7 @@ use crate::shard::connection::Connections;
 use crate::shard::routing::Router;
 use crate::shard::scheduler::Scheduler;
 use crate::shard::session::Sessions;
+use crate::shard::session::hot_share::SMALL_SHARE_BYTES;
 use crate::shard::session::slot::SessionSlot;
 
 /// A flat charge for an idle connection of any transport. A plain one takes less, and one with TLS or QUIC takes more.
@@ -79,7 +80,8 @@ impl SessionSlot {
         } else {
             self.queued_bytes / u64::from(self.queued) * HOT_MAX as u64
         };
-        first.min(2 * HOT_BYTES_MAX as u64)
+        let bound = self.hot_bound().map_or(u64::MAX, |bytes| SMALL_SHARE_BYTES.max(bytes.into()));
+        first.min(bound).min(2 * HOT_BYTES_MAX as u64)
             + u64::from(self.queued.min(HOT_MAX as u32)) * DELIVERY_BYTES
     }
 }

@@ -26,6 +26,16 @@ impl Outbound {
         self.0.get_or_insert_default().push(delivery, durable, waits);
     }
 
+    /// Adds a delivery that stays on disk until it is loaded.
+    pub fn push_cold(&mut self, seq: u64) {
+        self.0.get_or_insert_default().push_cold(seq);
+    }
+
+    /// The payload bytes in memory that an acknowledgement of the client will free.
+    pub fn hot_bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |queue| queue.hot_bytes())
+    }
+
     /// Adds a non-durable delivery that the caller sends at once, after [`Outbound::takes_at_once`].
     pub fn push_sent(&mut self, delivery: Delivery) {
         self.0.get_or_insert_default().push_sent(delivery);

@@ -127,12 +127,14 @@ impl Queue {
     pub(crate) fn push(&mut self, delivery: Delivery, durable: bool, waits: bool) {
         debug_assert!(delivery.seq > 0, "QoS 0 has no seq");
         if durable && (!self.cold.is_empty() || !self.has_room_for(&delivery)) {
-            let start = if self.cold.is_empty() { delivery.seq } else { self.cold.start };
-            self.cold = start..delivery.seq + 1;
-            return;
+            return self.push_cold(delivery.seq);
         }
         let state = if waits { State::Written } else { State::Queued(SendProgress::Unsent) };
         self.slots.push_back(Slot { delivery, state });
+    }
+
+    pub(crate) fn push_cold(&mut self, seq: u64) {
+        self.cold = if self.cold.is_empty() { seq } else { self.cold.start }..seq + 1;
     }
 
     fn has_room_for(&self, delivery: &Delivery) -> bool {
@@ -141,7 +143,7 @@ impl Queue {
     }
 
     /// Held deliveries do not count, because they must not keep later ones on disk.
-    fn hot_bytes(&self) -> usize {
+    pub(crate) fn hot_bytes(&self) -> usize {
         let open =
             self.slots.iter().filter(|slot| !matches!(slot.state, State::Held(_) | State::Done));
         open.map(|slot| slot.delivery.message.payload.len()).sum()

@@ -6,6 +6,7 @@ mod check;
 pub(crate) mod end;
 pub(crate) mod full_queue;
 pub(crate) mod heads;
+pub(crate) mod hot_share;
 pub(crate) mod index;
 pub(crate) mod lifecycle;
 pub(crate) mod link_waits;

@@ -8,7 +8,7 @@ use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::End;
-use outpost_mqtt::window::{Delivery, HOT_BYTES_MAX, HOT_MAX, SendProgress, SentMark};
+use outpost_mqtt::window::{Delivery, HOT_MAX, SendProgress, SentMark};
 use outpost_store::Space;
 use outpost_telemetry::Subject;
 
@@ -19,6 +19,7 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::journal::has_reached;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::deliver::Outgoing;
+use crate::shard::session::hot_share::{SMALL_MESSAGE_BYTES, share_bytes};
 use crate::shard::session::overtaking::SHORT_QUEUE;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
@@ -251,6 +252,9 @@ impl Shard {
         let delivery = outgoing.to_delivery(seq, share);
         slot.next_seq += 1;
         slot.note_qos(delivery.qos);
+        let cost_bytes = delivery.message.cost_bytes() as u64;
+        let is_cold =
+            cost_bytes > SMALL_MESSAGE_BYTES && slot.durable && slot.leaves_on_disk(&self.budget);
         let windows = match slot.conn {
             Some(_) => slot.queued / u32::from(self.config.session.in_flight_max.max(1)),
             None => 0,
@@ -259,7 +263,7 @@ impl Shard {
         self.sessions.behind.windows += u64::from(windows);
         self.sessions.count_queued(
             session,
-            delivery.message.cost_bytes() as u64,
+            cost_bytes,
             &mut self.events,
             &mut self.budget,
             &self.config,
@@ -284,7 +288,14 @@ impl Shard {
             let (number, upto) = (self.sessions[session].number, delivery.seq + 1);
             self.journal.hold(AfterSync::Rows { session, number, upto });
         }
-        self.send(cell, SessionMsg::Deliver { delivery, durable, waits });
+        self.send(
+            cell,
+            if is_cold {
+                SessionMsg::Stored(seq)
+            } else {
+                SessionMsg::Deliver { delivery, durable, waits }
+            },
+        );
         self.shorten_longest();
     }
 
@@ -394,6 +405,11 @@ impl Shard {
         if slot.loading() == Some(from) {
             return;
         }
+        let hot_bytes = self.scheduler.hot_bytes(slot);
+        if hot_bytes as u64 > share_bytes(&self.budget) / 2 {
+            // The session asks again after the next acknowledgement.
+            return slot.set_hot_bound(hot_bytes.try_into().ok());
+        }
         slot.set_loading(Some(from));
         let (number, upto) = (slot.number, slot.next_seq);
         if has_reached(self.journal.synced_mark(), slot.rows_mark) {
@@ -431,6 +447,7 @@ impl Shard {
         };
         slot.set_loading(None);
         let (cell, mut sent) = (slot.cell, slot.sent());
+        let (hot_bytes, share) = (self.scheduler.hot_bytes(slot), share_bytes(&self.budget));
         let prefix = queue_key(number, 0)[..9].to_vec();
         let start = queue_key(number, from);
         let rows = match self.journal.store().scan(Space::Queues, &prefix, &start, count) {
@@ -454,7 +471,7 @@ impl Shard {
         for (key, value) in rows {
             // Later rows are not durable yet.
             let Some(seq) = seq_of(&key).filter(|seq| *seq < end) else { continue };
-            if bytes >= HOT_BYTES_MAX {
+            if bytes as u64 >= share {
                 (complete, is_cut) = (false, true);
                 break;
             }
@@ -494,6 +511,7 @@ impl Shard {
             self.sessions[session].set_loading(Some(from));
         }
         self.sessions[session].set_unloaded(false);
+        self.sessions[session].set_hot_bound((hot_bytes + bytes).try_into().ok());
         self.sessions.charge_queue(session, &mut self.budget);
         self.send(cell, SessionMsg::Loaded { from, rows: loaded, next, open });
         true

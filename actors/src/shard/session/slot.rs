@@ -58,6 +58,7 @@ struct Extras {
     oldest_rows: OldestRows,
     has_head: bool,
     is_unloaded: bool,
+    hot_bound: Option<u32>,
     rights: Option<Box<Rights>>,
 }
 
@@ -253,6 +254,17 @@ impl SessionSlot {
     pub(crate) fn set_sent(&mut self, sent: SentMark) {
         if sent != SentMark::default() || self.extras.is_some() {
             self.extras.get_or_insert_default().sent = sent;
+        }
+    }
+
+    /// The large deliveries in memory have at most so many bytes; see [`crate::shard::session::hot_share`].
+    pub(crate) fn hot_bound(&self) -> Option<u32> {
+        self.extras.as_ref()?.hot_bound
+    }
+
+    pub(crate) fn set_hot_bound(&mut self, bytes: Option<u32>) {
+        if bytes.is_some() || self.extras.is_some() {
+            self.extras.get_or_insert_default().hot_bound = bytes;
         }
     }
 
