@@ -1,10 +1,10 @@
-//! Retained readings at QoS 0 cost a linked gateway few syncs.
+//! Retained readings at QoS 0 cost a gateway few syncs.
 
 use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, Options};
 use crate::support::http;
-use crate::support::leaves::{Fleet, Station};
+use crate::support::leaves::{Fleet, Station, cluster};
 
 async fn syncs(at: &Station) -> u64 {
     let (_, stats) = http::get(at.http(), "/api/v1/stats").await;
@@ -35,4 +35,25 @@ async fn retained_readings_share_their_syncs_at_a_member_and_at_a_leaf() {
         assert!(synced <= 15 + began.elapsed().as_secs(), "{synced} syncs at {name}");
         sensors.disconnect().await;
     }
+}
+
+#[e2e]
+async fn readings_that_wait_for_the_hub_share_their_syncs() {
+    let fleet = Fleet::start().await;
+    let keeps = |config: &mut _| cluster(config).keep_qos0 = true;
+    let gateway = fleet.leaf_with("barn", serde_json::json!({}), keeps).await.stop().await;
+    let _away = fleet.hub.stop().await;
+    let gateway = gateway.start().await;
+    let mut sensors = Client::connect(gateway.mqtt(), Options::v5("sensors")).await;
+    sensors.subscribe("barn/#", 0).await;
+
+    let (before, began) = (syncs(&gateway).await, Instant::now());
+    // More than an outbox has in memory.
+    for number in 0..1_200 {
+        sensors.retain(&format!("barn/{}", number % 20), &number.to_string(), 0).await;
+        assert_eq!(sensors.next().await.payload, number.to_string());
+    }
+    let synced = syncs(&gateway).await - before;
+    assert!(synced <= 15 + began.elapsed().as_secs(), "{synced} syncs");
+    assert_eq!(gateway.figure("peers", "outbox").await, 1_200);
 }

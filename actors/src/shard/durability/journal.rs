@@ -135,6 +135,11 @@ impl<H> Journal<H> {
         self.lazy_rows += 1;
     }
 
+    /// The rows of this turn from the position `from` on need no sync of their own.
+    pub(crate) fn make_lazy(&mut self, from: usize) {
+        self.lazy_rows += self.batch[from..].iter().filter(|op| !ends_delivery(op)).count();
+    }
+
     pub fn delete(&mut self, space: Space, key: impl Into<Bytes>) {
         self.batch.push(Op::Delete(space, key.into()));
     }
@@ -362,7 +367,7 @@ impl<H> Journal<H> {
         }
         match self.batch.iter().filter(|op| !ends_delivery(op)).take(self.lazy_rows + 1).count() {
             others if others > self.lazy_rows => Urgency::Now,
-            others if others == self.batch.len() => Urgency::Lazy,
+            1.. if self.batch.iter().all(only_adds) => Urgency::Lazy,
             _ => Urgency::Soon,
         }
     }
@@ -404,6 +409,11 @@ fn ends_delivery(op: &Op) -> bool {
         Op::Put(space, ..) => *space == Space::Peers,
         Op::Delete(space, _) => matches!(space, Space::Queues | Space::Outbox | Space::Messages),
     }
+}
+
+/// Whether a change is neither a deletion nor the cursor of a peer.
+fn only_adds(op: &Op) -> bool {
+    matches!(op, Op::Put(space, ..) if *space != Space::Peers)
 }
 
 #[cfg(test)]

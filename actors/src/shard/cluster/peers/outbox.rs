@@ -308,6 +308,7 @@ impl Shard {
             late_ms: self.now.mono_ms + self.config.backlog_after_ms,
             ..Owed::on_disk(seq, bytes, TopicId::of(&message.topic), target)
         };
+        let rows_before = self.journal.batch_len();
         peer.insert_owed(id, owed, &mut self.journal);
         self.add_outbox_quota(id, 1, bytes.into());
         self.journal.need_body(&message);
@@ -315,6 +316,7 @@ impl Shard {
             self.peers.watch_stranded(id, self.now);
         }
         if is_unhurried {
+            self.journal.make_lazy(rows_before);
             return self.peers.note_unhurried(seq, &mut self.journal);
         }
         let send = AfterSync::Outbox { peer: id, seq };
