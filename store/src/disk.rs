@@ -39,6 +39,7 @@ mod archive;
 mod backlog;
 mod bad_sectors;
 mod copy;
+mod dead_tables;
 mod disk_usage;
 mod filler_block;
 pub mod journal;

@@ -1,4 +1,4 @@
-//! A disk of 32 MB with 4 MB of live rows: the store accepts writes for ever.
+//! Small disks whose live rows keep changing: the store accepts writes for ever.
 //!
 //! The test runs its own binary in a mount namespace with a private file system. `OUTPOST_SMALL_DISK_MB=10000` sets
 //! the amount written; the default is five times the disk.
@@ -17,6 +17,7 @@ use crate::support::{lacks_namespaces, on_small_disk};
 
 const FOLDER: &str = "SMALL_DISK_FOLDER";
 const DISK_MB: usize = 32;
+const CARD_MB: usize = 300;
 /// Rows of [`ROW_BYTES`] each: 4 MB, half of them replaced again and again, half queued and deleted.
 const LIVE: u64 = 1_000;
 const ROW_BYTES: usize = 4_000;
@@ -59,6 +60,46 @@ fn child() {
     drop(store);
     check(&open(&folder), rounds);
     println!("all there, after {rounds} rounds");
+}
+
+#[test]
+fn a_backlog_that_fills_half_of_the_disk_can_drop_its_oldest_messages_for_ever() {
+    if lacks_namespaces() {
+        return;
+    }
+    let folder = TempDir::new().expect("a temporary directory");
+    let mut child = on_small_disk(folder.path(), CARD_MB, "small_disk::child_with_backlog");
+    let output = child.env(FOLDER, folder.path()).output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("all there") && !text.contains("stalled"), "{text}");
+}
+
+#[test]
+#[ignore = "this is the process with the small disk; the tests here start it"]
+fn child_with_backlog() {
+    let folder = PathBuf::from(std::env::var_os(FOLDER).expect("the parent says where"));
+    let store = open(&folder);
+    store.listen(Arc::new(|event| {
+        if let StoreEvent::Stalled(stall) = event {
+            println!("stalled: {}", stall.cause);
+            std::process::exit(1);
+        }
+    }));
+    let own = outpost_store::disk::own_bytes(&folder, Options::default().reserve_bytes);
+    let kept = ((CARD_MB << 20) as u64 - own) / 2 / ROW_BYTES as u64;
+    let (values, end): (Vec<Bytes>, _) = ((0..1_000).map(value).collect(), 4 * kept);
+    for n in 0..end {
+        let put = Op::Put(Space::Messages, key(n), values[n as usize % 1_000].clone());
+        let oldest = n.checked_sub(kept).map(|n| Op::Delete(Space::Messages, key(n)));
+        store.submit([put].into_iter().chain(oldest).collect()).expect("the backlog has room");
+        if n % 100 == 0 {
+            store.sync_all().expect("the disk takes it");
+        }
+    }
+    drop(store);
+    let keys = open(&folder).scan_keys(Space::Messages, b"", b"", usize::MAX).expect("readable");
+    assert!(keys.into_iter().eq((end - kept..end).map(key)));
+    println!("all there");
 }
 
 fn check(store: &DiskStore, rounds: u64) {

@@ -12,6 +12,8 @@
 //! replaced rows, and quarantined pieces are deleted.
 
 use std::{
+    collections::BTreeSet,
+    fs,
     path::Path,
     time::{Duration, Instant},
 };
@@ -140,6 +142,19 @@ impl Engine {
     fn keeps_old_journals(&self) -> fjall::Result<bool> {
         Ok(self.database.journal_count() > JOURNALS_MAX
             && self.database.journal_disk_space()? > JOURNALS_MAX as u64 * JOURNAL_BYTES_ENGINE)
+    }
+
+    /// The bytes of table files that no key space uses.
+    pub(super) fn unlisted_bytes(&self) -> u64 {
+        let of_space = |space: &Keyspace| -> u64 {
+            let version = space.tree.current_version();
+            let listed: BTreeSet<&Path> =
+                version.iter_tables().map(|it| it.path.as_path()).collect();
+            let files = fs::read_dir(space.path().join("tables")).into_iter().flatten().flatten();
+            let unlisted = files.filter(|file| !listed.contains(file.path().as_path()));
+            unlisted.filter_map(|file| file.metadata().ok()).map(|found| found.len()).sum()
+        };
+        self.spaces.0.iter().map(of_space).sum()
     }
 
     pub(super) fn is_moved(&self) -> bool {

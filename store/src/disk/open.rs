@@ -74,9 +74,9 @@ const ENGINE_VERSION: u8 = 3;
 /// The engine's minimum.
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Size of the tables with queues and outboxes. Several queues grow at once, so each flush is merged with all of the first level,
-/// which has four tables. Lower: more files; higher: more wear.
-const QUEUE_TABLE_BYTES: u64 = 4 << 20;
+/// Size of the tables of backlogs. Rows are deleted at the front and added at the end, so each flush is merged with all of the first
+/// level, which has four tables. Lower: more files; higher: more wear, and a merge needs more free space.
+const BACKLOG_TABLE_BYTES: u64 = 4 << 20;
 
 pub(super) enum Problem {
     Damage(String),
@@ -332,9 +332,7 @@ fn open_engine(
     };
     let spaces = Space::ALL.into_iter().map(|space| {
         let is_backlog = recent::SPACES.contains(&space);
-        database.keyspace(space.name(), || {
-            if is_backlog { for_backlogs(make(), space) } else { make() }
-        })
+        database.keyspace(space.name(), || if is_backlog { for_backlogs(make()) } else { make() })
     });
     let mut spaces = spaces.collect::<fjall::Result<Vec<Keyspace>>>()?;
     // The store flushes this memtable itself, when most packs in it are deleted.
@@ -344,7 +342,7 @@ fn open_engine(
 }
 
 /// The options of a key space that may have a hundred million rows. When they change, [`repair::OPTIONS_MARKER`] needs a new name.
-fn for_backlogs(options: KeyspaceCreateOptions, space: Space) -> KeyspaceCreateOptions {
+fn for_backlogs(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
     // The engine would compress rows, and shrink and divide filters, only in compactions, which most tables never see.
     let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0));
     let options = options
@@ -354,10 +352,7 @@ fn for_backlogs(options: KeyspaceCreateOptions, space: Space) -> KeyspaceCreateO
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
         .filter_block_pinning_policy(PinningPolicy::all(false))
         .index_block_pinning_policy(PinningPolicy::all(false));
-    if space == Space::Messages {
-        return options;
-    }
-    let leveled = Leveled::default().with_table_target_size(QUEUE_TABLE_BYTES);
+    let leveled = Leveled::default().with_table_target_size(BACKLOG_TABLE_BYTES);
     options.compaction_strategy(Arc::new(leveled))
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, Keyspace};
 
+use super::dead_tables;
 use super::{Engine, Slot};
 use crate::Space;
 
@@ -132,7 +133,11 @@ pub(super) fn live_bytes(space: &Keyspace) -> u64 {
     let deleted = space.tree.tombstone_count() + in_memory as u64;
     let written = (space.tree.approximate_len() as u64).saturating_sub(deleted);
     let left = written.saturating_sub(deleted);
-    (u128::from(space.tree.disk_space()) * u128::from(left) / u128::from(written.max(1))) as u64
+    let bytes = u128::from(space.tree.disk_space()) * u128::from(left) / u128::from(written.max(1));
+    // A few tables say little about their rows, and are quickly compacted.
+    let may_be_more =
+        deleted > 0 && space.tree.table_count() > 8 && **space.name() == *Space::Messages.name();
+    if may_be_more { dead_tables::whole_bytes(space).max(bytes as u64) } else { bytes as u64 }
 }
 
 pub(super) fn fits(live_bytes: u64, free: u64) -> bool {

@@ -2,15 +2,16 @@
 
 use std::{io, path::Path, sync::Arc, sync::atomic::Ordering, time::Duration, time::Instant};
 
-use fjall::LsmError;
+use fjall::{AbstractTree, LsmError};
 
+use super::dead_tables::DeadTables;
 use super::disk_usage::{self, DiskUsage};
 use super::manifest::Lists;
 use super::open::{self, Problem};
 use super::reclaim::Reclaim;
 use super::writer::Writer;
 use super::{Engine, Slot, open::OpenError, quarantine};
-use crate::Stall;
+use crate::{Space, Stall};
 
 /// Interval of free-space checks. Lower: more system calls; higher: clients are refused for longer than needed, and
 /// more data arrives that must wait.
@@ -34,6 +35,9 @@ const FAILURES_APART: Duration = Duration::from_mins(1);
 /// Shortest time between complete checks of all tables. Lower: a big store is closed for long.
 const CHECK_PAUSE: Duration = Duration::from_mins(10);
 
+/// Written bytes, or else the time, after which the store looks for dead tables.
+const SEARCH_AFTER: (u64, Duration) = (8 << 20, Duration::from_secs(2));
+
 /// State of the disk as seen by the writer: free space and consecutive failures.
 pub(super) struct Recovery<'a> {
     writer: &'a Writer,
@@ -49,6 +53,9 @@ pub(super) struct Recovery<'a> {
     reserve: u64,
     disk_usage: DiskUsage,
     reclaim: Reclaim,
+    dead_tables: DeadTables,
+    /// Bytes written since the last search for dead tables, and the time of that search.
+    searched: (u64, Instant),
     /// Table lists of the failed engine, until they are restored.
     lists: Option<Lists>,
     /// All batches below this number are in tables; the journals will start there.
@@ -74,6 +81,8 @@ impl<'a> Recovery<'a> {
             reserve: disk_usage::reserve_bytes(path, options.reserve_bytes),
             disk_usage: DiskUsage::new(path, options, journal_bytes),
             reclaim: Reclaim::new(),
+            dead_tables: DeadTables::default(),
+            searched: (0, Instant::now()),
             lists: None,
             begin: 0,
             checked: None,
@@ -84,6 +93,7 @@ impl<'a> Recovery<'a> {
     pub(super) fn written(&mut self, bytes: usize) {
         self.disk_usage.wrote(bytes);
         self.unseen_bytes += bytes as u64;
+        self.searched.0 += bytes as u64;
         self.pause = RETRY_PAUSE_FIRST;
         if std::mem::take(&mut self.broken) {
             self.looked = None;
@@ -145,6 +155,7 @@ impl<'a> Recovery<'a> {
     fn make_room(&mut self) {
         let path = &self.writer.path;
         quarantine::drop_pieces(path);
+        while self.drop_dead_tables() {}
         let merged =
             self.with_engine(|_, engine| engine.merge_all(|| free_bytes(path).unwrap_or(0)));
         match merged {
@@ -185,10 +196,29 @@ impl<'a> Recovery<'a> {
         if self.reclaim.is_running() {
             return;
         }
+        if self.searched.0 >= SEARCH_AFTER.0 || self.searched.1.elapsed() >= SEARCH_AFTER.1 {
+            self.searched = (0, Instant::now());
+            self.drop_dead_tables();
+        }
         let ready = self.with_engine(DiskUsage::tend_journal);
         if let Some(Ok(Some(number))) = ready {
             self.begin_journal_at(number);
         }
+    }
+
+    /// One step, while the messages take a third of the disk or more. Returns whether tables were dropped.
+    fn drop_dead_tables(&mut self) -> bool {
+        let (slot, free) = (self.slot.read(), free_bytes(&self.writer.path).unwrap_or(u64::MAX));
+        let Some(engine) = slot.as_ref() else { return false };
+        let space = engine.space(Space::Messages);
+        if free < REOPEN_BYTES_MIN || free / 2 >= space.tree.disk_space() {
+            return false;
+        }
+        self.dead_tables.drop_some(space).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot drop the tables of deleted messages; the store tries again");
+            self.disk_usage.renew_journal(); // restores a list of tables that is half written
+            false
+        })
     }
 
     fn with_engine<T>(&mut self, work: impl FnOnce(&mut DiskUsage, &Engine) -> T) -> Option<T> {
@@ -244,7 +274,7 @@ impl<'a> Recovery<'a> {
         }
         let mut whole = !full && (again || self.fails_again()) && self.may_check();
         loop {
-            while self.lacks_room() {
+            while self.lacks_room() && !self.has_room_in_old_tables() {
                 if self.writer.pause(SPACE_POLL) {
                     return Err(closed());
                 }
@@ -274,6 +304,11 @@ impl<'a> Recovery<'a> {
 
     fn lacks_room(&self) -> bool {
         free_bytes(&self.writer.path).is_some_and(|free| free < REOPEN_BYTES_MIN)
+    }
+
+    /// A compaction may have filled the disk before it failed. Only opening the engine deletes those files.
+    fn has_room_in_old_tables(&self) -> bool {
+        self.slot.read().as_ref().is_some_and(|engine| engine.unlisted_bytes() >= ROOM_BYTES_MIN)
     }
 
     fn fails_again(&mut self) -> bool {
