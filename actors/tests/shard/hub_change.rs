@@ -80,6 +80,7 @@ fn commands_in_the_custody_of_a_lost_hub_arrive_once() {
     world.take_down(OLD);
     send_all(&mut world, NEW, "cmd/a/x", 2, &["without a hub"]);
     lose_hub(&mut world);
+    settle(&mut world);
     assert_eq!(world.drain(device), ["delivered", "of a member", "of the hub", "without a hub"]);
 }
 
@@ -94,6 +95,7 @@ fn a_gateway_that_has_restarted_takes_no_command_twice() {
     assert_eq!(world.leaf(NEW, LEAF).messages, 2, "the standby has both");
     lose_hub(&mut world);
     let device = world.connect_to(LEAF, v5("reader-3-cmd/a/#"));
+    settle(&mut world);
     assert_eq!(world.drain(device), ["2"]);
 }
 
@@ -195,6 +197,7 @@ fn a_rebuilt_hub_keeps_new_commands_for_a_leaf_that_it_has_not_met() {
     settle(&mut world);
     send_all(&mut world, OLD, "cmd/a/x", 1, &["after"]);
     world.attach(LEAF, &share(), OLD);
+    settle(&mut world);
     assert_eq!(world.drain(device), ["before", "after"]);
 }
 
@@ -400,6 +403,57 @@ fn a_rebuilt_standby_fetches_the_commands_that_wait_for_the_devices_of_a_new_gat
     let pump = subscriber(&mut world, LEAF, "cmd/a/pump", 1);
     settle(&mut world);
     assert_eq!(world.drain(pump), sent);
+}
+
+#[test]
+fn a_rebuilt_hub_keeps_the_commands_for_the_devices_of_a_new_gateway() {
+    for rebuilt in [&[OLD][..], &[OLD, NEW, THIRD]] {
+        let mut world = fleet();
+        subscriber(&mut world, LEAF, "cmd/a/pump", 1);
+        world.restart_alone(LEAF, |world| world.wipe(LEAF));
+        send_all(&mut world, THIRD, "cmd/a/pump", 1, &["1", "2"]);
+        for member in rebuilt {
+            settle(&mut world);
+            world.restart_alone(*member, |world| world.wipe(*member));
+            world.place(LEAF, &share(), OLD, &[*member]);
+            world.relink(*member, &[(member + 1) % 3, (member + 2) % 3]);
+            settle(&mut world);
+        }
+        world.attach(LEAF, &share(), OLD);
+        settle(&mut world);
+        let pump = subscriber(&mut world, LEAF, "cmd/a/pump", 1);
+        settle(&mut world);
+        assert_eq!(world.drain(pump), ["1", "2"], "{rebuilt:?}");
+    }
+}
+
+#[test]
+fn a_question_from_before_a_member_was_the_hub_clears_no_message_that_it_lacks() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
+    settle(&mut world);
+    world.unlink(OLD, LEAF);
+    world.unlink(OLD, NEW);
+    send_all(&mut world, OLD, "cmd/a/x", 1, &["only at the third member"]);
+    world.take_down(OLD);
+    world.place(LEAF, &share(), NEW, &[THIRD]);
+    settle(&mut world);
+    world.place(LEAF, &share(), NEW, &[NEW]);
+    world.attach(LEAF, &share(), NEW);
+    (0..4).for_each(|_| settle(&mut world));
+    assert_eq!(world.drain(device), ["only at the third member"]);
+}
+
+#[test]
+fn a_leaf_deletes_many_released_copies_in_steps() {
+    let mut world = fleet();
+    subscriber(&mut world, THIRD, "a/#", 1);
+    send_all(&mut world, LEAF, "a/t", 1, &["x"; 3_000]);
+    world.pass(1_000);
+    world.sync();
+    assert!((1..3_000).contains(&copies(&world)), "{}", copies(&world));
+    world.pass(20);
+    assert_eq!(copies(&world), 0);
 }
 
 #[test]

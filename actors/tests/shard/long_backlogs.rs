@@ -187,15 +187,7 @@ fn a_client_that_only_connects_again_does_not_hold_the_link_for_longer() {
 #[test]
 fn two_backlogs_that_grow_in_a_burst_share_the_room_on_the_disk() {
     const ROOM: u64 = 8 << 20;
-    let mut world = paged(2, |config| {
-        config.disk_share = Some(DiskShare {
-            room_bytes: ROOM,
-            sets_queue: true,
-            sets_node_queue: true,
-            sets_outbox: true,
-            sets_leaf_outboxes: true,
-        });
-    });
+    let mut world = paged(2, |config| config.disk_share = Some(all_follow(ROOM)));
     leave_subscribed(&mut world, 0, "local", "here");
     leave_subscribed(&mut world, 1, "remote", "there");
     world.cut_link();
@@ -207,6 +199,18 @@ fn two_backlogs_that_grow_in_a_burst_share_the_room_on_the_disk() {
     let stats = world.shard(0).stats();
     let waiting = stats.queued_bytes + stats.outbox_bytes;
     assert!((ROOM * 3 / 4..=ROOM * 9 / 8).contains(&waiting), "{waiting}");
+}
+
+#[test]
+fn a_start_reports_no_backlog_as_full_that_fits_the_disk() {
+    let mut world = with_backlog(|config| {
+        (config.outbox_bytes_max, config.node_queue_bytes_max) = (1_000, 1_000);
+        config.disk_share = Some(all_follow(1 << 30));
+    });
+    world.crash(0);
+    let stats = world.shard(0).stats();
+    assert_eq!((stats.outbox, stats.outboxes_full, stats.outbox_marks), (40, 0, 0));
+    assert!(!world.logs.iter().any(|line| line.contains(".full")), "{:?}", world.logs);
 }
 
 #[test]
@@ -224,6 +228,35 @@ fn absent_clients_take_no_memory_from_the_others() {
     assert!(world.shard(0).stats().memory[Class::Queues as usize] <= (1 << 20) / 16);
     assert_eq!(read(&mut world, 0, "phone-7"), pictures);
     assert_eq!(world.shard(0).ledger().dropped_all(), 0);
+}
+
+#[test]
+fn slow_readers_of_large_messages_take_no_memory_from_the_others() {
+    const BUDGET: u64 = 8 << 20;
+    for were_away in [false, true] {
+        let mut world = World::with(1, |config| config.memory_bytes_max = BUDGET);
+        let names: Vec<String> = (0..20).map(|number| format!("screen-{number}")).collect();
+        names.iter().for_each(|name| leave_subscribed(&mut world, 0, name, "t"));
+        let connect = |world: &mut World| -> Vec<Client> {
+            names.iter().map(|name| world.connect(v5(name))).collect()
+        };
+        let early = (!were_away).then(|| connect(&mut world));
+        let sender = world.connect(fleeting("camera"));
+        let pictures: Vec<String> = (1..=40).map(|number| format!("{number:020000}")).collect();
+        for (id, picture) in (1..).zip(&pictures) {
+            world.publish(sender, publish("t", picture, 1, id));
+            world.sync();
+        }
+        let screens = early.unwrap_or_else(|| connect(&mut world));
+        let charged = world.shard(0).stats().memory[Class::Queues as usize];
+        let unacknowledged: usize =
+            screens[1..].iter().map(|it| world.peek(*it).concat().len()).sum();
+        assert!(
+            unacknowledged as u64 <= charged && charged < BUDGET / 2,
+            "{unacknowledged} {charged}"
+        );
+        assert_eq!(world.drain(screens[0]), pictures);
+    }
 }
 
 #[test]
@@ -277,6 +310,16 @@ fn the_outlook_follows_a_growing_and_a_shrinking_backlog() {
         (Some(("queue", 0)), None),
         "a few messages fewer, and still full"
     );
+}
+
+fn all_follow(room_bytes: u64) -> DiskShare {
+    DiskShare {
+        room_bytes,
+        sets_queue: true,
+        sets_node_queue: true,
+        sets_outbox: true,
+        sets_leaf_outboxes: true,
+    }
 }
 
 /// A mesh whose nodes keep little in memory.

@@ -85,6 +85,8 @@ impl Shard {
             &mut self.journal,
             &self.config,
         );
+        // The limits of `ShardConfig::new` would report a long backlog as full.
+        self.config.share_disk(&self.sessions, &self.peers);
         self.recover_outboxes(trust, before)?;
         self.peers.recover_interest(&mut self.journal, &mut self.events, &self.config)?;
         self.peers.assign_packet_ids(&mut self.takeover, &self.config);

@@ -134,7 +134,7 @@ impl Shard {
         self.hold_all_owed(id, Loss::Replaced);
         self.router.receivers_changed();
         let text = format!(
-            "leaf {name} has a new store; {} messages wait for {} hours until its devices subscribe again",
+            "leaf {name} has a store that is new to this node; {} messages wait for {} hours until its devices subscribe again",
             self.peers.held_for(id),
             HELD_MS_MAX / 3_600_000
         );

@@ -17,11 +17,16 @@ use crate::shard::{LogLevel, Peers, Shard};
 /// Metric: `outpost_peers_leaf_copies_given_up_total`.
 pub const LEAF_COPIES_MAX: usize = 65_536;
 
+/// Released copies that are deleted in one step, and the pause between two steps. All at once, they would take 40 MB.
+const RELEASE_STEP: (usize, u64) = (2_048, 20);
+
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     /// Number, bytes and topic, in the order of the numbers.
     all: VecDeque<(u64, u32, TopicId)>,
     bytes: u64,
+    /// The copies up to this number are released, and wait for their deletion.
+    released: u64,
     /// The hub has sent a release on this link. A hub of an earlier release never does.
     pub(super) hub_releases: bool,
 }
@@ -52,13 +57,25 @@ impl Shard {
             && (copies.len() > LEAF_COPIES_MAX || copies.bytes > self.config.outbox_bytes_max / 4)
             && let Some(&(oldest, ..)) = copies.all.front()
         {
-            if copies.hub_releases {
+            if copies.hub_releases && oldest > copies.released {
                 self.peers.leaves.totals.copies_given_up += 1;
                 let effect = "a sink or a member lags behind the hub, and the oldest messages for it are on the hub's disk alone";
                 self.events.log_limit("LEAF_COPIES_MAX", None, effect, self.now);
             }
             self.release_copies(oldest);
         }
+    }
+
+    /// Deletes some of the copies that the hub has released, now or before.
+    pub(super) fn continue_release(&mut self, upto: u64) {
+        let leaves = &mut self.peers.leaves;
+        let Copies { all, released, .. } = &mut leaves.copies;
+        *released = upto.max(*released).min(all.back().map_or(0, |copy| copy.0));
+        let step = all.get(RELEASE_STEP.0).map_or(*released, |copy| copy.0.min(*released));
+        if step < *released {
+            leaves.due_ms = Some(self.now.mono_ms + RELEASE_STEP.1);
+        }
+        self.release_copies(step);
     }
 
     pub(super) fn release_copies(&mut self, upto: u64) {
@@ -82,6 +99,8 @@ impl Shard {
 
     /// Puts the copies above `after` back into the outbox, of which nothing was sent on this link.
     pub(super) fn return_copies(&mut self, hub: NodeId, after: u64) {
+        let released = std::mem::take(&mut self.peers.leaves.copies.released);
+        self.release_copies(released);
         let copies = &mut self.peers.leaves.copies;
         let returned = copies.all.split_off(copies.all.partition_point(|copy| copy.0 <= after));
         let Some(&(first, ..)) = returned.front() else { return };

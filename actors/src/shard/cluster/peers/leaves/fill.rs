@@ -264,8 +264,7 @@ impl Shard {
                 let share = self.peers.share_of(leaf);
                 if !is_here && share.is_some_and(|share| share.goes_down(&message.topic)) {
                     let copy = self.message_ids.renumbered(&message, &mut self.journal);
-                    self.enqueue_peer(leaf, true, None, false, copy);
-                    self.peers.note_copy(leaf, self.now);
+                    self.enqueue_or_hold((leaf, true), false, &copy);
                 }
             }
             self.set_lack(leaf, (!is_last).then_some(Lack { after: upto, ..lack }));

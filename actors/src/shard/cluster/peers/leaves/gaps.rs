@@ -27,7 +27,7 @@ pub(super) struct Gap {
 pub(super) enum Coverage {
     Complete,
     Open,
-    /// The hub still fetches from another member, which may be away for long.
+    /// The hub still fetches from another member, which may be away for long, or this node is not the hub.
     Blocked,
 }
 
@@ -91,7 +91,10 @@ impl Shard {
         may_fetch: bool,
     ) -> Coverage {
         let link = self.peers.leaf_link_mut(leaf).filter(|link| link.standby_for.is_none());
-        let Some(link) = link else { return Coverage::Complete };
+        // The standby takes this node for the hub, which it may become. It has checked nothing yet.
+        let Some(link) = link else {
+            return if may_fetch { Coverage::Blocked } else { Coverage::Open };
+        };
         let is_unfetched = link.unfetched.contains(&standby);
         if lacking.is_empty() && !is_unfetched {
             return Coverage::Complete;

@@ -330,6 +330,15 @@ impl Shard {
         if message.qos > QoS::AtMostOnce && self.peers.leaf_link(id).is_some_and(is_for_all) {
             self.peers.note_last_copy(sent.node, sent.seq);
         }
+        self.enqueue_or_hold((id, durable), waits, message);
+    }
+
+    pub(super) fn enqueue_or_hold(
+        &mut self,
+        (id, durable): (NodeId, bool),
+        waits: bool,
+        message: &Arc<Message>,
+    ) {
         if self.peers.holds_for_gateway(id, message) {
             self.hold_new(id, None, message);
             return self.peers.wake_custody(0, self.now);

@@ -253,7 +253,7 @@ impl Shard {
             PeerFrame::Custody(CustodyNote::Released { seq, qos0 }) => {
                 self.peers.leaves.copies.hub_releases = true;
                 self.peers.confirm_qos0(qos0);
-                self.release_copies(seq);
+                self.continue_release(seq);
             }
             PeerFrame::Retained { feed_seq, entry } => self.hub_entry(id, feed_seq, entry)?,
             PeerFrame::RetainedNote(RetainedNote::ListBegins) => {
@@ -278,9 +278,13 @@ impl Shard {
         let told = peer.leaf.as_ref().map_or(0, |link| link.gateway);
         let is_replaced = if told != 0 {
             told != store_id && peer.owed() > 0
+        } else if peer.record.store_id == 0 {
+            // A rebuilt hub cannot tell. For the same gateway, held messages only wait for its filters.
+            let is_filling = self.peers.lack_of(id).is_some_and(|lack| lack.source.is_some());
+            peer.leaf.as_ref().is_some_and(|link| link.can_move) && (peer.owed() > 0 || is_filling)
         } else {
             // A restored store still has its sessions.
-            !is_same_store && peer.record.store_id != 0 && self.peers.predecessor(peer).is_none()
+            !is_same_store && self.peers.predecessor(peer).is_none()
         };
         if is_leaf && is_replaced {
             self.hold_for_gateway(id);

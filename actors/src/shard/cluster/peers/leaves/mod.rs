@@ -373,6 +373,7 @@ impl Shard {
         self.peers.leaves.releasing.append(&mut releasing);
         self.fill_timeout();
         self.standby_timeout();
+        self.continue_release(0);
         let leaves = &mut self.peers.leaves;
         if leaves.standby.is_clearing() {
             leaves.due_ms = Some(now_ms);
