@@ -111,6 +111,8 @@ async fn a_drain_ends_only_when_the_leaves_have_another_hub() {
     let leaf = http::ask(fleet.hub.http(), "GET", "/api/v1/leaves/site-7", "").await.1;
     assert_eq!(leaf["hub"], "cloud-2", "{leaf}");
     links_to(&site, "cloud-2").await;
+    let status = api::run(site.http(), "status").await.stdout;
+    assert!(status.contains(", linked") && !status.contains("cloud-1: away"), "{status}");
 }
 
 /// A load balancer that sends each flow to the present backend, from a port of its own.

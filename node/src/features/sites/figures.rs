@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use outpost_actors::shard::{LeafStats, Shard};
 use outpost_api::features::sites::{SiteReport, SiteState, SiteSummary};
 use outpost_model::NodeId;
 use outpost_sites::report;
@@ -95,9 +96,11 @@ impl Sites {
     }
 
     async fn own_page(&self, first: u64, last: u64) -> Option<Vec<(u64, Figures)>> {
-        let stats = self.data_thread.with(|shard, _| shard.leaves()).await.ok()?;
-        let backlogs: BTreeMap<u64, u64> =
-            stats.iter().map(|one| (one.id.0, one.messages)).collect();
+        let count = |shard: &mut Shard, _| {
+            let with_held = |one: LeafStats| (one.id.0, one.messages + shard.held_for(one.id));
+            shard.leaves().into_iter().map(with_held).collect()
+        };
+        let backlogs: BTreeMap<u64, u64> = self.data_thread.with(count).await.ok()?;
         let all = self.leaves.all();
         let own =
             all.iter().filter(|(id, leaf)| (first..=last).contains(&id.0) && leaf.hub == self.node);

@@ -37,6 +37,7 @@ impl NodeBackend {
         let Some(own) = leaves.own() else { return };
         status.leaf = self.leaf_admin.show(&own.name).ok();
         let id = own.hub_id();
+        status.members.retain(|member| member.name == own.hub);
         if status.members.is_empty() {
             let uptime_ms = self.started.elapsed().as_millis() as u64;
             let since_wall_ms = clock::now().wall_ms.saturating_sub(uptime_ms);
