@@ -143,6 +143,25 @@ fn a_rebuilt_standby_fetches_the_commands_that_were_waiting() {
 }
 
 #[test]
+fn a_new_command_stays_behind_those_that_a_rebuilt_standby_fetches() {
+    for has_fetched in [true, false] {
+        let (mut world, device, mut sent) = with_rebuilt_standby();
+        world.relink(NEW, &[OLD, THIRD]);
+        sent.push("new".to_owned());
+        send_all(&mut world, OLD, "cmd/a/x", 1, &["new"]);
+        assert_eq!(world.leaf(NEW, LEAF).messages, 1, "the new command is there first");
+        if has_fetched {
+            settle(&mut world);
+            lose_hub(&mut world);
+        } else {
+            hand_over(&mut world);
+        }
+        settle(&mut world);
+        assert_eq!(world.drain(device), sent);
+    }
+}
+
+#[test]
 fn a_returning_hub_keeps_its_commands_until_the_new_hub_has_fetched_them() {
     let (mut world, device, sent) = with_rebuilt_standby();
     lose_hub(&mut world);

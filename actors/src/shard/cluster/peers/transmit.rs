@@ -79,6 +79,9 @@ impl Shard {
         });
         let topic = topic.or_else(|| peer.tail.as_mut()?.note_durable(seq, &self.journal));
         self.refill_outbox(id);
+        if self.peers.waits_for_fetch(id) {
+            return;
+        }
         while self.send_in_order(id).is_some() {}
         let behind =
             self.peers.all.get_mut(&id).filter(|peer| peer.is_up() && peer.last_sent() < seq);

@@ -14,6 +14,9 @@ use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss, RETRY_MS, STEP_ME
 use crate::shard::cluster::peers::tail::Page;
 use crate::shard::{LogLevel, Peers, Shard, ShardJournal};
 
+/// Pause between two looks at whether the fetch for a leaf has ended.
+const FETCH_RETRY_MS: u64 = 100;
+
 impl FormerStore {
     fn has_unoffered(&self) -> bool {
         !self.queue.is_empty() && self.queue.head.last > self.offered
@@ -146,6 +149,9 @@ impl Shard {
     /// # Errors
     /// The milliseconds after which the work goes on.
     pub(super) fn serve_gateway(&mut self, leaf: NodeId) -> Result<(), u64> {
+        if self.peers.waits_for_fetch(leaf) {
+            return Err(FETCH_RETRY_MS);
+        }
         for _ in 0..STEP_MESSAGES {
             let seq =
                 match self.peers.next_for_gateway(leaf, &self.journal).map_err(|_| RETRY_MS)? {
@@ -172,6 +178,14 @@ impl Shard {
             }
         }
         Err(0)
+    }
+
+    /// Removes a message for a leaf, whether the message is held or in the outbox. Another copy takes its place.
+    pub(in crate::shard::cluster::peers) fn withdraw_for_leaf(&mut self, leaf: NodeId, seq: u64) {
+        match self.peers.former_gateway(leaf).map(|it| it.queue.get(seq, &self.journal)) {
+            Some(Ok(Some(owed))) => self.end_held(leaf, &owed, None),
+            _ => self.remove_from_outbox(leaf, seq, None),
+        }
     }
 
     /// The leaf is removed.

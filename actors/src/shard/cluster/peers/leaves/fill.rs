@@ -20,7 +20,7 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{LogLevel, Peers, Shard};
 
 /// Messages and bytes of one answer. One answer is on its way between two members at a time.
-const PAGE: (usize, usize) = (256, 256 << 10);
+pub(super) const PAGE: (usize, usize) = (256, 256 << 10);
 
 /// The messages that this node may lack for one leaf.
 #[derive(Debug, Clone, Copy, Default)]
@@ -78,6 +78,7 @@ impl Peers {
     /// A link to a member has begun, perhaps with another store.
     pub(super) fn fill_again(&mut self, member: NodeId, now: Now) {
         self.leaves.fills.asked.remove(&member);
+        self.leaves.order.sources.retain(|id| self.all.members.contains_key(id));
         for link in self.all.outer.values_mut().filter_map(|peer| peer.leaf.as_deref_mut()) {
             link.is_confirmed &= link.standby_for != Some(member);
             link.gaps.remove(&member);
@@ -135,6 +136,7 @@ impl Shard {
         from: NodeId,
         note: CustodyNote,
     ) -> Result<(), String> {
+        self.peers.leaves.order.sources.insert(from);
         match note {
             CustodyNote::Fetch { leaf, after } => self.send_copies(from, leaf, after),
             CustodyNote::Copies { leaf, upto, is_last, messages } => {
@@ -161,7 +163,7 @@ impl Shard {
         Ok(())
     }
 
-    fn fetch_next(&mut self, source: NodeId) {
+    pub(super) fn fetch_next(&mut self, source: NodeId) {
         let of_source = (source, NodeId(0))..=(source, NodeId(u64::MAX));
         while let Some(&(_, leaf)) = self.peers.leaves.fills.wanted.range(of_source.clone()).next()
         {
@@ -195,7 +197,7 @@ impl Shard {
 
     /// Reads a page behind the number `upto`, and moves that number. Returns whether no further message waits, in the outbox
     /// or for the devices of a new gateway.
-    fn read_copies(
+    pub(super) fn read_copies(
         &mut self,
         leaf: NodeId,
         upto: &mut u64,
@@ -262,10 +264,16 @@ impl Shard {
                     link.fetched.insert(origin.node, origin.seq);
                 }
                 let share = self.peers.share_of(leaf);
-                if !is_here && share.is_some_and(|share| share.goes_down(&message.topic)) {
+                if share.is_some_and(|share| share.goes_down(&message.topic))
+                    && self.takes_fetched(leaf, &message, is_here)
+                {
                     let copy = self.message_ids.renumbered(&message, &mut self.journal);
                     self.enqueue_or_hold((leaf, true), false, &copy);
                 }
+            }
+            if !messages.is_empty() {
+                let members = self.peers.all.members.keys().copied();
+                self.peers.leaves.standby.postpone(members, leaf, self.message_ids.last());
             }
             self.set_lack(leaf, (!is_last).then_some(Lack { after: upto, ..lack }));
             if let Some(link) = self.peers.leaf_link_mut(leaf) {
@@ -281,6 +289,7 @@ impl Shard {
                 self.events.log(LogLevel::Info, text);
             }
         }
+        self.continue_wait(leaf);
         self.fetch_next(from);
         Ok(())
     }
@@ -307,8 +316,14 @@ impl Shard {
 
     pub(super) fn set_lack(&mut self, leaf: NodeId, lack: Option<Lack>) {
         if let Some(link) = self.peers.leaf_link_mut(leaf) {
-            link.lack = lack;
+            let had_source =
+                std::mem::replace(&mut link.lack, lack).is_some_and(|it| it.source.is_some());
             self.peers.write_leaf_link(leaf, &mut self.journal);
+            if lack.is_none() {
+                self.peers.leaves.order.end_fetch(leaf);
+            } else if !had_source {
+                self.note_waiting(leaf);
+            }
         }
     }
 }

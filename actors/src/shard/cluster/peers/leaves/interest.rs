@@ -329,6 +329,7 @@ impl Shard {
         let is_for_all = |link: &LeafLink| link.can_move && link.share.is_down(&message.topic);
         if message.qos > QoS::AtMostOnce && self.peers.leaf_link(id).is_some_and(is_for_all) {
             self.peers.note_last_copy(sent.node, sent.seq);
+            self.note_direct(id, message);
         }
         self.enqueue_or_hold((id, durable), waits, message);
     }

@@ -287,6 +287,7 @@ impl Shard {
             !is_same_store && self.peers.predecessor(peer).is_none()
         };
         if is_leaf && is_replaced {
+            self.note_waiting(id); // newly held messages cannot be read until the next sync
             self.hold_for_gateway(id);
         }
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| told != 0) {
@@ -335,7 +336,7 @@ impl Shard {
             &self.clocks,
             self.now,
         );
-        self.pump(id);
+        self.wait_for_fetch(id);
         if self.peers.leaves.stalled.contains(&id) {
             self.connections.retry_held_publishes(); // events that came before the hello
         }

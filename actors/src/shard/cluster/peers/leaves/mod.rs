@@ -6,7 +6,8 @@
 //! ```
 //! This file has the table of leaves. `link` checks each frame, `interest` finds the leaves of a topic, and `budget` limits all
 //! outboxes together. Each message has a second copy until it has left the hub: `copies`, `qos0` and `release` are for the way up,
-//! and `standby`, `fill` and `gaps` are for the way down. `cursors` lets a new hub continue where the last hub has ended. Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
+//! and `standby`, `fill`, `gaps` and `order` are for the way down. `cursors` lets a new hub continue where the last hub has ended.
+//! Messages are routed in `routing/from_leaf.rs`, retained messages in `retained/shares/`.
 
 mod budget;
 mod copies;
@@ -17,6 +18,7 @@ mod gaps;
 mod interest;
 mod link;
 mod names;
+mod order;
 mod qos0;
 mod release;
 mod rows;
@@ -74,6 +76,7 @@ pub(crate) struct Leaves {
     qos0: qos0::KeptQos0,
     standby: standby::Standby,
     fills: fill::Fills,
+    order: order::Order,
     /// The leaves of which this node is a standby.
     standbys: usize,
     /// The first ids of the latest messages that have crossed a hub.
@@ -339,6 +342,7 @@ impl Shard {
             self.release_copies(u64::MAX);
         }
         self.end_former_gateway(id);
+        self.peers.leaves.order.end_fetch(id);
         let dropped = self.drop_outbox(id);
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
         self.peers.unroute_share(
@@ -372,6 +376,7 @@ impl Shard {
         releasing.retain(|leaf| self.release_to_leaf(*leaf));
         self.peers.leaves.releasing.append(&mut releasing);
         self.fill_timeout();
+        self.order_timeout();
         self.standby_timeout();
         self.continue_release(0);
         let leaves = &mut self.peers.leaves;

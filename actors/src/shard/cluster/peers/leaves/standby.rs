@@ -49,6 +49,18 @@ impl Standby {
         !(unasked.is_empty() && cleared.is_empty() && asked.is_empty() && open.is_empty())
     }
 
+    /// Messages for a leaf may have got new numbers up to `last`. The standbys keep their copies until the leaf has passed that one.
+    pub(super) fn postpone(
+        &mut self,
+        members: impl Iterator<Item = NodeId>,
+        leaf: NodeId,
+        last: u64,
+    ) {
+        for member in members {
+            self.open.get_mut(&(member, leaf)).into_iter().flatten().for_each(|pair| pair.1 = last);
+        }
+    }
+
     pub(super) fn is_clearing(&self) -> bool {
         !self.cleared.is_empty()
     }
