@@ -113,7 +113,7 @@ fn messages_arrive_once_and_in_order_through_changes_of_hub() {
         let mut outcome = hubs::run(seed, false, None);
         if seed == 85 {
             // An open fault in guarantees.md. Remove both when this assertion fails.
-            assert_eq!(outcome.violations.extract_if(.., |it| it.starts_with("ORDER")).count(), 2);
+            assert_eq!(outcome.violations.extract_if(.., |it| it.starts_with("ORDER")).count(), 1);
         }
         assert_eq!(outcome.violations.first(), None, "cargo sim --hubs --replay {seed} --trace");
         faults.extend(outcome.faults.into_keys());
