@@ -82,6 +82,7 @@ fn child_with_backlog() {
     store.listen(Arc::new(|event| {
         if let StoreEvent::Stalled(stall) = event {
             println!("stalled: {}", stall.cause);
+            #[expect(clippy::disallowed_methods, reason = "the writer waits for room for ever")]
             std::process::exit(1);
         }
     }));

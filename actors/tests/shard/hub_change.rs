@@ -467,7 +467,7 @@ fn a_question_from_before_a_member_was_the_hub_clears_no_message_that_it_lacks()
 fn a_leaf_deletes_many_released_copies_in_steps() {
     let mut world = fleet();
     subscriber(&mut world, THIRD, "a/#", 1);
-    send_all(&mut world, LEAF, "a/t", 1, &["x"; 3_000]);
+    send_all(&mut world, LEAF, "a/t", 1, &vec!["x"; 3_000]);
     world.pass(1_000);
     world.sync();
     assert!((1..3_000).contains(&copies(&world)), "{}", copies(&world));
