@@ -20,6 +20,9 @@ pub const RECEIPT_RUNS_MAX: usize = 16_384;
 /// skipped numbers after it is restored from a backup. So a run must not reach over a start.
 const GAP_MAX: u64 = 1 << 24;
 
+/// Runs that one message looks at for room. More: each message of a session with full receipts takes longer.
+const SEARCHED_RUNS: usize = 256;
+
 /// The messages of one node on one topic, from number `first` to number `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
@@ -96,7 +99,10 @@ impl Receipts {
             Some(run) if id.seq <= run.last => return Recorded::Repeat,
             _ => {
                 if !has_room || self.runs.len() >= limit {
-                    let Some(oldest) = self.take_oldest(id, topic) else { return Recorded::Full };
+                    let Some(oldest) = self.spare_run(id, topic, way) else {
+                        return Recorded::Full;
+                    };
+                    self.runs.remove(&(oldest.node, oldest.topic, oldest.first));
                     given_up = Some(oldest);
                 }
                 Run { node: id.node, topic, first: id.seq, last: id.seq }
@@ -109,13 +115,23 @@ impl Receipts {
         given_up.map_or(Recorded::New(run), |oldest| Recorded::Replaced(run, oldest))
     }
 
-    /// Removes the oldest run of a topic, unless it is the last one before this message. Each move begins new runs, so a client
-    /// that keeps moving would otherwise have receipts only for messages of which no copy is left.
-    fn take_oldest(&mut self, MessageId { node, seq }: MessageId, topic: TopicId) -> Option<Run> {
-        let mut earlier = self.runs.range((node, topic, 0)..(node, topic, seq));
-        let ((&(_, _, first), &last), _) = earlier.next().zip(earlier.next())?;
-        self.runs.remove(&(node, topic, first));
-        Some(Run { node, topic, first, last })
+    /// The run that makes room for a message. Each move begins new runs, so a client that keeps moving would otherwise have
+    /// receipts only for messages of which no copy is left.
+    fn spare_run(
+        &self,
+        MessageId { node, seq }: MessageId,
+        topic: TopicId,
+        way: Way,
+    ) -> Option<Run> {
+        let here = (node, topic, seq);
+        let earlier = oldest_of_several(self.runs.range((node, topic, 0)..here));
+        if way == Way::Forwarded {
+            return earlier;
+        }
+        // A direct message is the latest of its topic. Much higher numbers are those of a store that the node has lost.
+        let higher = (node, topic, seq.saturating_add(GAP_MAX))..=(node, topic, u64::MAX);
+        let others = self.runs.range(here..).chain(self.runs.range(..here));
+        oldest_of_several(self.runs.range(higher)).or(earlier).or_else(|| oldest_of_several(others))
     }
 
     /// Messages may be left out from now on, so the next ones begin new runs.
@@ -166,6 +182,16 @@ impl Receipts {
             self.runs.range((node, topic, 0)..=(node, topic, seq)).next_back()?;
         Some(Run { node, topic, first, last })
     }
+}
+
+/// The first run that another run of the same topic follows.
+fn oldest_of_several<'a>(
+    runs: impl Iterator<Item = (&'a (NodeId, TopicId, u64), &'a u64)> + Clone,
+) -> Option<Run> {
+    let runs = runs.map(|(&(node, topic, first), &last)| Run { node, topic, first, last });
+    let mut pairs = runs.clone().zip(runs.skip(1)).take(SEARCHED_RUNS);
+    let is_pair = |(a, b): &(Run, Run)| (a.node, a.topic) == (b.node, b.topic) && a.first < b.first;
+    pairs.find(is_pair).map(|(oldest, _)| oldest)
 }
 
 #[cfg(test)]
@@ -252,6 +278,19 @@ mod tests {
         let before = runs(&receipts);
         assert_eq!(receipts.record(id(5), TOPIC, Way::Forwarded, true), Recorded::Full);
         assert_eq!(runs(&receipts), before, "an old backlog pushes no later run out");
+    }
+
+    #[test]
+    fn full_receipts_make_room_for_a_rebuilt_node_and_for_a_new_topic() {
+        let old = (1..=RECEIPT_RUNS_MAX as u64).map(|link| ((1 << 40) + link, link));
+        let mut receipts = direct(&old.collect::<Vec<_>>());
+        let new = [(10, TOPIC), (20, TOPIC), (30, TOPIC), (40, TopicId(1)), (50, TopicId(9))];
+        for (seq, topic) in new {
+            receipts.record(id(seq), topic, Way::Direct(seq), true);
+            assert!(receipts.contains(id(seq), topic), "{seq}");
+            assert!(topic != TOPIC || receipts.contains(id(10), TOPIC), "the old store gives way");
+        }
+        assert_eq!(receipts.len(), RECEIPT_RUNS_MAX);
     }
 
     fn id(seq: u64) -> MessageId {
