@@ -161,7 +161,19 @@ impl History {
                 && self.in_backups.contains(&(lost.backed_up, delivery.number));
             (is_in_two_places && (meets.contains(&sent) || meets.contains(&delivery.at)))
                 || (may_be_unsent && is_of(lost.of))
+                || self.is_forwarded_again(delivery, lost)
         })
+    }
+
+    /// Whether a node has sent one forwarded copy both to a disk and to its successor. Only the lost disk had the delivery.
+    fn is_forwarded_again(&self, delivery: &Delivered, lost: &Lost) -> bool {
+        let moved = self.moved.get(&(delivery.client, delivery.number));
+        let hops = moved.into_iter().flat_map(|it| it.hops.iter().zip(&it.times));
+        let (before, after): (Vec<_>, Vec<_>) =
+            hops.filter(|(hop, _)| hop.to == lost.node).partition(|(_, at)| **at <= lost.to);
+        delivery.node == lost.node
+            && (lost.from..=lost.to).contains(&delivery.at)
+            && before.iter().any(|(one, _)| after.iter().any(|(other, _)| one.from == other.from))
     }
 
     /// Follows the events that a node gets, until that node has stored them.
