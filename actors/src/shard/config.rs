@@ -141,6 +141,14 @@ impl Default for Paging {
 }
 
 impl Paging {
+    /// For a memory budget, where 0 is no limit. One acknowledgement can end a whole window, and deleting a message takes about 700
+    /// bytes until the next flush. So a small machine gets a shorter window.
+    pub fn fitting(budget_bytes: u64) -> Self {
+        let large = Self::default();
+        let rows = if budget_bytes == 0 { u64::MAX } else { budget_bytes / (8 << 10) };
+        Self { outbox_linked: rows.clamp(4_096, large.outbox_linked as u64) as usize, ..large }
+    }
+
     pub const TINY: Self = Self {
         outbox_absent: 2,
         outbox_linked: 4,

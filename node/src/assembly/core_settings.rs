@@ -1,6 +1,6 @@
 //! The settings of the shard and the shadow hub, from the configuration.
 
-use outpost_actors::shard::{Redirect, ShardConfig, SpanConfig};
+use outpost_actors::shard::{Paging, Redirect, ShardConfig, SpanConfig};
 use outpost_flow::breaker::BreakerPolicy;
 use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull};
 use outpost_model::{NodeId, TopicFilter};
@@ -54,6 +54,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         hands_sessions_over: cluster.is_some_and(|it| it.handover),
         is_site: cluster.is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified()),
         memory_bytes_max: config.limits.memory_budget(),
+        paging: Paging::fitting(limits.memory_budget()),
         overload: limits.overload.iter().filter_map(overload_rule).collect(),
         spans: SpanConfig {
             sample_one_in: config.telemetry.sample_one_in,

@@ -10,12 +10,21 @@ const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 /// more.
 const SMALL_PURGE_DELAY_MS: std::ffi::c_long = 10;
 
+/// `mi_option_generic_collect`: the slow allocations after which a thread looks for pages that other threads have emptied.
+const COLLECT_AFTER: libmimalloc_sys::mi_option_t = 34;
+
+/// The least that has an effect. With the allocator's own 10,000, the store's threads keep 10 MB more while a backlog grows.
+const SMALL_COLLECT_AFTER: std::ffi::c_long = 1_000;
+
 /// With a small memory budget, returns freed memory sooner, at the cost of more system calls. `MIMALLOC_PURGE_DELAY` has precedence.
 #[allow(unsafe_code, reason = "the allocator's C interface has no safe form")]
 pub fn fit_to(budget_bytes: u64) {
     if (1..=SMALL_BUDGET_BYTES).contains(&budget_bytes) {
-        // SAFETY: the function stores one word. Another thread reads the earlier delay or this one, and both are valid.
-        unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, SMALL_PURGE_DELAY_MS) }
+        // SAFETY: each call stores one word. Another thread reads the earlier value or this one, and both are valid.
+        unsafe {
+            libmimalloc_sys::mi_option_set_default(PURGE_DELAY, SMALL_PURGE_DELAY_MS);
+            libmimalloc_sys::mi_option_set_default(COLLECT_AFTER, SMALL_COLLECT_AFTER);
+        }
     }
 }
 
@@ -33,11 +42,14 @@ mod tests {
 
     #[test]
     #[allow(unsafe_code, reason = "the allocator's C interface has no safe form")]
-    fn the_option_is_the_purge_delay_of_this_version_of_the_allocator() {
+    fn the_options_have_their_numbers_in_this_version_of_the_allocator() {
         // SAFETY: the function reads one word.
-        let delay_ms = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
-        assert!([1_000, SMALL_PURGE_DELAY_MS].contains(&delay_ms()), "{}", delay_ms());
+        let read =
+            || [PURGE_DELAY, COLLECT_AFTER].map(|it| unsafe { libmimalloc_sys::mi_option_get(it) });
+        let [delay_ms, after] = read();
+        assert!([1_000, SMALL_PURGE_DELAY_MS].contains(&delay_ms), "{delay_ms}");
+        assert!([10_000, SMALL_COLLECT_AFTER].contains(&after), "{after}");
         fit_to(64 << 20);
-        assert_eq!(delay_ms(), SMALL_PURGE_DELAY_MS);
+        assert_eq!(read(), [SMALL_PURGE_DELAY_MS, SMALL_COLLECT_AFTER]);
     }
 }
