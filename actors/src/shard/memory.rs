@@ -18,10 +18,8 @@ use crate::shard::session::Sessions;
 use crate::shard::session::hot_share::SMALL_SHARE_BYTES;
 use crate::shard::session::slot::SessionSlot;
 
-/// A flat charge for an idle connection of any transport. A plain one takes less, and one with TLS or QUIC takes more.
-const CONNECTION_BYTES: u64 = 2_048;
-
-/// A session with its cell, without its deliveries.
+/// A session with its cell and its connection, without its deliveries. A connection before its login counts as much. The state of TLS
+/// and QUIC is outside the budget, and bounds the connections of a listener instead.
 pub(crate) const SESSION_BYTES: u64 = 700;
 
 /// A subscription with its cell and its route, without its filter.
@@ -208,7 +206,8 @@ impl Shard {
         let of_topics = self.router.channel_bytes() + self.sessions.overtaking.memory_bytes();
         let of_backlogs =
             self.journal.counted_bodies() as u64 * BODY_BYTES + self.peers.entry_bytes();
-        let all = connections * CONNECTION_BYTES + of_sessions + of_topics + of_backlogs;
+        let unknown = connections.saturating_sub(self.connections.totals().connected as u64);
+        let all = unknown * SESSION_BYTES + of_sessions + of_topics + of_backlogs;
         self.budget.set(Class::Sessions, all);
         let retained = self.retained.bytes() + self.retained.len() as u64 * RETAINED_BYTES;
         self.budget.set(Class::Retained, retained);

@@ -22,10 +22,11 @@ const COUNTS: [usize; 2] = [850, 1_150];
 #[test]
 #[allow(clippy::print_stdout, reason = "the figures are for the calibration of the charges")]
 fn the_budget_is_within_a_quarter_of_the_heap() {
-    let things: [(&str, Add); 18] = [
+    let things: [(&str, Add); 19] = [
         ("retained readings", |world, count| retained(world, count, 20, 20)),
         ("retained documents", |world, count| retained(world, count, 20, 2_000)),
         ("retained long topics", |world, count| retained(world, count, 1_000, 20)),
+        ("connected clients", connected),
         ("absent sessions", |world, count| absent(world, count, 0)),
         ("absent subscribers", |world, count| absent(world, count, 1)),
         ("subscriptions", |world, count| absent(world, count / 50, 50)),
@@ -149,6 +150,14 @@ fn absent(world: &mut World, count: usize, filters: usize) {
             world.subscribe(client, &topic(number * filters + filter, 20), 1);
         }
         world.disconnect(client);
+    }
+}
+
+fn connected(world: &mut World, count: usize) {
+    world.limit(0, |config| config.connections_max = count);
+    for number in 0..count {
+        let client = world.connect(fleeting(&format!("device-{number:07}")));
+        world.publish(client, publish("site/t", "x", 0, 0));
     }
 }
 

@@ -88,12 +88,12 @@ fn a_held_publisher_resumes_when_the_recipient_catches_up() {
     let mut world = World::refusing(1, small(256 * KIB));
     let stuck = world.connect(fleeting("stuck"));
     world.subscribe(stuck, "flood", 1);
-    world.shard_mut(0).charge_outside(Class::Shadows, 150 * KIB);
+    world.shard_mut(0).charge_outside(Class::Shadows, 154 * KIB);
     let publisher = world.connect(v5("publisher"));
     let taken = fill(&mut world, publisher, "flood") as usize;
     let old = world.connect(v4("old"));
     world.publish(old, publish("flood", "late", 1, 1));
-    world.shard_mut(0).charge_outside(Class::Shadows, 176 * KIB);
+    world.shard_mut(0).charge_outside(Class::Shadows, 182 * KIB);
     world.pass(1_000);
     assert_eq!((world.take(old), world.is_open(old)), (vec![], true));
     let got = world.drain(stuck);
@@ -196,7 +196,7 @@ fn a_client_is_read_at_its_rate_times_one_minus_the_backlog() {
     world.subscribe(receiver, "a", 0);
     let publisher = world.connect(v4("publisher"));
     // 85 % in use is half of the way from 70 to 100.
-    for (used_kib, rate) in [(0, 1_000), (850, 500), (962, 100)] {
+    for (used_kib, rate) in [(0, 1_000), (850, 500), (966, 100)] {
         world.shard_mut(0).charge_outside(Class::Store, used_kib * KIB);
         let found = accepted_in_10_s(&mut world, publisher);
         let off = found.abs_diff(10 * rate);

@@ -197,8 +197,9 @@ section! {
         /// For `ws` and `wss`: addresses or networks of reverse proxies, such as `["127.0.0.1", "10.0.0.0/8"]`. Their
         /// clients have the address from `X-Forwarded-For`. Each of these proxies must set that header.
         pub trusted_proxies: Vec<String> = Vec::new();
-        /// Connections of this listener at a time. Left out: only `limits.connections_max` applies, to all listeners
-        /// together. Lower: devices are refused; higher: one listener can use up the connections of the others.
+        /// Connections of this listener at a time. Left out: `limits.connections_max` applies, to all listeners together.
+        /// Without that key too, the connections of a listener with TLS (10 kB each) or QUIC (40 kB) may fill a third of the memory.
+        /// Lower: devices are refused; higher: one listener can use up the connections of the others.
         /// Metrics: `outpost_mqtt_connections`, `outpost_mqtt_connections_refused_total`.
         pub connections_max: Option<usize> = None, if Range(1, 10_000_000), applies NewConnections;
     }

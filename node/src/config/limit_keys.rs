@@ -2,10 +2,15 @@
 
 use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
+use super::{Listener, Transport};
 use crate::system::memory;
 
-/// The part of the memory budget for each connection that is allowed by default. An idle one with TLS takes about 10 kB.
+/// The part of the memory budget for each connection that is allowed by default.
 const CONNECTION_BYTES: u64 = 16 << 10;
+
+/// The memory of an idle connection with TLS and with QUIC, by `bench/run --only idle_tls,idle_quic`.
+const TLS_BYTES: u64 = 10_000;
+const QUIC_BYTES: u64 = 40_000;
 
 section! {
     /// Limits. Every queue, table and buffer that a device can fill has one.
@@ -217,6 +222,23 @@ impl Limits {
         self.connections_max.unwrap_or_else(|| fitting() as usize)
     }
 
+    /// The connections that a listener takes. Unless a limit is written down, the state of TLS or QUIC may fill a third of the
+    /// memory that is `available` to the process.
+    pub fn connections_of(&self, listener: &Listener, available: Option<u64>) -> usize {
+        let state_bytes = match listener.transport {
+            Transport::Tls | Transport::Wss => Some(TLS_BYTES),
+            Transport::Quic => Some(QUIC_BYTES),
+            Transport::Tcp
+            | Transport::Ws
+            | Transport::Coap
+            | Transport::Coaps
+            | Transport::MqttSn => None,
+        };
+        let fitting = available.zip(state_bytes).map_or(u64::MAX, |(all, each)| all / 3 / each);
+        let default = || fitting.min(self.connections() as u64) as usize;
+        listener.connections_max.or(self.connections_max).unwrap_or_else(default)
+    }
+
     /// `connect_rate_max` where the cost of a connection is not measured.
     pub fn fixed_connect_rate(&self) -> usize {
         self.connect_rate_max.unwrap_or(2_000)
@@ -301,5 +323,31 @@ impl Limits {
                 (None, None, None);
         }
         limits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_machine_takes_only_the_encrypted_connections_that_fit_unless_a_limit_is_written_down()
+     {
+        let limit = |transport, megabytes: u64, of_node, of_listener| {
+            let limits = Limits {
+                connections_max: of_node,
+                memory_bytes_max: Some(1 << 20),
+                ..Limits::default()
+            };
+            let listener =
+                Listener { transport, connections_max: of_listener, ..Listener::default() };
+            limits.connections_of(&listener, Some(megabytes * 1_000_000))
+        };
+        assert_eq!(limit(Transport::Tcp, 240, None, None), 16_000);
+        assert_eq!(limit(Transport::Tls, 240, None, None), 8_000);
+        assert_eq!(limit(Transport::Tls, 512, None, None), 16_000);
+        assert_eq!(limit(Transport::Quic, 240, None, None), 2_000);
+        assert_eq!(limit(Transport::Quic, 240, Some(9_000), None), 9_000);
+        assert_eq!(limit(Transport::Quic, 240, None, Some(7_000)), 7_000);
     }
 }

@@ -132,7 +132,8 @@ impl Listeners {
     /// Sets the number of connections of each listener, open or not.
     pub fn set_limits(&self, config: &Config) {
         for listener in config.listeners() {
-            let limit = listener.connections_max.unwrap_or_else(|| config.limits.connections());
+            let limit =
+                config.limits.connections_of(&listener, crate::system::memory::available_bytes());
             self.0.connections_max.lock().insert(listener.name.clone(), limit);
             if let Some(listening) = self.named(&listener.name) {
                 listening.limits.set_connections_max(limit);
