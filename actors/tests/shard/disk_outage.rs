@@ -6,6 +6,7 @@ use outpost_model::QoS;
 use outpost_mqtt::packet::{Connect, Packet, ReasonCode, Subscribe, SubscribeOptions};
 use outpost_store::FaultPlan;
 
+use crate::leaves::{A, HUB, send, shares, subscriber};
 use crate::world::{Client, World, fleeting, publish, v4, v5};
 
 #[test]
@@ -55,6 +56,32 @@ fn requests_that_need_the_disk_are_rejected_and_others_work() {
     world.sync();
     assert!(matches!(&world.take(sender)[..], [Packet::Puback(ack)] if !ack.reason.is_error()));
     assert_eq!(world.drain(durable), ["yes"]);
+}
+
+#[test]
+fn live_messages_cross_the_link_of_a_leaf_to_a_full_disk_and_stored_ones_wait() {
+    for (from, to, topic) in [(HUB, A, "cmd/a/"), (A, HUB, "a/")] {
+        let mut world = World::with(4, |_| {});
+        world.set_leaves(HUB, &shares()[..1]);
+        world.relink(HUB, &[A]);
+        let [live_topic, kept_topic] = ["live", "kept"].map(|name| format!("{topic}{name}"));
+        let durable = subscriber(&mut world, to, &kept_topic, 1);
+        let live = world.connect_to(to, fleeting("live"));
+        world.subscribe(live, &live_topic, 1);
+        let now = world.now();
+        world.shard_mut(to).store_stalled("the disk is full", now);
+        send(&mut world, from, publish(&live_topic, "live", 1, 1));
+        send(&mut world, from, publish(&kept_topic, "kept", 1, 1));
+        assert_eq!(world.drain(live), ["live"]);
+        assert_eq!(world.drain(durable), [""; 0]);
+        send(&mut world, from, publish(&live_topic, "overtakes", 1, 1));
+        assert_eq!(world.drain(live), ["overtakes"]);
+        let now = world.now();
+        world.shard_mut(to).store_resumed(now);
+        world.skip(1_000);
+        assert_eq!(world.drain(durable), ["kept"]);
+        assert_eq!(world.drain(live), [""; 0]);
+    }
 }
 
 #[test]

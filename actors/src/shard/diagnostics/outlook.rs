@@ -67,7 +67,8 @@ impl Shard {
             if messages >= MESSAGES_MIN {
                 let is_dropping = are_full[at / 2 * 2..][..2].contains(&true);
                 let drained_in_s = length.seconds_until(0).filter(|_| !is_dropping);
-                let full_in_s = if are_full[at] { Some(0) } else { fill.seconds_until(FULL) };
+                let has_no_room = are_full[at] || self.journal.stalled().is_some();
+                let full_in_s = if has_no_room { Some(0) } else { fill.seconds_until(FULL) };
                 outlook
                     .full_in_s
                     .extend(full_in_s.filter(|_| drained_in_s.is_none()).map(|s| (part, s)));

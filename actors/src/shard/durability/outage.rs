@@ -61,8 +61,15 @@ impl Sessions {
             AckTo::Client { session, qos: QoS::ExactlyOnce, .. } => keeps(session),
             _ => false,
         };
-        let recipient = |recipient: &Recipient| match recipient {
-            Recipient::Session { session, qos, .. } => *qos > QoS::AtMostOnce && keeps(*session),
+        is_written || publish.retain || self.has_durable(recipients)
+    }
+
+    /// Whether one of these recipients keeps a message of QoS 1 or 2 on disk.
+    pub(crate) fn has_durable(&self, recipients: &[Recipient]) -> bool {
+        recipients.iter().any(|recipient| match recipient {
+            Recipient::Session { session, qos, .. } => {
+                *qos > QoS::AtMostOnce && self.get(*session).is_some_and(|it| it.durable)
+            }
             Recipient::Feed(_)
             | Recipient::Group(_)
             | Recipient::ClusterGroup(_)
@@ -70,8 +77,7 @@ impl Sessions {
             | Recipient::Peer { target: Some(_), .. } => true,
             Recipient::LeafLink { durable, .. } => *durable,
             Recipient::Peer { .. } | Recipient::Local(_) => false,
-        };
-        is_written || publish.retain || recipients.iter().any(recipient)
+        })
     }
 }
 

@@ -160,6 +160,9 @@ impl Shard {
         if peer.inbox.lane(event.is_ahead).stalled.is_empty() && self.try_event(id, &event) {
             return Ok(());
         }
+        if self.journal.stalled().is_some() && is_adaptive && !is_early {
+            self.route_past_stalled(id, &event);
+        }
         if self.peers.has_leaf_link(id) {
             self.peers.leaves.stalled.insert(id);
         }
@@ -167,6 +170,28 @@ impl Shard {
         lane.stall(event, is_adaptive)?;
         lane.early += usize::from(is_early);
         Ok(())
+    }
+
+    /// On a full disk, a live message passes the events of other topics that wait for room. The cursor of its topic makes it a
+    /// duplicate in its turn.
+    fn route_past_stalled(&mut self, id: NodeId, event: &Arrived) {
+        let (topic, Some(peer)) = (&event.message.topic, self.peers.all.get(&id)) else { return };
+        let is_new =
+            |it: &Arrived| it.seq > peer.record.events_seen && !peer.ahead.covers(topic, it.seq);
+        let has_earlier = |lane: &Incoming| {
+            lane.stalled.iter().rfind(|it| it.message.topic == *topic).is_some_and(is_new)
+        };
+        if is_new(event)
+            && peer.ahead.has_room_for(topic)
+            && !has_earlier(&peer.inbox.in_order)
+            && !has_earlier(&peer.inbox.ahead)
+            && self.is_live(id, event)
+            && self.has_room_for(id, event)
+        {
+            self.route_event(id, &Arrived { is_ahead: true, ..event.clone() });
+            self.peers.all.get_mut(&id).into_iter().for_each(|peer| peer.traffic.events_in += 1);
+            self.peers.acks_due.insert(id);
+        }
     }
 
     /// Local queues have room again: handles events that waited for it.
@@ -264,11 +289,11 @@ impl Shard {
         if self.departures.holds_events() {
             return false;
         }
-        if message.qos > QoS::AtMostOnce && self.journal.stalled().is_some() {
-            return false; // not acknowledged, so the peer keeps the message
-        }
         if message.qos == QoS::AtMostOnce {
             return true;
+        }
+        if self.journal.stalled().is_some() && !self.is_live(id, event) {
+            return false; // not acknowledged, so the peer keeps the message
         }
         let has_full = self.sessions.has_full_receiver(&self.peers, &self.config);
         if let Some(part) = event.target.as_ref().and_then(|target| target.session.as_deref()) {
@@ -283,15 +308,7 @@ impl Shard {
         }
         if self.peers.is_leaf(id) {
             return self.config.when_full(&message.topic) != QueueFull::Refuse
-                || self
-                    .peers
-                    .outside_share(id, message, event.target.as_deref(), &self.config)
-                    .is_some()
-                || !self
-                    .address_event(&message.topic, Source::Leaf(id))
-                    .recipients
-                    .iter()
-                    .any(|r| self.is_full(r));
+                || !self.recipients_of(id, event).iter().flatten().any(|r| self.is_full(r));
         }
         if self.refuses_entry(message) {
             return false;
@@ -307,6 +324,27 @@ impl Shard {
             && !away.iter().any(|share| self.is_passing_full(share, message))
     }
 
+    /// Whether an event writes only its cursor, for which a full disk has its reserve.
+    fn is_live(&mut self, id: NodeId, event: &Arrived) -> bool {
+        let Arrived { message, target, .. } = event;
+        // Topics below `$` may carry the entries of feeds.
+        let is_plain = target.is_none() && !message.retain && !message.topic.starts_with('$');
+        is_plain && self.recipients_of(id, event).is_some_and(|it| !self.sessions.has_durable(&it))
+    }
+
+    /// `None`: the event is outside the share of its leaf.
+    fn recipients_of(&mut self, id: NodeId, event: &Arrived) -> Option<Vec<Recipient>> {
+        let (message, target) = (&event.message, event.target.as_deref());
+        let here = if !self.peers.is_leaf(id) {
+            self.receivers_of_event(message, target).0
+        } else if self.peers.outside_share(id, message, target, &self.config).is_none() {
+            self.address_event(&message.topic, Source::Leaf(id))
+        } else {
+            return None;
+        };
+        Some(here.recipients.to_vec())
+    }
+
     /// Whether a held message waits for the receiver that has requested it, which has no room but keeps reading.
     fn waits_for_heir(&mut self, part: &[u8]) -> bool {
         let Ok(part) = record::decode::<SessionPart>("session part", part) else { return false };
@@ -319,19 +357,12 @@ impl Shard {
     }
 
     /// Whether an event waits for a receiver that has no room but keeps reading. A rule in `limits.queue_full` decides instead.
-    fn waits_for_reader(&mut self, id: NodeId, Arrived { message, target, .. }: &Arrived) -> bool {
-        if self.config.has_full_policy(&message.topic) {
+    fn waits_for_reader(&mut self, id: NodeId, event: &Arrived) -> bool {
+        if self.config.has_full_policy(&event.message.topic) {
             return false;
         }
-        let here = if !self.peers.is_leaf(id) {
-            self.receivers_of_event(message, target.as_deref()).0
-        } else if self.peers.outside_share(id, message, target.as_deref(), &self.config).is_none() {
-            self.address_event(&message.topic, Source::Leaf(id))
-        } else {
-            return false;
-        };
         let mut waits = false;
-        for recipient in here.recipients.iter() {
+        for recipient in self.recipients_of(id, event).iter().flatten() {
             let mut sessions: Vec<u32> = match recipient {
                 Recipient::Session { session, qos, .. } if *qos > QoS::AtMostOnce => vec![*session],
                 Recipient::Feed(session) => vec![*session],
