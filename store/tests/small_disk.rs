@@ -103,6 +103,39 @@ fn child_with_backlog() {
     println!("all there");
 }
 
+#[test]
+fn a_disk_that_a_failed_compaction_has_filled_comes_back_by_itself() {
+    if lacks_namespaces() {
+        return;
+    }
+    let folder = TempDir::new().expect("a temporary directory");
+    let mut child = on_small_disk(folder.path(), DISK_MB, "small_disk::child_with_stray_table");
+    let output = child.env(FOLDER, folder.path()).output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("all there") && text.contains("stalled"), "{output:?}");
+}
+
+#[test]
+#[ignore = "this is the process with the small disk; the tests here start it"]
+fn child_with_stray_table() {
+    let folder = PathBuf::from(std::env::var_os(FOLDER).expect("the parent says where"));
+    let store = open(&folder);
+    // What a compaction leaves when it runs out of room: a table that no list has.
+    let stray = folder.join("store/data/keyspaces/1/tables/1000");
+    let error = std::fs::write(&stray, vec![1; DISK_MB << 20]).expect_err("it does not fit");
+    assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
+    store
+        .submit((0..100).map(|n| Op::Put(Space::Messages, key(n), value(n))).collect())
+        .expect("it waits");
+    let began = std::time::Instant::now();
+    while store.get(Space::Messages, &key(99)).ok().flatten() != Some(value(99)) {
+        assert!(began.elapsed().as_secs() < 60, "{:?}", store.stall());
+        thread::yield_now();
+    }
+    assert!(!stray.exists() && store.losses().is_empty());
+    println!("all there");
+}
+
 fn check(store: &DiskStore, rounds: u64) {
     assert!(store.losses().is_empty(), "{:?}", store.losses());
     let queued = store.scan(Space::Queues, b"", b"", usize::MAX).expect("readable");
