@@ -14,7 +14,7 @@ mod retained_mark;
 mod session_part;
 mod summary;
 
-pub use custody::{AbsenceRecord, FormerRecord, HeirRecord, WantedRecord};
+pub use custody::{AbsenceRecord, FormerRecord, HeirRecord, LostFilters, WantedRecord};
 pub use feed::{EntryRecord, FeedRecord};
 pub use retained_mark::decode_retained_mark;
 pub use session_part::{ParkedRecord, PartKind, SessionPart};

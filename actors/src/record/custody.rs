@@ -26,6 +26,17 @@ pub struct FormerRecord {
     pub is_migrated: bool,
 }
 
+/// The durable filters of a lost store (cluster state, key: `lost-filters/` and the id of the node).
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct LostFilters {
+    #[n(0)]
+    pub name: String,
+    #[n(1)]
+    pub store_id: u64,
+    #[n(2)]
+    pub filters: Vec<String>,
+}
+
 /// A client that has requested held messages (`Space::Peers`, key: id of the lost peer, 11, client id).
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct HeirRecord {

@@ -213,7 +213,9 @@ impl Shard {
         for node in self.peers.ids().chain([me]) {
             // One request at a time, and only over a link, so that requests do not pile up in an outbox.
             let is_reached = node == me || self.peers.get(node).is_some_and(Peer::shares_state);
-            for lost in absence.lost.iter().copied().filter(|lost| *lost != node) {
+            let may_hold =
+                |lost: &NodeId| *lost != node || self.cluster_state.has_lost_filters(node);
+            for lost in absence.lost.iter().copied().filter(may_hold) {
                 match requests.sent.get(&(node, lost)) {
                     Some(Request { number: None, is_current: true }) => continue,
                     Some(Request { number: Some(_), .. }) => {}

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  outbox ── the node is down ──▶ messages of share groups go to connected members                 (`share_groups`)
-//!     └── the node is forgotten, or comes with an empty store ──▶ held messages                    (`stores`, `held`)
+//!     └── the node is forgotten, or comes with an empty store ──▶ held messages                    (`stores`, `held`, `adoption`)
 //!              ├─ a session of that node subscribes again and requests them ──▶ that session       (`heirs`)
 //!              ├─ the node is a leaf, and a device subscribes there again ──▶ the outbox            (`gateways`)
 //!              ├─ a share group has a member ──▶ that member
@@ -10,6 +10,7 @@
 //!              └─ after `HELD_MS_MAX` ──▶ dropped and counted
 //! ```
 
+mod adoption;
 mod contents;
 mod gateways;
 mod heirs;

@@ -6,7 +6,7 @@ use outpost_model::{Hlc, LwwPeer, NodeId, Now};
 use crate::ledger::DropReason;
 use crate::record::PeerRecord;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
-use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES, lost_key};
+use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::{LogLevel, Peers, Shard};
 
@@ -42,7 +42,7 @@ impl Shard {
         former.queue.skip_deleted(&self.journal);
         self.ledger.owed += former.queue.head.taken;
         self.put_tail(id, former.queue);
-        self.write_state(&lost_key(id), None);
+        self.unmark_lost(id);
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
         if let Some(peer) = self.peers.get_mut(id) {
             peer.record = record.clone();

@@ -179,6 +179,7 @@ impl Shard {
         (former.record.name, former.record.since_ms) = (name, now.wall_ms);
         former.until_ms = now.mono_ms + HELD_MS_MAX;
         self.mark_lost(id, loss);
+        self.share_lost_filters(id);
     }
 
     /// Moves an outbox to the former store of its peer. [`Shard::continue_holding`] moves the rows of a long one.
@@ -258,7 +259,7 @@ impl Shard {
     }
 
     /// Writes the clients and the record of a former store, and the mark for the other nodes.
-    fn mark_lost(&mut self, id: NodeId, loss: Loss) {
+    pub(super) fn mark_lost(&mut self, id: NodeId, loss: Loss) {
         let latest = self.peers.former_mut(id, self.now).record.after.unwrap_or(0);
         for client_id in
             self.cluster_state.clients_with_sessions_at(id, loss == Loss::Replaced, &self.config)
@@ -313,9 +314,9 @@ impl Shard {
         // The last node to hold messages has written the mark last.
         let writer = self.cluster_state.entry(&lost_key(id)).map(|entry| entry.stamp.node);
         if writer.is_some_and(|node| node == self.config.node || !self.peers.contains(node)) {
-            self.write_state(&lost_key(id), None);
+            self.unmark_lost(id);
         }
-        if !self.peers.contains(id) {
+        if !self.peers.contains(id) && id != self.config.node {
             self.forget_session_claims(id);
         }
     }

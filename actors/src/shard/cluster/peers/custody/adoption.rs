@@ -1,0 +1,107 @@
+//! A hub holds the messages of its leaves for a lost store that the hub has never met.
+//!
+//! When all members are rebuilt in turn, no disk has the filters of an application that has not subscribed again. A leaf would then hand
+//! its backlog to nobody. So a hub or a standby copies the filters of a lost store into the cluster state, which each new store gets.
+
+use bytes::Bytes;
+use outpost_model::NodeId;
+use outpost_store::Space;
+
+use crate::record::{self, LostFilters};
+use crate::shard::cluster::peers::cluster_state::STATE_BYTES_MAX;
+use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
+use crate::shard::cluster::peers::custody::{HELD_MS_MAX, lost_key};
+use crate::shard::{ClusterState, LogLevel, Peers, Shard};
+
+/// Prefix of the key in the cluster state; the node id follows.
+const LOST_FILTERS: &str = "lost-filters/";
+
+fn key(node: NodeId) -> String {
+    format!("{LOST_FILTERS}{}", node.0)
+}
+
+impl ClusterState {
+    /// Whether a node may hold messages for its own lost store.
+    pub(crate) fn has_lost_filters(&self, node: NodeId) -> bool {
+        self.get(&key(node)).is_some()
+    }
+
+    /// The filters of the stores that were lost within [`HELD_MS_MAX`].
+    fn lost_filters(&self, wall_ms: u64) -> Vec<(NodeId, LostFilters)> {
+        let read = |key: &str| {
+            let node = NodeId(key.strip_prefix(LOST_FILTERS)?.parse().ok()?);
+            let entry = self.entry(key).filter(|it| wall_ms <= it.stamp.hlc.ms() + HELD_MS_MAX)?;
+            Some((node, record::decode("lost filters", entry.value.as_ref()?).ok()?))
+        };
+        self.entries(LOST_FILTERS).filter_map(|(key, _)| read(key)).collect()
+    }
+}
+
+impl Peers {
+    /// The entry for the cluster state. Filters that do not fit are replaced by `#`.
+    fn lost_filters(&self, id: NodeId) -> Option<Bytes> {
+        let former = self.custody.former.get(&id)?;
+        let (name, filters) = (former.record.name.clone(), former.interest.durable_filters());
+        let mut lost =
+            LostFilters { name, store_id: former.record.stores.last()?.store_id, filters };
+        if record::encode(&lost).len() > STATE_BYTES_MAX {
+            let mut bytes = 0;
+            lost.filters.retain(|filter| filter.starts_with('$'));
+            lost.filters.retain(|filter| {
+                bytes += filter.len() + 3;
+                bytes < STATE_BYTES_MAX / 4 * 3
+            });
+            lost.filters.push("#".to_owned());
+        }
+        (!lost.filters.is_empty()).then(|| record::encode(&lost))
+    }
+
+    /// Whether new messages for a store already go to an outbox here, or to its held messages.
+    fn keeps_for(&self, id: NodeId, store_id: u64) -> bool {
+        self.holds_for(id)
+            || self.store_id() == store_id
+            || self.get(id).is_some_and(|peer| [0, store_id].contains(&peer.record.store_id))
+    }
+}
+
+impl Shard {
+    pub(super) fn share_lost_filters(&mut self, id: NodeId) {
+        if self.peers.has_leaf_links()
+            && let Some(entry) = self.peers.lost_filters(id)
+        {
+            self.write_state(&key(id), Some(entry));
+        }
+    }
+
+    /// Removes the mark and the filters of a lost store from the cluster state.
+    pub(super) fn unmark_lost(&mut self, id: NodeId) {
+        self.write_state(&lost_key(id), None);
+        if self.cluster_state.has_lost_filters(id) {
+            self.write_state(&key(id), None);
+        }
+    }
+
+    /// A leaf links, and is about to send its backlog.
+    pub(in crate::shard::cluster::peers) fn adopt_lost_stores(&mut self) {
+        let now = self.now;
+        for (id, lost) in self.cluster_state.lost_filters(self.clocks.wall_now(now).wall_ms) {
+            let is_wanted = !self.peers.keeps_for(id, lost.store_id) && !self.peers.is_leaf(id);
+            let loss = self.peers.loss_of(id, &self.cluster_state, &self.clocks, now);
+            let Some(loss) = loss.filter(|_| is_wanted) else { continue };
+            let text = format!(
+                "node {} has lost a store; messages for the subscriptions in that store are held here for {} hours",
+                lost.name,
+                HELD_MS_MAX / 3_600_000
+            );
+            self.events.log(LogLevel::Info, text);
+            let record = &mut self.peers.former_mut(id, now).record;
+            (record.name, record.since_ms) = (lost.name, now.wall_ms);
+            for filter in lost.filters {
+                self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
+                self.peers.add_former_filter(id, &filter, &mut self.journal, &mut self.events, now);
+            }
+            self.mark_lost(id, loss);
+            self.takeover.repeat_requests();
+        }
+    }
+}
