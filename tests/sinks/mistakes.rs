@@ -36,6 +36,7 @@ fn each_mistake_has_its_key_and_a_remedy() {
         ("kafka", "kafka://localhost", "kafka_topic = 'a/b'", "sink[0].kafka_topic"),
         ("kafka", "kafka://localhost", "username = 'a'", "sink[0].password_file: is missing"),
         ("kafka", "kafka://localhost", "compression = 'zstd'", "lz4"),
+        ("nats", "nats://localhost", "overtaking = true", "sink[0].overtaking: has no effect"),
         ("nats", "nats://localhost", "key = 'a'", "sink[0].key: has no effect"),
         ("nats", "nats://localhost", "subject_prefix = '$JS'", "sink[0].subject_prefix"),
         (

@@ -25,6 +25,27 @@ async fn a_repeat_has_the_key_of_its_first_request() {
 }
 
 #[e2e(current_thread)]
+async fn an_alarm_overtakes_the_backlog_only_where_the_sink_allows_that() {
+    for overtaking in [true, false] {
+        let hook = Hook::new().await;
+        let site = Site::start(&format!("{}overtaking = {overtaking}", hook.keys(hook.addr))).await;
+        // The hook refuses the first message until it is mended. It refuses the second for two seconds, in which the alarm becomes due.
+        let mut readings = vec!["busy".to_owned(), "later".to_owned()];
+        readings.extend((0..1_100).map(|number| number.to_string()));
+        let messages: Vec<_> = readings.iter().map(|it| ("plant/1", it.as_bytes())).collect();
+        site.publish(&messages).await;
+        site.publish(&[("plant/alarm", b"fire")]).await;
+        hook.mend();
+        assert_eq!(site.reaches("idle").await["delivered"], 1_103);
+        let mut stored = hook.stored().await;
+        let place = stored.iter().position(|it| it == "fire").expect("the alarm");
+        assert!(if overtaking { place < 300 } else { place == 1_102 }, "{place}");
+        stored.remove(place);
+        assert_eq!(stored, readings);
+    }
+}
+
+#[e2e(current_thread)]
 async fn a_result_has_the_time_of_its_message() {
     let hook = Hook::new().await;
     let site = Site::start(&hook.keys(hook.addr)).await;

@@ -12,6 +12,8 @@ pub struct FeedRecord {
     pub cluster: bool,
     #[n(1)]
     pub stores_qos0: bool,
+    #[cbor(n(2), default)]
+    pub overtakes: bool,
 }
 
 /// See [`crate::shard::FeedEntry`].

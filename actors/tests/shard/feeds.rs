@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outpost_actors::ledger::DropReason;
 use outpost_actors::ports::{Action, Admission, Credentials, Gate, Identity, OpenGate, Origin};
-use outpost_actors::shard::{FeedEntry, FeedSpec, LocalPublish};
+use outpost_actors::shard::{FeedEntry, FeedSpec, LocalPublish, Paging};
 use outpost_flow::QueueFull;
 use outpost_model::TopicFilter;
 use outpost_mqtt::packet::{Connect, ReasonCode};
@@ -36,6 +36,56 @@ fn entries_are_read_after_their_sync_and_stay_the_same_over_a_crash() {
     send(&mut world, 0, &[("b", 1)]);
     assert!(read(&mut world)[0].seq > entry.seq, "an empty feed reuses no number");
     assert_eq!(take(&mut world), ["b"]);
+}
+
+#[test]
+fn a_quiet_topic_overtakes_a_backlog_in_its_own_order_and_comes_once() {
+    for (qos, crashes) in [(1, false), (1, true), (0, false)] {
+        let mut world = World::with(1, |config| config.paging = Paging::TINY);
+        let (filters, now) = (vec![TopicFilter::new("t/#").unwrap()], world.now());
+        let spec = FeedSpec { filters, overtakes: true, ..FeedSpec::default() };
+        world.shard_mut(0).open_feed(FEED, &spec, now);
+        let readings = |world: &mut World| (0..8).for_each(|_| send(world, 0, &[("-", 1); 100]));
+        let alarm = |world: &mut World, text| {
+            crate::leaves::send(world, 0, publish("t/alarm", text, qos, 1));
+            world.skip(300);
+        };
+        let ahead = |world: &mut World| {
+            let now = world.now();
+            world.shard_mut(0).read_feed_ahead(FEED, usize::MAX, now).unwrap()
+        };
+        let next_page = |world: &mut World| {
+            let (entries, now) = (read(world), world.now());
+            world.shard_mut(0).ack_feed(FEED, entries.last().map_or(0, |it| it.seq), now).unwrap();
+            payloads(&entries)
+        };
+        alarm(&mut world, "first");
+        readings(&mut world);
+        alarm(&mut world, "second");
+        readings(&mut world);
+        if crashes {
+            world.crash(0);
+        }
+        alarm(&mut world, "third");
+        assert_eq!(ahead(&mut world), [], "the first alarm is older than the index");
+        let mut in_turn = [next_page(&mut world), next_page(&mut world)].concat();
+        assert_eq!(payloads(&ahead(&mut world)), ["second", "third"]);
+        assert_eq!(ahead(&mut world), [], "entries that have failed are not tried at each page");
+
+        alarm(&mut world, "fourth");
+        let (entries, now) = (ahead(&mut world), world.now());
+        assert_eq!(payloads(&entries), ["second", "third", "fourth"]);
+        for entry in &entries[..2] {
+            world.shard_mut(0).ack_feed_ahead(FEED, (entry.seq, "t/alarm"), now).unwrap();
+        }
+        in_turn.extend((0..16).flat_map(|_| next_page(&mut world)));
+        assert_eq!(in_turn.len(), 1_602);
+        in_turn.retain(|payload| payload != "-");
+        assert_eq!(in_turn, ["first", "fourth"]);
+        world.sync();
+        world.check_ledgers();
+        assert_eq!(world.shard(0).feeds("")[0].queued, 0);
+    }
 }
 
 #[test]
@@ -182,7 +232,11 @@ impl Gate for OnlyPump {
 fn open(world: &mut World, filters: &[&str], cluster: bool) {
     let filters = filters.iter().map(|filter| TopicFilter::new(*filter).unwrap()).collect();
     let now = world.now();
-    world.shard_mut(0).open_feed(FEED, &FeedSpec { filters, cluster, stores_qos0: false }, now);
+    world.shard_mut(0).open_feed(
+        FEED,
+        &FeedSpec { filters, cluster, stores_qos0: false, overtakes: false },
+        now,
+    );
     world.sync();
 }
 

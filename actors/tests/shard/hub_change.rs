@@ -47,7 +47,7 @@ fn hand_over(world: &mut World) {
 fn open_sinks(world: &mut World) {
     for node in MEMBERS {
         let (filters, now) = (vec![TopicFilter::new("a/#").expect("a filter")], world.now());
-        let spec = FeedSpec { filters, cluster: false, stores_qos0: false };
+        let spec = FeedSpec { filters, cluster: false, stores_qos0: false, overtakes: false };
         world.shard_mut(node).open_feed("sink/db", &spec, now);
     }
 }
@@ -443,6 +443,45 @@ fn a_rebuilt_hub_keeps_the_commands_for_the_devices_of_a_new_gateway() {
         let pump = subscriber(&mut world, LEAF, "cmd/a/pump", 1);
         settle(&mut world);
         assert_eq!(world.drain(pump), ["1", "2"], "{rebuilt:?}");
+    }
+}
+
+#[test]
+fn the_backlog_of_a_leaf_waits_for_its_application_when_all_members_are_rebuilt_in_turn() {
+    let places = [(OLD, OLD), (OLD, NEW), (NEW, NEW), (NEW, OLD), (THIRD, NEW)];
+    for ((home, returns_to), filter) in
+        places.into_iter().flat_map(|it| ["a/#", "$share/g/a/#"].map(|filter| (it, filter)))
+    {
+        let mut world = fleet();
+        let app = world.connect_to(home, v5("app"));
+        world.subscribe(app, filter, 1);
+        world.disconnect(app);
+        world.unlink(OLD, LEAF);
+        send_all(&mut world, LEAF, "a/t", 1, &["1", "2"]);
+        for member in [NEW, OLD, THIRD] {
+            settle(&mut world);
+            world.restart_alone(member, |world| world.wipe(member));
+            world.place(LEAF, &share(), OLD, &[member]);
+            world.relink(member, &[(member + 1) % 3, (member + 2) % 3]);
+        }
+        settle(&mut world);
+        world.attach(LEAF, &share(), OLD);
+        settle(&mut world);
+        world.take_down(OLD);
+        world.relink(OLD, &[NEW, THIRD, LEAF]);
+        send_all(&mut world, LEAF, "a/t", 1, &["3"]);
+        let app = world.connect_to(returns_to, v5("app"));
+        world.subscribe(app, filter, 1);
+        settle(&mut world);
+        send_all(&mut world, LEAF, "a/t", 1, &["4"]);
+        assert_eq!(world.drain(app), ["1", "2", "3", "4"], "{home} {returns_to} {filter}");
+        assert_eq!(world.shard(OLD).held_for(node_id(home)), 0);
+
+        world.disconnect(app);
+        world.skip(25 * 3_600_000);
+        settle(&mut world);
+        assert_eq!(MEMBERS.map(|node| world.shard(node).stats().custody.lost_stores), [0; 3]);
+        world.check_ledgers();
     }
 }
 

@@ -368,7 +368,7 @@ fn collect(world: &mut World, node: usize, name: &str) -> Vec<String> {
 
 fn open_sink(world: &mut World, cluster: bool) {
     let (filters, now) = (vec![TopicFilter::new("t").expect("a filter")], world.now());
-    let spec = FeedSpec { filters, cluster, stores_qos0: false };
+    let spec = FeedSpec { filters, cluster, stores_qos0: false, overtakes: false };
     world.shard_mut(0).open_feed("sink/archive", &spec, now);
     world.sync();
 }

@@ -252,7 +252,7 @@ fn rules_of_the_hub_and_sinks_of_the_cluster_get_a_leafs_message_with_its_origin
         let (filters, now) = (vec![TopicFilter::new("a/#").expect("a filter")], world.now());
         world.shard_mut(node).open_feed(
             name,
-            &FeedSpec { filters, cluster, stores_qos0: false },
+            &FeedSpec { filters, cluster, stores_qos0: false, overtakes: false },
             now,
         );
     }

@@ -286,7 +286,11 @@ fn share_groups_feeds_and_clients_without_the_right_get_no_change() {
         ["allowed", "denied"].map(|name| watch(&mut world, 1, fleeting(name), 1));
     rules.deny("denied", "t");
     let (filters, now) = (vec![TopicFilter::new("#").expect("a filter")], world.now());
-    world.shard_mut(1).open_feed("f", &FeedSpec { filters, cluster: true, stores_qos0: true }, now);
+    world.shard_mut(1).open_feed(
+        "f",
+        &FeedSpec { filters, cluster: true, stores_qos0: true, overtakes: false },
+        now,
+    );
     world.cut_link();
     let sender = world.connect_to(0, fleeting("sender"));
     world.publish(sender, retained("t", "new", 0, 0));

@@ -194,6 +194,28 @@ impl QuietTopics {
         }
     }
 
+    /// For a queue whose numbers are fixed: about `count` deliveries of the topics that are due, each topic oldest first. They stay
+    /// noted until [`QuietTopics::remove`], so a later delivery of their topic cannot pass them.
+    /// Deliveries from the number `end` on cannot be read yet.
+    pub fn take_due(&mut self, count: usize, end: u64, now_ms: u64) -> Vec<u64> {
+        let (mut due, mut after) = (Vec::new(), None);
+        while due.len() < count
+            && let Some(rank @ (_, _, hash)) = self.next_due(after, now_ms)
+        {
+            after = Some(rank);
+            self.change(hash, |topic| {
+                due.extend(topic.waiting.iter().filter(|seq| **seq < end));
+                topic.wish.take_if(|_| topic.waiting.last() < Some(&end));
+            });
+        }
+        due
+    }
+
+    /// A delivery has left the queue ahead of its turn.
+    pub fn remove(&mut self, hash: u64, seq: u64) {
+        self.change(hash, |topic| topic.waiting.retain(|waiting| *waiting != seq));
+    }
+
     /// Forgets the topics whose deliveries are all before the front.
     pub fn prune(&mut self) {
         self.sort();

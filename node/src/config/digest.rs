@@ -24,6 +24,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "push_trial_s = 300",
     "leaf_work_per_s = 20000",
     "queue_overtaking = true",
+    "overtaking = false",
     "priority = 0",
     "watch = []",
     "source = []",

@@ -165,7 +165,7 @@ impl Program {
         let filters = self.plan.filters().iter().filter(|one| !one.as_str().starts_with(TIMERS));
         let ingest = TopicFilter::new(format!("{INGEST_TOPICS}{name}/#")).ok();
         let filters = filters.cloned().chain(ingest.filter(|_| self.takes_ingest())).collect();
-        FeedSpec { filters, cluster: self.definition.cluster, stores_qos0: false }
+        FeedSpec { filters, cluster: self.definition.cluster, stores_qos0: false, overtakes: false }
     }
 
     /// Whether an action may publish on this topic, also through a shadow.

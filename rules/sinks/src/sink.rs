@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use outpost_actors::broker::Unavailable;
-use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec, FeedView};
+use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec, FeedView, Shard};
 use outpost_flow::log_limit::LimitNotices;
+use outpost_model::Now;
 use outpost_sink_formats::kafka::{VIA_PROPERTY, Via};
 use outpost_sink_formats::{DeadLetter, Failure, Kind, Record, Source};
 use outpost_store::{ReadError, SubmitError};
@@ -156,9 +157,22 @@ impl Sink {
 
     /// Up to `count` messages above the number `after`.
     pub(crate) async fn read_queue(&self, after: u64, count: usize) -> Result<Vec<Record>, Error> {
+        self.read_feed(move |shard, feed, _| shard.read_feed(feed, after, count, PAGE_BYTES_MAX))
+            .await
+    }
+
+    /// Messages of quiet topics that wait behind the backlog.
+    pub(crate) async fn read_ahead(&self) -> Result<Vec<Record>, Error> {
+        self.read_feed(|shard, feed, now| shard.read_feed_ahead(feed, PAGE_BYTES_MAX, now)).await
+    }
+
+    async fn read_feed(
+        &self,
+        read: impl FnOnce(&mut Shard, &str, Now) -> Result<Vec<FeedEntry>, FeedError> + Send + 'static,
+    ) -> Result<Vec<Record>, Error> {
         let feed = self.feed();
-        let read = self.host.ask(move |shard, _| {
-            let entries = shard.read_feed(&feed, after, count, PAGE_BYTES_MAX);
+        let read = self.host.ask(move |shard, now| {
+            let entries = read(shard, &feed, now);
             let with_leaf = |entry: FeedEntry| (shard.leaf_of(&entry.message), entry);
             entries.map(|entries| entries.into_iter().map(with_leaf).collect::<Vec<_>>())
         });
@@ -171,6 +185,17 @@ impl Sink {
         self.state.lock().delivered += records.len() as u64 - skipped;
         self.acknowledge(last.seq).await?;
         self.dead.remove(records.iter().map(|record| record.seq).collect()).await.map(drop)
+    }
+
+    /// Removes messages of [`Sink::read_ahead`] that the server has accepted.
+    pub(crate) async fn finish_ahead(&self, records: &[Record]) -> Result<(), Error> {
+        self.state.lock().delivered += records.len() as u64;
+        let done: Vec<_> = records.iter().map(|it| (it.seq, it.topic.clone())).collect();
+        let feed = self.feed();
+        let acknowledge = move |shard: &mut Shard, now| {
+            done.iter().try_for_each(|(seq, topic)| shard.ack_feed_ahead(&feed, (*seq, topic), now))
+        };
+        Ok(self.host.ask(acknowledge).await??)
     }
 
     /// The letter is durable before the message leaves the feed. After a crash in between, the message is sent again.

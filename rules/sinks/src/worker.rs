@@ -146,6 +146,23 @@ impl Worker<'_> {
         }
         self.report_success();
         self.delivery.handle_success();
+        if self.settings.feed.overtakes && self.waiting.is_empty() {
+            self.overtake().await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the messages of quiet topics between two pages of a backlog. A message that fails stays in the queue, and is judged
+    /// in its turn.
+    async fn overtake(&mut self) -> Result<(), Error> {
+        for batch in self.sink.read_ahead().await?.chunks(self.settings.batch_messages_max) {
+            if let Err(failure) = self.link.send(self.sink, self.settings, batch, false).await {
+                debug!("sink {}: messages cannot overtake: {}", self.sink.name, failure.cause);
+                self.sink.state.lock().failures += 1;
+                return self.sink.finish_ahead(&batch[..failure.accepted]).await;
+            }
+            self.sink.finish_ahead(batch).await?;
+        }
         Ok(())
     }
 

@@ -49,6 +49,8 @@ pub struct FeedSpec {
     pub cluster: bool,
     /// Write QoS 0 messages to disk. Otherwise they stay in memory while the reader keeps up.
     pub stores_qos0: bool,
+    /// Keep an index of the topics in a backlog, for [`Shard::read_feed_ahead`].
+    pub overtakes: bool,
 }
 
 /// A message in a feed.
@@ -125,6 +127,8 @@ struct Feed {
     buffer_bytes: usize,
     /// Unreadable rows. They count as dropped when the cursor passes them.
     damaged: BTreeSet<u64>,
+    /// Rows that were deleted ahead of their turn, with their batch. The store shows them until the sync.
+    ahead: BTreeMap<u64, u32>,
 }
 
 impl Feeds {
@@ -222,11 +226,13 @@ impl Shard {
     /// Creates a feed, or changes it and keeps its entries. The feed exists until [`Shard::close_feed`], also over restarts.
     pub fn open_feed(&mut self, name: &str, spec: &FeedSpec, now: Now) {
         self.set_now(now);
-        let record = FeedRecord { cluster: spec.cluster, stores_qos0: spec.stores_qos0 };
+        let FeedSpec { cluster, stores_qos0, overtakes, .. } = *spec;
+        let record = FeedRecord { cluster, stores_qos0, overtakes };
         let session = self.feeds.find(name).unwrap_or_else(|| self.new_feed(name, record));
         if self.feeds.record(session) != Some(record) {
             self.set_feed_filters(session, &[]); // withdraws the interest as it was announced
             self.feeds.of(session).record = record;
+            self.sessions.overtaking.forget(session, &mut self.journal);
             self.write_session(session, None);
         }
         self.set_feed_filters(session, &spec.filters);

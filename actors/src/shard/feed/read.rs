@@ -4,19 +4,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_model::{MessageId, NodeId, Now};
+use outpost_store::Space;
 use outpost_telemetry::{Step, Subject};
 
 use super::{FeedEntry, FeedError};
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
-use crate::shard::session::queue::ReadFailure;
+use crate::shard::durability::journal::has_reached;
+use crate::shard::session::queue::{ReadFailure, queue_key};
 use crate::shard::{Clocks, Events, Feeds, Scheduler, Sessions, Shard, ShardJournal};
 
 /// Rows of one scan.
 const PAGE_ROWS: usize = 128;
 
 impl Feeds {
-    /// `None`: the row is damaged.
+    /// `None`: the row is damaged, or has gone ahead.
     fn read_entry(
         &mut self,
         session: u32,
@@ -26,6 +28,9 @@ impl Feeds {
         journal: &ShardJournal,
         events: &mut Events,
     ) -> Result<Option<FeedEntry>, FeedError> {
+        if self.of(session).ahead.contains_key(&seq) {
+            return Ok(None);
+        }
         let message = match clocks.read_delivery(seq, row, journal, events) {
             Ok((delivery, _)) => delivery.message,
             Err(ReadFailure::Later) => return Err(FeedError::Unreadable),
@@ -155,9 +160,85 @@ impl Shard {
         Ok(())
     }
 
+    /// Some entries of quiet topics that wait behind a backlog, each topic oldest first. The reader must have acknowledged all that
+    /// it has read. An entry without [`Shard::ack_feed_ahead`] comes again in its turn, or with the next entry of its topic.
+    pub fn read_feed_ahead(
+        &mut self,
+        name: &str,
+        bytes_max: usize,
+        now: Now,
+    ) -> Result<Vec<FeedEntry>, FeedError> {
+        let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
+        let (feed, synced) = (self.feeds.of(session), self.journal.synced_mark());
+        feed.ahead.retain(|_, mark| !has_reached(synced, *mark));
+        let body = self.scheduler.session(self.sessions[session].cell);
+        let first = body.ok_or(FeedError::Unreadable)?.outbound.cold().start;
+        let first = feed.buffer.front().map_or(first, |entry| entry.seq.min(first));
+        let readable_below = feed.readable_below;
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for seq in self.sessions.overtaking.take_due(session, first..readable_below, now) {
+            let buffer = &self.feeds.of(session).buffer;
+            let entry = if let Ok(at) = buffer.binary_search_by_key(&seq, |entry| entry.seq) {
+                Some(buffer[at].clone())
+            } else if let Some(row) = self.feed_row(session, seq)? {
+                self.feeds.read_entry(
+                    session,
+                    seq,
+                    &row,
+                    &self.clocks,
+                    &self.journal,
+                    &mut self.events,
+                )?
+            } else {
+                None
+            };
+            bytes += entry.as_ref().map_or(0, |entry| entry.message.cost_bytes());
+            entries.extend(entry);
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Deletes one entry of [`Shard::read_feed_ahead`].
+    pub fn ack_feed_ahead(
+        &mut self,
+        name: &str,
+        (seq, topic): (u64, &str),
+        now: Now,
+    ) -> Result<(), FeedError> {
+        self.set_now(now);
+        let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
+        let feed = self.feeds.of(session);
+        let at = feed.buffer.binary_search_by_key(&seq, |entry| entry.seq);
+        if let Some(entry) = at.ok().and_then(|at| feed.buffer.remove(at)) {
+            feed.buffer_bytes -= entry.message.cost_bytes();
+            self.entry_delivered(session, entry.message.id);
+        } else if let Some(row) = self.feed_row(session, seq)?
+            && self.feeds.of(session).ahead.insert(seq, self.journal.mark()).is_none()
+        {
+            self.delete_entry(session, seq, &row);
+            self.sessions[session].oldest_rows().clear();
+            self.sessions.note_deletion(self.journal.mark());
+        }
+        self.sessions.overtaking.note_ahead(session, seq, topic);
+        Ok(())
+    }
+
+    /// `None`: a full queue has dropped the entry, or a restart has taken it from memory.
+    fn feed_row(&self, session: u32, seq: u64) -> Result<Option<Bytes>, FeedError> {
+        let slot = &self.sessions[session];
+        let body = self.scheduler.session(slot.cell).ok_or(FeedError::Unreadable)?;
+        let row = self.journal.store().get(Space::Queues, &queue_key(slot.number, seq));
+        Ok(row.map_err(|_| FeedError::Unreadable)?.filter(|_| body.outbound.cold().contains(&seq)))
+    }
+
     fn delete_below(&mut self, session: u32, end: u64, rows: Vec<(u64, Bytes)>) {
         for (seq, row) in rows {
-            self.delete_entry(session, seq, &row);
+            if self.feeds.of(session).ahead.remove(&seq).is_none() {
+                self.delete_entry(session, seq, &row);
+            }
         }
         if let Some(body) = self.scheduler.session_mut(self.sessions[session].cell) {
             body.outbound.skip_cold(end);

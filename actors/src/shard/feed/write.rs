@@ -11,6 +11,7 @@ use super::{FeedEntry, is_event_topic};
 use crate::ledger::DropReason;
 use crate::ledger::Ledger;
 use crate::record::{DeliveryRecord, EntryRecord};
+use crate::shard::session::overtaking::SHORT_QUEUE;
 use crate::shard::session::queue::queue_key;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LocalPublish, MessageIds, Scheduler, Sessions, Shard, ShardJournal};
@@ -130,6 +131,18 @@ impl Shard {
             entry.shift_ms = self.feeds.moments.shift_ms(entry.wall_ms, entry.seq);
         }
         let message = &entry.message;
+        if self.sessions[session].queued > SHORT_QUEUE && self.feeds.of(session).record.overtakes {
+            let outputs = (&mut self.journal, &mut self.events);
+            let delivery = (entry.seq, &*message.topic);
+            self.sessions.index_delivery(
+                session,
+                delivery,
+                &self.takeover,
+                outputs,
+                &self.config,
+                self.now,
+            );
+        }
         self.ledger.owed += 1;
         self.span_begin(Step::Deliver(Some(session)), message);
         if message.qos == QoS::AtMostOnce {

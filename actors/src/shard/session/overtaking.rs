@@ -4,6 +4,7 @@
 //! with the deletion of its old row. From then on it is a delivery like any other, in a crash, a move and the exchange of QoS 2.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use outpost_flow::quiet_topics::{QuietTopics, TopicState};
 use outpost_flow::{Budget, Class};
@@ -12,6 +13,7 @@ use outpost_model::Now;
 use outpost_mqtt::window::HOT_MAX;
 use outpost_store::{ReadError, Space};
 
+use crate::ports::FEED_CLIENTS;
 use crate::record;
 use crate::shard::durability::summary::{Summary, Trust};
 use crate::shard::session::queue::{queue_key, seq_of};
@@ -76,6 +78,23 @@ impl Overtaking {
         if seq.is_multiple_of(16) && !self.indexes.is_empty() {
             self.change(session, |index| index.topics.advance(seq + 1));
         }
+    }
+
+    /// The entries of a feed that may go ahead, out of those that are `readable` and not acknowledged.
+    pub(crate) fn take_due(&mut self, session: u32, readable: Range<u64>, now: Now) -> Vec<u64> {
+        let take = |Index { topics, .. }: &mut Index| {
+            topics.advance(readable.start);
+            // The entries before the front are older than the index, and may be of any topic.
+            let count = if topics.front() == readable.start { GAP.into() } else { 0 };
+            topics.take_due(count, readable.end, now.mono_ms)
+        };
+        self.change(session, take).unwrap_or_default()
+    }
+
+    /// An entry of a feed was delivered ahead of its turn.
+    pub(crate) fn note_ahead(&mut self, session: u32, seq: u64, topic: &str) {
+        self.moved += 1;
+        self.change(session, |index| index.topics.remove(hash_of(topic), seq));
     }
 
     /// Drops the index of a queue that is short, or whose rows were changed by another part. The deliveries in the queue then stay
@@ -169,7 +188,8 @@ impl Sessions {
             let new = || Index { number: slot.number, topics: QuietTopics::new(seq), since_gap: 0 };
             overtaking.indexes.entry(session).or_insert_with(|| Some(new()));
         }
-        let is_backlog = slot.conn.is_some() && slot.queued >= OVERTAKEN_FROM;
+        let is_feed = slot.client_id.starts_with(FEED_CLIENTS);
+        let is_backlog = (slot.conn.is_some() || is_feed) && slot.queued >= OVERTAKEN_FROM;
         let noted = overtaking.change(session, |index| {
             index.topics.push((hash_of(topic), topic), seq, is_backlog.then_some(now.mono_ms));
             index.since_gap = (index.since_gap + 1) % GAP;
@@ -187,7 +207,7 @@ impl Sessions {
             };
             events.log_limit(limit, self.client_id(largest), effect, now);
         }
-        for _ in (0..GAP).filter(|_| needs_gap) {
+        for _ in (0..GAP).filter(|_| needs_gap && !is_feed) {
             self[session].next_seq = self.next_seq(session, takeover) + 1;
         }
     }

@@ -28,6 +28,9 @@ section! {
         pub all_nodes: bool = false;
         /// Writes QoS 0 messages to disk too. `false`: fewer writes to a flash card, and a restart loses up to 4 MiB.
         pub store_qos0: bool = true;
+        /// A message on a quiet topic, such as an alarm, overtakes the backlog of this sink. Each topic keeps its order, but the
+        /// ids no longer arrive in rising order. For webhooks, InfluxDB and Kafka. Metric: `outpost_mqtt_queued_ahead_total`.
+        pub overtaking: bool = false;
         /// User name at the server. PostgreSQL needs one, here or in `url`.
         pub username: Option<String> = None;
         /// File with the password in its first line. All files are read again after a failure.

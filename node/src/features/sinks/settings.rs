@@ -94,7 +94,12 @@ impl Sink {
             matches!(&target, Target::Webhook(hook) if hook.body != webhook::Body::Lines);
         Ok(Settings {
             node: node.to_owned(),
-            feed: FeedSpec { filters, cluster: self.all_nodes, stores_qos0: self.store_qos0 },
+            feed: FeedSpec {
+                filters,
+                cluster: self.all_nodes,
+                stores_qos0: self.store_qos0,
+                overtakes: self.overtaking,
+            },
             address,
             target,
             credentials: Arc::new(read),
@@ -269,6 +274,8 @@ impl Sink {
             ("token_file", self.token_file.is_some(), &[Kind::Webhook, Kind::Influx, Kind::Nats]),
             ("headers_file", self.headers_file.is_some(), &[Kind::Webhook, Kind::Influx]),
             ("credentials_file", self.credentials_file.is_some(), &[Kind::Nats]),
+            // PostgreSQL and NATS recognize a repeat only near the front of the queue.
+            ("overtaking", self.overtaking, &[Kind::Webhook, Kind::Influx, Kind::Kafka]),
             ("method", self.method.is_some(), &[Kind::Webhook]),
             ("columns", !self.columns.is_empty(), &[Kind::Postgres]),
             ("latest_by", self.latest_by.is_some(), &[Kind::Postgres]),
