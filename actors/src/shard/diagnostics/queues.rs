@@ -4,11 +4,11 @@ use bytes::Bytes;
 use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::window::{Delivery, HOT_MAX, Outbound};
-use outpost_store::Space;
 
 use crate::ledger::DropReason;
 use crate::shard::durability::after_sync::{AckTo, AfterSync};
-use crate::shard::session::queue::{ReadFailure, queue_key, seq_of};
+use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::session::queue::ReadFailure;
 use crate::shard::{Clocks, Event, Events, LogLevel, Shard, ShardJournal};
 
 /// Messages in one page of a queue.
@@ -83,13 +83,8 @@ impl ShardJournal {
         if from >= end {
             return Some(Vec::new());
         }
-        let prefix = queue_key(number, 0)[..9].to_vec();
-        let start = queue_key(number, from);
-        match self.store().scan(Space::Queues, &prefix, &start, limit) {
-            Ok(rows) => {
-                let rows = rows.into_iter().filter_map(|(key, row)| Some((seq_of(&key)?, row)));
-                Some(rows.filter(|(seq, _)| *seq < end).collect())
-            }
+        match DiskQueue::Session(number).page(from..end, limit, self.store()) {
+            Ok(page) => Some(page.rows),
             Err(error) => {
                 events.log(LogLevel::Warn, format!("a queue cannot be looked at: {error}"));
                 None

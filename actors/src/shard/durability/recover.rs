@@ -14,11 +14,12 @@ use crate::record::{
     self, DeliveryRecord, QueueHead, RetainedFloor, SessionRecord, SubscriptionRecord,
 };
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
+use crate::shard::durability::disk_queue::{DiskQueue, seq_of};
 use crate::shard::durability::message_ids;
 use crate::shard::durability::summary::{Trust, visit_except};
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::heads;
-use crate::shard::session::queue::{queue_key, received_id, seq_of};
+use crate::shard::session::queue::received_id;
 use crate::shard::session::slot::Deadline;
 use crate::shard::{Events, LogLevel, Sessions, Shard, ShardConfig};
 
@@ -243,15 +244,13 @@ impl Shard {
             };
             #[cfg(debug_assertions)]
             check_head(&*store, *number, head);
-            let start = queue_key(*number, head.first);
-            let first = store.scan_keys(Space::Queues, &start[..9], &start, 1)?.pop();
-            queues.entry(*session).or_default().first = first.and_then(|key| seq_of(&key));
+            let first = DiskQueue::Session(*number).seqs(head.first, 1, &*store)?.pop();
+            queues.entry(*session).or_default().first = first;
             self.sessions[*session].set_has_head(true);
             self.recover_deliveries(*session, head);
         }
-        let covered = |(number, head): (&u64, &QueueHead)| {
-            queue_key(*number, 0).to_vec()..queue_key(*number, head.end).to_vec()
-        };
+        let covered =
+            |(number, head): (&u64, &QueueHead)| DiskQueue::Session(*number).keys(0..head.end);
         let (from, covered) = (1_u64.to_be_bytes().to_vec(), heads.iter().map(covered).collect());
         visit_except(&*store, Space::Queues, from, covered, &mut |key, value| {
             let Some(number) = number_of(key) else { return };
@@ -331,11 +330,9 @@ impl Shard {
 /// A head must agree with the rows that it covers. Long queues would take a debug build too long.
 #[cfg(debug_assertions)]
 fn check_head(store: &dyn outpost_store::Store, number: u64, head: &QueueHead) {
-    let prefix = &queue_key(number, 0)[..9];
-    let keys = store.scan_keys(Space::Queues, prefix, &[], 1_000);
-    let Some(keys) = keys.ok().filter(|keys| keys.len() < 1_000) else { return };
-    let seqs: Vec<u64> =
-        keys.iter().filter_map(|key| seq_of(key)).filter(|seq| *seq < head.end).collect();
+    let seqs = DiskQueue::Session(number).seqs(0, 1_000, store);
+    let Some(mut seqs) = seqs.ok().filter(|seqs| seqs.len() < 1_000) else { return };
+    seqs.retain(|seq| *seq < head.end);
     assert!(seqs.len() == head.messages as usize && seqs[0] >= head.first, "{head:?}: {seqs:?}");
 }
 

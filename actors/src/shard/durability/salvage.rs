@@ -11,11 +11,11 @@ use outpost_model::{MessageId, NodeId};
 use outpost_store::{Batch, Op, ReadError, Space, Store};
 
 use crate::record::{self, DeliveryRecord, RetainedFloor, SessionRecord};
+use crate::shard::durability::disk_queue::{DiskQueue, seq_of};
 use crate::shard::durability::message_ids;
 use crate::shard::durability::recover::number_of;
 use crate::shard::durability::summary::{Summary, is_summary};
 use crate::shard::retained::replication::FLOOR_KEY;
-use crate::shard::session::queue::{queue_key, seq_of};
 
 /// Rows written at once. Fewer: more syncs; more: more memory.
 const BATCH_ROWS: usize = 256;
@@ -251,7 +251,7 @@ impl<'a> Salvage<'a> {
             let Some(here) = here else { continue }; // its body is gone
             let seq = seqs.entry(session).or_insert(0);
             *seq += 1;
-            let key = queue_key(session, *seq).to_vec();
+            let key = DiskQueue::Session(session).key(*seq).to_vec();
             // The client may have seen the message, and has forgotten the packet id.
             (record.node, record.seq, record.released) = (here.node.0, here.seq, false);
             self.put(Space::Queues, key, record::encode(&record))?;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_model::{MessageId, NodeId, Now};
-use outpost_store::Space;
 use outpost_telemetry::{Step, Subject};
 
 use super::{FeedEntry, FeedError};
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::journal::has_reached;
-use crate::shard::session::queue::{ReadFailure, queue_key};
+use crate::shard::session::queue::ReadFailure;
 use crate::shard::{Clocks, Events, Feeds, Scheduler, Sessions, Shard, ShardJournal};
 
 /// Rows of one scan.
@@ -230,7 +230,7 @@ impl Shard {
     fn feed_row(&self, session: u32, seq: u64) -> Result<Option<Bytes>, FeedError> {
         let slot = &self.sessions[session];
         let body = self.scheduler.session(slot.cell).ok_or(FeedError::Unreadable)?;
-        let row = self.journal.store().get(Space::Queues, &queue_key(slot.number, seq));
+        let row = DiskQueue::Session(slot.number).get(seq, self.journal.store());
         Ok(row.map_err(|_| FeedError::Unreadable)?.filter(|_| body.outbound.cold().contains(&seq)))
     }
 

@@ -11,8 +11,8 @@ use super::{FeedEntry, is_event_topic};
 use crate::ledger::DropReason;
 use crate::ledger::Ledger;
 use crate::record::{DeliveryRecord, EntryRecord};
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::session::overtaking::SHORT_QUEUE;
-use crate::shard::session::queue::queue_key;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LocalPublish, MessageIds, Scheduler, Sessions, Shard, ShardJournal};
 
@@ -48,7 +48,7 @@ impl Sessions {
         };
         let slot = &mut self[session];
         slot.rows_mark = journal.mark();
-        journal.put_delivery(&queue_key(slot.number, entry.seq), &record);
+        journal.put_delivery(&DiskQueue::Session(slot.number).key(entry.seq), &record);
         journal.need_body(message);
         // The cell of a feed has no turns. It holds only the range of the rows.
         if let Some(body) = scheduler.session_mut(slot.cell) {

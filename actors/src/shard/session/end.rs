@@ -11,8 +11,9 @@ use crate::channel::Destination;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
+use crate::shard::durability::disk_queue::seq_of;
 use crate::shard::durability::summary::Summary;
-use crate::shard::session::queue::{ReadFailure, seq_of};
+use crate::shard::session::queue::ReadFailure;
 use crate::shard::{LogLevel, Shard};
 
 /// Rows of an ended session deleted at once. Fewer: more batches; more: a turn takes longer.

@@ -15,8 +15,8 @@ use outpost_store::{ReadError, Space};
 
 use crate::ports::FEED_CLIENTS;
 use crate::record;
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::summary::{Summary, Trust};
-use crate::shard::session::queue::{queue_key, seq_of};
 use crate::shard::{Events, Scheduler, Sessions, ShardConfig, ShardJournal, Takeover};
 
 /// A queue gets an index of its topics at twice this length, and loses the index at this length.
@@ -265,9 +265,7 @@ impl Sessions {
         let front = front.filter(|front| *front < first + NEAR)?;
         let count = 2 * usize::from(GAP) + 1;
         let used = if is_durable {
-            let start = queue_key(number, front);
-            let keys = journal.store().scan_keys(Space::Queues, &start[..9], &start, count).ok()?;
-            keys.iter().filter_map(|key| seq_of(key)).collect()
+            DiskQueue::Session(number).seqs(front, count, journal.store()).ok()?
         } else {
             queue.seqs_from(front, count)
         };
@@ -362,9 +360,9 @@ impl Sessions {
 
 /// `false`: the row is not synced yet, or the disk does not answer.
 fn renumber_row(journal: &mut ShardJournal, number: u64, seq: u64, to: u64) -> bool {
-    let old = queue_key(number, seq);
-    let Ok(Some(row)) = journal.store().get(Space::Queues, &old) else { return false };
-    journal.put(Space::Queues, queue_key(number, to).to_vec(), row);
-    journal.delete_short(Space::Queues, &old);
+    let queue = DiskQueue::Session(number);
+    let Ok(Some(row)) = queue.get(seq, journal.store()) else { return false };
+    queue.put(to, row, journal);
+    queue.delete(seq, journal);
     true
 }

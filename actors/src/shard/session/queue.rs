@@ -16,6 +16,7 @@ use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::journal::has_reached;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::deliver::Outgoing;
@@ -31,17 +32,6 @@ pub(crate) enum ReadFailure {
     Later,
     /// The row or its message cannot be decoded. The id of the message, and its bytes in the queue.
     Damaged(MessageId, u64),
-}
-
-pub(crate) fn queue_key(number: u64, seq: u64) -> [u8; 17] {
-    let mut key = [0; 17];
-    key[..8].copy_from_slice(&number.to_be_bytes());
-    key[9..].copy_from_slice(&seq.to_be_bytes());
-    key
-}
-
-pub(crate) fn seq_of(key: &[u8]) -> Option<u64> {
-    key.get(9..17)?.try_into().ok().map(u64::from_be_bytes)
 }
 
 /// The row of a packet id is empty, or has the checksum of the message.
@@ -149,8 +139,8 @@ impl Clocks {
         from: u64,
         journal: &ShardJournal,
     ) -> Option<u64> {
-        let start = queue_key(number, from);
-        let (_, row) = journal.store().scan(Space::Queues, &start[..9], &start, 1).ok()?.pop()?;
+        let (_, row) =
+            DiskQueue::Session(number).page(from..u64::MAX, 1, journal.store()).ok()?.rows.pop()?;
         // The delivery logs a row that cannot be read.
         let (delivery, _) = self.read_delivery(from, &row, journal, &mut Events::default()).ok()?;
         Some(delivery.message.accepted_wall_ms)
@@ -328,7 +318,7 @@ impl Shard {
         };
         let slot = &mut self.sessions[session];
         slot.rows_mark = self.journal.mark();
-        let key = queue_key(slot.number, delivery.seq);
+        let key = DiskQueue::Session(slot.number).key(delivery.seq);
         self.journal.put_delivery(&key, &record.at(progress));
     }
 
@@ -392,8 +382,7 @@ impl Shard {
         let slot = &mut self.sessions[session];
         if slot.durable {
             slot.rows_mark = self.journal.mark();
-            let key = queue_key(slot.number, seq);
-            self.journal.delete_short(Space::Queues, &key);
+            DiskQueue::Session(slot.number).delete(seq, &mut self.journal);
             self.journal.release_body(message);
             self.sessions.note_queue_changed(session);
         }
@@ -448,10 +437,11 @@ impl Shard {
         slot.set_loading(None);
         let (cell, mut sent) = (slot.cell, slot.sent());
         let (hot_bytes, share) = (self.scheduler.hot_bytes(slot), share_bytes(&self.budget));
-        let prefix = queue_key(number, 0)[..9].to_vec();
-        let start = queue_key(number, from);
-        let rows = match self.journal.store().scan(Space::Queues, &prefix, &start, count) {
-            Ok(rows) => rows,
+        // Later rows are not durable yet.
+        let end = upto.unwrap_or(u64::MAX);
+        let page = DiskQueue::Session(number).page(from..end, count, self.journal.store());
+        let (rows, has_more) = match page {
+            Ok(page) => (page.rows, page.next.is_some()),
             Err(error) => {
                 self.sessions.reread_later(session, self.now);
                 self.events.log(LogLevel::Warn, format!("deliveries stay on disk: {error}"));
@@ -464,13 +454,10 @@ impl Shard {
             }
             return false;
         }
-        let mut complete = upto.is_some() && rows.len() < count;
-        let end = upto.unwrap_or(u64::MAX);
+        let mut complete = upto.is_some() && !has_more;
         let (mut loaded, mut next) = (Vec::with_capacity(rows.len()), from);
         let (mut open, mut bytes, mut is_cut) = (Vec::new(), 0, false);
-        for (key, value) in rows {
-            // Later rows are not durable yet.
-            let Some(seq) = seq_of(&key).filter(|seq| *seq < end) else { continue };
+        for (seq, value) in rows {
             if bytes as u64 >= share {
                 (complete, is_cut) = (false, true);
                 break;

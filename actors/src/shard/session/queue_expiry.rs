@@ -2,13 +2,12 @@
 
 use outpost_model::{MessageId, NodeId, Now, QoS};
 use outpost_mqtt::window::SendProgress;
-use outpost_store::Space;
 use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::session::queue::{queue_key, seq_of};
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Clocks, Events, Sessions, Shard, ShardJournal};
 
@@ -119,17 +118,13 @@ impl Shard {
         let (cell, mut sent) = (slot.cell, slot.sent());
         let body = self.scheduler.session_mut(cell)?;
         let cold = body.outbound.cold();
-        let (prefix, start) =
-            (queue_key(number, 0)[..9].to_vec(), queue_key(number, from.max(cold.start)));
+        let seqs = from.max(cold.start)..cold.end;
         // The next search retries rows that cannot be read now.
-        let rows = self.journal.store().scan(Space::Queues, &prefix, &start, EXPIRE_ROWS).ok()?;
-        let last =
-            rows.last().filter(|_| rows.len() == EXPIRE_ROWS).and_then(|(key, _)| seq_of(key));
+        let page = DiskQueue::Session(number).page(seqs, EXPIRE_ROWS, self.journal.store()).ok()?;
         if from > cold.start {
             sent = sent.behind(from);
         }
-        for (key, value) in rows {
-            let Some(seq) = seq_of(&key).filter(|seq| cold.contains(seq)) else { continue };
+        for (seq, value) in page.rows {
             let Ok(record) = record::decode::<DeliveryRecord>("delivery", &value) else { continue };
             // A client may hold the packet id of a delivery that was sent.
             let qos = QoS::from_bits(record.qos).unwrap_or(QoS::AtLeastOnce);
@@ -144,6 +139,6 @@ impl Shard {
                 self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
             }
         }
-        last.map(|last| last + 1)
+        page.next
     }
 }

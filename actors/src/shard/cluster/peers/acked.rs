@@ -2,11 +2,10 @@
 
 use outpost_flow::Class;
 use outpost_model::NodeId;
-use outpost_store::Space;
 use outpost_telemetry::Step;
 
 use crate::shard::Shard;
-use crate::shard::cluster::peers::outbox::outbox_key;
+use crate::shard::durability::disk_queue::DiskQueue;
 
 impl Shard {
     pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
@@ -49,7 +48,7 @@ impl Shard {
             if is_to_hub {
                 self.keep_copy(seq, bytes, topic);
             } else {
-                self.journal.delete(Space::Outbox, outbox_key(id, seq));
+                DiskQueue::Outbox(id).delete(seq, &mut self.journal);
                 self.journal.release_body(self.peers.own_message(seq, &self.config));
             }
         }

@@ -12,6 +12,7 @@ use crate::ledger::DropReason;
 use crate::record::{self, OutboxRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::session::watermarks::log_level;
 use crate::shard::{
     Connections, Events, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal,
@@ -116,7 +117,7 @@ impl Peer {
         if let Some(tail) = self.tail.as_mut().filter(|tail| owed.seq >= tail.head.from) {
             return tail.insert(owed, journal);
         }
-        journal.put(Space::Outbox, outbox_key(id, owed.seq), owed.row());
+        DiskQueue::Outbox(id).put(owed.seq, owed.row(), journal);
         self.overtaking.insert(owed.topic, owed.seq);
         // Two messages of one turn may come in another order than they were accepted.
         let index = self.outbox.partition_point(|other| other.seq < owed.seq);
@@ -132,7 +133,7 @@ impl Peer {
         now_ms: u64,
     ) -> Option<Owed> {
         if let Ok(index) = self.outbox.binary_search_by_key(&seq, |owed| owed.seq) {
-            journal.delete(Space::Outbox, outbox_key(id, seq));
+            DiskQueue::Outbox(id).delete(seq, journal);
             return self.remove_owed(index, now_ms);
         }
         let tail = self.tail.as_mut()?;
@@ -214,7 +215,7 @@ impl Peers {
         if let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) {
             let owed = &mut peer.outbox[index];
             (owed.has_target, owed.target) = (has_target, target);
-            journal.put(Space::Outbox, outbox_key(id, seq), owed.row());
+            DiskQueue::Outbox(id).put(seq, owed.row(), journal);
         } else if let Some(tail) = &mut peer.tail
             && let Ok(Some(owed)) = tail.get(seq, journal)
         {
@@ -233,7 +234,7 @@ impl Peers {
         if !owed.has_target || owed.target.is_some() {
             return owed.target.clone();
         }
-        let row = journal.store().get(Space::Outbox, &outbox_key(id, owed.seq)).ok()??;
+        let row = DiskQueue::Outbox(id).get(owed.seq, journal.store()).ok()??;
         shares_of(&self.own_message(owed.seq, config).to_bytes(), &row)
     }
 }
@@ -455,7 +456,7 @@ impl Shard {
         has_target: bool,
     ) -> Result<Option<OwedBody>, outpost_store::ReadError> {
         let store = self.journal.store();
-        let row = if has_target { store.get(Space::Outbox, &outbox_key(id, seq))? } else { None };
+        let row = if has_target { DiskQueue::Outbox(id).get(seq, store)? } else { None };
         let key = self.peers.own_message(seq, &self.config).to_bytes();
         let body = store.get(Space::Messages, &key)?;
         let message = body.ok_or_else(|| "it is not there".to_owned());
@@ -494,7 +495,7 @@ impl Shard {
             peer.note_withdrawn(owed.seq);
             bytes += u64::from(owed.bytes);
             cost += owed.message.as_ref().map_or(0, |message| message.cost_bytes() as u64);
-            self.journal.delete(Space::Outbox, outbox_key(id, owed.seq));
+            DiskQueue::Outbox(id).delete(owed.seq, &mut self.journal);
         }
         self.budget.recharge(Class::Peers, cost, 0);
         self.release_outbox_quota(id, taken.len() as u64, bytes);
@@ -539,10 +540,6 @@ impl Shard {
         self.span_queue_ended(Step::Forward(id), dropped, DropReason::Drained);
         dropped
     }
-}
-
-pub(super) fn outbox_key(peer: NodeId, seq: u64) -> Vec<u8> {
-    [peer.0.to_be_bytes(), seq.to_be_bytes()].concat()
 }
 
 /// Rows of earlier releases are the bare message id when there are no groups.

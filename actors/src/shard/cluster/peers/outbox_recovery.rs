@@ -6,8 +6,9 @@ use outpost_model::NodeId;
 use outpost_store::{ReadError, Space};
 
 use crate::record::{OutboxHead, WrittenBy};
-use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
-use crate::shard::cluster::peers::tail::{HELD, Tail};
+use crate::shard::cluster::peers::outbox::Owed;
+use crate::shard::cluster::peers::tail::Tail;
+use crate::shard::durability::disk_queue::{DiskQueue, HELD};
 use crate::shard::durability::summary::{Summary, Trust, visit_except};
 use crate::shard::{LogLevel, Shard};
 
@@ -46,7 +47,7 @@ impl Shard {
                     continue;
                 }
                 if trust == Trust::All && !self.peers.has_earlier_held(id) {
-                    skipped.push(outbox_key(id, 0)..outbox_key(id, first));
+                    skipped.push(DiskQueue::Outbox(id).keys(0..first));
                 }
                 tails.insert(id, tail);
             }

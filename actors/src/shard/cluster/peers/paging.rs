@@ -10,10 +10,11 @@ use outpost_store::{ReadError, Space};
 
 use crate::ledger::DropReason;
 use crate::record::{self, OutboxHead};
-use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
+use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::durability::summary::Summary;
 use crate::shard::{LogLevel, Peers, Shard, ShardConfig, ShardJournal};
@@ -266,7 +267,7 @@ impl Shard {
                 if tail.owner() != id {
                     tail.delete_row(owed.seq, &mut self.journal);
                     owed.is_taken = false;
-                    self.journal.put(Space::Outbox, outbox_key(id, owed.seq), owed.row());
+                    DiskQueue::Outbox(id).put(owed.seq, owed.row(), &mut self.journal);
                 }
                 peer.overtaking.insert(owed.topic, owed.seq);
                 owed.late_ms = 0;

@@ -18,12 +18,10 @@ use outpost_store::{ReadError, Space};
 
 use crate::record::OutboxHead;
 use crate::shard::ShardJournal;
-use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
+use crate::shard::cluster::peers::outbox::Owed;
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::journal::has_reached;
 use crate::shard::durability::summary::Summary;
-
-/// The last byte in the key of a held message. Version 0.1 wrote a 1, and the id of the node instead of the inverted id.
-pub(super) const HELD: u8 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
@@ -79,7 +77,7 @@ impl Tail {
 
     /// The keys of its rows.
     pub(super) fn keys(&self) -> Range<Vec<u8>> {
-        outbox_key(self.owner(), self.head.from)..outbox_key(self.owner(), self.head.last + 1)
+        self.rows().keys(self.head.from..self.head.last + 1)
     }
 
     pub(super) fn insert(&mut self, owed: Owed, journal: &mut ShardJournal) {
@@ -102,7 +100,7 @@ impl Tail {
 
     /// Writes the row of a message that is counted already.
     pub(super) fn replace(&mut self, owed: Owed, journal: &mut ShardJournal) {
-        journal.put(Space::Outbox, self.key(owed.seq), owed.row());
+        self.rows().put(owed.seq, owed.row(), journal);
         self.unsynced_topics.insert((owed.topic, owed.seq));
         self.note_change(owed.seq, Some(owed), journal);
     }
@@ -115,7 +113,7 @@ impl Tail {
 
     /// Deletes the row of a message that is not counted any more.
     pub(super) fn delete_row(&mut self, seq: u64, journal: &mut ShardJournal) {
-        journal.delete(Space::Outbox, self.key(seq));
+        self.rows().delete(seq, journal);
         self.note_change(seq, None, journal);
     }
 
@@ -148,7 +146,7 @@ impl Tail {
         if let Some((_, owed)) = self.unsynced.get(&seq) {
             return Ok(owed.clone());
         }
-        let row = journal.store().get(Space::Outbox, &self.key(seq))?;
+        let row = self.rows().get(seq, journal.store())?;
         Ok(row.map(|row| Owed::of_row(seq, &row)))
     }
 
@@ -163,16 +161,10 @@ impl Tail {
         if from >= end {
             return Ok(Page { rows: Vec::new(), next: from });
         }
-        let start = self.key(from);
-        let stored = journal.store().scan(Space::Outbox, &start[..8], &start, count)?;
-        let seq_of = |key: &[u8]| key.get(8..)?.first_chunk().copied().map(u64::from_be_bytes);
-        let last = stored.last().filter(|_| stored.len() == count).and_then(|(key, _)| seq_of(key));
-        let next = last.map_or(end, |last| end.min(last.saturating_add(1))).max(from);
-        // Version 0.1 kept held messages between these rows, under longer keys.
-        let stored = stored.iter().filter(|(key, _)| key.len() == start.len());
-        let stored = stored.filter_map(|(key, row)| Some((seq_of(key)?, row)));
-        let stored = stored.filter(|(seq, _)| *seq < next && !self.unsynced.contains_key(seq));
-        let mut rows: Vec<Owed> = stored.map(|(seq, row)| Owed::of_row(seq, row)).collect();
+        let stored = self.rows().page(from..end, count, journal.store())?;
+        let next = stored.next.map_or(end, |next| end.min(next));
+        let stored = stored.rows.iter().filter(|(seq, _)| !self.unsynced.contains_key(seq));
+        let mut rows: Vec<Owed> = stored.map(|(seq, row)| Owed::of_row(*seq, row)).collect();
         let unsynced = self.unsynced.range(from..next).filter_map(|(_, (_, owed))| owed.clone());
         rows.extend(unsynced.take(count + 1));
         rows.sort_unstable_by_key(|owed| owed.seq);
@@ -243,10 +235,12 @@ impl Tail {
         }
     }
 
-    fn key(&self, seq: u64) -> Vec<u8> {
-        let mut key = outbox_key(self.owner(), seq);
-        key.extend(self.head.is_held.then_some(HELD));
-        key
+    fn rows(&self) -> DiskQueue {
+        if self.head.is_held {
+            DiskQueue::Held(self.owner())
+        } else {
+            DiskQueue::Outbox(self.owner())
+        }
     }
 
     fn index_key(&self, topic: TopicId, seq: u64) -> Vec<u8> {

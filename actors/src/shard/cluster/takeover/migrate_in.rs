@@ -9,7 +9,6 @@ use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Delivery, Outbound, SendProgress, packet_id_of};
-use outpost_store::Space;
 
 use crate::ledger::DropReason;
 use crate::ports::is_bound_to_node;
@@ -18,9 +17,9 @@ use crate::session::SessionMsg;
 use crate::shard::cluster::takeover::given::given_of;
 use crate::shard::cluster::takeover::migrations::{Arrived, Leaving, MigrationState};
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::subscribe::options_of;
-use crate::shard::session::queue::queue_key;
 use crate::shard::{
     ClusterState, LogLevel, NAME_BYTES_MAX, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
     Takeover,
@@ -86,11 +85,11 @@ impl Takeover {
             return false; // `Shard::keeps_seq` has decided
         }
         let slot = &sessions[session];
-        let key = queue_key(slot.number, seq);
+        let queue = DiskQueue::Session(slot.number);
         let id = packet_id_of(seq);
         let has_id = |body: &Session| body.outbound.iter().any(|(d, _)| packet_id_of(d.seq) == id);
         let is_hot = scheduler.session(slot.cell).is_some_and(has_id);
-        !is_hot && journal.store().get(Space::Queues, &key).is_ok_and(|row| row.is_none())
+        !is_hot && queue.get(seq, journal.store()).is_ok_and(|row| row.is_none())
     }
 
     /// Whether all of a session was sent to another node.

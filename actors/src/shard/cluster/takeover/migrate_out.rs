@@ -18,8 +18,9 @@ use crate::shard::cluster::takeover::given::given_to_send;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, Leaving, MigrationState};
 use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::disk_queue::seq_of;
 use crate::shard::durability::outage::REREAD_MS;
-use crate::shard::session::queue::{ReadFailure, seq_of};
+use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::Deadline;
 use crate::shard::{
     LogLevel, Peers, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover,

@@ -9,8 +9,8 @@ use outpost_store::{Space, Store};
 
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::journal::Journal;
-use crate::shard::session::queue::{queue_key, seq_of};
 use crate::shard::session::slot::SessionSlot;
 
 /// Deliveries at the front of a queue that are sorted. Fewer: a longer queue may keep a wrong order after a disturbed move; more: the
@@ -18,7 +18,7 @@ use crate::shard::session::slot::SessionSlot;
 pub const SORTED_MAX: usize = 16_384;
 
 struct Row {
-    key: Bytes,
+    seq: u64,
     value: Bytes,
     /// The key of the message's body.
     body: MessageId,
@@ -47,7 +47,7 @@ pub(super) fn sort(
     };
     let order = order::sorted(&rows.iter().map(with_topic).collect::<Vec<_>>());
     for (place, from) in order.iter().enumerate().filter(|(place, from)| place != *from) {
-        journal.put(Space::Queues, rows[place].key.clone(), rows[*from].value.clone());
+        DiskQueue::Session(slot.number).put(rows[place].seq, rows[*from].value.clone(), journal);
         slot.rows_mark = journal.mark();
     }
     slot.oldest_rows().clear();
@@ -56,10 +56,10 @@ pub(super) fn sort(
 
 /// A disk that does not answer gives no rows, and the queue stays as it is.
 fn unsent_rows(store: &dyn Store, number: u64, mut sent: SentMark) -> Vec<Row> {
-    let rows = store.scan(Space::Queues, &queue_key(number, 0)[..9], &[], SORTED_MAX);
-    let unsent = |(key, value): (Bytes, Bytes)| {
+    let page = DiskQueue::Session(number).page(0..u64::MAX, SORTED_MAX, store);
+    let unsent = |(seq, value): (u64, Bytes)| {
         let record: DeliveryRecord = record::decode("delivery", &value).ok()?;
-        let (seq, qos) = (seq_of(&key)?, QoS::from_bits(record.qos)?);
+        let qos = QoS::from_bits(record.qos)?;
         let may_be_sent = sent.concerns(seq) && record.expires_wall_ms.is_some();
         // An expired delivery may have been skipped, and does not count among those that are in doubt.
         if may_be_sent || sent.progress_at(seq, qos, record.progress()) != SendProgress::Unsent {
@@ -69,7 +69,7 @@ fn unsent_rows(store: &dyn Store, number: u64, mut sent: SentMark) -> Vec<Row> {
         let own = (record.node, record.seq);
         let origin = record.origin.or(record.is_original.map(|_| own));
         let origin = origin.filter(|_| !record.retain && record.share.is_none()).map(id);
-        Some(Row { key, value, body: id(own), origin })
+        Some(Row { seq, value, body: id(own), origin })
     };
-    rows.into_iter().flatten().filter_map(unsent).collect()
+    page.unwrap_or_default().rows.into_iter().filter_map(unsent).collect()
 }

@@ -15,9 +15,10 @@ use crate::ledger::{DropReason, Ledger};
 use crate::record::{self, FormerRecord, PartKind, SessionPart, WantedRecord};
 use crate::shard::cluster::peers::custody::contents::{Contents, Search};
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES, address_of};
-use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
+use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::{Page, Tail};
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::{Peers, Shard, ShardConfig, ShardJournal};
 
 /// The names of held topics may take one part in so many of the memory budget. Without a name, a search reads all messages.
@@ -329,7 +330,8 @@ impl Shard {
 
     /// At start: gives a held message of version 0.1 its present key. All rows change in one batch.
     pub(crate) fn migrate_held(&mut self, node: NodeId, owed: Owed) {
-        self.journal.delete(Space::Outbox, [outbox_key(node, owed.seq), vec![1]].concat());
+        self.journal
+            .delete(Space::Outbox, [&*DiskQueue::Outbox(node).key(owed.seq), &[1]].concat());
         self.peers.former_mut(node, self.now);
         self.ledger.owed += 1;
         self.hold(node, owed);

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 
 use outpost_membership::{Hello, TopicId};
 use outpost_model::NodeId;
-use outpost_store::Space;
 
-use crate::shard::cluster::peers::outbox::{Owed, outbox_key};
+use crate::shard::cluster::peers::outbox::Owed;
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::{LogLevel, Peers, Shard};
 
 /// Acknowledged messages of which a leaf keeps a copy, while a sink or a member lags behind the hub. The copies also take at most
@@ -84,7 +84,7 @@ impl Shard {
             self.peers.leaves.copies.all.pop_front_if(|copy| copy.0 <= upto)
         {
             self.peers.leaves.copies.bytes -= u64::from(bytes);
-            self.journal.delete(Space::Outbox, outbox_key(hub, seq));
+            DiskQueue::Outbox(hub).delete(seq, &mut self.journal);
             self.journal.release_body(self.peers.own_message(seq, &self.config));
         }
         if self.peers.leaves.copies.all.is_empty() {

@@ -54,7 +54,7 @@ impl Tail {
         }
         let rows = source.take(count, journal)?;
         for owed in &rows {
-            journal.delete(outpost_store::Space::Outbox, source.key(owed.seq));
+            source.rows().delete(owed.seq, journal);
             self.head.messages = self.head.messages.saturating_sub(1);
             self.head.bytes = self.head.bytes.saturating_sub(owed.bytes.into());
         }
