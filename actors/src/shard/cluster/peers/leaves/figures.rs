@@ -34,6 +34,8 @@ pub struct LeafTotals {
     pub copies: u64,
     /// At a leaf: second copies that were deleted for lack of room.
     pub copies_given_up: u64,
+    /// Messages whose place among fetched ones was not remembered, for lack of room.
+    pub unordered: u64,
     /// Messages that came a second time, through another hub, and were left out.
     pub repeats: u64,
 }
@@ -46,6 +48,7 @@ impl Observe for LeafTotals {
         meter.set("peers.leaf_filters_widened_total", self.widened);
         meter.set("peers.leaf_copies", self.copies);
         meter.set("peers.leaf_copies_given_up_total", self.copies_given_up);
+        meter.set("peers.leaf_unordered_total", self.unordered);
         meter.set("peers.leaf_repeats_total", self.repeats);
     }
 }

@@ -13,7 +13,7 @@ use crate::record;
 use crate::shard::{Peers, Shard};
 
 /// Direct messages and fetched topics that are remembered, for all leaves together. Each takes about 60 bytes. Lower: fewer
-/// fetches keep the order.
+/// fetches keep the order. Metric: `outpost_peers_leaf_unordered_total`.
 const FILL_ORDER_MAX: usize = 1 << 16;
 
 /// After a leaf has linked, its hub waits this long for a fetch. Longer: new commands wait longer behind a slow member.
@@ -63,6 +63,7 @@ impl Shard {
         if order.entries < FILL_ORDER_MAX {
             order.entries += usize::from(insert(order.fetches.entry(leaf).or_default()));
         } else {
+            self.peers.leaves.totals.unordered += 1;
             let effect =
                 "new messages for a leaf may overtake those that this member still fetches";
             self.events.log_limit("FILL_ORDER_MAX", None, effect, self.now);
