@@ -458,6 +458,11 @@ impl Shard {
                     LogLevel::Info,
                     format!("client {client_id:?} ends here: {text} ({owner})"),
                 );
+                // A restored owner may get a clean start of its lost life back, while it waits for the end of this move.
+                let migration = self.cluster_state.migration(owner, client_id);
+                if migration.is_some_and(|it| it.received_from.contains(&self.config.node)) {
+                    self.send_part(owner, client_id, None, PartKind::Gone, None);
+                }
                 self.close_session(session, text);
                 if let Some(session) = self.sessions.of_client(client_id) {
                     self.end_session(session);
