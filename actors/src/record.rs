@@ -314,6 +314,10 @@ pub struct PeerRecord {
     /// The peer's last event that this node has kept for a leaf.
     #[n(17)]
     pub last_copy: Option<u64>,
+    /// The peer's store id before its last restore, with `retained_own` and `state_own` at that time. The same backup may be
+    /// restored again, and knows only that id.
+    #[n(18)]
+    pub ancestor: Option<(u64, u64, u64)>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

@@ -20,10 +20,10 @@ const ROAMING_MENDED: [u64; 25] = [
 ];
 const RESTORING: u64 = 150;
 /// Regression seeds.
-const RESTORING_MENDED: [u64; 29] = [
+const RESTORING_MENDED: [u64; 30] = [
     40_026, 40_475, 324, 350, 383, 476, 544, 594, 613, 656, 853, 946, 1025, 1461, 1625, 2456, 2805,
     700_556, 700_675, 800_606, 800_672, 900_499, 900_689, 900_856, 910_831, 920_271, 921_770,
-    62_735, 63_132,
+    62_735, 63_132, 63_197,
 ];
 const MAINTAINING: u64 = 60;
 const MAINTAINING_MENDED: [u64; 19] = [
@@ -114,6 +114,8 @@ fn clients_find_what_they_had_wherever_they_come_back() {
 fn what_a_restored_or_copied_disk_acknowledges_arrives() {
     let options = Options { restore: true, ..Options::default() };
     assert_eq!(failures(sweep(RESTORING).chain(mended(&RESTORING_MENDED)), options), "");
+    assert_eq!(failures([294], Options { paged: true, ..options }), "");
+    assert_eq!(failures([111], Options { leaves: true, ..options }), "");
 }
 
 #[test]

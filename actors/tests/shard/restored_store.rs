@@ -215,6 +215,25 @@ fn a_backup_restored_twice_is_recognized_again() {
 }
 
 #[test]
+fn a_backup_restored_twice_brings_no_removed_value_back() {
+    let mut world = World::with(2, |_| {});
+    world.join();
+    crate::leaves::send(&mut world, 0, retained("removed", "old", 1, 1));
+    crate::leaves::send(&mut world, 0, retained("kept", "old", 1, 1));
+    let backup = world.back_up(0);
+    crate::leaves::send(&mut world, 1, retained("removed", "", 1, 1));
+    for restore in 1..=3 {
+        world.restore(0, MemoryStore::with_rows(backup.store_id(), backup.snapshot()));
+        world.join();
+        world.skip(1_000);
+        for node in [0, 1] {
+            let has = |topic| world.shard(node).retained_message(topic, world.now()).is_some();
+            assert_eq!([has("removed"), has("kept")], [false, true], "{restore}, node {node}");
+        }
+    }
+}
+
+#[test]
 fn a_backup_from_before_the_first_message_is_recognized() {
     let mut world = World::with(2, |_| {});
     let receiver = world.connect_to(1, v5("r"));

@@ -173,8 +173,12 @@ impl Shard {
         }
         self.observe_stamp(entry.stamp)?;
         let (topic, entry) = from_wire(entry);
-        if self.peers.was_removed_by_mistake(&entry, self.retained.map.entry(&*topic), &self.config)
-            || self.retained.is_mistaken(&topic, &entry, self.config.node, self.now)
+        if self.peers.was_removed_by_mistake(
+            id,
+            &entry,
+            self.retained.map.entry(&*topic),
+            &self.config,
+        ) || self.retained.is_mistaken(&topic, &entry, self.config.node, self.now)
         {
             self.write_again(&topic);
         }

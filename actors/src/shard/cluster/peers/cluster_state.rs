@@ -420,6 +420,7 @@ impl Shard {
         let entry = LwwEntry { stamp: LwwStamp { hlc: stamp, node }, value };
         let key: Arc<str> = key.into();
         if self.peers.was_removed_by_mistake(
+            id,
             &entry,
             self.cluster_state.map.entry(&*key),
             &self.config,

@@ -324,6 +324,7 @@ impl Peers {
     /// had later stamps. `stored`: the entry here.
     pub(crate) fn was_removed_by_mistake<V>(
         &self,
+        from: NodeId,
         received: &LwwEntry<V>,
         stored: Option<&LwwEntry<V>>,
         config: &ShardConfig,
@@ -332,13 +333,14 @@ impl Peers {
         let Some(renewal) = earlier.last().filter(|it| it.node == config.node.0) else {
             return false;
         };
-        // Only writes of the life of the renewal count, and that life may have ended before the peer's removal comes.
+        // Writes of the life of the renewal count, and later ones until the peer has had a link to the renewed store.
+        let is_first_link = self.get(from).is_some_and(|peer| peer.knew_earlier_store);
         let has_begun = |pair: &&[LifeRecord]| pair[1].messages.0 <= renewal.upto.saturating_add(1);
         let Some([before, life]) = lives.windows(2).rfind(has_begun) else { return false };
         received.value.is_none()
             && received.stamp.node == config.node
             && received.stamp.hlc.0 > before.stamp
-            && (*is_renewed || received.stamp.hlc.0 <= life.stamp)
+            && (*is_renewed || is_first_link || received.stamp.hlc.0 <= life.stamp)
             && stored.is_some_and(|stored| stored.value.is_some() && stored.stamp == received.stamp)
     }
 
@@ -362,21 +364,29 @@ impl Peers {
         let first = peer.outbox.iter().find(|owed| !owed.is_part).map(|owed| owed.seq);
         let first = first.or(peer.tail.as_ref().map(|tail| tail.head.from));
         let met_after = Some(first.map_or(message_ids.last(), |first| first - 1));
-        let nothing =
+        let mut record =
             PeerRecord { store_id, acked, contact, withdrawn, met_after, ..PeerRecord::default() };
-        let Some((known, earlier)) = self.predecessor(peer) else { return nothing };
-        // Stamps of a clock that was ahead are about to be corrected, perhaps to times before those that were seen here.
-        let is_right =
-            earlier.stamp.ms() <= clocks.wall_now(now).wall_ms.saturating_add(SKEW_LIMIT_MS);
-        let own =
-            |seen: Hlc| Some(seen.min(earlier.stamp).0).filter(|_| earlier.node == id && is_right);
-        PeerRecord {
-            events_seen: known.record.events_seen.min(earlier.events),
-            retained_own: own(known.retained.seen_own()),
-            state_own: own(known.state.seen_own()),
-            met_after: if earlier.node == id { known.record.met_after } else { met_after },
-            ..nothing
+        let mut ancestor = peer.record.ancestor;
+        if let Some((known, earlier)) = self.predecessor(peer) {
+            record.events_seen = known.record.events_seen.min(earlier.events);
+            record.met_after = if earlier.node == id { known.record.met_after } else { met_after };
+            let seen = (earlier.store_id, known.retained.seen_own().0, known.state.seen_own().0);
+            ancestor = (earlier.node == id).then_some(seen);
         }
+        // Stamps of a clock that was ahead are about to be corrected, perhaps to times before those that were seen here.
+        let latest_ms = clocks.wall_now(now).wall_ms.saturating_add(SKEW_LIMIT_MS);
+        let Some((ancestor_id, retained, state)) = ancestor else { return record };
+        let earlier = peer.earlier.iter().find(|it| (it.node, it.store_id) == (id, ancestor_id));
+        // A backup that has not noticed its restore still has the earlier id.
+        let upto = earlier
+            .map(|it| it.stamp)
+            .or((store_id == ancestor_id).then_some(Hlc(retained.max(state))));
+        if let Some(Hlc(upto)) = upto.filter(|stamp| stamp.ms() <= latest_ms) {
+            let (retained, state) = (retained.min(upto), state.min(upto));
+            (record.retained_own, record.state_own) = (Some(retained), Some(state));
+            record.ancestor = Some((ancestor_id, retained, state));
+        }
+        record
     }
 }
 
@@ -437,6 +447,9 @@ impl Shard {
         let earlier = self.peers.identity.earlier.iter().rfind(is_that).cloned();
         let (is_present, is_leaf) =
             (your_store_id == self.peers.store_id_for(id), self.peers.is_leaf(id));
+        if let Some(peer) = self.peers.all.get_mut(&id) {
+            peer.knew_earlier_store = earlier.is_some() && !is_present;
+        }
         let is_known = if is_present {
             (is_event_issued || self.peers.is_cut_off(events_seen))
                 && (is_leaf || self.peers.issued_retained(retained_seen, &self.retained))

@@ -62,6 +62,8 @@ pub(crate) struct Peer {
     pub(super) supports_state: bool,
     /// The peer's hello named this node's present store.
     pub(super) has_our_store_id: bool,
+    /// The last hello has named an id that this store had before a restore.
+    pub(super) knew_earlier_store: bool,
     pub(super) barriers: Barriers,
     /// The window of the outbox: its first messages.
     pub(super) outbox: VecDeque<Owed>,
