@@ -1,4 +1,4 @@
-"""A headless Chromium over WebDriver, and the lab, for bench/console and bench/pictures."""
+"""A headless Chromium over WebDriver, and the lab, for bench/pictures."""
 import contextlib
 import json
 import os
