@@ -35,7 +35,7 @@ pub struct Chaos {
     /// Run a script that this program contains
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
-    /// Starts the dice; left out: the seed of the script, or without a script a new one
+    /// Seed for random choices; left out: the seed of the script, or without a script a new one
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
     /// The time of the faults, such as 30s or 10m; ends a script early; left out: 1m for a seed
