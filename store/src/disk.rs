@@ -42,6 +42,7 @@ mod copy;
 mod dead_tables;
 mod disk_usage;
 mod filler_block;
+mod flushes;
 pub mod journal;
 mod journals;
 mod manifest;
@@ -175,6 +176,7 @@ struct Engine {
     database: Database,
     spaces: Spaces,
     recent: Recent,
+    flushes: flushes::Flushes,
     /// Size of its journals when it was opened.
     journal_bytes: u64,
 }

@@ -195,7 +195,7 @@ pub(super) fn pack_bytes(path: &Path, options: &Options) -> usize {
     options.memtable_bytes.saturating_mul(PACK_MEMTABLES).min(of_journal) as usize
 }
 
-fn total_bytes(path: &Path) -> Option<u64> {
+pub(super) fn total_bytes(path: &Path) -> Option<u64> {
     let found = rustix::fs::statvfs(path).ok()?;
     Some(found.f_blocks.saturating_mul(found.f_frsize))
 }

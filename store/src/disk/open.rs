@@ -332,17 +332,30 @@ fn open_engine(
     };
     let spaces = Space::ALL.into_iter().map(|space| {
         let is_backlog = recent::SPACES.contains(&space);
-        database.keyspace(space.name(), || if is_backlog { for_backlogs(make()) } else { make() })
+        database.keyspace(space.name(), || {
+            if is_backlog { for_backlogs(make(), table_bytes(space, data)) } else { make() }
+        })
     });
     let mut spaces = spaces.collect::<fjall::Result<Vec<Keyspace>>>()?;
     // The store flushes this memtable itself, when most packs in it are deleted.
     spaces.push(database.keyspace(recent::KEYSPACE, || make().max_memtable_size(JOURNAL_BYTES))?);
     let (spaces, recent) = (Spaces(spaces), Recent::default());
-    Ok((Engine { database, spaces, recent, journal_bytes: 0 }, was_there))
+    let flushes = super::flushes::Flushes::new(options.memtable_bytes);
+    Ok((Engine { database, spaces, recent, flushes, journal_bytes: 0 }, was_there))
+}
+
+/// The time of a merge follows its rows, so the small rows of queues get smaller tables. Bodies get larger tables on a disk above
+/// 8 GB, which has room for thousands of tables.
+fn table_bytes(space: Space, data: &Path) -> u64 {
+    if space != Space::Messages {
+        return BACKLOG_TABLE_BYTES / 4;
+    }
+    let disk_bytes = disk_usage::total_bytes(data).unwrap_or(0);
+    (disk_bytes / 2_048).clamp(BACKLOG_TABLE_BYTES, 2 * BACKLOG_TABLE_BYTES)
 }
 
 /// The options of a key space that may have a hundred million rows. When they change, [`repair::OPTIONS_MARKER`] needs a new name.
-fn for_backlogs(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
+fn for_backlogs(options: KeyspaceCreateOptions, table_bytes: u64) -> KeyspaceCreateOptions {
     // The engine would compress rows, and shrink and divide filters, only in compactions, which most tables never see.
     let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0));
     let options = options
@@ -352,7 +365,7 @@ fn for_backlogs(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
         .index_block_partitioning_policy(PartitioningPolicy::all(true))
         .filter_block_pinning_policy(PinningPolicy::all(false))
         .index_block_pinning_policy(PinningPolicy::all(false));
-    let leveled = Leveled::default().with_table_target_size(BACKLOG_TABLE_BYTES);
+    let leveled = Leveled::default().with_table_target_size(table_bytes);
     options.compaction_strategy(Arc::new(leveled))
 }
 

@@ -37,7 +37,7 @@ use crate::Space;
 const REPAIR_FOLDER: &str = "mending";
 
 /// An empty file in `data/`. Key space 0 has the options of this release, not those of the release that created the store.
-pub(super) const OPTIONS_MARKER: &str = "options-3";
+pub(super) const OPTIONS_MARKER: &str = "options-4";
 
 /// The reason of a repair that has created a missing key space.
 pub(super) const MISSING: &str = "its folder was missing";

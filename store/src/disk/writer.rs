@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fjall::{AbstractTree, PersistMode};
+use fjall::PersistMode;
 use outpost_flow::Histogram;
 use parking_lot::{Condvar, Mutex};
 
@@ -20,13 +20,6 @@ use super::{CLOSE_TIMEOUT, Engine, Options, Slot};
 use crate::{
     Batch, Listener, Lsn, Op, Stall, StoreEvent, SubmitError, Urgency, batch_bytes, check_keys,
 };
-
-/// Memtables of one space awaiting a flush before the next commit waits. The engine blocks at four, ignoring its own
-/// failure; a commit adds at most two.
-const SEALED_MEMTABLES_MAX: usize = 1;
-
-/// Runs in the first level before the next commit waits; the engine blocks at thirty.
-const FIRST_LEVEL_RUNS_MAX: usize = 19;
 
 /// Losses remembered by name; the log has all of them.
 const LOSSES_MAX: usize = 64;
@@ -374,8 +367,9 @@ fn spacing(changes: usize) -> Duration {
 
 /// Writes a group as one engine batch and syncs it. After an error none of it is readable.
 fn commit(engine: &Engine, group: &Group) -> fjall::Result<()> {
+    engine.tend_flushes()?;
     engine.tend_packs(group.changes)?;
-    wait_for_flushes(engine)?;
+    engine.wait_for_flushes(group.changes)?;
     let mut batch = engine.batch();
     let packed = engine.pack(&group.batches, &mut batch);
     for op in last_changes(group.batches.iter().flatten().filter(|op| !packed.covers(op))) {
@@ -405,15 +399,6 @@ fn last_changes<'a>(
         })
         .partition(|op| matches!(op, Op::Put(crate::Space::Messages, ..)));
     bodies.into_iter().chain(rows.into_iter().rev())
-}
-
-/// Waits while the flushes or compactions of a healthy engine are behind.
-fn wait_for_flushes(engine: &Engine) -> fjall::Result<()> {
-    let lags = |space: &fjall::Keyspace| {
-        space.tree.sealed_memtable_count() > SEALED_MEMTABLES_MAX
-            || space.tree.l0_run_count() > FIRST_LEVEL_RUNS_MAX
-    };
-    engine.wait_until(&|| !engine.spaces.0.iter().any(lags))
 }
 
 #[cfg(test)]

@@ -160,6 +160,11 @@ impl Engine {
         self.advance(&rows, step, moved, must_end)
     }
 
+    /// Whether the rows of old packs are on their way to memtables. The last step flushes them together.
+    pub(super) fn is_moving_rows(&self) -> bool {
+        matches!(self.recent.upkeep.lock().step, Step::Moving { .. })
+    }
+
     /// Packs the changes to [`SPACES`]. Deletions of rows that the engine may have go into `batch`.
     pub(super) fn pack(&self, batches: &[Batch], batch: &mut OwnedWriteBatch) -> Packed {
         let mut changes = Vec::with_capacity(batches.iter().map(Vec::len).sum());
