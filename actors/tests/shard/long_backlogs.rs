@@ -33,6 +33,26 @@ fn receivers_share_bodies_over_crashes_and_each_gets_all() {
 }
 
 #[test]
+fn a_backlog_drains_no_faster_than_the_disk_takes_its_deletions() {
+    let mut world = paged(2, |config| config.paging.outbox_linked = 256);
+    leave_subscribed(&mut world, 1, "remote", "t/#");
+    world.cut_link();
+    let sender = world.connect_to(0, fleeting("sender"));
+    for _ in 0..100 {
+        (1..=100).for_each(|id| world.publish(sender, publish("t/a", "x", 1, id)));
+        world.sync();
+    }
+    world.hold_events(0, 1);
+    world.join();
+    world.release_unsynced();
+    (0..200).for_each(|_| world.sync_one(1));
+    let left = world.shard(0).stats().outbox;
+    assert!((1_000..2_000).contains(&left), "{left}");
+    world.sync();
+    assert_eq!((world.shard(0).stats().outbox, world.shard(1).stats().queued), (0, 10_000));
+}
+
+#[test]
 fn a_start_reads_no_rows_from_the_middle_of_a_backlog() {
     let mut world = with_backlog(|_| {});
     let rows = world.store(0).snapshot().into_keys();

@@ -172,6 +172,9 @@ impl Sink {
     ) -> Result<Vec<Record>, Error> {
         let feed = self.feed();
         let read = self.host.ask(move |shard, now| {
+            if shard.is_disk_behind() {
+                return Err(FeedError::Unreadable);
+            }
             let entries = read(shard, &feed, now);
             let with_leaf = |entry: FeedEntry| (shard.leaf_of(&entry.message), entry);
             entries.map(|entries| entries.into_iter().map(with_leaf).collect::<Vec<_>>())

@@ -29,6 +29,9 @@ const MARGIN_BYTES: u64 = 1 << 20;
 /// and a slow card compacts 20 MB a second.
 const BYTES_PER_QUIET_SECOND: u64 = 19 * 20_000_000;
 
+/// The same for rows, of which a slow core compacts 200,000 a second.
+const ROWS_PER_QUIET_SECOND: u64 = 19 * 200_000;
+
 /// Tables count as freed when they have shrunk to one part in this many of their peak.
 const FREED_SHARE: u64 = 8;
 
@@ -112,9 +115,9 @@ impl Reclaim {
                 *since = now;
             }
             let left = live_bytes(keyspace);
-            left <= bytes / 4
-                && (now - *since).as_secs() >= bytes / BYTES_PER_QUIET_SECOND
-                && fits(left, free())
+            let rows = keyspace.tree.approximate_len() as u64;
+            let quiet_s = (bytes / BYTES_PER_QUIET_SECOND).max(rows / ROWS_PER_QUIET_SECOND);
+            left <= bytes / 4 && (now - *since).as_secs() >= quiet_s && fits(left, free())
         };
         Space::ALL.into_iter().filter(is_due).collect()
     }

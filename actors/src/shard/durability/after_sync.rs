@@ -63,6 +63,8 @@ pub(crate) enum AfterSync {
         peer: NodeId,
         message: Arc<Message>,
     },
+    /// The window of an outbox takes further rows from its tail.
+    Refill(NodeId),
     Outbox {
         peer: NodeId,
         seq: u64,
@@ -230,6 +232,7 @@ impl Shard {
             }
             AfterSync::Peer(peer, frame) => self.peers.send_to_peer(peer, frame, &mut self.events),
             AfterSync::Stored(id) => self.span_stored(id),
+            AfterSync::Refill(peer) => self.resume_outbox(peer),
             AfterSync::Outbox { peer, seq } => self.outbox_durable(peer, seq),
             AfterSync::Transient { peer, message } => self.send_transient(peer, message, None),
             AfterSync::Retained { peer, feed_seq } => self.retained_durable(peer, feed_seq),

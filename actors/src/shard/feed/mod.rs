@@ -260,6 +260,11 @@ impl Shard {
         self.feeds.ready.extract_if(.., |name| name.starts_with(prefix)).collect()
     }
 
+    /// Whether the store refuses batches for now. The deletions of further entries would pile up in memory.
+    pub fn is_disk_behind(&self) -> bool {
+        self.journal.is_busy()
+    }
+
     /// Whether all entries of a feed can be read.
     pub fn is_feed_synced(&self, name: &str) -> bool {
         self.feeds.find(name).is_some_and(|session| {

@@ -22,6 +22,9 @@ use crate::shard::{LogLevel, Peers, Shard, ShardConfig, ShardJournal};
 /// Rows read at once. Fewer: more scans; more: a turn takes longer.
 const PAGE_ROWS: usize = 1_024;
 
+/// A backlog pauses when so many of its messages, or two windows, have left since the last sync. Their deletions wait in memory.
+const UNSYNCED_ROWS: usize = 8_192;
+
 /// Pause between two pages of a dropped tail. Shorter: less time for clients; longer: the disk is free later.
 const DELETE_EVERY_MS: u64 = 10;
 
@@ -39,6 +42,8 @@ pub(super) struct Tails {
     /// Tails of outboxes that are dropped, by owner and last number. The ledger has their messages as dropped.
     pub(super) dropped: BTreeMap<(u64, u64), Tail>,
     delete_ms: u64,
+    /// Peers whose window waits for a sync.
+    paused: BTreeSet<NodeId>,
     /// The memory of the entries in all windows.
     window_memory: u64,
 }
@@ -226,12 +231,30 @@ fn write_dropped(tail: &Tail, journal: &mut ShardJournal) {
 }
 
 impl Shard {
-    /// Fills the window of an outbox when it is half empty.
+    /// Fills the window of an outbox when it is half empty, unless the link is faster than the disk.
     #[inline]
     pub(super) fn refill_outbox(&mut self, id: NodeId) {
-        if let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.tail.is_some()) {
-            let rows = peer.window_rows(&self.config);
+        let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.tail.is_some()) else { return };
+        let rows = peer.window_rows(&self.config);
+        let is_ahead = |shard: &Self| {
+            let peer =
+                shard.peers.all.get(&id).filter(|peer| peer.is_up() && !peer.quota.is_full());
+            let tail = peer.and_then(|peer| peer.tail.as_deref());
+            tail.is_some_and(|it| it.taken_unsynced(&shard.journal) >= UNSYNCED_ROWS.max(2 * rows))
+        };
+        if !is_ahead(self) {
             self.load_tail(id, rows.div_ceil(2)..=rows);
+        }
+        if is_ahead(self) && self.peers.tails.paused.insert(id) {
+            self.journal.hold_for_reading(AfterSync::Refill(id));
+        }
+    }
+
+    /// The disk has caught up with a backlog that drains.
+    pub(crate) fn resume_outbox(&mut self, id: NodeId) {
+        self.peers.tails.paused.remove(&id);
+        if !self.peers.waits_for_fetch(id) {
+            self.pump(id);
         }
     }
 

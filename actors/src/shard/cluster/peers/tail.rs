@@ -34,6 +34,8 @@ pub(crate) struct Tail {
     changes: VecDeque<(u32, u64)>,
     /// The written rows among them, by topic.
     unsynced_topics: BTreeSet<(TopicId, u64)>,
+    /// The batches that have taken rows out and may not be synced, with the number of those rows.
+    taken: VecDeque<(u32, usize)>,
     /// Topics with a backlog of their own, which is there until the window has passed this number.
     pub(super) behind: BTreeMap<TopicId, u64>,
 }
@@ -126,7 +128,15 @@ impl Tail {
         let Page { rows, next } = self.page(self.head.from, count, journal)?;
         rows.iter().for_each(|owed| self.uncount(owed, journal));
         self.head.from = next;
+        self.taken.retain(|(mark, _)| !has_reached(journal.synced_mark(), *mark));
+        self.taken.push_back((journal.mark(), rows.len()));
         Ok(rows)
+    }
+
+    /// The rows that [`Tail::take`] has taken in batches that are not synced.
+    pub(super) fn taken_unsynced(&self, journal: &ShardJournal) -> usize {
+        let unsynced = self.taken.iter().filter(|it| !has_reached(journal.synced_mark(), it.0));
+        unsynced.map(|(_, rows)| rows).sum()
     }
 
     pub(super) fn note_durable(&mut self, seq: u64, journal: &ShardJournal) -> Option<TopicId> {
