@@ -60,6 +60,7 @@ impl Engine {
     }
 
     /// Waits while the flushes or compactions of a healthy engine are behind, before a commit of so many changes.
+    #[expect(clippy::disallowed_methods, reason = "the delay is what slows the writer down")]
     pub(super) fn wait_for_flushes(&self, changes: usize) -> fjall::Result<()> {
         let runs = self.spaces.0.iter().map(|space| space.tree.l0_run_count()).max().unwrap_or(0);
         if runs > DELAYED_ABOVE {
