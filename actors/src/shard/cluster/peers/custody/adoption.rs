@@ -1,7 +1,7 @@
 //! A hub holds the messages of its leaves for a lost store that the hub has never met.
 //!
 //! When all members are rebuilt in turn, no disk has the filters of an application that has not subscribed again. A leaf would then hand
-//! its backlog to nobody. So a hub or a standby copies the filters of a lost store into the cluster state, which each new store gets.
+//! its backlog to no receiver. So a hub or a standby copies the filters of a lost store into the cluster state, which each new store gets.
 
 use bytes::Bytes;
 use outpost_model::NodeId;
