@@ -141,6 +141,7 @@ impl Node {
         let (clock, outages) = (CertificateClock::default(), Outages::default());
         let builder = features::Builder::default();
         let listeners = Listeners::open(&config, &clock, &outages, builder.gateways());
+        crate::system::allocator::fit_to(config.limits.memory_budget());
         let store = open_store(&config).await?;
         let own = own_row(&config, &store);
         let (registry, devices) = open_registry(&config, &store, own.as_ref().map(site)).await?;
@@ -181,7 +182,6 @@ impl Node {
         let features = builder.build(&context, &sources, &hooks).await.map_err(StartError::Part)?;
 
         let shard = shard_config(&config, id, store.store_id());
-        crate::system::allocator::fit_to(shard.memory_bytes_max);
         let data_thread_spec = DataThreadSpec {
             shard,
             store: Arc::clone(&store),

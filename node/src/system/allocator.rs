@@ -6,9 +6,9 @@ const SMALL_BUDGET_BYTES: u64 = 128 << 20;
 /// `mi_option_purge_delay` in `mimalloc.h`, for which the crate has no name.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
-/// Milliseconds after which a small machine gets freed pages back. With the allocator's own second, a burst of messages keeps 20 MB
-/// more.
-const SMALL_PURGE_DELAY_MS: std::ffi::c_long = 10;
+/// A small machine gets freed pages back at once. With any delay, a race between two threads in mimalloc 3 can end all purging until
+/// the next [`give_back`], and a growing backlog then takes 65 MB more.
+const SMALL_PURGE_DELAY_MS: std::ffi::c_long = 0;
 
 /// `mi_option_generic_collect`: the slow allocations after which a thread looks for pages that other threads have emptied.
 const COLLECT_AFTER: libmimalloc_sys::mi_option_t = 34;
@@ -20,6 +20,7 @@ const SMALL_COLLECT_AFTER: std::ffi::c_long = 1_000;
 #[allow(unsafe_code, reason = "the allocator's C interface has no safe form")]
 pub fn fit_to(budget_bytes: u64) {
     if (1..=SMALL_BUDGET_BYTES).contains(&budget_bytes) {
+        give_back(); // pages that wait for their delay would stay for good
         // SAFETY: each call stores one word. Another thread reads the earlier value or this one, and both are valid.
         unsafe {
             libmimalloc_sys::mi_option_set_default(PURGE_DELAY, SMALL_PURGE_DELAY_MS);
@@ -29,7 +30,8 @@ pub fn fit_to(budget_bytes: u64) {
 }
 
 /// Returns memory that this thread has freed to the system. The allocator itself does that only while memory is
-/// allocated, which an idle node rarely does. With another allocator (in tests) this has no effect.
+/// allocated, which an idle node rarely does. The call also restarts purging, see `SMALL_PURGE_DELAY_MS`.
+/// With another allocator (in tests) this has no effect.
 #[allow(unsafe_code, reason = "the allocator's C interface has no safe form")]
 pub fn give_back() {
     // SAFETY: the function takes no pointers, may be called at any time on any thread, and leaves used memory alone.

@@ -56,6 +56,9 @@ const GROWN_FROM: usize = 1_024;
 /// Delay before these tables are returned, as more clients may be connecting.
 const GROWN_PAUSE: Duration = Duration::from_secs(1);
 
+/// Longest time that freed memory stays with the process. Shorter: an idle node wakes more often.
+const RELEASE_EVERY: Duration = Duration::from_mins(5);
+
 /// The data thread's state. Only this thread uses it, and no borrow is held across an await.
 pub struct DataThread {
     pub(super) shard: RefCell<Shard>,
@@ -266,10 +269,12 @@ impl DataThread {
         shard.tick(now);
     }
 
-    /// Returns memory to the system after many clients have disconnected or connected.
+    /// Returns memory to the system after many clients have disconnected or connected, and from time to time.
     pub(super) async fn release_memory(self: Rc<Self>) {
         loop {
-            self.release_due.notified().await;
+            while tokio::time::timeout(RELEASE_EVERY, self.release_due.notified()).await.is_err() {
+                crate::system::allocator::give_back();
+            }
             let have_left = || self.lost.get() >= RELEASE_FROM;
             tokio::time::sleep(if have_left() { RELEASE_PAUSE } else { GROWN_PAUSE }).await;
             if have_left() {
