@@ -449,11 +449,14 @@ fn a_rebuilt_hub_keeps_the_commands_for_the_devices_of_a_new_gateway() {
 #[test]
 fn the_backlog_of_a_leaf_waits_for_its_application_when_all_members_are_rebuilt_in_turn() {
     let places = [(OLD, OLD), (OLD, NEW), (NEW, NEW), (NEW, OLD), (THIRD, NEW)];
-    for ((home, returns_to), filter) in
-        places.into_iter().flat_map(|it| ["a/#", "$share/g/a/#"].map(|filter| (it, filter)))
+    // The filters of the last case do not fit into the cluster state.
+    let filters = [("a/#", 0), ("$share/g/a/#", 0), ("a/t", 30)];
+    for ((home, returns_to), (filter, others)) in
+        places.into_iter().flat_map(|it| filters.map(|filter| (it, filter)))
     {
         let mut world = fleet();
         let app = world.connect_to(home, v5("app"));
+        (0..others).for_each(|number| world.subscribe(app, &format!("a/{number:0200}"), 1));
         world.subscribe(app, filter, 1);
         world.disconnect(app);
         world.unlink(OLD, LEAF);
@@ -511,6 +514,25 @@ fn a_leaf_deletes_many_released_copies_in_steps() {
     world.sync();
     assert!((1..3_000).contains(&copies(&world)), "{}", copies(&world));
     world.pass(20);
+    assert_eq!(copies(&world), 0);
+}
+
+#[test]
+fn the_copies_of_a_backlog_are_released_at_once_and_deleted_as_fast_as_the_disk_syncs() {
+    let mut world = fleet();
+    subscriber(&mut world, THIRD, "a/#", 1);
+    let meter = world.connect_to(LEAF, v5("meter"));
+    for _ in 0..42 {
+        (1..=100).for_each(|id| world.publish(meter, publish("a/t", "x", 1, id)));
+        world.sync();
+    }
+    assert_eq!(copies(&world), 4_200);
+    world.pass(1);
+    world.sync_one(OLD);
+    assert_eq!(copies(&world), 4_200 - 2_049);
+    world.pass(20);
+    assert_eq!(copies(&world), 4_200 - 2_049, "the first step is not synced");
+    settle(&mut world);
     assert_eq!(copies(&world), 0);
 }
 

@@ -4,14 +4,14 @@
 //! its backlog to no receiver. So a hub or a standby copies the filters of a lost store into the cluster state, which each new store gets.
 
 use bytes::Bytes;
-use outpost_model::NodeId;
+use outpost_model::{NodeId, Now};
 use outpost_store::Space;
 
 use crate::record::{self, LostFilters};
 use crate::shard::cluster::peers::cluster_state::STATE_BYTES_MAX;
 use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, lost_key};
-use crate::shard::{ClusterState, LogLevel, Peers, Shard};
+use crate::shard::{ClusterState, Events, LogLevel, Peers, Shard};
 
 /// Prefix of the key in the cluster state; the node id follows.
 const LOST_FILTERS: &str = "lost-filters/";
@@ -39,12 +39,17 @@ impl ClusterState {
 
 impl Peers {
     /// The entry for the cluster state. Filters that do not fit are replaced by `#`.
-    fn lost_filters(&self, id: NodeId) -> Option<Bytes> {
+    fn lost_filters(&self, id: NodeId, events: &mut Events, now: Now) -> Option<Bytes> {
         let former = self.custody.former.get(&id)?;
         let (name, filters) = (former.record.name.clone(), former.interest.durable_filters());
         let mut lost =
             LostFilters { name, store_id: former.record.stores.last()?.store_id, filters };
         if record::encode(&lost).len() > STATE_BYTES_MAX {
+            let effect = format!(
+                "the filters of the lost store of {} do not fit, so a rebuilt hub holds all messages for that store",
+                lost.name
+            );
+            events.log_limit("STATE_BYTES_MAX", None, &effect, now);
             let mut bytes = 0;
             lost.filters.retain(|filter| filter.starts_with('$'));
             lost.filters.retain(|filter| {
@@ -67,7 +72,7 @@ impl Peers {
 impl Shard {
     pub(super) fn share_lost_filters(&mut self, id: NodeId) {
         if self.peers.has_leaf_links()
-            && let Some(entry) = self.peers.lost_filters(id)
+            && let Some(entry) = self.peers.lost_filters(id, &mut self.events, self.now)
         {
             self.write_state(&key(id), Some(entry));
         }

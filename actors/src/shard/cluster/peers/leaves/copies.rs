@@ -17,7 +17,8 @@ use crate::shard::{LogLevel, Peers, Shard};
 /// Metric: `outpost_peers_leaf_copies_given_up_total`.
 pub const LEAF_COPIES_MAX: usize = 65_536;
 
-/// Released copies that are deleted in one step, and the pause between two steps. All at once, they would take 40 MB.
+/// Released copies that are deleted in one step, and the pause between two steps. A step also waits for the sync of the
+/// step before. All at once, the deletions would take 40 MB.
 const RELEASE_STEP: (usize, u64) = (2_048, 20);
 
 #[derive(Debug, Default)]
@@ -27,6 +28,8 @@ pub(super) struct Copies {
     bytes: u64,
     /// The copies up to this number are released, and wait for their deletion.
     released: u64,
+    /// The batch of the last step, if that step has left released copies.
+    step_mark: Option<u32>,
     /// The hub has sent a release on this link. A hub of an earlier release never does.
     pub(super) hub_releases: bool,
 }
@@ -69,13 +72,17 @@ impl Shard {
     /// Deletes some of the copies that the hub has released, now or before.
     pub(super) fn continue_release(&mut self, upto: u64) {
         let leaves = &mut self.peers.leaves;
-        let Copies { all, released, .. } = &mut leaves.copies;
+        let Copies { all, released, step_mark, .. } = &mut leaves.copies;
         *released = upto.max(*released).min(all.back().map_or(0, |copy| copy.0));
         let step = all.get(RELEASE_STEP.0).map_or(*released, |copy| copy.0.min(*released));
-        if step < *released {
+        let waits = step_mark.is_some_and(|mark| !self.journal.is_synced(mark));
+        if waits || step < *released {
             leaves.due_ms = Some(self.now.mono_ms + RELEASE_STEP.1);
         }
-        self.release_copies(step);
+        if !waits {
+            *step_mark = (step < *released).then(|| self.journal.mark());
+            self.release_copies(step);
+        }
     }
 
     pub(super) fn release_copies(&mut self, upto: u64) {

@@ -13,11 +13,16 @@ use crate::channel::Recipient;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{Peers, Shard};
 
+/// Messages after which a round does not wait for its time. A backlog would otherwise use up the leaf's room for copies.
+const ROUND_MESSAGES: u64 = 4_096;
+
 #[derive(Debug, Default)]
 pub(super) struct Release {
     /// The receivers of the messages since the last round began.
     waits: Waits,
     round: Option<Round>,
+    /// The messages of the leaf since the last look at its round.
+    unseen: u64,
     /// The last release on this link.
     sent: (u64, u64),
     /// The last QoS 0 message on this link. `None`: the leaf has not asked for confirmations.
@@ -96,8 +101,13 @@ impl Shard {
         let is_waiting = !waits.members.is_empty() || !waits.feeds.is_empty();
         let Some(link) = self.peers.leaf_link_mut(leaf) else { return };
         link.release.waits = waits;
-        if is_waiting {
+        link.release.unseen += 1;
+        let is_many = link.release.unseen >= ROUND_MESSAGES;
+        if is_waiting || is_many {
             self.peers.leaves.look_at(leaf, self.now);
+        }
+        if is_many {
+            self.peers.leaves.due_ms = Some(self.now.mono_ms);
         }
     }
 
@@ -120,6 +130,7 @@ impl Shard {
         if std::mem::take(&mut release.is_recovered) {
             release.waits = self.all_waits(id);
         }
+        release.unseen = 0;
         let mut upto = release.sent.0;
         // The first pass may end an earlier round.
         for _ in 0..2 {
