@@ -11,6 +11,9 @@ use crate::Space;
 /// Memory of a row beside its value.
 pub(super) const ROW_BYTES: usize = 64;
 
+/// The least average cost of the live rows. A small row takes this much while it also lies in a memtable.
+const SMALL_ROW_BYTES: usize = 144;
+
 /// Cost of the end of a row, which takes room in a pack only.
 const END_BYTES: usize = 8;
 
@@ -59,14 +62,14 @@ impl Rows {
 
     /// Whether the packs cost `times` as much as allowed.
     pub(super) fn is_over(&self, times: usize, bytes_max: usize) -> bool {
-        self.pack_bytes > times * bytes_max
+        self.cost() > times * bytes_max
     }
 
     /// Whether commits should wait until old packs can be deleted. That bounds memory. The packs that a growing backlog adds
     /// meanwhile are flushed and thus written once more, so a backlog may add only a sixteenth.
     pub(super) fn is_far_over(&self, bytes_max: usize) -> bool {
         self.is_over(2, bytes_max)
-            || (self.is_backlog(bytes_max) && self.pack_bytes > bytes_max + bytes_max / 16)
+            || (self.is_backlog(bytes_max) && self.cost() > bytes_max + bytes_max / 16)
     }
 
     pub(super) fn contains(&self, key: Key) -> bool {
@@ -167,8 +170,12 @@ impl Rows {
         }
     }
 
+    fn cost(&self) -> usize {
+        self.pack_bytes.max(self.places.len() * SMALL_ROW_BYTES)
+    }
+
     fn is_backlog(&self, bytes_max: usize) -> bool {
-        self.live_bytes > bytes_max / 2
+        self.live_bytes > bytes_max / 2 || self.places.len() * SMALL_ROW_BYTES > bytes_max
     }
 
     fn value(&self, Place { pack, value }: &Place) -> &[u8] {
@@ -178,5 +185,20 @@ impl Rows {
     fn index_of(&self, number: u64) -> usize {
         let index = self.packs.binary_search_by_key(&number, |pack| pack.number);
         index.expect("a pack is retired together with its rows")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_rows_without_values_are_all_retired_before_their_packs_are_full() {
+        let mut rows = Rows::default();
+        let key = |number: u8| Key::new(Space::Outbox, &[number]).expect("a short key");
+        let changes = (0..100).map(|number| (key(number), Some(0..0))).collect();
+        rows.apply(0, Unpacked { changes, values: Vec::new() });
+        assert!(!rows.is_over(1, 15_000) && rows.is_over(1, 14_000));
+        assert_eq!(rows.cut(14_000), 1);
     }
 }

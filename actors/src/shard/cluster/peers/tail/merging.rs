@@ -10,7 +10,7 @@ use crate::shard::ShardJournal;
 use crate::shard::cluster::peers::outbox::Owed;
 
 /// Changes that wait for a sync, from which no further rows move. Lower: a merge takes longer; higher: clients wait behind more rows.
-const UNSYNCED_ROWS: usize = 8_192;
+const UNSYNCED_ROWS: usize = 4_096;
 
 impl Tail {
     /// Adds a message with any number. If the tail has that message already, the two become one. The result then says whether a
