@@ -114,7 +114,7 @@ fn messages_arrive_once_and_in_order_through_changes_of_hub() {
         let mut outcome = hubs::run(seed, false, None);
         if seed == 988 {
             // An open fault in guarantees.md. Remove both when this assertion fails.
-            assert_ne!(outcome.violations.extract_if(.., |it| it.starts_with("ORDER")).count(), 0);
+            assert_eq!(outcome.violations.extract_if(.., |it| it.starts_with("ORDER")).count(), 4);
         }
         assert_eq!(outcome.violations.first(), None, "cargo sim --hubs --replay {seed} --trace");
         faults.extend(outcome.faults.into_keys());
