@@ -248,6 +248,11 @@ impl DiskStore {
         self.writer.stalls()
     }
 
+    /// Commits that were slowed down for a compaction, since the store was opened.
+    pub fn delayed_commits(&self) -> u64 {
+        self.writer.delayed.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Free bytes of its file system for ordinary users; `None` when unknown.
     pub fn free_bytes(&self) -> Option<u64> {
         recovery::free_bytes(&self.path)

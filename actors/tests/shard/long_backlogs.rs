@@ -48,6 +48,7 @@ fn a_backlog_drains_no_faster_than_the_disk_takes_its_deletions() {
     (0..200).for_each(|_| world.sync_one(1));
     let left = world.shard(0).stats().outbox;
     assert!((1_000..2_000).contains(&left), "{left}");
+    assert_eq!(world.shard(0).stats().outbox_pauses, 1);
     world.sync();
     assert_eq!((world.shard(0).stats().outbox, world.shard(1).stats().queued), (0, 10_000));
 }
@@ -321,6 +322,12 @@ fn the_outlook_follows_a_growing_and_a_shrinking_backlog() {
     let now = world.now();
     world.shard_mut(0).queue_drain("local", 51, now);
     assert_eq!(sample(&mut world), (None, Some(("queue", 40))));
+    let now = world.now();
+    world.shard_mut(0).store_stalled("the disk is full", now);
+    let on_full_disk = (0..100).map(|_| sample(&mut world)).last();
+    assert_eq!(on_full_disk, Some((Some(("queue", 0)), None)));
+    let now = world.now();
+    world.shard_mut(0).store_resumed(now);
     send(&mut world, 0, "t", 1, 1_000);
     assert_eq!(sample(&mut world), (Some(("queue", 0)), None));
     let now = world.now();

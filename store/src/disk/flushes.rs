@@ -3,6 +3,7 @@
 //! The keys of a backlog rise, and so do the keys of its deletions. The engine never merges such flushes, because they do not overlap.
 //! Adding a table then takes a time that grows with the square of their number, during which the key space cannot be read.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use fjall::{AbstractTree, Keyspace};
@@ -24,7 +25,11 @@ const SEALED_MEMTABLES_MAX: usize = 1;
 const FIRST_LEVEL_RUNS_MAX: usize = 19;
 
 /// Runs in the first level above which large commits are delayed, so that a long compaction ends before all commits have to wait.
+/// Metric: `outpost_store_delayed_commits_total`.
 const DELAYED_ABOVE: usize = 11;
+
+/// Delayed commits for each line in the log.
+const LOGGED_EVERY: u64 = 10_000;
 
 pub(super) struct Flushes {
     memtable_bytes: u64,
@@ -61,9 +66,19 @@ impl Engine {
 
     /// Waits while the flushes or compactions of a healthy engine are behind, before a commit of so many changes.
     #[expect(clippy::disallowed_methods, reason = "the delay is what slows the writer down")]
-    pub(super) fn wait_for_flushes(&self, changes: usize) -> fjall::Result<()> {
+    pub(super) fn wait_for_flushes(
+        &self,
+        changes: usize,
+        delayed: &AtomicU64,
+    ) -> fjall::Result<()> {
         let runs = self.spaces.0.iter().map(|space| space.tree.l0_run_count()).max().unwrap_or(0);
         if runs > DELAYED_ABOVE {
+            if delayed.fetch_add(1, Ordering::Relaxed).is_multiple_of(LOGGED_EVERY) {
+                tracing::info!(
+                    runs,
+                    "commits are slowed down until the store has merged its tables; a faster disk avoids that"
+                );
+            }
             std::thread::sleep(delay(runs, changes));
         }
         let lags = |space: &Keyspace| {
@@ -147,6 +162,20 @@ mod tests {
             cases.map(|(runs, changes)| delay(runs, changes).as_millis()),
             [0, 3, 192, 0, 250]
         );
+    }
+
+    #[test]
+    fn delayed_commits_are_counted() {
+        with_engine(|engine| {
+            let (tree, delayed) = (&engine.space(Space::Outbox).tree, AtomicU64::new(0));
+            for _ in 0..DELAYED_ABOVE + 2 {
+                // A flush of the tree itself starts no compaction.
+                tree.insert("key", "row", engine.database.supervisor.seqno.next());
+                tree.flush_active_memtable(0).expect("flushed");
+                engine.wait_for_flushes(1, &delayed).expect("a healthy engine");
+            }
+            assert_eq!(delayed.into_inner(), 2);
+        });
     }
 
     fn with_engine(test: impl FnOnce(&Engine)) {

@@ -46,6 +46,7 @@ pub(super) struct Writer {
     /// The engine's number for the next batch: all earlier ones are synced.
     pub(super) next_number: AtomicU64,
     stalls: AtomicU64,
+    pub(super) delayed: AtomicU64,
     pub(super) sync_times: Mutex<Histogram>,
     /// A row was unreadable although the disk returned data.
     suspect: AtomicBool,
@@ -84,6 +85,7 @@ impl Writer {
             path,
             next_number: AtomicU64::new(engine.database.seqno()),
             stalls: AtomicU64::new(0),
+            delayed: AtomicU64::new(0),
             sync_times: Mutex::default(),
             suspect: AtomicBool::new(false),
             losses: Mutex::default(),
@@ -274,7 +276,7 @@ impl Writer {
     }
 
     fn commit(&self, slot: &Slot, group: &Group) -> Result<(), fjall::Error> {
-        self.write(slot, &|engine| commit(engine, group))
+        self.write(slot, &|engine| commit(engine, group, &self.delayed))
     }
 
     /// Runs work that commits batches of the engine.
@@ -366,10 +368,10 @@ fn spacing(changes: usize) -> Duration {
 }
 
 /// Writes a group as one engine batch and syncs it. After an error none of it is readable.
-fn commit(engine: &Engine, group: &Group) -> fjall::Result<()> {
+fn commit(engine: &Engine, group: &Group, delayed: &AtomicU64) -> fjall::Result<()> {
     engine.tend_flushes()?;
     engine.tend_packs(group.changes)?;
-    engine.wait_for_flushes(group.changes)?;
+    engine.wait_for_flushes(group.changes, delayed)?;
     let mut batch = engine.batch();
     let packed = engine.pack(&group.batches, &mut batch);
     for op in last_changes(group.batches.iter().flatten().filter(|op| !packed.covers(op))) {

@@ -73,6 +73,7 @@ impl ShardStats {
         meter.set("peers.outboxes_full", self.outboxes_full);
         meter.set("peers.outboxes_high", self.outboxes_high);
         meter.set("peers.outbox_marks_total", self.outbox_marks);
+        meter.set("peers.outbox_pauses_total", self.outbox_pauses);
         meter.set("peers.link_waits_total", self.link_waits);
         meter.set("peers.events_in_total", self.peer_events_in);
         meter.set("peers.events_out_total", self.peer_events_out);

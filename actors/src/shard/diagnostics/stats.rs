@@ -113,6 +113,8 @@ pub struct ShardStats {
     pub outboxes_high: usize,
     /// Watermarks of outboxes crossed upwards since the start.
     pub outbox_marks: u64,
+    /// Times that a draining outbox began to wait for the disk.
+    pub outbox_pauses: u64,
     /// Times that a link began to wait for a receiver without room.
     pub link_waits: u64,
     /// Deliveries that have overtaken the backlog of their queue.
@@ -262,6 +264,7 @@ impl Shard {
             outboxes_full: self.peers.full_outboxes(),
             outboxes_high: peers.clone().filter(|p| p.quota().level() != Level::Low).count(),
             outbox_marks: self.sessions.watermarks().outbox_marks,
+            outbox_pauses: self.peers.outbox_pauses(),
             link_waits: self.sessions.link_waits(),
             backlogs: self.backlogs(),
             queued_ahead: self.sessions.overtaking.moved,

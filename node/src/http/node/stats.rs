@@ -104,6 +104,7 @@ impl NodeBackend {
                 "sync_seconds": histogram(&self.store.sync_times()),
                 "stalled": u8::from(self.store.stall().is_some()),
                 "stalls_total": self.store.stalls(),
+                "delayed_commits_total": self.store.delayed_commits(),
                 "free_bytes": self.store.free_bytes(),
                 "losses": self.store.losses().len(),
             },

@@ -23,6 +23,7 @@ use crate::shard::{LogLevel, Peers, Shard, ShardConfig, ShardJournal};
 const PAGE_ROWS: usize = 1_024;
 
 /// A backlog pauses when so many of its messages, or two windows, have left since the last sync. Their deletions wait in memory.
+/// Metric: `outpost_peers_outbox_pauses_total`.
 const UNSYNCED_ROWS: usize = 8_192;
 
 /// Pause between two pages of a dropped tail. Shorter: less time for clients; longer: the disk is free later.
@@ -44,6 +45,7 @@ pub(super) struct Tails {
     delete_ms: u64,
     /// Peers whose window waits for a sync.
     paused: BTreeSet<NodeId>,
+    pauses: u64,
     /// The memory of the entries in all windows.
     window_memory: u64,
 }
@@ -189,6 +191,10 @@ impl Peers {
         self.tails.window_memory += peer.window_memory;
     }
 
+    pub(crate) fn outbox_pauses(&self) -> u64 {
+        self.tails.pauses
+    }
+
     pub(crate) fn dropped_due_ms(&self) -> Option<u64> {
         (!self.tails.dropped.is_empty()).then_some(self.tails.delete_ms)
     }
@@ -246,6 +252,7 @@ impl Shard {
             self.load_tail(id, rows.div_ceil(2)..=rows);
         }
         if is_ahead(self) && self.peers.tails.paused.insert(id) {
+            self.peers.tails.pauses += 1;
             self.journal.hold_for_reading(AfterSync::Refill(id));
         }
     }
