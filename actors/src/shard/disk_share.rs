@@ -18,19 +18,32 @@ pub struct DiskShare {
 }
 
 impl DiskShare {
+    /// The room is one part in so many of the disk space. The rest is for deleted rows and their compaction.
+    pub const PARTS: u64 = 2;
+
     /// The limit for a part that has `own` of all `waiting` bytes: the room that the other parts leave, and at least a quarter.
     fn limit(self, own: u64, waiting: u64) -> u64 {
         self.room_bytes.saturating_sub(waiting - own).max(self.room_bytes / 4).max(LIMIT_BYTES_MIN)
     }
 }
 
+/// The bytes of each outbox, and of the messages for each lost store.
+fn outboxes(peers: &Peers) -> impl Iterator<Item = u64> {
+    peers.every().map(|(_, peer)| peer.quota().bytes()).chain(peers.held_bytes())
+}
+
 impl ShardConfig {
+    /// The further messages that would fill the whole disk, in bytes. A configured limit may allow more.
+    pub(super) fn disk_left(&self, sessions: &Sessions, peers: &Peers) -> u64 {
+        let Some(share) = self.disk_share else { return u64::MAX };
+        let waiting = sessions.queued_bytes() + outboxes(peers).sum::<u64>();
+        share.room_bytes.saturating_mul(DiskShare::PARTS).saturating_sub(waiting)
+    }
+
     pub(super) fn share_disk(&mut self, sessions: &Sessions, peers: &Peers) {
         let Some(share) = self.disk_share else { return };
-        let outboxes =
-            || peers.every().map(|(_, peer)| peer.quota().bytes()).chain(peers.held_bytes());
         let queued = sessions.queued_bytes();
-        let waiting = queued + outboxes().sum::<u64>();
+        let waiting = queued + outboxes(peers).sum::<u64>();
         let of_sessions = share.limit(queued, waiting);
         let limits = [
             // A little less, so that a single session reaches its own limit first.
@@ -39,7 +52,7 @@ impl ShardConfig {
             (
                 share.sets_outbox,
                 &mut self.outbox_bytes_max,
-                share.limit(outboxes().max().unwrap_or(0), waiting),
+                share.limit(outboxes(peers).max().unwrap_or(0), waiting),
             ),
             (
                 share.sets_leaf_outboxes,

@@ -8,7 +8,7 @@ use outpost_store::{MemoryStore, Op, Space, Store};
 
 use crate::leaves::{A, HUB, MEMBER, shares};
 use crate::takeover::numbers;
-use crate::world::{Client, World, fleeting, publish, v5};
+use crate::world::{Client, World, fleeting, node_id, publish, v5};
 
 #[test]
 fn receivers_share_bodies_over_crashes_and_each_gets_all() {
@@ -337,6 +337,29 @@ fn the_outlook_follows_a_growing_and_a_shrinking_backlog() {
         (Some(("queue", 0)), None),
         "a few messages fewer, and still full"
     );
+}
+
+#[test]
+fn the_outlook_follows_a_raised_limit_at_once_but_not_beyond_the_disk() {
+    let mut world = World::new();
+    leave_subscribed(&mut world, 0, "local", "t");
+    let sample = |world: &mut World| {
+        let now = world.now();
+        world.shard_mut(0).sample_backlogs(now);
+        world.shard(0).outlook().full_in_s.first().copied()
+    };
+    assert_eq!(sample(&mut world), None);
+    send(&mut world, 0, "t", 1, 250);
+    world.pass(10_000);
+    let bytes = world.shard(0).stats().queued_bytes;
+    // The whole disk takes the messages of 100 s, of which 10 s have passed.
+    let disk = DiskShare { sets_queue: false, ..all_follow(5 * bytes) };
+    for (times, seconds) in [(3, 20), (8, 70), (1_000, 90)] {
+        let (mut config, now) = (ShardConfig::new(node_id(0), 0), world.now());
+        (config.queue_bytes_max, config.disk_share) = (times * bytes, Some(disk));
+        world.shard_mut(0).reconfigure(config, now);
+        assert_eq!(sample(&mut world), Some(("queue", seconds)));
+    }
 }
 
 fn all_follow(room_bytes: u64) -> DiskShare {

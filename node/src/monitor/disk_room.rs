@@ -4,12 +4,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use outpost_actors::shard::DiskShare;
 use outpost_store::disk::own_bytes;
 
 use crate::config::Config;
-
-/// Waiting messages may take one part in so many of the disk. The rest is for deleted rows and their compaction.
-const DISK_SHARE: u64 = 2;
 
 /// The unit of `st_blocks` on every file system.
 const BLOCK_BYTES: u64 = 512;
@@ -22,7 +20,10 @@ pub(crate) fn room_bytes(config: &Config) -> Option<u64> {
     let found = rustix::fs::statvfs(existing).ok()?;
     let free = found.f_bavail.saturating_mul(found.f_frsize);
     let all = free.saturating_add(size_of_folder(data_dir));
-    Some(all.saturating_sub(own_bytes(existing, config.limits.disk_reserve_bytes)) / DISK_SHARE)
+    Some(
+        all.saturating_sub(own_bytes(existing, config.limits.disk_reserve_bytes))
+            / DiskShare::PARTS,
+    )
 }
 
 /// Disk space of a folder's files, as far as it is readable. A new journal is mostly a sparse file.

@@ -8,13 +8,10 @@ use crate::shard::Shard;
 /// The labels of the parts, in pairs: the longest queue and all queues, the longest outbox and the outboxes of all leaves.
 const PARTS: [&str; 4] = ["queue", "node_queue", "outbox", "leaf_outboxes"];
 
-/// A part at its limit.
-const FULL: u64 = 1 << 48;
-
 /// Fewer waiting messages are no backlog.
 const MESSAGES_MIN: u64 = 100;
 
-/// For each of [`PARTS`]: how full it is, and its messages.
+/// For each of [`PARTS`]: the bytes and the messages.
 #[derive(Debug, Default)]
 pub(crate) struct Trends([(Trend, Trend); PARTS.len()]);
 
@@ -48,27 +45,32 @@ impl Shard {
             bytes: config.leaf_outboxes_bytes_max,
         };
         let parts = [
-            fullest(queues, config.queue_limits()),
-            fullest([(all.messages(), all.bytes())], config.node_queue_limits()),
-            fullest(outboxes, config.outbox_limits()),
-            fullest([(leaves.messages, leaves.bytes)], leaf_limits),
+            Load::largest(queues, config.queue_limits()),
+            Load::largest([(all.messages(), all.bytes())], config.node_queue_limits()),
+            Load::largest(outboxes, config.outbox_limits()),
+            Load::largest([(leaves.messages, leaves.bytes)], leaf_limits),
         ];
         // At its limit a queue may shrink as well, because it drops messages, or because the limit follows the disk. Neither
         // that queue nor the sum of its kind is draining then.
-        let are_full = parts.map(|(filled, _)| filled >= FULL - FULL / 32);
+        let are_full = parts.each_ref().map(Load::is_full);
+        let disk_left = config.disk_left(&self.sessions, &self.peers);
         let largest = self.sessions.iter().map(|(_, it)| it).max_by_key(|it| it.queued_bytes);
         let largest = largest.filter(|it| it.queued > 0);
         let largest_queue = largest.map(|it| (it.client_id.to_string(), it.queued_bytes));
         let mut outlook = Outlook { largest_queue, ..Outlook::default() };
         let trends = PARTS.into_iter().zip(&mut self.diagnostics.trends.0);
-        for (at, ((part, (fill, length)), (filled, messages))) in trends.zip(parts).enumerate() {
-            fill.push(now.mono_ms, filled);
+        for (at, ((part, (fill, length)), load)) in trends.zip(parts).enumerate() {
+            let Load { messages, bytes, limits } = load;
+            fill.push(now.mono_ms, bytes);
             length.push(now.mono_ms, messages);
             if messages >= MESSAGES_MIN {
                 let is_dropping = are_full[at / 2 * 2..][..2].contains(&true);
                 let drained_in_s = length.seconds_until(0).filter(|_| !is_dropping);
                 let has_no_room = are_full[at] || self.journal.stalled().is_some();
-                let full_in_s = if has_no_room { Some(0) } else { fill.seconds_until(FULL) };
+                let bytes_max = limits.bytes.min(bytes.saturating_add(disk_left));
+                let ends = [fill.seconds_until(bytes_max), length.seconds_until(limits.messages)];
+                let full_in_s =
+                    if has_no_room { Some(0) } else { ends.into_iter().flatten().min() };
                 outlook
                     .full_in_s
                     .extend(full_in_s.filter(|_| drained_in_s.is_none()).map(|s| (part, s)));
@@ -83,13 +85,22 @@ impl Shard {
     }
 }
 
-/// Of the queue that is closest to a limit: the parts of [`FULL`] that it has reached, and its messages.
-fn fullest(queues: impl IntoIterator<Item = (u64, u64)>, limits: QuotaLimits) -> (u64, u64) {
-    let share = |used: u64, limit: u64| {
-        (u128::from(used.min(limit)) * u128::from(FULL) / u128::from(limit.max(1))) as u64
-    };
-    let filled = |(messages, bytes)| {
-        (share(messages, limits.messages).max(share(bytes, limits.bytes)), messages)
-    };
-    queues.into_iter().map(filled).max().unwrap_or_default()
+/// The most messages and the most bytes in a queue of one part.
+struct Load {
+    messages: u64,
+    bytes: u64,
+    limits: QuotaLimits,
+}
+
+impl Load {
+    fn largest(queues: impl IntoIterator<Item = (u64, u64)>, limits: QuotaLimits) -> Self {
+        let larger = |all: (u64, u64), one: (u64, u64)| (all.0.max(one.0), all.1.max(one.1));
+        let (messages, bytes) = queues.into_iter().fold((0, 0), larger);
+        Self { messages, bytes, limits }
+    }
+
+    fn is_full(&self) -> bool {
+        let is_near = |used: u64, limit: u64| used > 0 && used >= limit - limit / 32;
+        is_near(self.messages, self.limits.messages) || is_near(self.bytes, self.limits.bytes)
+    }
 }
