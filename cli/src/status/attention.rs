@@ -219,6 +219,7 @@ fn problem(part: &str, cause: &str) -> Finding {
         "seed" if cause.contains("certificate") => {
             ("peers", "both nodes need a valid certificate of one CA: outpost ca issue")
         }
+        "seed" if cause.contains("evicted") => ("peers", CLUSTER),
         "seed" => {
             ("peers", "check cluster.seeds, and that the node there runs with its UDP port open")
         }
