@@ -1,10 +1,10 @@
 //! The messages that are not on disk yet, by source.
 
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashTable};
 
-use crate::bytes::Reader;
 use crate::last::LastValues;
 use crate::sealed::Everything;
 use crate::source::{Entry, Incoming, OVERHEAD_BYTES, Source};
@@ -12,13 +12,13 @@ use crate::source::{Entry, Incoming, OVERHEAD_BYTES, Source};
 #[derive(Default)]
 pub(crate) struct Pending {
     tracks: Vec<Track>,
-    /// The place of each track, by the written form of its source, which needs no allocation for a look-up.
-    places: HashMap<Vec<u8>, usize>,
+    /// The hash of each track's source, and the place of that track.
+    places: HashTable<(u64, usize)>,
+    hasher: DefaultHashBuilder,
     /// The places of the tracks whose newest message is not among the last values yet.
     unnoted: Vec<usize>,
     pub count: u64,
     pub bytes: usize,
-    key: Vec<u8>,
 }
 
 struct Track {
@@ -30,9 +30,12 @@ struct Track {
 
 impl Pending {
     pub fn add(&mut self, message: &Incoming<'_>, stamp: u64) {
-        self.key.clear();
-        message.write_source(&mut self.key);
-        let place = self.places.get(&self.key).copied().unwrap_or_else(|| self.add_track());
+        let hash = self.hasher.hash_one((message.topic, message.client_id, message.user));
+        let found = self.places.find(hash, |(_, place)| self.tracks[*place].source.is_of(message));
+        let place = match found {
+            Some((_, place)) => *place,
+            None => self.add_track(message.source(), hash),
+        };
         let track = &mut self.tracks[place];
         track.entries.push(Entry { stamp, payload: message.payload.to_vec() });
         if track.unnoted.replace(self.count).is_none() {
@@ -74,10 +77,9 @@ impl Pending {
         )
     }
 
-    fn add_track(&mut self) -> usize {
-        let source = Source::read(&mut Reader(&self.key)).expect("it was just written");
+    fn add_track(&mut self, source: Source, hash: u64) -> usize {
         self.bytes += source.bytes();
-        self.places.insert(self.key.clone(), self.tracks.len());
+        self.places.insert_unique(hash, (hash, self.tracks.len()), |(hash, _)| *hash);
         self.tracks.push(Track { source: Arc::new(source), entries: Vec::new(), unnoted: None });
         self.tracks.len() - 1
     }

@@ -44,20 +44,26 @@ pub(crate) trait Visitor {
 }
 
 impl Incoming<'_> {
-    /// Writes the source in the form that [`Source::read`] takes.
-    pub(crate) fn write_source(&self, out: &mut Vec<u8>) {
-        for text in [self.topic, self.client_id, self.user] {
-            out.put_bytes(text.as_bytes());
-        }
-        out.push(self.qos & 3 | u8::from(self.retain) << 2);
+    pub(crate) fn source(&self) -> Source {
+        let Self { topic, client_id, user, qos, retain, .. } = *self;
+        Source { topic: topic.into(), client_id: client_id.into(), user: user.into(), qos, retain }
     }
 }
 
 impl Source {
+    #[inline]
+    pub fn is_of(&self, message: &Incoming<'_>) -> bool {
+        (self.qos, self.retain) == (message.qos, message.retain)
+            && self.topic == message.topic
+            && self.client_id == message.client_id
+            && self.user == message.user
+    }
+
     pub fn write(&self, out: &mut Vec<u8>) {
-        let Self { topic, client_id, user, qos, retain } = self;
-        let (qos, retain) = (*qos, *retain);
-        Incoming { topic, client_id, user, qos, retain, ..Incoming::default() }.write_source(out);
+        for text in [&self.topic, &self.client_id, &self.user] {
+            out.put_bytes(text.as_bytes());
+        }
+        out.push(self.qos & 3 | u8::from(self.retain) << 2);
     }
 
     pub fn read(from: &mut Reader<'_>) -> Option<Self> {

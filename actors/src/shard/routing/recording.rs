@@ -73,12 +73,10 @@ impl Recording {
     pub fn messages(&self) -> impl Iterator<Item = Recorded<'_>> {
         let (mut texts, mut payloads) = (&self.texts[..], &self.payloads[..]);
         self.heads.iter().map(move |head| {
-            let [topic, client_id, user] = [0, 1, 2].map(|index| {
-                let text;
-                (text, texts) = texts.split_at(head.lengths[index] as usize);
-                text
-            });
-            let payload;
+            let (topic, client_id, user, payload);
+            (topic, texts) = texts.split_at(head.lengths[0] as usize);
+            (client_id, texts) = texts.split_at(head.lengths[1] as usize);
+            (user, texts) = texts.split_at(head.lengths[2] as usize);
             (payload, payloads) = payloads.split_at(head.lengths[3] as usize);
             let Head { wall_ms, qos, retain, is_of_leaf, .. } = *head;
             Recorded { wall_ms, is_of_leaf, topic, client_id, user, qos, retain, payload }
