@@ -277,6 +277,9 @@ impl Shard {
         );
         self.events.log(LogLevel::Info, text);
         self.clocks.keep_ages(true, &mut self.journal, self.now);
+        for id in self.peers.ids() {
+            self.clocks.offer_wall_clock(id, &self.peers, &mut self.journal, self.now);
+        }
         self.restamp_expiring(set);
         self.judge_ages(&set.correction);
     }

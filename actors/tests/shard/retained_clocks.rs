@@ -57,28 +57,58 @@ fn a_clock_that_was_set_forward_just_before_a_link_begins_the_link_again() {
 }
 
 #[test]
-fn a_new_node_confirms_the_time_when_all_clocks_were_ahead() {
-    let mut world = World::with(3, |_| {});
-    let right_ms = world.now().wall_ms;
-    for (node, topic, ahead_ms) in [(0, "a", DAY_MS), (1, "b", 2 * DAY_MS)] {
-        world.set_clock(right_ms + ahead_ms);
-        world.crash(node);
-        let sender = world.connect_to(node, fleeting("s"));
-        put(&mut world, sender, topic, topic);
+fn nodes_whose_clocks_were_all_ahead_confirm_each_other() {
+    for is_linked_before in [false, true] {
+        let mut world = World::with(2, |_| {});
+        let right_ms = world.now().wall_ms;
+        for (node, topic, ahead_ms) in [(0, "a", DAY_MS), (1, "b", 2 * DAY_MS)] {
+            world.set_clock(right_ms + ahead_ms);
+            world.crash(node);
+            let sender = world.connect_to(node, fleeting("s"));
+            put(&mut world, sender, topic, topic);
+        }
+        if is_linked_before {
+            world.lose_clock();
+            world.join();
+            assert_eq!(shown(&mut world, 0), ["a"], "two clocks without a date confirm nothing");
+        }
+        world.set_clock(right_ms);
+        world.sync();
+        // A node begins its links again after the correction.
+        for _ in 0..2 {
+            if !is_linked_before || !world.corrected.is_empty() {
+                world.cut_link();
+                world.join();
+            }
+        }
+        for node in 0..2 {
+            assert_eq!(shown(&mut world, node), ["a", "b"], "node {node}");
+        }
     }
-    world.set_clock(right_ms);
-    world.join();
-    assert_eq!(shown(&mut world, 0), ["a"], "neither node can confirm the time of the other");
+}
 
-    world.cut_link();
-    world.wipe(2);
-    world.mesh();
-    // A node begins its links again after the correction.
-    [(0, 1), (0, 2), (1, 2)].into_iter().for_each(|(a, b)| world.unlink(a, b));
-    world.mesh();
-    for node in 0..3 {
-        assert_eq!(shown(&mut world, node), ["a", "b"], "node {node}");
-    }
+#[test]
+fn a_corrected_clock_stays_right_after_a_restart() {
+    let mut world = World::with(2, |_| {});
+    let right_ms = world.now().wall_ms;
+    world.set_clock(right_ms + DAY_MS);
+    (0..2).for_each(|node| world.crash(node));
+    world.join();
+    // The entry of this connection is removed and forgotten, and only the floor keeps its stamp.
+    let client = world.connect_to(0, fleeting("s"));
+    world.pass(5_000);
+    world.sync();
+    world.disconnect(client);
+    world.pass(5_000);
+    world.sync();
+
+    world.set_clock(right_ms + 10_000);
+    world.wipe(1);
+    world.join();
+    assert_eq!(world.corrected, [0]);
+    world.crash(0);
+    world.join();
+    assert_eq!(world.corrected, [0], "the start has found no stamp from the future");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::clock_discipline::ClockDiscipline;
+use crate::clock_discipline::{ClockDiscipline, PLAUSIBLE_MS};
 use crate::ids::NodeId;
 use crate::peer_clocks::{PeerClocks, SKEW_LIMIT_MS, SetBack};
 
@@ -121,6 +121,12 @@ impl HlcClock {
         let begun = || ClockDiscipline::begin(self.last.ms(), now);
         let discipline = self.discipline.unwrap_or_else(begun);
         if discipline.is_certain() { discipline.ms(now) } else { 0 }
+    }
+
+    /// The wall clock, if it shows a date that is far from the announced time.
+    pub fn doubted_wall_ms(&self, now: Now) -> Option<u64> {
+        let is_far = now.wall_ms.abs_diff(self.announced_ms(now)) > SKEW_LIMIT_MS;
+        (is_far && now.wall_ms >= PLAUSIBLE_MS).then_some(now.wall_ms)
     }
 
     /// Returns to the wall clock when stamps lie far ahead of it and a peer agrees with it. The caller then corrects

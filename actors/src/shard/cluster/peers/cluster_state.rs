@@ -248,7 +248,7 @@ impl ClusterState {
     }
 
     /// Sequence numbers and stamps of dropped entries are not used again.
-    fn write_state_floor(&self, clocks: &Clocks, journal: &mut ShardJournal) {
+    pub(super) fn write_state_floor(&self, clocks: &Clocks, journal: &mut ShardJournal) {
         let (feed_seq, stamp) = (self.map.last_seq(), clocks.last_stamp().0);
         let floor = record::encode(&RetainedFloor { feed_seq, stamp, own: None });
         journal.put(Space::Meta, FLOOR_KEY.to_vec(), floor);

@@ -9,6 +9,7 @@ use outpost_membership::PeerFrame;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwMap, LwwPeer, NodeId, Now, SetBack};
 
+use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{Clocks, Event, Events, LogLevel, Peers, Shard, ShardJournal};
 
 impl Peers {
@@ -40,6 +41,22 @@ impl Clocks {
         }
     }
 
+    /// Sends the wall clock to a member with another time, if this node has not adopted that clock. When the clocks of both nodes
+    /// were ahead, neither node would otherwise announce a time that confirms the wall clock of the other.
+    pub(crate) fn offer_wall_clock(
+        &self,
+        id: NodeId,
+        peers: &Peers,
+        journal: &mut ShardJournal,
+        now: Now,
+    ) {
+        if peers.get(id).is_some_and(|peer| peer.is_up() && peer.has_clock_skew)
+            && let Some(ms) = self.stamps().doubted_wall_ms(self.wall_now(now))
+        {
+            journal.hold(AfterSync::Peer(id, PeerFrame::Clock { ms, ages_ms: now.wall_ms }));
+        }
+    }
+
     /// A clock that was set forward counts once a peer agrees with it. The links have begun with the former time, so the
     /// peers would take this node's clock for wrong until the next link.
     fn announce_leap(&self, before_ms: u64, events: &mut Events, now: Now) {
@@ -64,10 +81,11 @@ impl Shard {
         self.set_stamps_back();
         let has_clock_skew =
             self.clocks.stamps().has_clock_skew(id, self.clocks.wall_now(self.now));
-        if let Some(peer) = self.peers.all.get_mut(&id) {
-            peer.has_clock_skew |= has_clock_skew;
-        }
-        if has_clock_skew {
+        if has_clock_skew
+            && let Some(peer) = self.peers.all.get_mut(&id)
+            && !std::mem::replace(&mut peer.has_clock_skew, true)
+        {
+            self.clocks.offer_wall_clock(id, &self.peers, &mut self.journal, self.now);
             let own_s = self.clocks.stamps().announced_ms(self.clocks.wall_now(self.now)) / 1_000;
             let text = format!(
                 "the clock of peer {} says {}, that of this node {own_s} (seconds since 1970): retained messages, sessions and \
@@ -112,6 +130,7 @@ impl Shard {
         all.into_iter().for_each(|hlc| self.clocks.stamps_mut().raise_to(right(hlc)));
         self.retained.set_own_span(own.map(|(first, last)| (right(first), right(last))));
         self.retained.write_retained_floor(&self.clocks, &mut self.journal);
+        self.cluster_state.write_state_floor(&self.clocks, &mut self.journal);
         self.presence.correct_presence(
             right,
             &mut self.sessions,
