@@ -1,6 +1,7 @@
 //! A client id is connected once among linked nodes, and a will never follows a later connection of its client.
 
-use outpost_actors::shard::{PREDECESSOR_WAIT_MS_MAX, WILL_HOLD_MS_MAX};
+use outpost_actors::shard::{DEFERRED_MS_MAX, PREDECESSOR_WAIT_MS_MAX, WILL_HOLD_MS_MAX};
+use outpost_membership::{Lane, PeerFrame};
 use outpost_model::NodeId;
 use outpost_mqtt::packet::{Connect, Publish, ReasonCode, Will};
 
@@ -296,4 +297,35 @@ fn connections_do_not_use_the_room_of_sessions_in_the_directory() {
     let client = world.connect_to(0, v5("lamp"));
     world.cut(client);
     assert!(world.try_connect(1, v5("lamp")).1.session_present);
+}
+
+#[test]
+fn a_node_without_the_earlier_connection_lets_no_will_follow_the_new_status() {
+    let mut world = cluster(2);
+    world.hold_lane(0, 1, Lane::Sync);
+    come_online(&mut world, 0, fleeting("lamp"));
+    world.pass(100);
+    come_online(&mut world, 1, fleeting("lamp"));
+    world.release_events();
+    rest(&mut world);
+    assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
+    assert_eq!(world.shard(0).stats().wills_skipped, 1, "no CONNACK has waited for this will");
+}
+
+#[test]
+fn a_will_does_not_replace_the_status_from_a_slow_link_that_has_not_brought_its_connections() {
+    let mut world = cluster(2);
+    let earlier = come_online(&mut world, 0, fleeting("lamp"));
+    world.unlink(0, 1);
+    world.pass(100);
+    come_online(&mut world, 1, fleeting("lamp"));
+    world.hold_lane(1, 0, Lane::Sync);
+    world.relink(0, &[1]);
+    world.release_some(|frame| matches!(frame, PeerFrame::Retained { .. }));
+    world.pass(2 * DEFERRED_MS_MAX);
+    world.cut(earlier);
+    world.sync();
+    world.release_events();
+    rest(&mut world);
+    assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
 }

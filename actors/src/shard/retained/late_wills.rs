@@ -62,16 +62,16 @@ impl Retained {
         Some(self.marks.get(topic).map_or(stamp, |mark| LwwStamp { hlc: mark.since, ..stamp }))
     }
 
-    /// The mark for a will whose client connected at this stamp. `lacks_connections`: a new link has not brought all its connections
-    /// yet, so the write of another node may be that of the client's next connection.
+    /// The mark for a will whose client connected at this stamp. `lacks_connections`: a link has not brought all connections of a
+    /// node yet, so the write of that node may be that of the client's next connection.
     pub(super) fn mark_of_will(
         &self,
         will: &Message,
         connected: Hlc,
-        lacks_connections: bool,
+        lacks_connections: impl Fn(NodeId) -> bool,
     ) -> RetainedMark {
         let replaced = match self.written_at(&will.topic) {
-            Some(at) if lacks_connections && at.node != will.id.node => connected,
+            Some(at) if at.node != will.id.node && lacks_connections(at.node) => connected,
             written => written.map_or(self.wills.collected, |at| at.hlc),
         };
         RetainedMark { since: connected.max(replaced), will: Some(will.id) }

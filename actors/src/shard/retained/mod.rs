@@ -26,6 +26,7 @@ use outpost_model::lww::OwnWrites;
 use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, Message, MessageId, NodeId, TopicFilter};
 
 use crate::record::{self, RetainedFloor};
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::peer_clocks::stamps_of;
 use crate::shard::retained::expiry::own_due_ms;
 use crate::shard::retained::late_wills::LateWills;
@@ -335,8 +336,11 @@ impl Shard {
         }
         let stamp = self.own_stamp();
         self.retained.written.push(message.id);
-        let mark = connected
-            .map(|connected| self.retained.mark_of_will(message, connected, self.is_catching_up()));
+        let lacks_connections = |writer| {
+            let is_linked = self.peers.get(writer).is_some_and(Peer::shares_state);
+            self.is_catching_up() || (is_linked && !self.presence.is_complete(writer))
+        };
+        let mark = connected.map(|at| self.retained.mark_of_will(message, at, lacks_connections));
         let need = if mark.is_some() { Need::Now } else { self.need_of(message) };
         self.merge_and_write(&(*message.topic).into(), LwwEntry { stamp, value: kept }, mark, need);
         if message.payload.is_empty() && self.peers.hub().is_some() {

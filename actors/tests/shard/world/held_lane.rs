@@ -27,6 +27,14 @@ impl World {
         self.sync();
     }
 
+    /// Some of the held frames arrive, and the lane stays held.
+    pub fn release_some(&mut self, is_due: impl Fn(&mut PeerFrame) -> bool) {
+        let HeldLane { way: (from, to), frames, .. } =
+            self.links.held.as_mut().expect("a held lane");
+        self.in_flight.extend(frames.extract_if(.., is_due).map(|frame| (*from, *to, frame)));
+        self.sync();
+    }
+
     /// The held frames arrive, and no store syncs.
     pub fn release_unsynced(&mut self) {
         let HeldLane { way: (from, to), frames, .. } = self.links.held.take().expect("a held lane");

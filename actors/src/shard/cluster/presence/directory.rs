@@ -40,7 +40,7 @@ pub(super) struct ConnectionRecord {
     pub(super) store_id: u64,
     #[n(5)]
     pub(super) will: Option<WillRecord>,
-    /// The entry was written before the CONNACK. Otherwise the client may have published already.
+    /// The CONNACK waits for the node of the earlier connection. Otherwise the client may have published already.
     #[n(6)]
     is_before_connack: bool,
 }
@@ -186,7 +186,7 @@ impl Shard {
                 self.now,
             );
         }
-        let is_written = self.write_connection_entry(session, true);
+        let is_written = self.write_connection_entry(session, elsewhere.is_some());
         let (stamp, earlier) = elsewhere.filter(|_| is_written)?;
         let meeting = meet(
             &earlier.presence(),
