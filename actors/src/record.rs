@@ -198,6 +198,9 @@ pub struct DeliveryRecord {
     /// Of a delivery that has moved: the id under which its message was accepted.
     #[n(13)]
     pub origin: Option<(u64, u64)>,
+    /// Only in a part of a copied session: the delivery was on the disk before the copy got its present node name.
+    #[n(14)]
+    pub is_inherited: Option<bool>,
 }
 
 impl DeliveryRecord {

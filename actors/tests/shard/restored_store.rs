@@ -387,3 +387,22 @@ fn a_move_ends_although_a_restore_has_taken_back_its_last_step() {
     rest(&mut world);
     assert_eq!(world.shard(1).stats().sessions_moving, 0);
 }
+
+#[test]
+fn a_copy_that_replaces_the_node_of_the_publisher_repeats_nothing() {
+    for filter in ["t", "$share/g/t"] {
+        let (mut world, client) = cluster_with_client(2, filter, 2);
+        world.cut(client);
+        // After these starts, the two stores have no message number in common, as in a real cluster.
+        (0..3).for_each(|_| crate::lost_nodes::restart(&mut world, 1, &[0]));
+        send(&mut world, 1, &numbers(1, 3), 2);
+        let backup = world.back_up(0);
+        let (client, _) = resume(&mut world, 0, "c");
+        assert_eq!(world.drain(client), numbers(1, 3));
+        world.restart_alone(1, |world| world.copy(1, backup));
+        send(&mut world, 1, &numbers(4, 5), 2);
+        world.relink(1, &[0]);
+        rest(&mut world);
+        assert_eq!(world.drain(client), numbers(4, 5), "{filter}");
+    }
+}

@@ -450,6 +450,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
     };
     let long = "c".repeat(NAME_BYTES_MAX + 1);
     let record = DeliveryRecord {
+        is_inherited: None,
         node: 2,
         seq: 9,
         qos: 1,

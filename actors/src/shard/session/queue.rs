@@ -315,6 +315,7 @@ impl Shard {
                 .then_some(true),
             is_will: self.retained.will_flag(&delivery.message, &self.config),
             origin: self.takeover.origin_of(delivery.message.id),
+            is_inherited: None,
         };
         let slot = &mut self.sessions[session];
         slot.rows_mark = self.journal.mark();

@@ -35,6 +35,9 @@ impl Peers {
         message_ids: &MessageIds,
         config: &ShardConfig,
     ) -> bool {
+        if record.is_inherited.is_some() {
+            return true;
+        }
         let is_own = record.node == config.node.0;
         if record.share.is_some() {
             // After the disk was copied, the share group may have chosen the copy only.

@@ -333,6 +333,11 @@ impl Shard {
         }
         let (client_id, user) = (slot.client_id(), slot.user.clone());
         let message = &delivery.message;
+        // The copy has taken the name of the node that had accepted this message.
+        let is_inherited = self.sessions.is_copied(session, &self.peers)
+            && message.id.node == self.config.node
+            && !self.peers.issued_message(message.id.seq, &self.message_ids);
+        record.is_inherited = is_inherited.then_some(true);
         self.takeover.take_receipt_back(session, &record, &message.topic, &mut self.journal);
         let kind = PartKind::Delivery { seq, record };
         self.ledger.owed -= 1; // counted for the peer from now on
