@@ -7,6 +7,7 @@ mod acl_change;
 mod admission;
 mod authentication;
 mod backlog;
+mod both_sides;
 mod bridges;
 mod cell_panics;
 mod clients;

@@ -70,7 +70,7 @@ impl Shard {
             |id: &String| !offer.kept.iter().flatten().any(|kept| *kept == digest_of(id));
         while claimed
             .pop_front_if(|client_id| {
-                !self.cluster_state.awaits_handover(client_id, node, &self.config)
+                !self.cluster_state.awaits_queue(client_id, node, &self.config)
             })
             .is_some()
         {}

@@ -64,7 +64,7 @@ impl Shard {
         let mut it = std::mem::take(&mut self.departures.handed_over);
         let is_over = |(client_id, heir): &mut (String, NodeId)| {
             !self.presence.has_claims_of(*heir, &self.peers)
-                || !self.cluster_state.awaits_handover(client_id, *heir, &self.config)
+                || !self.cluster_state.awaits_queue(client_id, *heir, &self.config)
         };
         while it.claimed.pop_front_if(is_over).is_some() {}
         while self.departures.redirecting.is_none()

@@ -424,7 +424,8 @@ impl Shard {
             &entry,
             self.cluster_state.map.entry(&*key),
             &self.config,
-        ) {
+        ) || self.cluster_state.would_undo_arrival(&key, &entry, self.config.node)
+        {
             let hlc = self.new_stamp();
             self.cluster_state.restamp_state(&key, hlc, &self.peers, &mut self.journal);
         }

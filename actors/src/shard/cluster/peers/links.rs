@@ -444,6 +444,9 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.has_our_store_id = has_our_store_id;
         peer.retained.progress.handle_hello(has_our_store_id.then_some(hello.retained_seen));
+        if !peer.has_clock_skew {
+            self.takeover.park_for_returned(id, &self.cluster_state, &self.sessions, &self.config);
+        }
         self.pump(id);
         self.pump_retained(id);
         self.connections.retry_held_publishes(); // events that came before the hello

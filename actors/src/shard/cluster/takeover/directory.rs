@@ -8,7 +8,7 @@ use bytes::Bytes;
 use outpost_membership::{Migration, SessionClaim, TakeoverAction, takeover};
 use outpost_model::Now;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
-use outpost_model::{Hlc, LwwStamp, NodeId};
+use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::ports::Identity;
@@ -138,6 +138,19 @@ impl ClusterState {
             gone,
             seq_below,
         })
+    }
+
+    /// Whether a peer's entry would replace this node's own record of an arrival. The entry is an earlier one with a later stamp:
+    /// the peer has corrected the stamp by another clock, or this node has lost the entry with a disk.
+    pub(crate) fn would_undo_arrival(
+        &self,
+        key: &str,
+        entry: &LwwEntry<Bytes>,
+        me: NodeId,
+    ) -> bool {
+        key.starts_with(MIGRATION)
+            && entry.stamp.node == me
+            && self.entry(key).is_some_and(|ours| ours.value.is_some() && ours.stamp < entry.stamp)
     }
 
     /// Whether this node owns a session and another node may still send parts of it.

@@ -144,21 +144,21 @@ impl ClusterState {
         self.session_claim(client_id, config).map(|(owner, _)| owner).filter(|owner| *owner != me)
     }
 
-    /// Whether this node has claimed a session that the leaving node has not sent completely.
-    pub(crate) fn awaits_handover(
+    /// Whether this node has claimed a session that an earlier node has not sent completely.
+    pub(crate) fn awaits_queue(
         &self,
         client_id: &str,
-        leaving: NodeId,
+        earlier: NodeId,
         config: &ShardConfig,
     ) -> bool {
         let me = config.node;
         let has_answered = self
             .migration(me, client_id)
-            .is_some_and(|it| it.received_from.contains(&leaving) || it.gone.contains(&leaving));
+            .is_some_and(|it| it.received_from.contains(&earlier) || it.gone.contains(&earlier));
         !has_answered
             && self
                 .session_claim(client_id, config)
-                .is_some_and(|(owner, claim)| owner == me && claim.from.contains(&leaving))
+                .is_some_and(|(owner, claim)| owner == me && claim.from.contains(&earlier))
     }
 
     /// Whether the owner of a session has claimed it without a CONNECT.

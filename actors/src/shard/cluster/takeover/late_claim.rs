@@ -52,6 +52,8 @@ impl Shard {
         let is_claimed = self.write_session_claim(client_id, &again);
         if is_claimed {
             self.expect_more(session);
+            let Self { takeover, peers, cluster_state, sessions, config, .. } = self;
+            takeover.begin_parking(session, peers, cluster_state, sessions, config);
         }
         is_claimed
     }

@@ -121,6 +121,22 @@ impl Takeover {
         }
     }
 
+    /// A link begins. The peer's outbox may have messages in front of a session that its client has left there. These messages wait
+    /// for the older queue and the receipts of that session.
+    pub(crate) fn park_for_returned(
+        &mut self,
+        peer: NodeId,
+        cluster_state: &ClusterState,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) {
+        for session in self.migrations.all.keys() {
+            if cluster_state.awaits_queue(&sessions[*session].client_id, peer, config) {
+                self.parkings.all.entry(*session).or_default().expect(peer);
+            }
+        }
+    }
+
     /// A session ends.
     pub(crate) fn drop_parked(
         &mut self,

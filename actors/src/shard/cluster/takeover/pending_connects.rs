@@ -197,7 +197,7 @@ impl Shard {
                 && !self.config.is_local_client(client_id);
         };
         let is_on_its_way = |node: &NodeId| {
-            is_unheard(*node) && self.cluster_state.awaits_handover(client_id, *node, &self.config)
+            is_unheard(*node) && self.cluster_state.awaits_queue(client_id, *node, &self.config)
         };
         self.cluster_state.is_handed_over(client_id)
             && ((owner != me && is_unheard(owner))

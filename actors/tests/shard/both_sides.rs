@@ -1,0 +1,69 @@
+//! A client has been on both sides of a cut, and the link returns.
+
+use outpost_membership::parking::PARKED_MS_MAX;
+
+use crate::lost_nodes::{publish_at, read, subscriber};
+use crate::takeover::{cluster_with_client, numbers, rest, resume};
+
+#[test]
+fn the_old_queue_comes_before_newer_messages_of_the_outbox() {
+    let (mut world, client) = cluster_with_client(2, "t", 2);
+    world.cut(client);
+    publish_at(&mut world, 0, "t", (1, 3));
+    subscriber(&mut world, 1, "other", "t");
+    world.unlink(0, 1);
+    publish_at(&mut world, 0, "t", (4, 6));
+    let client = subscriber(&mut world, 1, "c", "t");
+    world.relink(0, &[1]);
+    rest(&mut world);
+    assert_eq!(world.drain(client), numbers(1, 6));
+}
+
+#[test]
+fn the_outbox_repeats_nothing_that_the_client_got_on_the_other_side() {
+    for nodes in [&[1, 0][..], &[1, 0, 1]] {
+        let (mut world, mut client) = cluster_with_client(2, "t", 2);
+        subscriber(&mut world, 1, "other", "t");
+        world.unlink(0, 1);
+        for (node, first) in nodes.iter().zip([1, 4, 7]) {
+            world.cut(client);
+            world.skip(1_000);
+            client = subscriber(&mut world, *node, "c", "t");
+            publish_at(&mut world, *node, "t", (first, first + 2));
+            assert_eq!(world.drain(client), numbers(first, first + 2));
+        }
+        // Only the claim tells node 0 that its client was elsewhere.
+        world.hold_events(1, 0);
+        world.relink(0, &[1]);
+        world.release_events();
+        publish_at(&mut world, 0, "t", (10, 11));
+        assert_eq!(read(&mut world, client), numbers(10, 11), "{nodes:?}");
+    }
+}
+
+#[test]
+fn a_client_that_has_stayed_waits_for_no_queue() {
+    let (mut world, client) = cluster_with_client(2, "t", 2);
+    world.unlink(0, 1);
+    world.cut(client);
+    let (client, _) = resume(&mut world, 0, "c");
+    publish_at(&mut world, 1, "t", (1, 3));
+    world.relink(0, &[1]);
+    assert_eq!(world.drain(client), numbers(1, 3));
+}
+
+#[test]
+fn a_queue_that_does_not_come_holds_local_messages_up_only_once() {
+    let (mut world, _) = cluster_with_client(2, "t", 2);
+    world.unlink(0, 1);
+    let client = subscriber(&mut world, 1, "c", "t");
+    world.hold_events(0, 1);
+    world.relink(0, &[1]);
+    publish_at(&mut world, 1, "t", (1, 1));
+    world.skip(PARKED_MS_MAX);
+    assert_eq!(world.drain(client), ["1"]);
+    world.unlink(0, 1);
+    world.relink(0, &[1]);
+    publish_at(&mut world, 1, "t", (2, 2));
+    assert_eq!(world.drain(client), ["2"]);
+}
