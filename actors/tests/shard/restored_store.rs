@@ -4,6 +4,7 @@ use outpost_membership::Lane;
 use outpost_mqtt::packet::Connect;
 use outpost_store::MemoryStore;
 
+use crate::lost_nodes::restart;
 use crate::packets::will;
 use crate::retained::retained;
 use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
@@ -394,7 +395,7 @@ fn a_copy_that_replaces_the_node_of_the_publisher_repeats_nothing() {
         let (mut world, client) = cluster_with_client(2, filter, 2);
         world.cut(client);
         // After these starts, the two stores have no message number in common, as in a real cluster.
-        (0..3).for_each(|_| crate::lost_nodes::restart(&mut world, 1, &[0]));
+        (0..3).for_each(|_| restart(&mut world, 1, &[0]));
         send(&mut world, 1, &numbers(1, 3), 2);
         let backup = world.back_up(0);
         let (client, _) = resume(&mut world, 0, "c");
@@ -405,4 +406,26 @@ fn a_copy_that_replaces_the_node_of_the_publisher_repeats_nothing() {
         rest(&mut world);
         assert_eq!(world.drain(client), numbers(4, 5), "{filter}");
     }
+}
+
+#[test]
+fn the_cursor_of_a_replaced_disk_deletes_nothing_from_the_outbox_of_the_new_disk() {
+    let (mut world, client) = cluster_with_client(2, "t", 1);
+    // Each start raises the numbers, so the cursor in the backup is above all numbers of the new disk.
+    (0..8).for_each(|_| restart(&mut world, 1, &[0]));
+    send(&mut world, 1, &numbers(1, 3), 1);
+    assert_eq!(world.drain(client), numbers(1, 3));
+    let backup = world.back_up(0);
+    world.wipe(1);
+    world.join();
+    send(&mut world, 1, &numbers(4, 6), 1);
+    assert_eq!(world.drain(client), numbers(4, 6));
+
+    world.restore(0, backup);
+    send(&mut world, 1, &numbers(7, 9), 1);
+    world.crash(1);
+    world.join();
+    rest(&mut world);
+    let (client, _) = resume(&mut world, 0, "c");
+    assert_eq!(world.drain(client), numbers(7, 9));
 }

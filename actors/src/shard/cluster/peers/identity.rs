@@ -281,12 +281,6 @@ impl Peers {
         ends.find(|last| seen - last < 1 << lives::UNUSED_BITS)
     }
 
-    /// The last event that a peer can have seen, going by the last life in which both were linked.
-    fn seen_by_contact(&self, id: NodeId) -> Option<u64> {
-        let contact = self.all.get(&id)?.record.contact?;
-        self.end_of(contact).map(|(upto, _)| upto)
-    }
-
     /// Asks all peers to send everything: only they have what this node wrote in the lost life.
     fn request_everything(
         &mut self,
@@ -463,7 +457,9 @@ impl Shard {
             if is_leaf {
                 self.renew_for_leaf(id, events_seen);
             } else {
-                self.renew_store(Some((id, events_seen)));
+                // An unknown id may be that of a disk which this store has replaced, and that cursor says nothing about this outbox.
+                let is_ours = is_present || self.peers.diverged_at(events_seen).is_some();
+                self.renew_store(Some((id, if is_ours { events_seen } else { 0 })));
             }
             return false;
         }
@@ -484,9 +480,7 @@ impl Shard {
                 id,
                 if is_event_issued { events_seen } else { events_seen.min(common) },
             );
-        } else if let Some(common) =
-            self.peers.diverged_at(events_seen).or(self.peers.seen_by_contact(id))
-        {
+        } else if let Some(common) = self.peers.diverged_at(events_seen) {
             self.event_acked(id, events_seen.min(common));
         }
         true
