@@ -286,12 +286,13 @@ impl Hub {
         // The peer must have the writes that were accepted without the home. Otherwise the peer could give the request a lower
         // version or stamp than these have, or answer that a shadow of a cut does not exist.
         let version = self.version_and_home(&request.key).map_or(0, |(version, _)| version);
-        let has_writes_apart = version % BLOCK >= SLOT_BASE;
-        if has_writes_apart {
+        // A peer with a new disk lacks the other writes too.
+        let may_lack_writes = version % BLOCK >= SLOT_BASE || self.peer_mut(to).is_being_filled();
+        if may_lack_writes {
             self.send_ahead_of_feed(to, &request.key);
         }
         // These writes, and so the earlier requests, may wait for the disk.
-        if has_writes_apart || follows {
+        if may_lack_writes || follows {
             self.last.push(frame);
         } else {
             self.now(frame);

@@ -276,6 +276,11 @@ impl Peer {
         self.up && self.is_linked() && !(self.sending.at_head && self.sending.wanted.is_empty())
     }
 
+    /// Whether the peer has never had all of this node's feed, for example after the loss of its disk.
+    pub fn is_being_filled(&self) -> bool {
+        self.is_linked() && self.seen == 0 && self.own_greeting.head > 0
+    }
+
     /// Whether the peer's backlog has arrived on this link, and this shadow with it.
     pub fn has_sent_backlog(&self, key: &ShadowKey) -> bool {
         let floor = self.floor.max(self.floor_then.unwrap_or(0));

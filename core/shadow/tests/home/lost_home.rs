@@ -218,3 +218,22 @@ fn a_handover_counts_until_the_staying_node_has_stored_it() {
     net.settle();
     assert!(leave(&mut net, 1).is_empty());
 }
+
+#[test]
+fn a_home_with_an_empty_disk_gets_the_shadow_before_a_request_for_it() {
+    let mut net = Net::meshed(2, &Limits::default());
+    let keys: Vec<_> = (0..8).map(|n| ShadowKey::classic(&format!("lamp-{n}"))).collect();
+    keys.iter().for_each(|key| assert_eq!(write(&mut net, LOST, key), 1));
+    net.nodes[LOST].disk.rows().clear();
+    net.crash(LOST);
+    net.forget_published();
+    net.connect(LOST, 1);
+    while net.sync_one(LOST) || net.deliver_one(LOST, 1) {}
+    for key in &keys {
+        net.update(1, key, &json!({"state": {"desired": {"on": true}}}));
+    }
+    net.settle();
+    let versions = accepted(&mut net, 1);
+    assert_eq!(versions.len(), keys.len());
+    assert!(versions.iter().all(|version| *version > 1), "{versions:?}");
+}
