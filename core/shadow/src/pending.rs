@@ -119,7 +119,10 @@ impl Hub {
         let Some((id, place)) = self.pending.find_sent(from, number) else { return };
         let Some(mut queue) = self.pending.queues.remove(&id) else { return };
         let entry = &mut queue[place];
-        let is_refused = status == DECLINED || (status != 200 && !(400..600).contains(&status));
+        // The share has shrunk meanwhile, so this node has dropped the change that came with the answer.
+        let is_outside = !self.shares(from, &entry.request.key);
+        let is_refused =
+            is_outside || status == DECLINED || (status != 200 && !(400..600).contains(&status));
         if is_refused {
             self.correct_time_for(from, &body, now);
             if status == DECLINED {

@@ -74,6 +74,21 @@ fn the_last_frame_of_a_leaf_that_has_moved_or_is_removed_is_no_fault() {
 }
 
 #[test]
+fn an_accepted_update_stays_when_its_thing_leaves_the_share_before_the_answer() {
+    let mut net = fleet(&Limits::default(), &Rules::default());
+    net.update(HUB, &ShadowKey::classic("a-1"), &json!({"state": {"reported": {"n": 1}}}));
+    while net.sync_one(HUB) || net.deliver_one(HUB, A) || net.sync_one(A) {}
+    let (leaf, hub, now) = (net.nodes[A].id, net.nodes[HUB].id, net.now(HUB));
+    let share = Share::of_site("other").unwrap();
+    net.nodes[HUB].hub.set_leaves(&[LeafShare { leaf, hub, share }], now);
+    net.nodes[HUB].hub.peer_up(leaf, now);
+    net.drain(HUB);
+    net.settle();
+    assert_eq!(net.take_published(HUB, "update/accepted").len(), 1);
+    assert_eq!(reported(&net, HUB, "a-1"), json!(1));
+}
+
+#[test]
 fn a_leaf_decides_no_shadow_outside_its_share() {
     let mut net = fleet(&Limits::default(), &Rules::default());
     net.cut(HUB, A);
