@@ -329,3 +329,15 @@ fn a_will_does_not_replace_the_status_from_a_slow_link_that_has_not_brought_its_
     rest(&mut world);
     assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
 }
+
+#[test]
+fn the_late_claim_of_a_new_node_lets_no_will_replace_the_new_status() {
+    let mut world = World::with(3, |_| {});
+    world.relink(0, &[2]);
+    come_online(&mut world, 0, v5("lamp"));
+    world.pass(100);
+    come_online(&mut world, 1, v5("lamp"));
+    world.relink(1, &[0]);
+    rest(&mut world);
+    assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
+}

@@ -236,7 +236,13 @@ impl Shard {
             self.cluster_state.session_claim(&client_id, &self.config).is_some_and(|(_, claim)| {
                 claim.discards || claim.seq_below == 0 || claim.from.contains(&self.config.node)
             });
+        // A claim that was written again, after its CONNACK, may follow the client's new status.
+        let will = self.sessions[session].will.as_ref();
+        let status = will.and_then(|it| self.retained.retained_stamp(&it.will.topic));
+        let has_new_status = status
+            .is_some_and(|it| it.node == claim.node && Some(it.hlc) > self.presence.since(session));
         let is_awaited = is_of_connect
+            && !has_new_status
             && self.presence.is_connect_waiting(claim, &self.peers, &self.clocks, self.now);
         if let Some(held) = self.presence.held.all.get(&*client_id) {
             if Some(claim.hlc) > held.record.connected() {
