@@ -12,6 +12,7 @@ pub mod lab;
 pub mod local_node;
 pub mod mistakes;
 pub mod planted_bugs;
+pub mod prune;
 pub mod pub_sub;
 pub mod status;
 pub mod why;
