@@ -72,9 +72,10 @@ impl Init {
         output::print(&format!(
             "{name} is a hub from its next start. Open UDP {port}{tcp} in its firewall.\n\
              Keep a copy of {}: everybody who can read its {CA_KEY_FILE} can create nodes.\n\n\
-             Restart it: {}\nFirst site: outpost leaf add site-1\n",
+             Restart it: {}\nFirst site: outpost leaf add site-1 -c {}\n",
             folder.display(),
             local::start_command(&file),
+            local::shell_word(&file),
         ))
     }
 
