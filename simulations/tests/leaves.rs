@@ -33,6 +33,8 @@ fn hubs_keep_custody_and_shares_whatever_breaks() {
 fn leaves_meet_moves_drains_and_restores() {
     let leaves = with_leaves();
     for (options, seeds) in [
+        // A request has reached the home before its shadow: on a new disk, and during a comparison by sketches.
+        (leaves, [100_270, 111_163]),
         (Options { roam: true, ..leaves }, [0, 14]),
         (Options { maintain: true, ..leaves }, [2, 11]),
         (Options { restore: true, ..leaves }, [3, 18]),

@@ -142,7 +142,7 @@ impl Hub {
     pub(crate) fn send_ahead_of_feed(&mut self, peer: NodeId, key: &ShadowKey) {
         let Some(shadow) = self.shadows.get(key) else { return };
         let sending = &mut self.peer_mut(peer).sending;
-        if shadow.seq <= sending.sent || sending.known_there.contains(&shadow.seq) {
+        if sending.is_all_sent(shadow.seq) || sending.known_there.contains(&shadow.seq) {
             return;
         }
         let (number, items) = (sending.next_number(), vec![(key.clone(), shadow.item_since(0))]);
