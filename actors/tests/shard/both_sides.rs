@@ -1,9 +1,11 @@
 //! A client has been on both sides of a cut, and the link returns.
 
+use outpost_membership::Lane;
 use outpost_membership::parking::PARKED_MS_MAX;
 
 use crate::lost_nodes::{publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, numbers, rest, resume};
+use crate::world::{World, v5};
 
 #[test]
 fn the_old_queue_comes_before_newer_messages_of_the_outbox() {
@@ -66,4 +68,34 @@ fn a_queue_that_does_not_come_holds_local_messages_up_only_once() {
     world.relink(0, &[1]);
     publish_at(&mut world, 1, "t", (2, 2));
     assert_eq!(world.drain(client), ["2"]);
+}
+
+#[test]
+fn an_abandoned_connect_with_an_outdated_claim_does_not_end_the_session() {
+    let (mut world, client) = cluster_with_client(3, "t", 1);
+    world.cut(client);
+    // Node 1 gets no cluster state, and so misses the move from node 0 to node 2.
+    world.hold_all_frames();
+    let pass_frames = |world: &mut World| {
+        world.sync();
+        while let Some(way) = world.next_way(|(_, to, lane)| (to, lane) != (1, Lane::Sync)) {
+            world.pass_way(way, |_| {});
+            world.sync();
+        }
+    };
+    let client = world.start_connect(2, v5("c"));
+    pass_frames(&mut world);
+    world.cut(client);
+    publish_at(&mut world, 2, "t", (1, 3));
+    world.lose_link(1, 2);
+    world.pass(100);
+    let abandoned = world.start_connect(1, v5("c"));
+    world.cut(abandoned);
+    pass_frames(&mut world);
+
+    world.release_all_frames();
+    world.relink(1, &[2]);
+    rest(&mut world);
+    let (client, is_present) = resume(&mut world, 1, "c");
+    assert_eq!((is_present, world.drain(client)), (true, numbers(1, 3)));
 }

@@ -112,7 +112,9 @@ impl Shard {
                         self.takeover.recheck();
                     }
                 }
-                None if !self.takeover.is_waiting(client_id) => {
+                // The claim of a CONNECT stays, because it may have named an outdated owner. The node with the session would take a
+                // removal for the end of that session.
+                None if claim.connected_ms.is_none() && !self.takeover.is_waiting(client_id) => {
                     return self.leave_directory(client_id);
                 }
                 None => {}
