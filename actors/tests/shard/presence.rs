@@ -341,3 +341,19 @@ fn the_late_claim_of_a_new_node_lets_no_will_replace_the_new_status() {
     rest(&mut world);
     assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
 }
+
+#[test]
+fn the_late_will_of_an_earlier_connection_does_not_cancel_the_will_after_a_crash() {
+    let mut world = cluster(2);
+    let earlier = come_online(&mut world, 0, fleeting("lamp"));
+    world.unlink(0, 1);
+    world.pass(1_000);
+    come_online(&mut world, 1, fleeting("lamp"));
+    world.pass(1_000);
+    world.cut(earlier);
+    world.take_down(1);
+    world.relink(0, &[1]);
+    world.pass(WILL_HOLD_MS_MAX);
+    rest(&mut world);
+    assert_eq!([0, 1].map(|node| status(&mut world, node)), ["gone"; 2]);
+}

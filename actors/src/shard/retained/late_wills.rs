@@ -57,7 +57,7 @@ impl LateWills {
 
 impl Retained {
     /// The writer of a topic's entry, and the time that the entry stands for.
-    pub(super) fn written_at(&self, topic: &str) -> Option<LwwStamp> {
+    pub(crate) fn written_at(&self, topic: &str) -> Option<LwwStamp> {
         let stamp = self.map.entry(topic)?.stamp;
         Some(self.marks.get(topic).map_or(stamp, |mark| LwwStamp { hlc: mark.since, ..stamp }))
     }

@@ -152,7 +152,8 @@ impl Shard {
 
     fn release_will(&mut self, client_id: &str, held: &HeldWill) {
         let retained = held.record.will().filter(|will| will.retain);
-        let stamp = retained.and_then(|will| self.retained.retained_stamp(&will.topic));
+        // A status that was only written again, to overrule a late will, is no sign of life.
+        let stamp = retained.and_then(|will| self.retained.written_at(&will.topic));
         let is_leaving = self
             .sessions
             .of_client(client_id)
