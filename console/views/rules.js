@@ -12,6 +12,9 @@ import { forgetTrial, trial, trialFields, trialResult } from "./rule_trial.js";
 const DIALECTS = { "": "As the SQL shows", aws: "AWS IoT", emqx: "EMQX" };
 const NEW_RULE = { sql: "", actions: [{ publish: { topic: "alarm/${topic(2)}" } }] };
 
+// The last version that this page has written. A load from before may still bring an older one.
+let written = null;
+
 const path = (name, tail = "") => `rules/${encodeURIComponent(name)}${tail}`;
 
 export async function load({ name }, previous) {
@@ -19,14 +22,18 @@ export async function load({ name }, previous) {
   const chosen = name && (await get(path(name)).catch(absent));
   if (!chosen) return { rules };
   // The editor stays on the version that it has opened, so a save cannot overwrite a newer one.
-  const opened = previous?.opened?.name === name && !previous.opened.isOld ? previous.opened : null;
-  const data = { rules, chosen, opened: opened ?? { ...chosen } };
+  const opened = previous?.opened?.name === name ? previous.opened : chosen;
+  const isOld = written?.name === name && opened.version < written.version;
+  const data = { rules, chosen, opened: isOld ? chosen : opened };
   if (!hasRole("operator")) return data;
   const [{ trace }, why] = await Promise.all([get(path(name, "/trace")), get(path(name, "/why"))]);
   return { ...data, trace, why };
 }
 
-export const leave = forgetTrial;
+export function leave() {
+  written = null;
+  forgetTrial();
+}
 
 export function render({ rules, chosen, opened, trace, why }) {
   const list = ui.card("Rules", ruleTable(rules, chosen));
@@ -35,7 +42,7 @@ export function render({ rules, chosen, opened, trace, why }) {
     list,
     ui.card(`Rule ${chosen.name}`, problems(chosen), editor(opened), controls(chosen)),
     ui.card("Last evaluations", trace ? evaluations(trace, why) : ui.needsRole("operator")),
-    ui.card("Versions", versionTable(chosen, opened)),
+    ui.card("Versions", versionTable(chosen)),
   ];
 }
 
@@ -68,7 +75,7 @@ function editor(opened) {
   const save = async ({ name = opened.name, ...values }) => {
     const body = JSON.stringify(edited(values));
     const saved = await request("PUT", `api/v1/${path(name)}`, { version: String(version) }, body);
-    opened.isOld = true;
+    written = { name, version: saved.version };
     if (version === 0) go("rules", { name });
     return `Version ${saved.version} of ${name} is in force.`;
   };
@@ -122,10 +129,10 @@ function evaluations(trace, { message, reasons }) {
   ];
 }
 
-function versionTable({ name, version: current, versions }, opened) {
+function versionTable({ name, version: current, versions }) {
   const restore = (to) => async () => {
-    await post(path(name, "/rollback"), { to });
-    opened.isOld = true;
+    const { version } = await post(path(name, "/rollback"), { to });
+    written = { name, version };
   };
   const action = ({ version }) =>
     version === current
