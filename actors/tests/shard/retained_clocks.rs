@@ -61,12 +61,7 @@ fn nodes_whose_clocks_were_all_ahead_confirm_each_other() {
     for is_linked_before in [false, true] {
         let mut world = World::with(2, |_| {});
         let right_ms = world.now().wall_ms;
-        for (node, topic, ahead_ms) in [(0, "a", DAY_MS), (1, "b", 2 * DAY_MS)] {
-            world.set_clock(right_ms + ahead_ms);
-            world.crash(node);
-            let sender = world.connect_to(node, fleeting("s"));
-            put(&mut world, sender, topic, topic);
-        }
+        write_under_two_wrong_clocks(&mut world);
         if is_linked_before {
             world.lose_clock();
             world.join();
@@ -85,6 +80,37 @@ fn nodes_whose_clocks_were_all_ahead_confirm_each_other() {
             assert_eq!(shown(&mut world, node), ["a", "b"], "node {node}");
         }
     }
+}
+
+#[test]
+fn a_new_node_confirms_the_time_when_all_stores_are_ahead() {
+    let mut world = World::with(3, |_| {});
+    write_under_two_wrong_clocks(&mut world);
+    (0..2).for_each(|node| world.crash(node));
+    world.join();
+    assert!(world.corrected.is_empty(), "after these starts, neither node announces a time");
+
+    world.cut_link();
+    world.wipe(2);
+    world.mesh();
+    // A node begins its links again after the correction.
+    [(0, 1), (0, 2), (1, 2)].into_iter().for_each(|(a, b)| world.unlink(a, b));
+    world.mesh();
+    for node in 0..3 {
+        assert_eq!(shown(&mut world, node), ["a", "b"], "node {node}");
+    }
+}
+
+/// Nodes 0 and 1 each retain a message while their clocks are days ahead. The clocks are right afterwards.
+fn write_under_two_wrong_clocks(world: &mut World) {
+    let right_ms = world.now().wall_ms;
+    for (node, topic, ahead_ms) in [(0, "a", DAY_MS), (1, "b", 2 * DAY_MS)] {
+        world.set_clock(right_ms + ahead_ms);
+        world.crash(node);
+        let sender = world.connect_to(node, fleeting("s"));
+        put(world, sender, topic, topic);
+    }
+    world.set_clock(right_ms);
 }
 
 #[test]
