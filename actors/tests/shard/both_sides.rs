@@ -1,7 +1,8 @@
 //! A client has been on both sides of a cut, and the link returns.
 
-use outpost_membership::Lane;
+use outpost_actors::shard::TAKEOVER_WAIT_MS_MAX;
 use outpost_membership::parking::PARKED_MS_MAX;
+use outpost_membership::{Lane, PeerFrame};
 
 use crate::lost_nodes::{publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, numbers, rest, resume};
@@ -98,4 +99,67 @@ fn an_abandoned_connect_with_an_outdated_claim_does_not_end_the_session() {
     rest(&mut world);
     let (client, is_present) = resume(&mut world, 1, "c");
     assert_eq!((is_present, world.drain(client)), (true, numbers(1, 3)));
+}
+
+#[test]
+fn a_second_connect_waits_for_the_session_that_the_first_has_claimed() {
+    for has_crashed in [false, true] {
+        let mut world = abandon_a_connect_at_node_1();
+        if has_crashed {
+            world.take_down(1);
+            world.skip(60_000);
+            world.relink(1, &[0]);
+        }
+        let client = world.start_connect(1, v5("c"));
+        world.sync();
+        world.release_events();
+        assert!(world.connack(client).unwrap().session_present, "crashed: {has_crashed}");
+        assert_eq!(world.drain(client), numbers(1, 3));
+    }
+}
+
+#[test]
+fn an_impatient_client_gets_in_while_its_session_is_stuck_on_a_link() {
+    let mut world = abandon_a_connect_at_node_1();
+    world.skip(TAKEOVER_WAIT_MS_MAX);
+    let client = world.start_connect(1, v5("c"));
+    world.sync();
+    assert!(!world.connack(client).unwrap().session_present);
+    world.release_events();
+    assert_eq!(world.drain(client), numbers(1, 3));
+}
+
+#[test]
+fn a_connect_that_stops_waiting_for_one_node_sorts_the_messages_of_the_others() {
+    let (mut world, client) = cluster_with_client(3, "t", 1);
+    world.cut(client);
+    publish_at(&mut world, 2, "t", (1, 3));
+    world.take_down(0);
+    let client = subscriber(&mut world, 1, "c", "t");
+    world.cut(client);
+    publish_at(&mut world, 2, "t", (4, 6));
+
+    // Node 2 gets the newer messages first, and then only the deliveries of node 0.
+    world.hold_events(0, 2);
+    world.hold_all_frames();
+    world.relink(0, &[2]);
+    let client = world.start_connect(2, v5("c"));
+    world.release_all_frames();
+    world.release_some(|it| matches!(it, PeerFrame::Event { message, .. } if message.topic == "t"));
+    world.skip(TAKEOVER_WAIT_MS_MAX);
+    assert!(world.connack(client).unwrap().session_present);
+    assert_eq!(world.drain(client), numbers(1, 6));
+}
+
+/// Node 0 has sent the session with three messages, and the link holds those events back.
+fn abandon_a_connect_at_node_1() -> World {
+    let (mut world, client) = cluster_with_client(2, "t", 1);
+    world.cut(client);
+    publish_at(&mut world, 0, "t", (1, 3));
+    world.skip(60_000);
+    world.hold_events(0, 1);
+    let abandoned = world.start_connect(1, v5("c"));
+    world.sync();
+    world.cut(abandoned);
+    world
 }

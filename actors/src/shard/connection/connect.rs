@@ -13,6 +13,7 @@ use crate::ports::{
 use crate::session::SessionMsg;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::Kind;
+use crate::shard::cluster::takeover::pending_connects::Waited;
 use crate::shard::connection::reject::Cause;
 use crate::shard::connection::slot::Phase;
 use crate::shard::durability::after_sync::AfterSync;
@@ -163,7 +164,7 @@ impl Shard {
                     };
                     will.topic = topic;
                 }
-                self.enter(conn, connect, identity, false);
+                self.enter(conn, connect, identity, Waited::ForNothing);
             }
             Admission::BadCredentials => self.reject(conn, &connect, Cause::BadCredentials),
             Admission::Refused(why) => self.reject(conn, &connect, Cause::Login(why)),
@@ -203,7 +204,7 @@ impl Shard {
         conn: ConnId,
         mut connect: Box<Connect>,
         identity: Identity,
-        has_sorted: bool,
+        waited: Waited,
     ) {
         // The credential may have been revoked during its check, or while the session was fetched.
         if let Standing::Revoked(why) =
@@ -288,7 +289,10 @@ impl Shard {
             );
         }
         if !clean {
-            let elsewhere = self.claim(&identity, false, stays);
+            let mut elsewhere = self.claim(&identity, false, stays);
+            if waited == Waited::ForNothing {
+                elsewhere.append(&mut self.nodes_about_to_send(&identity.client_id));
+            }
             let moving = existing.filter(|session| self.takeover.is_migrating(*session));
             if let Some(session) = moving {
                 self.keep_session(session, !elsewhere.is_empty());
@@ -298,7 +302,7 @@ impl Shard {
             }
             if existing
                 .is_some_and(|it| self.takeover.is_unsorted(it) && self.sessions[it].queued > 1)
-                && !has_sorted
+                && waited != Waited::ForAll
             {
                 let client_id = identity.client_id.clone();
                 self.wait_for_session(conn, connect, identity, elsewhere);

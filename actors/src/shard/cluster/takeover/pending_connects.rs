@@ -52,6 +52,16 @@ impl PendingConnects {
     }
 }
 
+/// How far a CONNECT has come. Each of its waits happens once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Waited {
+    ForNothing,
+    /// The other nodes have not sent the session in time.
+    ForNodes,
+    /// The queue is sorted too.
+    ForAll,
+}
+
 #[derive(Debug)]
 struct Deferred {
     conn: ConnId,
@@ -216,6 +226,23 @@ impl Shard {
         peer.is_up() && self.now.mono_ms < peer.linked_ms + DEFERRED_MS_MAX
     }
 
+    /// The nodes that are about to send a session which an earlier CONNECT has claimed. An old claim on an old link does not count,
+    /// or a backlog on that link would keep an impatient client out.
+    pub(crate) fn nodes_about_to_send(&self, client_id: &str) -> BTreeSet<NodeId> {
+        let Some((_, mut claim)) = self.cluster_state.session_claim(client_id, &self.config) else {
+            return BTreeSet::new();
+        };
+        let is_fresh = claim
+            .connected_ms
+            .is_some_and(|ms| ms.abs_diff(self.now.wall_ms) < TAKEOVER_WAIT_MS_MAX);
+        let is_sending = |peer: &Peer| self.has_new_link(peer) || (is_fresh && peer.shares_state());
+        claim.from.retain(|node| {
+            self.peers.get(*node).is_some_and(is_sending)
+                && self.cluster_state.awaits_queue(client_id, *node, &self.config)
+        });
+        claim.from
+    }
+
     /// Goes on with the handovers and CONNECTs that have waited for each other.
     pub(super) fn continue_handovers(&mut self) {
         if !std::mem::take(&mut self.takeover.pending.is_due) {
@@ -263,7 +290,7 @@ impl Shard {
         if is_overtaken {
             self.close(conn, ReasonCode::SessionTakenOver, "it has connected to another node");
         } else {
-            self.enter_again(conn, identity, false);
+            self.enter_again(conn, identity, Waited::ForNothing);
         }
     }
 
@@ -300,14 +327,15 @@ impl Shard {
     /// Completes a CONNECT: its session is here, or will not come in time.
     pub(crate) fn complete_connect(&mut self, client_id: &str) {
         let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else { return };
-        self.enter_again(waiting.conn, waiting.identity, true);
+        let waited = if waiting.from.is_empty() { Waited::ForAll } else { Waited::ForNodes };
+        self.enter_again(waiting.conn, waiting.identity, waited);
     }
 
-    fn enter_again(&mut self, conn: ConnId, identity: Identity, has_sorted: bool) {
+    fn enter_again(&mut self, conn: ConnId, identity: Identity, waited: Waited) {
         if let Some(connect) =
             self.connections.get_mut(conn).and_then(Connection::take_awaiting_connect)
         {
-            self.enter(conn, connect, identity, has_sorted);
+            self.enter(conn, connect, identity, waited);
             self.run_cells();
             self.connections.resume(conn, &mut self.events);
         }
