@@ -6,7 +6,7 @@ use outpost_model::NodeId;
 use outpost_mqtt::packet::{Connect, Publish, ReasonCode, Will};
 
 use crate::takeover::{cluster, reason_of_end, rest};
-use crate::world::{Client, World, fleeting, publish, v5, will};
+use crate::world::{Client, World, fleeting, node_id, publish, v5, will};
 
 /// Clean and persistent sessions.
 pub const BOTH: [fn(&str) -> Connect; 2] = [fleeting, v5];
@@ -356,4 +356,45 @@ fn the_late_will_of_an_earlier_connection_does_not_cancel_the_will_after_a_crash
     world.pass(WILL_HOLD_MS_MAX);
     rest(&mut world);
     assert_eq!([0, 1].map(|node| status(&mut world, node)), ["gone"; 2]);
+}
+
+#[test]
+fn the_claim_of_an_earlier_connect_does_not_cancel_the_will_after_a_crash() {
+    let mut world = cluster(2);
+    let first = come_online(&mut world, 0, v5("lamp"));
+    world.unlink(0, 1);
+    world.cut(first);
+    world.pass(1_000);
+    let second = come_online(&mut world, 1, v5("lamp"));
+    world.cut(second);
+    world.pass(1_000);
+    come_online(&mut world, 0, v5("lamp"));
+    world.take_down(0);
+    world.relink(0, &[1]);
+    world.pass(WILL_HOLD_MS_MAX);
+    rest(&mut world);
+    assert_eq!([0, 1].map(|node| status(&mut world, node)), ["gone"; 2]);
+}
+
+#[test]
+fn a_client_at_a_new_machine_with_a_forgotten_name_is_not_taken_over() {
+    let mut world = cluster(3);
+    let earlier = come_online(&mut world, 0, v5("lamp"));
+    world.cut(earlier);
+    world.restart_alone(1, |world| world.wipe(1));
+    let now = world.now();
+    world.shard_mut(0).forget_everywhere(node_id(1), now);
+    rest(&mut world);
+    let lamp = come_online(&mut world, 1, v5("lamp"));
+    // Node 0 gets the new claim through node 2, before its own link to the new machine.
+    world.hold_lane(2, 1, Lane::Sync);
+    world.relink(1, &[2]);
+    world.skip(100);
+    world.release_events();
+    world.relink(1, &[0]);
+    rest(&mut world);
+    assert!(world.is_open(lamp));
+    world.cut(lamp);
+    rest(&mut world);
+    assert_eq!(status(&mut world, 0), "gone");
 }

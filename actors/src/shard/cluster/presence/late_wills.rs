@@ -159,8 +159,10 @@ impl Shard {
             .of_client(client_id)
             .is_some_and(|session| self.takeover.is_leaving(session));
         let is_outdated = stamp.zip(held.retained_upto).is_some_and(|(it, upto)| it.hlc > upto);
-        if is_leaving && !is_outdated && self.cluster_state.is_handed_over(client_id) {
-            // The process has ended before the will could move, and no client has connected since.
+        let is_last_connection = self.cluster_state.is_handed_over(client_id)
+            || self.cluster_state.claimed_at(client_id) < held.record.connected();
+        if is_leaving && !is_outdated && is_last_connection {
+            // The session leaves for an heir or for an earlier CONNECT, and a held will does not move with it.
             self.publish_foreign_will(client_id, &held.record);
             self.journal.delete_will_row(client_id);
             return self.remove_own_connection(client_id);

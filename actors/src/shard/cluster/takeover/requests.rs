@@ -186,6 +186,10 @@ impl Shard {
             .session_claim(&client_id, &self.config)
             .filter(|(owner, _)| *owner == forgotten);
         let Some((_, before)) = before else { return };
+        let claimed_at = self.cluster_state.claimed_at(&client_id);
+        if slot.conn.is_none() && self.cluster_state.is_name_in_use_again(forgotten, claimed_at) {
+            return; // the session follows with the first link to the new machine
+        }
         let migration = self.cluster_state.migration(forgotten, &client_id);
         let from = takeover::sources(self.config.node, (forgotten, &before), migration.as_ref());
         let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below).max(next_seq);

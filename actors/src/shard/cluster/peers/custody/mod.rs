@@ -21,7 +21,7 @@ mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_model::{Meter, NodeId, Now, Observe};
+use outpost_model::{Hlc, Meter, NodeId, Now, Observe};
 
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::{Clocks, ClusterState, Peers, Shard, ShardConfig, Takeover};
@@ -217,6 +217,15 @@ impl Peers {
 
     pub(super) fn wake_custody(&mut self, after_ms: u64, now: Now) {
         self.custody.wake_at(now.mono_ms + after_ms);
+    }
+}
+
+impl ClusterState {
+    /// Whether another member has met a new store of a forgotten node, or a write of that node is later than its loss.
+    pub(crate) fn is_name_in_use_again(&self, node: NodeId, written: Option<Hlc>) -> bool {
+        self.entry(&lost_key(node)).is_some_and(|mark| {
+            mark.value.as_deref() == Some(&[Loss::Replaced as u8]) || Some(mark.stamp.hlc) < written
+        })
     }
 }
 
