@@ -1,5 +1,7 @@
 //! Retained messages that were written while the clock was wrong.
 
+use outpost_membership::Lane;
+
 use crate::retained_peers::{put, shown};
 use crate::world::{World, fleeting};
 
@@ -160,4 +162,42 @@ fn a_restored_node_gets_its_message_back_from_a_peer_that_has_corrected_its_cloc
     world.restore(0, backup);
     world.join();
     assert_eq!(shown(&mut world, 0), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_backup_with_times_that_are_ahead_loses_no_later_message() {
+    let mut world = World::with(3, |_| {});
+    world.mesh();
+    let right_ms = world.now().wall_ms;
+    let write = |world: &mut World, topic: &str| {
+        let sender = world.connect_to(0, fleeting("s"));
+        put(world, sender, topic, topic);
+    };
+    write(&mut world, "a");
+    world.set_clock(right_ms + DAY_MS);
+    world.take_down(0);
+    write(&mut world, "b");
+    let backup = world.back_up(0);
+    // The lost time has later stamps than the restored node will issue.
+    world.set_clock(right_ms + 30_000);
+    for _ in 0..2 {
+        world.cut_link();
+        world.mesh();
+    }
+    write(&mut world, "c");
+
+    world.set_clock(right_ms + 10_000);
+    world.restart_alone(0, |world| world.restore(0, backup));
+    world.hold_lane(1, 0, Lane::Sync);
+    world.relink(0, &[1]);
+    world.unlink(0, 1);
+    write(&mut world, "d");
+    world.hold_lane(1, 0, Lane::Express); // drops the held entries
+    world.release_events();
+    // Node 2 gets the message through node 1, and knows nothing of the restore.
+    world.relink(0, &[1]);
+    world.relink(0, &[2]);
+    for node in 0..3 {
+        assert_eq!(shown(&mut world, node), ["a", "b", "c", "d"], "node {node}");
+    }
 }

@@ -177,6 +177,22 @@ impl Peers {
         journal.put(Space::Meta, IDENTITY_KEY, record::encode(&record));
     }
 
+    /// The last stamp of each life.
+    pub(super) fn stamps_of_lives(&self) -> impl Iterator<Item = Hlc> {
+        self.identity.lives.iter().map(|life| Hlc(life.stamp))
+    }
+
+    /// Corrects these stamps after a clock that was ahead. New writes would otherwise count as those of an earlier life.
+    pub(super) fn correct_lives(
+        &mut self,
+        right: impl Fn(Hlc) -> Hlc,
+        journal: &mut ShardJournal,
+        config: &ShardConfig,
+    ) {
+        self.identity.lives.iter_mut().for_each(|life| life.stamp = right(Hlc(life.stamp)).0);
+        self.write_identity(journal, config);
+    }
+
     fn life(&self) -> u64 {
         self.identity.lives.last().map_or(0, |life| life.messages.0)
     }

@@ -117,7 +117,8 @@ impl Shard {
         let all = retained.iter().chain(&state).map(|(hlc, _)| *hlc);
         let all = all.chain(own.into_iter().flat_map(|(a, b)| [a, b]));
         let all = all.chain(self.clocks.last_right_stamp(&set_back, &mut self.journal));
-        let all: Vec<Hlc> = all.chain(self.presence.stamps()).collect();
+        let all: Vec<Hlc> =
+            all.chain(self.presence.stamps()).chain(self.peers.stamps_of_lives()).collect();
         let moved = set_back.stamps(all.iter().copied());
         let right = |hlc: Hlc| moved.get(&hlc).copied().unwrap_or(hlc);
         // In the order of their stamps, as peers take an older entry behind a newer one for removed.
@@ -138,11 +139,12 @@ impl Shard {
             &self.config,
             self.now,
         );
+        self.peers.correct_lives(right, &mut self.journal, &self.config);
         self.peers.ask_peers_again(&set_back, &mut self.journal);
         let text = format!(
             "the clock was {} s ahead and is right now: {} retained messages and sessions got the time they should have had",
             set_back.by_ms() / 1_000,
-            moved.len()
+            retained.iter().chain(&state).filter(|(hlc, _)| set_back.is_wrong(*hlc)).count()
         );
         self.events.log(LogLevel::Warn, text);
         self.events.push_back(Event::ClockCorrected);
