@@ -365,3 +365,19 @@ fn a_change_from_a_node_of_an_earlier_release_arrives_after_a_wait_and_once() {
     world.shard_mut(0).peer_frame(node, event, now).expect("a valid frame");
     assert_eq!(later(&mut world, watcher), NOTHING);
 }
+
+#[test]
+fn a_persistent_session_gets_an_entry_without_an_event_also_after_a_restart() {
+    let mut world = World::with(2, |_| {});
+    watch(&mut world, 1, v5("w"), 1);
+    // Node 0 has never had a link, so it keeps no event.
+    let sender = world.connect_to(0, fleeting("sender"));
+    put(&mut world, sender, "t", "new");
+    world.join();
+    for expected in [&["new"][..], &[]] {
+        restart(&mut world, 1, &[0]);
+        let (watcher, _) = resume(&mut world, 1, "w");
+        assert_eq!(later(&mut world, watcher), expected);
+    }
+    assert!(!world.has_on_disk(1, "unsettled/"));
+}

@@ -249,18 +249,17 @@ impl Shard {
     pub(super) fn note_entry(&mut self, topic: &Arc<str>, before: Shown, stamp: LwwStamp) {
         let is_same = before.value == self.retained.value(topic);
         let is_open = self.retained.unsettled.get(topic).is_some();
-        if !is_open && (is_same || !self.is_watched(topic)) {
+        let recipients = if is_open || is_same { Vec::new() } else { self.find_recipients(topic) };
+        if !is_open && !self.peers.has_watcher(topic, &recipients, &self.sessions, &self.config) {
             return;
         }
         let (key, mut state) = self.retained.take_unsettled(topic, before);
         state.stamp = Some(stamp);
+        state.is_owed |=
+            recipients.iter().any(|it| self.sessions.is_owed_all(it, QoS::AtLeastOnce));
         if is_same && state.has_shown(before.value) {
             return self.retained.unsettled.put(key, state); // its event may still come
         }
         self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
-    }
-
-    fn is_watched(&self, topic: &str) -> bool {
-        self.peers.has_watcher(topic, &self.find_recipients(topic), &self.sessions, &self.config)
     }
 }

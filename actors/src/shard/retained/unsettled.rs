@@ -67,6 +67,8 @@ pub(super) struct Unsettled {
     pub(super) unasked_since_ms: Option<u64>,
     /// A subscriber has got an old message after the retained one, which is repeated at this monotonic time.
     pub(super) repeat_ms: Option<u64>,
+    /// A persistent session subscribes with QoS 1 or 2, and will not get the entry for a new SUBSCRIBE.
+    pub(super) is_owed: bool,
     /// The topic has stayed unsettled until its first review.
     is_reviewed: bool,
     pause_ms: u64,
@@ -100,6 +102,7 @@ impl Unsettled {
             agreed: Vec::new(),
             unasked_since_ms: None,
             repeat_ms: None,
+            is_owed: false,
             is_reviewed: false,
             pause_ms: SETTLE_MS,
             due_ms: None,
@@ -111,11 +114,12 @@ impl Unsettled {
         self.shown.value == value && self.seen.values().all(|seen| seen.value == value)
     }
 
-    /// Whether subscribers may have got a message that has lost against the entry. Nothing would show that after a restart.
+    /// Whether subscribers may lack the entry, or have a message that has lost against it. Nothing would show that after a restart.
     /// A message of the entry's own writer is followed by that writer's next event.
     fn needs_row(&self) -> bool {
         let has_rival = self.stamp.map_or(self.is_reviewed, |stamp| stamp.node != self.shown.node);
-        self.repeat_ms.is_some() || (self.shown.event_ms.is_some() && has_rival)
+        self.repeat_ms.is_some()
+            || if self.shown.event_ms.is_some() { has_rival } else { self.is_owed }
     }
 
     /// An event or an entry has arrived. The review is not put off, so that a busy topic gets one too.

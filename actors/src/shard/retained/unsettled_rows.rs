@@ -1,6 +1,6 @@
-//! Keeps unsettled topics over a restart, where a persistent session may have a message that has lost against the entry.
+//! Keeps unsettled topics over a restart, where a persistent session lacks the entry or has a message that has lost against it.
 //!
-//! The row is written in the batch of that delivery. After the start, [`super::healing`] goes on with the topic.
+//! The row is written in the batch of that entry or delivery. After the start, [`super::healing`] goes on with the topic.
 
 use outpost_model::{MessageId, NodeId, Now};
 use outpost_store::{ReadError, Space};
