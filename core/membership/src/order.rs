@@ -28,21 +28,17 @@ impl Queued {
 /// The positions of the messages in their right order. A late message goes just before the first later one of its node and topic.
 /// All others keep their order, so the last message of each topic stays the last one, unless it is late itself.
 pub fn sorted(queue: &[Option<Queued>]) -> Vec<usize> {
-    let mut began_ms = BTreeMap::new();
-    for message in queue.iter().flatten() {
-        let first_ms = began_ms.entry(message.start()).or_insert(message.accepted_ms);
-        *first_ms = message.accepted_ms.min(*first_ms);
-    }
-    // For each node and topic, the messages that were not late, with their positions.
+    let series = series_of_starts(queue);
+    // For each series and topic, the messages that were not late, with their positions.
     let mut timely = BTreeMap::<_, Vec<(_, usize)>>::new();
     let mut places = Vec::with_capacity(queue.len());
     for (position, message) in queue.iter().enumerate() {
         let Some(message) = message else {
-            places.push((position, (0, 0), position));
+            places.push((position, 0, position));
             continue;
         };
-        let rank = (began_ms[&message.start()], message.id.seq);
-        let flow = timely.entry((message.id.node, message.topic)).or_default();
+        let rank = message.id.seq;
+        let flow = timely.entry((series[&message.start()], message.topic)).or_default();
         let later = flow.get(flow.partition_point(|(other, _)| *other <= rank)).map(|(_, at)| *at);
         if later.is_none() {
             flow.push((rank, position));
@@ -51,6 +47,24 @@ pub fn sorted(queue: &[Option<Queued>]) -> Vec<usize> {
     }
     places.sort_unstable();
     places.into_iter().map(|(.., position)| position).collect()
+}
+
+/// Numbers the series of starts in which both the ids and the times rise. Where the two disagree, the node has a new disk or its clock
+/// was wrong. The order of such starts is unknown, so their messages do not pass each other.
+fn series_of_starts(queue: &[Option<Queued>]) -> BTreeMap<(NodeId, u64), usize> {
+    let mut began_ms = BTreeMap::new();
+    for message in queue.iter().flatten() {
+        let first_ms = began_ms.entry(message.start()).or_insert(message.accepted_ms);
+        *first_ms = message.accepted_ms.min(*first_ms);
+    }
+    let (mut series, mut number, mut before) = (BTreeMap::new(), 0, None);
+    for (start @ (node, _), ms) in began_ms {
+        let follows = before.is_some_and(|(other, other_ms)| other == node && other_ms <= ms);
+        number += usize::from(!follows);
+        series.insert(start, number);
+        before = Some((node, ms));
+    }
+    series
 }
 
 #[cfg(test)]
@@ -76,5 +90,6 @@ mod tests {
             |accepted_ms| message(1, 7 << 32, 0).map(|it| Queued { accepted_ms, ..it });
         assert_eq!(sorted(&[of_other_start(20), a3]), [1, 0]);
         assert_eq!(sorted(&[of_other_start(5), a3]), [0, 1], "the node has a new disk");
+        assert_eq!(sorted(&[a3, of_other_start(5)]), [0, 1], "the clock of the node has gone back");
     }
 }
