@@ -164,7 +164,7 @@ impl Shard {
                     };
                     will.topic = topic;
                 }
-                self.enter(conn, connect, identity, Waited::ForNothing);
+                self.enter(conn, connect, identity, Waited::NotYet);
             }
             Admission::BadCredentials => self.reject(conn, &connect, Cause::BadCredentials),
             Admission::Refused(why) => self.reject(conn, &connect, Cause::Login(why)),
@@ -290,7 +290,7 @@ impl Shard {
         }
         if !clean {
             let mut elsewhere = self.claim(&identity, false, stays);
-            if waited == Waited::ForNothing {
+            if waited == Waited::NotYet {
                 elsewhere.append(&mut self.nodes_about_to_send(&identity.client_id));
             }
             let moving = existing.filter(|session| self.takeover.is_migrating(*session));

@@ -55,7 +55,7 @@ impl PendingConnects {
 /// How far a CONNECT has come. Each of its waits happens once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Waited {
-    ForNothing,
+    NotYet,
     /// The other nodes have not sent the session in time.
     ForNodes,
     /// The queue is sorted too.
@@ -290,7 +290,7 @@ impl Shard {
         if is_overtaken {
             self.close(conn, ReasonCode::SessionTakenOver, "it has connected to another node");
         } else {
-            self.enter_again(conn, identity, Waited::ForNothing);
+            self.enter_again(conn, identity, Waited::NotYet);
         }
     }
 
