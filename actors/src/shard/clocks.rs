@@ -200,6 +200,28 @@ impl Clocks {
             Arc::make_mut(message).accepted_wall_ms = accepted_ms;
         }
     }
+
+    /// A new stamp for a retained message or for cluster state.
+    pub(crate) fn new_stamp(&mut self, journal: &mut ShardJournal, now: Now) -> Hlc {
+        let (wall, before) = (self.wall_now(now), self.last_stamp());
+        let stamp = self.stamps.tick(wall);
+        self.note_leap(before, journal, now);
+        stamp
+    }
+
+    /// Raises the clock above a peer's stamp. For one too far ahead, nothing changes and the error
+    /// gives the distance.
+    pub(crate) fn observe_stamp(
+        &mut self,
+        stamp: Hlc,
+        journal: &mut ShardJournal,
+        now: Now,
+    ) -> Result<(), String> {
+        let (wall, before) = (self.wall_now(now), self.last_stamp());
+        let observed = self.stamps.observe(stamp, wall, CLOCK_AHEAD_MS_MAX);
+        self.note_leap(before, journal, now);
+        observed.map_err(|error| error.to_string())
+    }
 }
 
 impl Peers {
@@ -230,23 +252,6 @@ impl Shard {
             self.clock_was_set(&set);
         }
         self.access.follow_gate(&mut self.router, &*self.gate);
-    }
-
-    /// A new stamp for a retained message or for cluster state.
-    pub(crate) fn new_stamp(&mut self) -> Hlc {
-        let (now, before) = (self.clocks.wall_now(self.now), self.clocks.last_stamp());
-        let stamp = self.clocks.stamps.tick(now);
-        self.clocks.note_leap(before, &mut self.journal, self.now);
-        stamp
-    }
-
-    /// Raises the clock above a peer's stamp. For one too far ahead, nothing changes and the error
-    /// gives the distance.
-    pub(crate) fn observe_stamp(&mut self, stamp: Hlc) -> Result<(), String> {
-        let (now, before) = (self.clocks.wall_now(self.now), self.clocks.last_stamp());
-        let observed = self.clocks.stamps.observe(stamp, now, CLOCK_AHEAD_MS_MAX);
-        self.clocks.note_leap(before, &mut self.journal, self.now);
-        observed.map_err(|error| error.to_string())
     }
 
     /// At start, before anything is read that has an age.
@@ -280,7 +285,7 @@ impl Shard {
         for id in self.peers.ids() {
             self.clocks.offer_wall_clock(id, &self.peers, &mut self.journal, self.now);
         }
-        self.restamp_expiring(set);
+        self.replica().restamp_expiring(set);
         self.judge_ages(&set.correction);
     }
 

@@ -41,6 +41,7 @@ mod reconfigure;
 mod retained;
 mod routing;
 mod scheduler;
+mod scopes;
 mod session;
 mod signs;
 
@@ -133,8 +134,6 @@ use cluster::peers::Peers;
 use cluster::peers::cluster_state::ClusterState;
 use cluster::presence::Presences;
 use cluster::takeover::Takeover;
-#[cfg(debug_assertions)]
-use connection::Connection;
 use connection::Connections;
 use connection::stop::Stopping;
 use diagnostics::Diagnostics;
@@ -148,6 +147,9 @@ use feed::Feeds;
 use retained::Retained;
 use routing::Router;
 use scheduler::Scheduler;
+use scopes::{
+    Announcer, Arrivals, Directory, Offers, Outboxes, Releases, Replica, Spans, Subscriptions,
+};
 use session::Sessions;
 
 /// Longest client id, topic filter and retained topic, bytes: together with a prefix they are keys of the store.
@@ -236,19 +238,6 @@ impl fmt::Debug for Shard {
             .field("sessions", &self.sessions.len())
             .field("ledger", &self.ledger)
             .finish_non_exhaustive()
-    }
-}
-
-impl Sessions {
-    /// Connections and sessions refer to each other.
-    #[cfg(debug_assertions)]
-    fn check_links(&self, connections: &Connections, scheduler: &Scheduler) {
-        for (session, slot) in self.iter().take(CHECKED_MAX) {
-            assert_eq!(scheduler.slot_of(slot.cell), Some(session), "the cell of a session");
-            let Some(conn) = slot.conn else { continue };
-            let of = connections.get(conn).and_then(Connection::session);
-            assert_eq!(of, Some(session), "the session of connection {conn:?}");
-        }
     }
 }
 
@@ -361,7 +350,7 @@ impl Shard {
         self.settle();
         self.end_departure_turn();
         self.end_interest_turn();
-        self.pass_due_readings_on();
+        self.replica().pass_due_readings_on();
         self.retained.end_retained_turn(
             &mut self.peers,
             &self.clocks,
@@ -579,7 +568,7 @@ impl Shard {
     /// Counts a QoS 0 message that the driver had to drop ([`Event::Peer`], [`Event::Local`]).
     pub fn not_taken(&mut self, why: crate::ledger::DropReason) {
         self.ledger.not_taken(why);
-        self.span_dropped(Step::Deliver(None), Subject::default(), why);
+        self.spans().span_dropped(Step::Deliver(None), Subject::default(), why);
         if why == crate::ledger::DropReason::SlowPeer {
             self.events.log_limit(
                 "events_queue_bytes_max",

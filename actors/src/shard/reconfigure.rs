@@ -36,7 +36,7 @@ impl Shard {
             &mut self.events,
             &self.config,
         );
-        self.review_outboxes();
+        self.outboxes().review_outboxes();
         self.connections.retry_held_publishes();
     }
 }

@@ -133,7 +133,7 @@ impl Shard {
                     &mut self.events,
                 );
                 self.ledger.drop_unqueued(DropReason::Denied, has_will.into());
-                self.forget_will(session);
+                self.announcer().forget_will(session);
                 self.close(conn, ReasonCode::NotAuthorized, why);
             }
         }

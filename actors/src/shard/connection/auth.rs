@@ -233,13 +233,12 @@ impl Shard {
                 } else {
                     IncidentKind::LoginRefused
                 };
-                self.report(self.sessions.incident(
-                    conn,
-                    kind,
-                    name(reason),
-                    text,
-                    &self.connections,
-                ));
+                self.diagnostics.report(
+                    self.sessions.incident(conn, kind, name(reason), text, &self.connections),
+                    &self.clocks,
+                    &mut self.events,
+                    self.now,
+                );
                 self.refuse(conn, reason);
             }
             Phase::Opening | Phase::Fetching | Phase::Closing => {}

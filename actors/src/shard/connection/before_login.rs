@@ -47,7 +47,12 @@ impl Shard {
             "too many bytes before the login",
             &self.connections,
         );
-        self.report(Incident { limit: Some("limits.connect_bytes_max"), ..incident });
+        self.diagnostics.report(
+            Incident { limit: Some("limits.connect_bytes_max"), ..incident },
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
     }
 
     pub(super) fn login_timeout(&mut self, conn: ConnId, phase: Phase) {
@@ -57,7 +62,12 @@ impl Shard {
         };
         let incident =
             self.sessions.incident(conn, kind, "connect_timeout".into(), detail, &self.connections);
-        self.report(Incident { limit: Some("limits.connect_timeout_s"), ..incident });
+        self.diagnostics.report(
+            Incident { limit: Some("limits.connect_timeout_s"), ..incident },
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
         self.end(conn);
     }
 
@@ -83,7 +93,12 @@ impl Shard {
             "too many large CONNECTs at once",
             &self.connections,
         );
-        self.report(Incident { limit: Some("LARGE_LOGINS_BYTES_MAX"), ..incident });
+        self.diagnostics.report(
+            Incident { limit: Some("LARGE_LOGINS_BYTES_MAX"), ..incident },
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
         self.ledger.refused_connects += 1;
         self.end(largest);
     }

@@ -291,7 +291,12 @@ impl Shard {
         if !clean {
             let mut elsewhere = self.claim(&identity, false, stays);
             if waited == Waited::NotYet {
-                elsewhere.append(&mut self.nodes_about_to_send(&identity.client_id));
+                elsewhere.append(&mut self.cluster_state.nodes_about_to_send(
+                    &identity.client_id,
+                    &self.peers,
+                    &self.config,
+                    self.now,
+                ));
             }
             let moving = existing.filter(|session| self.takeover.is_migrating(*session));
             if let Some(session) = moving {
@@ -400,14 +405,14 @@ impl Shard {
             self.now,
         );
         self.announce_live(session, true);
-        self.expect_after_connect(session);
+        self.arrivals().expect_after_connect(session);
         self.sessions.cancel_wake(session);
         self.set_expiry(session, expiry_s);
         self.write_connected(session, in_flight_max);
-        self.begin_presence(session);
+        self.announcer().begin_presence(session);
         let keeps_will = self.set_will(session, connect.will.as_deref());
         // A node that has passed the session on has closed its connection before.
-        let predecessor = self.announce_connection(session).filter(|_| !has_waited);
+        let predecessor = self.announcer().announce_connection(session).filter(|_| !has_waited);
         let predecessor = predecessor.filter(|node| self.peers.state_confirmed_by(*node).is_some());
         let slot = &self.sessions[session];
         let mut connack = Connack {
@@ -427,7 +432,7 @@ impl Shard {
         // While the disk takes nothing, the former row of a returning session is enough.
         let may_pass = self.journal.stalled().is_some() && (slot.on_disk || !slot.durable);
         if let Some(node) = predecessor {
-            self.wait_for_predecessor(node, (session, conn), connect, connack);
+            self.announcer().wait_for_predecessor(node, (session, conn), connect, connack);
         } else if (((slot.durable && !is_kept) || keeps_will) && !may_pass) || wait {
             self.sessions[session].held += 1;
             self.journal.hold(AfterSync::Welcome { session, number, conn, connect, connack });

@@ -83,7 +83,7 @@ impl Shard {
     pub(crate) fn store_will(&mut self, session: u32, conn: ConnId, will: Option<&Will>) {
         let number = self.sessions[session].number;
         self.set_will(session, will);
-        self.announce_again(session);
+        self.announcer().announce_again(session);
         self.sessions[session].held += 1;
         self.journal.hold(AfterSync::Packet { session, number, conn, packet: Packet::Pingresp });
     }

@@ -109,7 +109,12 @@ impl Shard {
                 &self.sessions,
                 &self.budget,
             );
-            self.report(Incident { kind: IncidentKind::DuplicateClientId, ..incident });
+            self.diagnostics.report(
+                Incident { kind: IncidentKind::DuplicateClientId, ..incident },
+                &self.clocks,
+                &mut self.events,
+                self.now,
+            );
         }
         Some((holder, takeover))
     }
@@ -128,13 +133,18 @@ impl Shard {
 
     pub(crate) fn report_takeover(&mut self, old: ConnId, detail: &str) {
         if !self.connections.is_own(old) {
-            self.report(self.sessions.incident(
-                old,
-                IncidentKind::TakenOver,
-                name(ReasonCode::SessionTakenOver),
-                detail,
-                &self.connections,
-            ));
+            self.diagnostics.report(
+                self.sessions.incident(
+                    old,
+                    IncidentKind::TakenOver,
+                    name(ReasonCode::SessionTakenOver),
+                    detail,
+                    &self.connections,
+                ),
+                &self.clocks,
+                &mut self.events,
+                self.now,
+            );
         }
     }
 
@@ -153,7 +163,12 @@ impl Shard {
             detail,
             &self.connections,
         );
-        self.report(Incident { limit, ..incident });
+        self.diagnostics.report(
+            Incident { limit, ..incident },
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
         if matches!(reason, ReasonCode::MalformedPacket | ReasonCode::ProtocolError) {
             self.count_failure(conn, reason);
         }
@@ -168,13 +183,18 @@ impl Shard {
                 "refused for {} s after repeated protocol errors (limits.breaker_failures)",
                 policy.pause_ms / 1_000
             );
-            self.report(self.sessions.incident(
-                conn,
-                IncidentKind::BreakerOpened,
-                name(reason),
-                &text,
-                &self.connections,
-            ));
+            self.diagnostics.report(
+                self.sessions.incident(
+                    conn,
+                    IncidentKind::BreakerOpened,
+                    name(reason),
+                    &text,
+                    &self.connections,
+                ),
+                &self.clocks,
+                &mut self.events,
+                self.now,
+            );
             if let Some(session) = self.connections.get(conn).and_then(Connection::session) {
                 self.raise_quarantined(session, &text);
             }

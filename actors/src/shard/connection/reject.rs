@@ -88,7 +88,12 @@ impl Connections {
 
 impl Shard {
     pub(crate) fn reject(&mut self, conn: ConnId, connect: &Connect, cause: Cause<'_>) {
-        self.report(self.connections.rejection(conn, connect, cause, &self.sessions, &self.budget));
+        self.diagnostics.report(
+            self.connections.rejection(conn, connect, cause, &self.sessions, &self.budget),
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
         self.raise_rejected(conn, connect, cause.explained().0);
         self.refuse(conn, cause.explained().0);
     }
@@ -99,13 +104,18 @@ impl Shard {
         connect: &Connect,
         connack: Connack,
     ) {
-        self.report(self.connections.rejection(
-            conn,
-            connect,
-            Cause::Other(connack.reason, "sent to another server"),
-            &self.sessions,
-            &self.budget,
-        ));
+        self.diagnostics.report(
+            self.connections.rejection(
+                conn,
+                connect,
+                Cause::Other(connack.reason, "sent to another server"),
+                &self.sessions,
+                &self.budget,
+            ),
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
         self.refuse_with(conn, connack);
     }
 
@@ -123,7 +133,12 @@ impl Shard {
         );
         let limit =
             matches!(error, DecodeError::TooLarge { .. }).then_some("listen.mqtt.packet_max_bytes");
-        self.report(Incident { limit, ..incident });
+        self.diagnostics.report(
+            Incident { limit, ..incident },
+            &self.clocks,
+            &mut self.events,
+            self.now,
+        );
         if is_version {
             self.refuse(conn, ReasonCode::UnsupportedProtocolVersion);
         } else {

@@ -13,7 +13,7 @@ use outpost_flow::log_limit::{LineRates, LogLimiter};
 use outpost_model::Now;
 
 use crate::shard::diagnostics::refusals::cut;
-use crate::shard::{ConnId, Connections, Event, LogLevel, Sessions, Shard};
+use crate::shard::{Clocks, ConnId, Connections, Diagnostics, Event, Events, LogLevel, Sessions};
 
 /// Five lines are the default `maxretry` of fail2ban.
 const LOGIN_LINES: LineRates = LineRates { subject: 5, address: 15, all: 300 };
@@ -161,24 +161,22 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// A listener has refused a connection before its first MQTT byte.
-    pub fn listener_refused(&mut self, incident: Incident, now: Now) {
-        self.set_now(now);
-        self.report(incident);
-    }
-
-    pub(crate) fn report(&mut self, mut incident: Incident) {
+impl Diagnostics {
+    pub(crate) fn report(
+        &mut self,
+        mut incident: Incident,
+        clocks: &Clocks,
+        events: &mut Events,
+        now: Now,
+    ) {
         incident.address = incident.address.map(canonical);
         incident.detail.truncate(incident.detail.floor_char_boundary(DETAIL_BYTES_MAX));
-        self.diagnostics.note_incident(&incident, &self.clocks, &mut self.events, self.now);
-        let lines = self.diagnostics.incident_lines.entry(incident.kind).or_default();
-        let suppressed = incident.admit(lines, self.now.mono_ms);
+        self.note_incident(&incident, clocks, events, now);
+        let lines = self.incident_lines.entry(incident.kind).or_default();
+        let suppressed = incident.admit(lines, now.mono_ms);
         match suppressed {
-            Some(0) => self.events.log(incident.level(), incident.to_string()),
-            Some(count) => {
-                self.events.log(incident.level(), format!("{incident} suppressed={count}"))
-            }
+            Some(0) => events.log(incident.level(), incident.to_string()),
+            Some(count) => events.log(incident.level(), format!("{incident} suppressed={count}")),
             None => {}
         }
         let is_audited = match incident.kind {
@@ -187,7 +185,7 @@ impl Shard {
             _ => false,
         };
         if is_audited {
-            self.events.push_back(Event::Audit(Box::new(incident)));
+            events.push_back(Event::Audit(Box::new(incident)));
         }
     }
 }

@@ -292,7 +292,7 @@ impl Shard {
     fn count_drop(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
         self.ledger.drop(why, 1);
         self.note_drop(session, why, 1, subject.topic);
-        self.span_dropped(Step::Deliver(Some(session)), subject, why);
+        self.spans().span_dropped(Step::Deliver(Some(session)), subject, why);
     }
 
     /// Notes dropped deliveries that the ledger already counts as dropped.
@@ -418,6 +418,12 @@ impl Shard {
         let subject = (self.sessions.client_id_of(session), filter);
         let why = name(ReasonCode::NotAuthorized);
         self.note(RefusalKind::SubscriptionRevoked, subject, why, detail.into(), 1);
+    }
+
+    /// A listener has refused a connection before its first MQTT byte.
+    pub fn listener_refused(&mut self, incident: Incident, now: Now) {
+        self.set_now(now);
+        self.diagnostics.report(incident, &self.clocks, &mut self.events, self.now);
     }
 }
 

@@ -11,7 +11,7 @@ use crate::ports::Action;
 use crate::shard::diagnostics::refusals::name;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{Clocks, Diagnostics, Shard, ShardConfig};
+use crate::shard::{Clocks, Diagnostics, Shard, ShardConfig, Spans};
 
 /// An older message has waited in a queue, or is a retained one for a new subscription.
 const FRESH_MS: u64 = 1_000;
@@ -71,24 +71,10 @@ impl Clocks {
     }
 }
 
-impl Shard {
-    pub fn recorder(&mut self) -> &mut Recorder {
-        &mut self.diagnostics.recorder
-    }
-
-    /// Samples messages of matching topics until this time of the monotonic clock.
-    pub fn set_watch(&mut self, filter: TopicFilter, until_ms: u64) {
-        self.diagnostics.sampler.set_watch(filter, until_ms);
-    }
-
-    /// The watched filter and its remaining milliseconds.
-    pub fn watch(&self, now_ms: u64) -> Option<(&TopicFilter, u64)> {
-        self.diagnostics.sampler.watch(now_ms)
-    }
-
+impl Spans<'_> {
     /// Samples a new message of this node, and begins its `accept`.
     pub(crate) fn span_accept(&mut self, message: &mut Message, from: Option<u32>) {
-        if self.diagnostics.is_sample_due(&self.ledger) {
+        if self.diagnostics.is_sample_due(self.ledger) {
             self.diagnostics.sampler.mark(message, self.ledger.accepted, self.now.mono_ms);
         }
         if is_sampled(message.properties.as_deref()) {
@@ -99,28 +85,6 @@ impl Shard {
     pub(crate) fn span_accept_from_peer(&mut self, message: &Message) {
         self.diagnostics.sampler.skip();
         self.span_begin(Step::Accept, message);
-    }
-
-    /// Ends `accept` now, or after the sync that the message waits for.
-    pub(crate) fn span_routed(&mut self, message: &Message, has_receivers: bool) {
-        let id = message.id;
-        if !self.diagnostics.recorder.is_pending(Step::Accept, id) {
-            return;
-        }
-        if self.config.durable && (self.journal.is_needed(id) || self.retained.was_written(id)) {
-            self.span_begin(Step::Store, message);
-            self.journal.hold(AfterSync::Stored(id));
-        } else {
-            let reason = if has_receivers { "" } else { "NoMatchingSubscribers" };
-            self.diagnostics.end_pending(
-                Step::Accept,
-                id,
-                Ending::new(Outcome::Ok, reason, ""),
-                &self.clocks,
-                &self.config,
-                self.now,
-            );
-        }
     }
 
     pub(crate) fn span_stored(&mut self, id: MessageId) {
@@ -150,14 +114,7 @@ impl Shard {
 
     pub(crate) fn span_end(&mut self, step: Step, id: MessageId) {
         if self.diagnostics.recorder.is_pending(step, id) {
-            self.diagnostics.end_pending(
-                step,
-                id,
-                Ending::OK,
-                &self.clocks,
-                &self.config,
-                self.now,
-            );
+            self.diagnostics.end_pending(step, id, Ending::OK, self.clocks, self.config, self.now);
         }
     }
 
@@ -167,8 +124,8 @@ impl Shard {
                 step,
                 id,
                 dropped(why),
-                &self.clocks,
-                &self.config,
+                self.clocks,
+                self.config,
                 self.now,
             );
         } else if self.diagnostics.admit_failure(subject, Outcome::Dropped, self.now) {
@@ -186,45 +143,14 @@ impl Shard {
                 step,
                 id,
                 if count == 0 { moved } else { dropped(why) },
-                &self.clocks,
-                &self.config,
+                self.clocks,
+                self.config,
                 self.now,
             );
             unsampled = unsampled.saturating_sub(1);
         }
         if unsampled > 0 {
             self.span_dropped(step, Subject::default(), why);
-        }
-    }
-
-    /// Counts a message that is dropped before it has a receiver.
-    pub(crate) fn drop_unrouted(&mut self, message: &Message, why: DropReason, count: u64) {
-        self.ledger.drop_unqueued(why, count);
-        self.span_dropped(Step::Deliver(None), Subject::of(message), why);
-    }
-
-    #[cold]
-    pub(crate) fn span_refused(
-        &mut self,
-        from: Option<u32>,
-        publish: &Publish,
-        reason: ReasonCode,
-    ) {
-        let subject = Subject {
-            id: None,
-            topic: &publish.topic,
-            qos: Some(publish.qos),
-            payload_bytes: Some(publish.payload.len()),
-            properties: publish.properties.as_deref(),
-        };
-        if self.diagnostics.sampler.admit_watched(subject.topic, self.now.mono_ms)
-            || self.diagnostics.admit_failure(subject, Outcome::Refused, self.now)
-        {
-            let rule =
-                from.map(|from| self.refusal_detail(from, Action::Publish, subject.topic, reason));
-            let ending = Ending::refused(name(reason), &rule.unwrap_or_default());
-            let span = self.new_span(Step::Accept, subject, from);
-            self.diagnostics.recorder.finish(span, ending);
         }
     }
 
@@ -249,12 +175,81 @@ impl Shard {
         };
         let slot = session.and_then(|session| self.sessions.get(session));
         let peer = peer.map(|peer| self.peers.peer_name(peer)).unwrap_or_default();
-        Span::new(node, step, subject, self.clocks.span_time_us(&self.config, self.now), random)
+        Span::new(node, step, subject, self.clocks.span_time_us(self.config, self.now), random)
             .with_names(slot.map_or("", |slot| &slot.client_id), &peer)
     }
 
     fn message_age_ms(&self, message: &Message) -> u64 {
         self.now.wall_ms.saturating_sub(message.accepted_wall_ms)
+    }
+}
+
+impl Shard {
+    pub fn recorder(&mut self) -> &mut Recorder {
+        &mut self.diagnostics.recorder
+    }
+
+    /// Samples messages of matching topics until this time of the monotonic clock.
+    pub fn set_watch(&mut self, filter: TopicFilter, until_ms: u64) {
+        self.diagnostics.sampler.set_watch(filter, until_ms);
+    }
+
+    /// The watched filter and its remaining milliseconds.
+    pub fn watch(&self, now_ms: u64) -> Option<(&TopicFilter, u64)> {
+        self.diagnostics.sampler.watch(now_ms)
+    }
+
+    /// Ends `accept` now, or after the sync that the message waits for.
+    pub(crate) fn span_routed(&mut self, message: &Message, has_receivers: bool) {
+        let id = message.id;
+        if !self.diagnostics.recorder.is_pending(Step::Accept, id) {
+            return;
+        }
+        if self.config.durable && (self.journal.is_needed(id) || self.retained.was_written(id)) {
+            self.spans().span_begin(Step::Store, message);
+            self.journal.hold(AfterSync::Stored(id));
+        } else {
+            let reason = if has_receivers { "" } else { "NoMatchingSubscribers" };
+            self.diagnostics.end_pending(
+                Step::Accept,
+                id,
+                Ending::new(Outcome::Ok, reason, ""),
+                &self.clocks,
+                &self.config,
+                self.now,
+            );
+        }
+    }
+
+    /// Counts a message that is dropped before it has a receiver.
+    pub(crate) fn drop_unrouted(&mut self, message: &Message, why: DropReason, count: u64) {
+        self.ledger.drop_unqueued(why, count);
+        self.spans().span_dropped(Step::Deliver(None), Subject::of(message), why);
+    }
+
+    #[cold]
+    pub(crate) fn span_refused(
+        &mut self,
+        from: Option<u32>,
+        publish: &Publish,
+        reason: ReasonCode,
+    ) {
+        let subject = Subject {
+            id: None,
+            topic: &publish.topic,
+            qos: Some(publish.qos),
+            payload_bytes: Some(publish.payload.len()),
+            properties: publish.properties.as_deref(),
+        };
+        if self.diagnostics.sampler.admit_watched(subject.topic, self.now.mono_ms)
+            || self.diagnostics.admit_failure(subject, Outcome::Refused, self.now)
+        {
+            let rule =
+                from.map(|from| self.refusal_detail(from, Action::Publish, subject.topic, reason));
+            let ending = Ending::refused(name(reason), &rule.unwrap_or_default());
+            let span = self.spans().new_span(Step::Accept, subject, from);
+            self.diagnostics.recorder.finish(span, ending);
+        }
     }
 }
 

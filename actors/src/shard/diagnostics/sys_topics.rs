@@ -288,7 +288,7 @@ impl Shard {
 
     /// Publishes to the connected clients of this node. Other sessions queue nothing.
     fn publish_sys(&mut self, message: &Arc<Message>) {
-        for recipient in self.find_recipients(&message.topic) {
+        for recipient in self.subscriptions().find_recipients(&message.topic) {
             match recipient {
                 Recipient::Session { session, subscribers, .. } => {
                     let (qos, mut ids) = (QoS::AtMostOnce, Vec::new());

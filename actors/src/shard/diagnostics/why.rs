@@ -79,7 +79,7 @@ impl Shard {
     }
 
     pub fn why_topic(&self, topic: &str, now: Now) -> TopicWhy {
-        let found = self.find_recipients(topic);
+        let found = self.subscriptions().find_recipients(topic);
         let shown = found.iter().take(RECEIVERS_SHOWN_MAX);
         let service = shadow_service(topic);
         TopicWhy {

@@ -231,13 +231,17 @@ impl Shard {
                 self.settle_ack(ack_to, reason);
             }
             AfterSync::Peer(peer, frame) => self.peers.send_to_peer(peer, frame, &mut self.events),
-            AfterSync::Stored(id) => self.span_stored(id),
-            AfterSync::Refill(peer) => self.resume_outbox(peer),
-            AfterSync::Outbox { peer, seq } => self.outbox_durable(peer, seq),
-            AfterSync::Transient { peer, message } => self.send_transient(peer, message, None),
-            AfterSync::Retained { peer, feed_seq } => self.retained_durable(peer, feed_seq),
+            AfterSync::Stored(id) => self.spans().span_stored(id),
+            AfterSync::Refill(peer) => self.outboxes().resume_outbox(peer),
+            AfterSync::Outbox { peer, seq } => self.outboxes().outbox_durable(peer, seq),
+            AfterSync::Transient { peer, message } => {
+                self.outboxes().send_transient(peer, message, None)
+            }
+            AfterSync::Retained { peer, feed_seq } => {
+                self.replica().retained_durable(peer, feed_seq)
+            }
             AfterSync::Share { peer, link, seen, upto } => {
-                self.share_durable(peer, link, seen, upto)
+                self.replica().share_durable(peer, link, seen, upto)
             }
             AfterSync::State { peer, feed_seq } => self.cluster_state.state_durable(
                 peer,

@@ -122,7 +122,7 @@ impl Shard {
         for session in waiting {
             self.transmit_again(session);
         }
-        self.pump_all();
+        self.outboxes().pump_all();
     }
 
     /// Lets a connected session send what it can.

@@ -69,7 +69,13 @@ impl Shard {
         self.begin_life()?;
         let [before, by] = self.peers.last_two_starts(&self.config);
         let trust = self.journal.recover_bodies(before, by)?;
-        self.recover_leaf_links()?;
+        self.peers.recover_leaf_links(
+            &mut self.retained,
+            &mut self.router,
+            &mut self.journal,
+            &mut self.events,
+            self.now,
+        )?;
         self.each_row(Space::Peers, |shard, key, value| {
             if shard.recover_peer_row(key, value).is_none() {
                 shard.events.log(
@@ -88,14 +94,14 @@ impl Shard {
         );
         // The limits of `ShardConfig::new` would report a long backlog as full.
         self.config.share_disk(&self.sessions, &self.peers);
-        self.recover_outboxes(trust, before)?;
+        self.outboxes().recover_outboxes(trust, before)?;
         self.peers.recover_interest(&mut self.journal, &mut self.events, &self.config)?;
         self.peers.assign_packet_ids(&mut self.takeover, &self.config);
         self.each_row(Space::Sessions, Self::recover_session)?;
         let numbers = self.sessions.iter().map(|(i, s)| (s.number, i)).collect();
         self.recover_subscriptions(&numbers)?;
         self.recover_queues(&numbers, trust)?;
-        self.recover_receipts()?;
+        self.arrivals().recover_receipts()?;
         self.recover_parked(&numbers)?;
         self.retained.recover_unsettled(
             &mut self.journal,

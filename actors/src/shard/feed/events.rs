@@ -190,7 +190,12 @@ impl Shard {
             (!FREQUENT.contains(&topic) && topic != ALARM)
                 || self.sessions[*feed].subscriptions.get(topic).is_some()
         };
-        self.find_recipients(topic).into_iter().filter_map(feed).filter(reads).collect()
+        self.subscriptions()
+            .find_recipients(topic)
+            .into_iter()
+            .filter_map(feed)
+            .filter(reads)
+            .collect()
     }
 
     pub(super) fn add_event(

@@ -111,7 +111,7 @@ impl Shard {
             expiry_s: None,
         };
         if self.peers.contains(to) {
-            self.enqueue_peer(to, true, None, false, Arc::new(parcel));
+            self.outboxes().enqueue_peer(to, true, None, false, Arc::new(parcel));
         } else {
             self.receive_entry(&parcel); // the peer was forgotten after the entry was read
         }
@@ -126,7 +126,7 @@ impl Shard {
     ) -> Result<Option<(NodeId, Vec<FeedEntry>)>, FeedError> {
         let absent = self.peers.iter().filter(|(_, peer)| !peer.is_up()).map(|(id, _)| id);
         for id in absent.collect::<Vec<_>>() {
-            let parcels = self.owed_on(id, TopicId::of(&topic_of(feed)), count_max);
+            let parcels = self.outboxes().owed_on(id, TopicId::of(&topic_of(feed)), count_max);
             let parcels = parcels.map_err(|_| FeedError::Unreadable)?;
             let entries: Vec<_> =
                 parcels.iter().filter_map(|parcel| self.clocks.unpack(parcel)).collect();
@@ -139,7 +139,7 @@ impl Shard {
 
     /// Deletes the stranded entries up to and including `seq`, in the batch of this turn.
     pub fn ack_stranded(&mut self, feed: &str, peer: NodeId, seq: u64) {
-        self.settle_owed_on(peer, TopicId::of(&topic_of(feed)), seq);
+        self.outboxes().settle_owed_on(peer, TopicId::of(&topic_of(feed)), seq);
     }
 
     /// Puts the entries that wait for a peer back into their feeds.
@@ -147,9 +147,9 @@ impl Shard {
         for feed in self.feeds.names(RULE_FEEDS).cloned().collect::<Vec<_>>() {
             let topic = TopicId::of(&topic_of(&feed));
             // Unreadable entries stay in the outbox, and are counted when it is dropped.
-            for parcel in self.owed_on(peer, topic, usize::MAX).unwrap_or_default() {
+            for parcel in self.outboxes().owed_on(peer, topic, usize::MAX).unwrap_or_default() {
                 self.receive_entry(&parcel);
-                self.settle_owed_on(peer, topic, parcel.id.seq);
+                self.outboxes().settle_owed_on(peer, topic, parcel.id.seq);
             }
         }
     }

@@ -17,7 +17,7 @@ impl Shard {
         let Some(hub) = self.peers.hub() else { return };
         let Some(share) = self.peers.share_of(hub).cloned() else { return };
         // A repeat asks for a remedy, which would come too late after a cut.
-        let is_linked = self.leaf(hub).is_some_and(|link| link.is_linked);
+        let is_linked = self.peers.leaf(hub).is_some_and(|link| link.is_linked);
         for event in events.iter().filter(|event| is_linked || is_alarm(event)) {
             if has_thing(&share, &event["device"]) {
                 let mut event = event.clone();
@@ -28,7 +28,7 @@ impl Shard {
                     &mut self.ledger,
                     self.now,
                 );
-                self.enqueue_peer(hub, true, None, false, message);
+                self.outboxes().enqueue_peer(hub, true, None, false, message);
             }
         }
     }
@@ -59,7 +59,7 @@ impl Shard {
             let feeds = [HEALTH, ALARM].map(|topic| self.readers_of(topic)).concat();
             let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
             self.raise_health(event);
-            self.note_receivers(leaf, 0, &feeds);
+            self.releases().note_receivers(leaf, 0, &feeds);
             self.peers.note_origin(sent.id, numbered);
         }
         true

@@ -307,7 +307,7 @@ impl Shard {
     fn entry_delivered(&mut self, session: u32, id: MessageId) {
         self.ledger.delivered += 1;
         self.sessions.note_reading(session, &mut self.connections, self.now);
-        self.span_end(Step::Deliver(Some(session)), id);
+        self.spans().span_end(Step::Deliver(Some(session)), id);
     }
 }
 

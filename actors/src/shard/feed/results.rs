@@ -112,7 +112,7 @@ impl Shard {
         let lacks_room = |r: &&Recipient| {
             self.is_full(r) || (is_short && self.router.would_pile_up(r, &self.sessions))
         };
-        Some(match self.find_recipients(topic).iter().find(lacks_room)? {
+        Some(match self.subscriptions().find_recipients(topic).iter().find(lacks_room)? {
             Recipient::Session { session, .. } | Recipient::Feed(session) => {
                 let slot = &self.sessions[*session];
                 let away = if slot.conn.is_none() && !self.feeds.contains(*session) {
@@ -160,7 +160,12 @@ impl Shard {
         let is_other = |r: &&Recipient| !matches!(r, Recipient::Feed(feed) if Some(*feed) == own);
         self.sessions.has_full_receiver(&self.peers, &self.config)
             && self.config.refuses_when_full(topic)
-            && self.find_recipients(topic).iter().filter(is_other).any(|r| self.is_full(r))
+            && self
+                .subscriptions()
+                .find_recipients(topic)
+                .iter()
+                .filter(is_other)
+                .any(|r| self.is_full(r))
     }
 
     /// Whether `limits.queue_full` holds back messages on this topic for a feed now.

@@ -43,7 +43,7 @@ impl Shard {
         });
         let key = key_of(self.config.node, name);
         if reads != self.cluster_state.get(&key).is_some() {
-            self.write_state(&key, reads.then(Bytes::new));
+            self.directory().write_state(&key, reads.then(Bytes::new));
         }
     }
 

@@ -144,7 +144,7 @@ impl Shard {
             );
         }
         self.ledger.owed += 1;
-        self.span_begin(Step::Deliver(Some(session)), message);
+        self.spans().span_begin(Step::Deliver(Some(session)), message);
         if message.qos == QoS::AtMostOnce {
             let feed = self.feeds.of(session);
             let bytes = feed.buffer_bytes + message.cost_bytes();

@@ -8,7 +8,7 @@ use outpost_model::{LwwStamp, Message, NodeId, Now, QoS, TopicFilter};
 use crate::channel::Recipient;
 use crate::shard::retained::expiry::due_ms;
 use crate::shard::retained::unsettled::{Seen, Shown, Unsettled, Value, Watcher};
-use crate::shard::{Events, Peers, Retained, Sessions, Shard, ShardConfig};
+use crate::shard::{Events, Peers, Replica, Retained, Sessions, ShardConfig};
 
 /// Unsettled topics that a node has room for, however low `limits.retained_max` is.
 const UNSETTLED_MIN: usize = 1_024;
@@ -195,7 +195,7 @@ impl ShardConfig {
     }
 }
 
-impl Shard {
+impl Replica<'_> {
     /// Notes that a message with the retain flag is delivered. Returns the recipients that are to get it, or `None` for all.
     /// `from` is the publishing session, if on this node.
     pub(crate) fn route_retained(
@@ -205,19 +205,19 @@ impl Shard {
         recipients: &[Recipient],
     ) -> Option<Vec<Recipient>> {
         if message.id.node == self.config.node {
-            self.retained.note_publisher(message, from, recipients, &self.sessions);
+            self.retained.note_publisher(message, from, recipients, self.sessions);
             return None;
         }
         if self.retained.withholds(message) {
             return Some(Vec::new());
         }
         let topic = &*message.topic;
-        if !self.peers.has_watcher(topic, recipients, &self.sessions, &self.config) {
+        if !self.peers.has_watcher(topic, recipients, self.sessions, self.config) {
             return None;
         }
         let value = (!message.payload.is_empty()).then_some(message.origin());
         if value.is_some()
-            && !self.retained.room(&self.config, &self.budget).takes_write(
+            && !self.retained.room(self.config, self.budget).takes_write(
                 message.id.node,
                 topic,
                 message.payload.len(),
@@ -237,11 +237,11 @@ impl Shard {
         (state.shown, state.unasked_since_ms) = (shown, None);
         let chosen = (!state.seen.is_empty()).then(|| {
             let gets_it = |recipient: &&Recipient| {
-                !self.sessions.has_had(&mut state, message, recipient, &self.config)
+                !self.sessions.has_had(&mut state, message, recipient, self.config)
             };
             recipients.iter().filter(gets_it).cloned().collect()
         });
-        self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
+        self.retained.put_changed(key, state, self.events, self.config, self.now);
         chosen
     }
 
@@ -249,8 +249,12 @@ impl Shard {
     pub(super) fn note_entry(&mut self, topic: &Arc<str>, before: Shown, stamp: LwwStamp) {
         let is_same = before.value == self.retained.value(topic);
         let is_open = self.retained.unsettled.get(topic).is_some();
-        let recipients = if is_open || is_same { Vec::new() } else { self.find_recipients(topic) };
-        if !is_open && !self.peers.has_watcher(topic, &recipients, &self.sessions, &self.config) {
+        let recipients = if is_open || is_same {
+            Vec::new()
+        } else {
+            self.subscriptions().find_recipients(topic)
+        };
+        if !is_open && !self.peers.has_watcher(topic, &recipients, self.sessions, self.config) {
             return;
         }
         let (key, mut state) = self.retained.take_unsettled(topic, before);
@@ -260,6 +264,6 @@ impl Shard {
         if is_same && state.has_shown(before.value) {
             return self.retained.unsettled.put(key, state); // its event may still come
         }
-        self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
+        self.retained.put_changed(key, state, self.events, self.config, self.now);
     }
 }

@@ -230,7 +230,7 @@ impl Shard {
             return lacking;
         }
         let published = message.map_or(QoS::AtLeastOnce, |message| message.qos);
-        for recipient in self.find_recipients(topic) {
+        for recipient in self.subscriptions().find_recipients(topic) {
             let Some(watcher) = self.sessions.watcher(topic, &recipient, &self.config) else {
                 continue;
             };
@@ -295,6 +295,11 @@ impl Shard {
         // A repeat needs an id of its own. Bridges and sessions that have moved drop an id that they know.
         // So does a message that overtakes its event, or its receipt would cover the events before it.
         Arc::new(Message { id: self.message_ids.next(&mut self.journal), ..(*message).clone() })
+    }
+
+    pub(crate) fn retained_timeout(&mut self) {
+        self.replica().expire_retained();
+        self.review_unsettled();
     }
 }
 

@@ -35,7 +35,7 @@ use crate::shard::retained::replay::Replays;
 use crate::shard::retained::room::Usage;
 use crate::shard::retained::rows::Need;
 use crate::shard::retained::unsettled::UnsettledTopics;
-use crate::shard::{Clocks, Shard};
+use crate::shard::{Clocks, Replica};
 
 /// A retained message. Two messages under one stamp come only from a faulty node; then the one with the greater bytes wins.
 #[derive(Debug, Clone, PartialEq)]
@@ -323,7 +323,7 @@ impl Retained {
     }
 }
 
-impl Shard {
+impl Replica<'_> {
     /// A message with the retain flag was accepted here. For a will, `connected` is the stamp of its client's CONNECT.
     pub(crate) fn retain(&mut self, message: &Arc<Message>, connected: Option<Hlc>) {
         self.retained.unsettled.take(&message.topic); // subscribers get the new entry now
@@ -338,7 +338,8 @@ impl Shard {
         self.retained.written.push(message.id);
         let lacks_connections = |writer| {
             let is_linked = self.peers.get(writer).is_some_and(Peer::shares_state);
-            self.is_catching_up() || (is_linked && !self.presence.is_complete(writer))
+            self.presence.is_catching_up(self.peers, self.now)
+                || (is_linked && !self.presence.is_complete(writer))
         };
         let mark = connected.map(|at| self.retained.mark_of_will(message, at, lacks_connections));
         let need = if mark.is_some() { Need::Now } else { self.need_of(message) };
@@ -348,21 +349,17 @@ impl Shard {
         }
     }
 
-    pub(crate) fn retained_timeout(&mut self) {
-        self.expire_retained();
-        self.review_unsettled();
-    }
-
     /// A stamp for an entry that this node writes now.
     pub(crate) fn own_stamp(&mut self) -> LwwStamp {
-        let stamp = LwwStamp { hlc: self.new_stamp(), node: self.config.node };
+        let stamp =
+            LwwStamp { hlc: self.clocks.new_stamp(self.journal, self.now), node: self.config.node };
         if self.retained.own.note(stamp.hlc) {
-            self.retained.write_retained_floor(&self.clocks, &mut self.journal);
+            self.retained.write_retained_floor(self.clocks, self.journal);
         }
         stamp
     }
 
-    /// Like [`Shard::merge_marked`], for an entry that continues the topic's last write and keeps its mark.
+    /// Like [`Replica::merge_marked`], for an entry that continues the topic's last write and keeps its mark.
     fn merge_retained(&mut self, topic: &Arc<str>, entry: LwwEntry<Kept>) {
         self.merge_marked(topic, entry, self.retained.marks.get(topic).copied());
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::{PeerFrame, QUESTION_TOPICS_MAX, RetainedNote, TopicId};
-use outpost_model::{LwwStamp, NodeId, Now};
+use outpost_model::{LwwStamp, MessageId, NodeId, Now};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Event, Events, Peers, Retained, Shard, ShardConfig, ShardJournal};
+use crate::shard::{Event, Events, Peers, Replica, Retained, Shard, ShardConfig, ShardJournal};
 
 /// Bytes of topic names in one question, and one name more. Fewer: more round trips after a cut; more: a question delays retained
 /// messages and shadows on a slow link.
@@ -142,7 +142,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Replica<'_> {
     /// Answers the question of a peer.
     pub(super) fn peer_question(
         &mut self,
@@ -158,7 +158,7 @@ impl Shard {
             return;
         }
         let busy = (0..).zip(topics).filter(|(_, (topic, stamp))| {
-            self.retained.owes_more(id, topic, *stamp, &self.peers, &self.journal, &self.config)
+            self.retained.owes_more(id, topic, *stamp, self.peers, self.journal, self.config)
         });
         let busy: Vec<u32> = busy.map(|(position, _)| position).collect();
         for is_express in [false, true] {
@@ -168,11 +168,13 @@ impl Shard {
             if self.journal.holds_work() {
                 self.journal.hold(AfterSync::Peer(id, answer));
             } else {
-                self.peers.send_to_peer(id, answer, &mut self.events);
+                self.peers.send_to_peer(id, answer, self.events);
             }
         }
     }
+}
 
+impl Shard {
     /// Handles one of the two copies of an answer.
     pub(super) fn peer_answer(&mut self, id: NodeId, number: u64, busy: &[u32], is_express: bool) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
@@ -197,5 +199,29 @@ impl Shard {
         }
         self.review_unsettled();
         self.retained.send_question(id, &mut self.peers, &mut self.events, self.now);
+    }
+
+    /// Handles a frame that goes with a peer's changes or events.
+    pub(crate) fn peer_retained_note(&mut self, id: NodeId, note: RetainedNote) {
+        match note {
+            RetainedNote::Mark { feed_seq, mark } => {
+                if let Some(peer) = self.peers.get_mut(id) {
+                    peer.retained_mut().next_mark = Some((feed_seq, mark));
+                }
+            }
+            RetainedNote::ListBegins | RetainedNote::ListEnds { .. } => {} // only a hub sends them
+            RetainedNote::FirstWrite { stamp } => {
+                self.peers.peer_first_write(id, stamp, &mut self.journal)
+            }
+            RetainedNote::Will { seq, since, .. } => {
+                self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);
+            }
+            RetainedNote::Question { number, topics } => {
+                self.replica().peer_question(id, number, &topics)
+            }
+            RetainedNote::Answer { number, busy, is_express } => {
+                self.peer_answer(id, number, &busy, is_express);
+            }
+        }
     }
 }

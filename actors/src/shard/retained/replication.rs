@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outpost_membership::{PeerFrame, RetainedEntry, RetainedMark, RetainedNote};
 use outpost_model::lww::was_removed;
-use outpost_model::{LwwEntry, LwwStamp, MessageId, NodeId, Now, topic};
+use outpost_model::{LwwEntry, LwwStamp, NodeId, Now, topic};
 use outpost_store::Space;
 
 use crate::record::{self, RetainedFloor};
@@ -13,7 +13,7 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::{Kept, from_wire, to_wire};
 use crate::shard::{
-    Clocks, Event, Events, LogLevel, Peers, Retained, Shard, ShardConfig, ShardJournal,
+    Clocks, Event, Events, LogLevel, Peers, Replica, Retained, ShardConfig, ShardJournal,
 };
 
 /// Removals dropped in one turn. More: the turn after a peer has come back takes longer; fewer: removals use memory for longer.
@@ -152,7 +152,7 @@ impl Retained {
     }
 }
 
-impl Shard {
+impl Replica<'_> {
     /// A peer sends a change.
     pub(crate) fn peer_retained(
         &mut self,
@@ -171,25 +171,19 @@ impl Shard {
         {
             return Err("a retained slot whose topic is no topic name".to_owned());
         }
-        self.observe_stamp(entry.stamp)?;
+        self.clocks.observe_stamp(entry.stamp, self.journal, self.now)?;
         let (topic, entry) = from_wire(entry);
         if self.peers.was_removed_by_mistake(
             id,
             &entry,
             self.retained.map.entry(&*topic),
-            &self.config,
+            self.config,
         ) || self.retained.is_mistaken(&topic, &entry, self.config.node, self.now)
         {
             self.write_again(&topic);
         }
-        if self.retained.is_late(
-            &topic,
-            &entry,
-            &self.peers,
-            &self.clocks,
-            &mut self.journal,
-            &self.config,
-        ) {
+        if self.retained.is_late(&topic, &entry, self.peers, self.clocks, self.journal, self.config)
+        {
             if entry.value.is_some() {
                 // The peer still has the message, and this node may be the last one that remembers the removal.
                 self.merge_marked(&topic, LwwEntry { value: None, stamp: entry.stamp }, None);
@@ -200,20 +194,20 @@ impl Shard {
             }
             if let Some(kept) = &entry.value
                 && self.retained.retained_stamp(&topic) < Some(entry.stamp)
-                && !self.retained.room(&self.config, &self.budget).takes_write(
+                && !self.retained.room(self.config, self.budget).takes_write(
                     entry.stamp.node,
                     &topic,
                     kept.0.payload.len(),
                 )
             {
                 self.retained.unsettled.take(&topic);
-                self.retained.reject_retained(id, &mut self.peers, &mut self.events);
+                self.retained.reject_retained(id, self.peers, self.events);
                 return Ok(());
             }
             if self.peers.has_leaf_links() {
                 self.prefer_later_write(&topic, &entry, mark);
             }
-            let is_out_of_order = self.retained.is_behind_own_writes(&topic, &entry, &self.config);
+            let is_out_of_order = self.retained.is_behind_own_writes(&topic, &entry, self.config);
             self.merge_from_peer(&topic, entry.clone(), mark);
             if is_out_of_order {
                 self.write_again(&topic);
@@ -222,39 +216,17 @@ impl Shard {
         let Some(peer) = self.peers.get_mut(id) else { return Ok(()) };
         if peer.retained_mut().record_seen(id, feed_seq, &entry) {
             self.retained.unconfirmed.insert(id);
-            self.peers.write_peer(id, &mut self.journal);
+            self.peers.write_peer(id, self.journal);
         }
         Ok(())
     }
 
     /// Gives an entry of this node a new stamp.
     fn write_again(&mut self, topic: &Arc<str>) {
-        let hlc = self.new_stamp();
+        let hlc = self.clocks.new_stamp(self.journal, self.now);
         self.retained.own.note(hlc);
         self.restamp_retained(topic, hlc);
-        self.retained.write_retained_floor(&self.clocks, &mut self.journal);
-    }
-
-    /// Handles a frame that goes with a peer's changes or events.
-    pub(crate) fn peer_retained_note(&mut self, id: NodeId, note: RetainedNote) {
-        match note {
-            RetainedNote::Mark { feed_seq, mark } => {
-                if let Some(peer) = self.peers.get_mut(id) {
-                    peer.retained_mut().next_mark = Some((feed_seq, mark));
-                }
-            }
-            RetainedNote::ListBegins | RetainedNote::ListEnds { .. } => {} // only a hub sends them
-            RetainedNote::FirstWrite { stamp } => {
-                self.peers.peer_first_write(id, stamp, &mut self.journal)
-            }
-            RetainedNote::Will { seq, since, .. } => {
-                self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);
-            }
-            RetainedNote::Question { number, topics } => self.peer_question(id, number, &topics),
-            RetainedNote::Answer { number, busy, is_express } => {
-                self.peer_answer(id, number, &busy, is_express);
-            }
-        }
+        self.retained.write_retained_floor(self.clocks, self.journal);
     }
 
     fn merge_from_peer(

@@ -16,7 +16,7 @@ use crate::reserved::is_control;
 use crate::shard::memory::CHANNEL_BYTES;
 use crate::shard::routing::Route;
 use crate::shard::scheduler::Cell;
-use crate::shard::{Feeds, Interest, Router, Scheduler, Shard, ShardConfig};
+use crate::shard::{Feeds, Interest, Router, Scheduler, Shard, ShardConfig, Subscriptions};
 
 /// Idle milliseconds after which a channel is stopped when memory is reclaimed. Lower: each infrequent message restarts
 /// its channel; higher: unused topics cost memory.
@@ -64,7 +64,7 @@ impl Receivers for Shard {
     }
 
     fn find(&self, topic: &str) -> Vec<Recipient> {
-        self.find_recipients(topic)
+        self.subscriptions().find_recipients(topic)
     }
 
     fn is_read_by_hardware(&self, topic: &str) -> bool {
@@ -200,6 +200,45 @@ impl Feeds {
     }
 }
 
+impl Subscriptions<'_> {
+    pub(crate) fn find_recipients(&self, topic: &str) -> Vec<Recipient> {
+        if is_control(topic) {
+            return Vec::new(); // a peer of an older version may allow clients to publish there
+        }
+        let mut found: Vec<Recipient> = Vec::new();
+        let mut of_session: HashMap<u32, usize> = HashMap::new();
+        self.router.table.matches(topic, |route| match *route {
+            Route::Group(group)
+                if self.router.has_reader(group, topic, self.access, self.sessions, self.gate) =>
+            {
+                found.push(Recipient::Group(group))
+            }
+            Route::Group(_) => {}
+            Route::Local(subscription) => found.push(Recipient::Local(subscription)),
+            Route::Subscriber(cell) if self.access.is_revoked(cell) => {}
+            Route::Subscriber(cell) => {
+                self.feeds.merge_recipient(cell, &mut found, &mut of_session, self.scheduler)
+            }
+        });
+        found.retain(|recipient| match recipient {
+            Recipient::Session { session, .. } => {
+                self.access.may_receive(*session, topic, self.sessions, self.gate)
+            }
+            _ => true,
+        });
+        for (id, peer) in self.peers.iter() {
+            if let Some(durable) = peer.interest().wants(topic) {
+                found.push(Recipient::Peer { peer: id, durable, target: None });
+            }
+        }
+        self.router.join_shares(topic, &mut found, self.peers);
+        if self.peers.has_leaf_links() {
+            self.peers.find_leaf_links(topic, &mut found);
+        }
+        found
+    }
+}
+
 impl Shard {
     /// Asks the channel of a topic for the recipients of a message.
     ///
@@ -229,49 +268,6 @@ impl Shard {
                 recipients,
             }
         })
-    }
-
-    pub(crate) fn find_recipients(&self, topic: &str) -> Vec<Recipient> {
-        if is_control(topic) {
-            return Vec::new(); // a peer of an older version may allow clients to publish there
-        }
-        let mut found: Vec<Recipient> = Vec::new();
-        let mut of_session: HashMap<u32, usize> = HashMap::new();
-        self.router.table.matches(topic, |route| match *route {
-            Route::Group(group)
-                if self.router.has_reader(
-                    group,
-                    topic,
-                    &self.access,
-                    &self.sessions,
-                    &*self.gate,
-                ) =>
-            {
-                found.push(Recipient::Group(group))
-            }
-            Route::Group(_) => {}
-            Route::Local(subscription) => found.push(Recipient::Local(subscription)),
-            Route::Subscriber(cell) if self.access.is_revoked(cell) => {}
-            Route::Subscriber(cell) => {
-                self.feeds.merge_recipient(cell, &mut found, &mut of_session, &self.scheduler)
-            }
-        });
-        found.retain(|recipient| match recipient {
-            Recipient::Session { session, .. } => {
-                self.access.may_receive(*session, topic, &self.sessions, &*self.gate)
-            }
-            _ => true,
-        });
-        for (id, peer) in self.peers.iter() {
-            if let Some(durable) = peer.interest().wants(topic) {
-                found.push(Recipient::Peer { peer: id, durable, target: None });
-            }
-        }
-        self.router.join_shares(topic, &mut found, &self.peers);
-        if self.peers.has_leaf_links() {
-            self.peers.find_leaf_links(topic, &mut found);
-        }
-        found
     }
 }
 

@@ -134,8 +134,10 @@ impl Shard {
             }
             recipients = &chosen.recipients;
         }
-        let lacking =
-            message.retain.then(|| self.route_retained(message, from, recipients)).flatten();
+        let lacking = message
+            .retain
+            .then(|| self.replica().route_retained(message, from, recipients))
+            .flatten();
         self.deliver_to_all(message, from, waits, lacking.as_deref().unwrap_or(recipients));
     }
 
@@ -163,7 +165,9 @@ impl Shard {
                     }
                 }
                 Recipient::Feed(session) => {
-                    if message.qos == QoS::AtMostOnce || self.is_new_directly(*session, message) {
+                    if message.qos == QoS::AtMostOnce
+                        || self.arrivals().is_new_directly(*session, message)
+                    {
                         self.enqueue_feed(*session, message, from);
                     }
                 }
@@ -171,7 +175,7 @@ impl Shard {
                 Recipient::ClusterGroup(_) => {} // the channel has chosen a node in their place
                 Recipient::Peer { peer, durable, target } => {
                     let message = Arc::clone(message);
-                    self.enqueue_peer(*peer, *durable, target.clone(), waits, message);
+                    self.outboxes().enqueue_peer(*peer, *durable, target.clone(), waits, message);
                 }
                 Recipient::LeafLink { peer, .. } if *peer == message.origin().node => {}
                 Recipient::LeafLink { peer, .. }
@@ -186,7 +190,7 @@ impl Shard {
                             self.message_ids.renumbered(message, &mut self.journal)
                         })
                     };
-                    self.enqueue_leaf_link((*peer, *durable), sent, waits, message);
+                    self.outboxes().enqueue_leaf_link((*peer, *durable), sent, waits, message);
                 }
                 Recipient::Local(subscription) => {
                     self.ledger.owed += 1;
@@ -286,7 +290,7 @@ impl Shard {
     /// Writes a QoS 0 message for a client.
     pub(crate) fn write_qos0(&mut self, session: u32, conn: ConnId, outgoing: Outgoing<'_>) {
         if self.write_publish(session, conn, outgoing, None, false) {
-            self.span_end(Step::Deliver(Some(session)), outgoing.message.id);
+            self.spans().span_end(Step::Deliver(Some(session)), outgoing.message.id);
             self.ledger.delivered += 1;
             self.delivery_latency.record_delivery(outgoing.message, outgoing.retain, self.now);
         } else {
@@ -322,7 +326,7 @@ impl Shard {
         dup: bool,
     ) {
         if !delivery.retain {
-            self.span_resume(Step::Deliver(Some(session)), &delivery.message);
+            self.spans().span_resume(Step::Deliver(Some(session)), &delivery.message);
         }
         let outgoing = Outgoing::of(delivery);
         if self.connections.get(conn).is_some_and(Connection::is_welcomed)

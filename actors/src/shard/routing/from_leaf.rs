@@ -133,7 +133,7 @@ impl Shard {
             );
         }
         if !numbered {
-            self.note_qos0(leaf, sent.id.seq);
+            self.releases().note_qos0(leaf, sent.id.seq);
         }
         let is_repeat = self.peers.is_repeat(first_id(leaf, sent));
         let owed = self.peers.routed_before(leaf, sent).filter(|_| numbered).cloned();
@@ -152,7 +152,7 @@ impl Shard {
             &mut self.events,
         );
         message.accepted_wall_ms = message.accepted_wall_ms.min(self.now.wall_ms);
-        message.retain = message.retain && self.may_retain_for(leaf, &message);
+        message.retain = message.retain && self.replica().may_retain_for(leaf, &message);
         let retains = message.retain && is_new;
         let message = Arc::new(message);
         if self.diagnostics.is_tracing() {
@@ -184,17 +184,17 @@ impl Shard {
             self.record(&message, None);
         }
         let has_receivers = !to.recipients.is_empty();
-        self.span_accept_from_peer(&message);
+        self.spans().span_accept_from_peer(&message);
         self.ledger.accept(has_receivers, retains, false);
         if retains {
-            self.retain_for(leaf, &message, numbered);
+            self.replica().retain_for(leaf, &message, numbered);
         }
         if has_receivers {
             let waits = numbered && message.qos == QoS::ExactlyOnce;
             self.publish_on(&to, &message, None, waits);
         }
         if message.qos > QoS::AtMostOnce {
-            self.note_receivers(leaf, message.id.seq, &to.recipients);
+            self.releases().note_receivers(leaf, message.id.seq, &to.recipients);
         }
         if !is_here {
             self.peers.note_origin(message.origin(), numbered);

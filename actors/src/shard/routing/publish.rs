@@ -244,7 +244,7 @@ impl Shard {
             return self.refuse_format(session, conn, &publish, ack_to);
         }
         if publish.topic.starts_with(INGEST_TOPICS)
-            && self.find_recipients(&publish.topic).is_empty()
+            && self.subscriptions().find_recipients(&publish.topic).is_empty()
         {
             // As in AWS, the message is acknowledged, and the log names it.
             self.note_publish_refused(session, &publish, ReasonCode::NoMatchingSubscribers);
@@ -396,7 +396,7 @@ impl Shard {
         if let Some(hub) = self.peers.hub() {
             self.peers.name_publisher(hub, &mut message, from, &self.sessions);
         }
-        self.span_accept(&mut message, from);
+        self.spans().span_accept(&mut message, from);
         let message = Arc::new(message);
         if self.is_recording(to.channel) {
             self.record(&message, from);
@@ -443,7 +443,7 @@ impl Shard {
             if let Some(session) = from {
                 self.retained.charge_ration(session, &message, &mut self.budget);
             }
-            self.retain(&message, connected);
+            self.replica().retain(&message, connected);
         }
         if let Some(service) = service {
             self.sessions.request(

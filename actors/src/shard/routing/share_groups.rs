@@ -200,7 +200,7 @@ impl Shard {
         // With a new id of this node: a peer accepts each id once.
         let copy =
             Arc::new(Message { id: self.message_ids.next(&mut self.journal), ..message.clone() });
-        self.enqueue_peer(
+        self.outboxes().enqueue_peer(
             peer,
             true,
             Some(Arc::new(EventTarget { groups, hops, session: None })),
@@ -267,7 +267,7 @@ impl Shard {
         }
         let (here, away) = self.receivers_of_event(message, target);
         let has_receivers = !here.recipients.is_empty() || !away.is_empty();
-        self.span_accept_from_peer(message);
+        self.spans().span_accept_from_peer(message);
         self.ledger.accept(has_receivers, false, false);
         let hops = target.map_or(0, |target| target.hops) + 1;
         for shared in away {

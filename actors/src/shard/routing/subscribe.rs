@@ -153,7 +153,7 @@ impl Shard {
         }
         self.raise_subscriptions(session, &added, true);
         if reasons.contains(&ReasonCode::GrantedQoS2) {
-            self.keep_receipts_if_cut(session);
+            self.arrivals().keep_receipts_if_cut(session);
         }
         let Some(slot) = self.sessions.get(session) else { return };
         let unanswered = slot.conn.map(|_| request.packet_id);

@@ -291,7 +291,7 @@ impl Shard {
             End::Refused => self.drop_message(session, DropReason::Refused, message),
             End::TooLarge => self.drop_message(session, DropReason::TooLarge, message),
         }
-        self.span_end(Step::Deliver(Some(session)), message.id);
+        self.spans().span_end(Step::Deliver(Some(session)), message.id);
     }
 
     pub(crate) fn send_to_client(&mut self, session: u32, packet: &Packet) {

@@ -23,12 +23,13 @@ impl Shard {
     /// Ends a session and publishes its will.
     pub(crate) fn end_session(&mut self, session: u32) {
         self.publish_will(session);
-        self.end_presence(session);
+        self.announcer().end_presence(session);
         let Some(slot) = self.sessions.get(session) else { return };
         let filters: Vec<_> = slot.subscriptions.iter().cloned().collect();
-        self.span_queue_ended(
+        let queued = slot.queued as usize;
+        self.spans().span_queue_ended(
             Step::Deliver(Some(session)),
-            slot.queued as usize,
+            queued,
             DropReason::SessionEnded,
         );
         for (filter, _) in filters {
@@ -45,7 +46,7 @@ impl Shard {
         self.diagnostics.note_login_ended(&slot, &self.clocks, self.now);
         self.takeover.forget(session);
         self.access.set_device_roles(session, None);
-        self.leave_directory(&slot.client_id);
+        self.directory().leave_directory(&slot.client_id);
         self.ledger.drop(DropReason::SessionEnded, u64::from(slot.queued));
         self.discharge_queue(&slot);
         self.sessions.take_from_node_queue(

@@ -173,7 +173,7 @@ impl Shard {
             self.sessions[session].expiry_kept = false;
         }
         if !will {
-            self.forget_will(session);
+            self.announcer().forget_will(session);
         }
         self.note_disconnected(session, "Success".into(), "the client said DISCONNECT");
         self.connections.count_success(conn, &self.sessions);
@@ -222,7 +222,7 @@ impl Shard {
                 &self.config,
                 self.now,
             ),
-            None => self.settle_presence(session),
+            None => self.announcer().settle_presence(session),
         }
         self.write_session(session, Some(wall_ms));
         self.sessions.arm_session(session);

@@ -211,3 +211,20 @@ impl Sessions {
         }
     }
 }
+
+impl Sessions {
+    /// Connections and sessions refer to each other.
+    #[cfg(debug_assertions)]
+    pub(super) fn check_links(
+        &self,
+        connections: &super::Connections,
+        scheduler: &super::Scheduler,
+    ) {
+        for (session, slot) in self.iter().take(super::CHECKED_MAX) {
+            assert_eq!(scheduler.slot_of(slot.cell), Some(session), "the cell of a session");
+            let Some(conn) = slot.conn else { continue };
+            let of = connections.get(conn).and_then(super::connection::Connection::session);
+            assert_eq!(of, Some(session), "the session of connection {conn:?}");
+        }
+    }
+}

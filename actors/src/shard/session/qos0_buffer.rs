@@ -105,7 +105,7 @@ impl Shard {
         for delivery in ring.iter().flat_map(|ring| ring.iter()) {
             self.ledger.drop(DropReason::Offline, 1);
             let subject = Subject::of(&delivery.message);
-            self.span_dropped(Step::Deliver(Some(session)), subject, DropReason::Offline);
+            self.spans().span_dropped(Step::Deliver(Some(session)), subject, DropReason::Offline);
         }
     }
 

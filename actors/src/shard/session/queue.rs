@@ -225,7 +225,7 @@ impl Shard {
             return self.ledger.drop(DropReason::SessionEnded, 1);
         };
         let cell = slot.cell;
-        self.span_deliver(session, outgoing);
+        self.spans().span_deliver(session, outgoing);
         if outgoing.qos == QoS::AtMostOnce {
             return self.deliver_at_once(session, outgoing);
         }

@@ -16,7 +16,8 @@ use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::{Deadline, PendingWill};
 use crate::shard::session::will_record::WillRecord;
 use crate::shard::{
-    Access, Connections, Events, LogLevel, Presences, Sessions, Shard, ShardConfig, ShardJournal,
+    Access, Announcer, Connections, Events, LogLevel, Presences, Sessions, Shard, ShardConfig,
+    ShardJournal,
 };
 
 /// Prefix of the client id in the key of a will in `Space::Meta`. Wills are not part of the session's row, as a client
@@ -154,6 +155,16 @@ impl Events {
     }
 }
 
+impl Announcer<'_> {
+    pub(crate) fn forget_will(&mut self, session: u32) {
+        if let Some(slot) = self.sessions.get_mut(session) {
+            slot.will = None;
+            self.sessions.unwrite_will(session, self.journal);
+            self.settle_presence(session);
+        }
+    }
+}
+
 impl Shard {
     /// Replaces the will of a client that connects. Returns whether a new one is written to disk.
     pub(crate) fn set_will(&mut self, session: u32, will: Option<&Will>) -> bool {
@@ -197,14 +208,6 @@ impl Shard {
         }
     }
 
-    pub(crate) fn forget_will(&mut self, session: u32) {
-        if let Some(slot) = self.sessions.get_mut(session) {
-            slot.will = None;
-            self.sessions.unwrite_will(session, &mut self.journal);
-            self.settle_presence(session);
-        }
-    }
-
     /// Takes the delayed will out of a session that is handed over. Returns its row, and the time until it is due.
     pub(crate) fn take_will_to_move(&mut self, session: u32) -> Option<(ByteVec, u64)> {
         let slot = &self.sessions[session];
@@ -215,7 +218,7 @@ impl Shard {
         }
         let record =
             self.sessions.will_record(session, None, &self.presence, &self.config, self.now)?;
-        self.forget_will(session);
+        self.announcer().forget_will(session);
         Some((record::encode(&record).to_vec().into(), due_ms.saturating_sub(self.now.mono_ms)))
     }
 
@@ -257,10 +260,10 @@ impl Shard {
             &self.sessions,
             &self.config,
         ) {
-            return self.skip_will(session);
+            return self.announcer().skip_will(session);
         }
         self.route_will(session);
-        self.settle_presence(session);
+        self.announcer().settle_presence(session);
     }
 
     fn route_will(&mut self, session: u32) {
@@ -337,7 +340,7 @@ impl Shard {
                 self.run_cells();
             }
         }
-        self.remove_earlier_connections();
+        self.announcer().remove_earlier_connections();
         Ok(())
     }
 

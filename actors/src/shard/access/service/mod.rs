@@ -236,7 +236,7 @@ impl Shard {
         }
         if forbids_will {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
-            self.forget_will(session);
+            self.announcer().forget_will(session);
         }
     }
 }

@@ -54,7 +54,7 @@ impl Shard {
                 has_room: self.room_to_inherit() > 0,
                 serves: Some(self.departures.serves_for_others(&self.sessions, &self.config)),
             };
-            if inheritance.answer != Some(answer) && self.write_answer(*node, answer) {
+            if inheritance.answer != Some(answer) && self.offers().write_answer(*node, answer) {
                 inheritance.answer = Some(answer);
             }
             if inheritance.offer.heir == Some(self.config.node.0) {

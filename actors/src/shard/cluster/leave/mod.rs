@@ -205,7 +205,7 @@ impl Shard {
         self.set_now(now);
         if self.departures.leaving.take().is_some() {
             self.journal.delete(Space::Meta, LEAVE_KEY);
-            self.withdraw_departure();
+            self.offers().withdraw_departure();
             self.connections.retry_held_publishes(); // also the events of peers that have waited
         }
         self.redirect(None, now);
@@ -230,7 +230,7 @@ impl Shard {
             }
             Some(Ok(_)) | None => {}
         }
-        self.recover_offers();
+        self.offers().recover_offers();
         self.departures.recover_handed_over(&self.cluster_state, &self.config);
         self.recover_forget_orders();
         Ok(())
@@ -238,7 +238,7 @@ impl Shard {
 
     /// Handles a change of the cluster state by a peer, before the directory does.
     pub(crate) fn departure_changed(&mut self, key: &str) {
-        self.offer_changed(key);
+        self.offers().offer_changed(key);
         self.departures.handed_over_changed(key, &self.cluster_state, &self.config);
         self.forget_order_changed(key);
     }
@@ -261,5 +261,10 @@ impl Shard {
         let leave = Leave { heirs: record.heirs.into_iter().map(NodeId).collect(), force: false };
         let phase = if record.has_left { DrainPhase::Left } else { DrainPhase::Draining };
         self.departures.begin_leave(leave, phase, &mut self.events, self.now);
+    }
+
+    /// Whether a node, this one or another, offers its sessions, because it leaves the cluster or stops.
+    pub fn is_leaving_cluster(&self, node: NodeId) -> bool {
+        self.cluster_state.is_leaving_cluster(node)
     }
 }

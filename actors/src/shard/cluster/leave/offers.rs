@@ -10,7 +10,7 @@ use outpost_membership::TopicId;
 use outpost_model::NodeId;
 
 use crate::record;
-use crate::shard::{ClusterState, Shard, ShardConfig};
+use crate::shard::{ClusterState, Offers, ShardConfig};
 
 /// Prefix of the key of an [`Offer`]; the id of the leaving node follows.
 const OFFER: &str = "leaving/";
@@ -78,21 +78,18 @@ impl ClusterState {
     }
 }
 
-impl Shard {
-    /// Whether a node, this one or another, offers its sessions, because it leaves the cluster or stops.
-    pub fn is_leaving_cluster(&self, node: NodeId) -> bool {
-        self.cluster_state.is_leaving_cluster(node)
-    }
-
+impl Offers<'_> {
     pub(super) fn write_offer(&mut self, offer: &Offer) {
         if self.cluster_state.offer_of(self.config.node).as_ref() != Some(offer) {
-            self.write_state(&offer_key(self.config.node), Some(record::encode(offer)));
+            let key = offer_key(self.config.node);
+            self.directory().write_state(&key, Some(record::encode(offer)));
         }
     }
 
     /// False when the directory is full.
     pub(super) fn write_answer(&mut self, leaving: NodeId, answer: Answer) -> bool {
-        self.write_state(&answer_key(leaving, self.config.node), Some(record::encode(&answer)))
+        let key = answer_key(leaving, self.config.node);
+        self.directory().write_state(&key, Some(record::encode(&answer)))
     }
 
     /// Removes the offer of this node, and the order to forget this node.
@@ -104,12 +101,12 @@ impl Shard {
     /// Removes the offer of a forgotten node, and the answers to and from that node.
     pub(crate) fn remove_offer_of(&mut self, node: NodeId) {
         self.departures.inheritances.remove(&node);
-        self.remove_in_place(&offer_key(node));
+        self.directory().remove_in_place(&offer_key(node));
         let id = node.0.to_string();
         let answers = self.cluster_state.entries(ANSWER).map(|(key, _)| Arc::clone(key));
         let theirs: Vec<_> = answers.filter(|key| key.split('/').any(|part| part == id)).collect();
         for key in theirs {
-            self.remove_in_place(&key);
+            self.directory().remove_in_place(&key);
         }
     }
 
@@ -142,7 +139,7 @@ impl Shard {
 
     fn remove_entry(&mut self, key: &str) {
         if self.cluster_state.get(key).is_some() {
-            self.write_state(key, None);
+            self.directory().write_state(key, None);
         }
     }
 }

@@ -296,8 +296,9 @@ impl Shard {
         // Two nodes that leave at once would wait for each other.
         let is_open = |id| !self.cluster_state.offer_of(id).is_some_and(|offer| offer.is_closed);
         let is_awaited = |id| self.awaited_peers().any(|(other, _)| other == id);
-        let behind =
-            self.peers.linked_peers().filter(|(id, _)| !self.has_stored(*id, leaving.marks));
+        let behind = self.peers.linked_peers().filter(|(id, _)| {
+            !self.peers.has_stored(*id, leaving.marks, &self.retained, &self.cluster_state)
+        });
         let named = behind.map(|(id, _)| {
             let name = self.peers.name(id);
             Wait::reason("peer", format!("node {name} to store retained messages and directory"))

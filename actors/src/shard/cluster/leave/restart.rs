@@ -153,7 +153,7 @@ impl Shard {
         if heir != it.offer.heir || (paused_ms >= ROUND_MS && now_ms >= it.offer.round + ROUND_MS) {
             (it.offer.heir, it.offer.round) = (heir, now_ms);
         }
-        self.write_offer(&it.offer);
+        self.offers().write_offer(&it.offer);
         it.due_ms = now_ms + STEP_MS + self.sessions.len() as u64 / 100;
         self.departures.handover = Some(it);
     }
@@ -182,7 +182,7 @@ impl Shard {
     }
 
     fn end_handover(&mut self, staying: u64) {
-        self.withdraw_offer();
+        self.offers().withdraw_offer();
         if staying > 0 && !self.peers.possible_heirs(&self.cluster_state, &self.config).is_empty() {
             let text = format!(
                 "{staying} sessions were not handed over in time (HANDOVER_MS_MAX, HANDOVER_PAUSE_MS_MAX); their clients \

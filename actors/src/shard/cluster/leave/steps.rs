@@ -206,7 +206,8 @@ impl Shard {
 
     fn enter_phase(&mut self, phase: DrainPhase) {
         if phase == DrainPhase::Parting {
-            self.write_forget_order(self.config.node);
+            let me = self.config.node;
+            self.offers().write_forget_order(me);
         }
         let (now_ms, marks) = (self.now.mono_ms, self.cluster_state.change_marks(&self.retained));
         let Some(leaving) = &mut self.departures.leaving else { return };
@@ -236,7 +237,7 @@ impl Shard {
         leaving.heir = heir;
         let offer =
             Offer { heir: heir.map(|heir| heir.0), round: leaving.round_ms, is_closed, kept: None };
-        self.write_offer(&offer);
+        self.offers().write_offer(&offer);
     }
 
     /// After the last session has gone: asks each peer for the events that it had for this node until then.

@@ -4,24 +4,10 @@ use outpost_flow::Class;
 use outpost_model::NodeId;
 use outpost_telemetry::Step;
 
-use crate::shard::Shard;
+use crate::shard::Outboxes;
 use crate::shard::durability::disk_queue::DiskQueue;
 
-impl Shard {
-    pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
-        // After a crash, the peer may have events that are in the tail again.
-        while self.remove_acked(id, seq) > 0
-            && self.peers.all.get(&id).is_some_and(|peer| peer.has_tail() && peer.owes_upto(seq))
-        {
-            self.refill_outbox(id);
-        }
-        self.pump(id);
-        if self.peers.contains(id) {
-            self.peers.pass_barriers(id, &mut self.journal);
-            self.takeover.recheck();
-        }
-    }
-
+impl Outboxes<'_> {
     /// Removes the events up to `seq` from the window, and returns their number.
     pub(super) fn remove_acked(&mut self, id: NodeId, seq: u64) -> usize {
         let Some(peer) = self.peers.all.get_mut(&id) else { return 0 };
@@ -43,13 +29,14 @@ impl Shard {
         self.release_outbox_quota(id, done.len() as u64, bytes);
         let is_to_hub = self.peers.hub() == Some(id);
         for &(seq, bytes, topic) in &done {
-            self.span_end(Step::Forward(id), self.peers.own_message(seq, &self.config));
+            let message = self.peers.own_message(seq, self.config);
+            self.spans().span_end(Step::Forward(id), message);
             self.ledger.delivered += 1;
             if is_to_hub {
                 self.keep_copy(seq, bytes, topic);
             } else {
-                DiskQueue::Outbox(id).delete(seq, &mut self.journal);
-                self.journal.release_body(self.peers.own_message(seq, &self.config));
+                DiskQueue::Outbox(id).delete(seq, self.journal);
+                self.journal.release_body(self.peers.own_message(seq, self.config));
             }
         }
         done.len()

@@ -6,7 +6,7 @@ use outpost_store::Space;
 use crate::record;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Clocks, ClusterState, Peers, Retained, Shard, ShardConfig, ShardJournal};
+use crate::shard::{Clocks, ClusterState, Peers, Retained, ShardConfig, ShardJournal};
 
 /// The messages that a peer has not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,26 +76,25 @@ impl Peers {
         let stamp_ms = record::decode_message(&body).ok()?.accepted_wall_ms;
         Some(clocks.to_wall(clocks.correct_age(stamp_ms)))
     }
+
+    /// Whether a peer has stored the changes of this node up to the marks.
+    pub(crate) fn has_stored(
+        &self,
+        id: NodeId,
+        marks: ChangeMarks,
+        retained: &Retained,
+        cluster_state: &ClusterState,
+    ) -> bool {
+        let Some(peer) = self.get(id) else { return false };
+        // The numbers have gaps, for example after a start.
+        let retained = retained.seq_after(peer.retained.progress.confirmed());
+        let state = cluster_state.seq_after(peer.state.progress.confirmed());
+        retained.is_none_or(|seq| seq > marks.retained) && state.is_none_or(|seq| seq > marks.state)
+    }
 }
 
 impl ClusterState {
     pub(crate) fn change_marks(&self, retained: &Retained) -> ChangeMarks {
         ChangeMarks { retained: retained.last_seq(), state: self.last_seq() }
-    }
-}
-
-impl Shard {
-    /// The outbox of each member, or of a leaf's hub, linked or not. Reads at most one row for each.
-    pub fn backlogs(&self) -> Vec<PeerBacklog> {
-        self.peers.backlogs(&self.clocks, &self.journal, &self.config)
-    }
-
-    /// Whether a peer has stored the changes of this node up to the marks.
-    pub(crate) fn has_stored(&self, id: NodeId, marks: ChangeMarks) -> bool {
-        let Some(peer) = self.peers.get(id) else { return false };
-        // The numbers have gaps, for example after a start.
-        let retained = self.retained.seq_after(peer.retained.progress.confirmed());
-        let state = self.cluster_state.seq_after(peer.state.progress.confirmed());
-        retained.is_none_or(|seq| seq > marks.retained) && state.is_none_or(|seq| seq > marks.state)
     }
 }

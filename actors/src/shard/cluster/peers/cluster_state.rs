@@ -18,7 +18,7 @@ use crate::shard::cluster::presence::directory::CONNECTION;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::replication::COLLECTED_AT_ONCE;
 use crate::shard::{
-    Clocks, Event, Events, LogLevel, Peers, Retained, Shard, ShardConfig, ShardJournal,
+    Clocks, Directory, Event, Events, LogLevel, Peers, Retained, Shard, ShardConfig, ShardJournal,
 };
 
 /// Longest key and longest value, bytes. Shorter: sessions with long client ids or user names do not follow their clients;
@@ -369,17 +369,16 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Directory<'_> {
     /// Writes an entry of this node. False when there is no room.
     pub(crate) fn write_state(&mut self, key: &str, value: Option<Bytes>) -> bool {
-        let hlc = self.new_stamp();
+        let hlc = self.clocks.new_stamp(self.journal, self.now);
         self.write_state_at(hlc, key, value)
     }
 
-    /// Like [`Shard::write_state`], with a given stamp.
+    /// Like [`Directory::write_state`], with a given stamp.
     pub(crate) fn write_state_at(&mut self, hlc: Hlc, key: &str, value: Option<Bytes>) -> bool {
-        if value.is_some() && !self.cluster_state.has_state_room(key, value.as_ref(), &self.config)
-        {
+        if value.is_some() && !self.cluster_state.has_state_room(key, value.as_ref(), self.config) {
             self.cluster_state.refused += 1;
             if self.config.directory_max > 0 {
                 let effect = if key.starts_with(CONNECTION) {
@@ -395,11 +394,13 @@ impl Shard {
         self.cluster_state.merge_state(
             &key.into(),
             &LwwEntry { stamp, value },
-            &self.peers,
-            &mut self.journal,
+            self.peers,
+            self.journal,
         )
     }
+}
 
+impl Shard {
     /// A peer sends a change.
     pub(crate) fn peer_state(
         &mut self,
@@ -416,7 +417,7 @@ impl Shard {
         {
             return Err(format!("cluster state of more than {STATE_BYTES_MAX} bytes"));
         }
-        self.observe_stamp(stamp)?;
+        self.clocks.observe_stamp(stamp, &mut self.journal, self.now)?;
         let entry = LwwEntry { stamp: LwwStamp { hlc: stamp, node }, value };
         let key: Arc<str> = key.into();
         if self.peers.was_removed_by_mistake(
@@ -426,7 +427,7 @@ impl Shard {
             &self.config,
         ) || self.cluster_state.would_undo_arrival(&key, &entry, self.config.node)
         {
-            let hlc = self.new_stamp();
+            let hlc = self.clocks.new_stamp(&mut self.journal, self.now);
             self.cluster_state.restamp_state(&key, hlc, &self.peers, &mut self.journal);
         }
         // The stamp of a handover is older than other writes of its node.
@@ -542,7 +543,7 @@ impl Shard {
         self.cluster_state.written_epoch = Some(epoch);
         let (key, value) = (format!("{CONFIG}{}", self.config.node.0), epoch.to_be_bytes());
         if self.cluster_state.map.get(&*key).is_none_or(|announced| announced[..] != value) {
-            self.write_state(&key, Some(Bytes::copy_from_slice(&value)));
+            self.directory().write_state(&key, Some(Bytes::copy_from_slice(&value)));
         }
     }
 }

@@ -179,7 +179,7 @@ impl Shard {
                     }
                 }
             }
-            self.pump_retained(id);
+            self.replica().pump_retained(id);
             self.cluster_state.pump_state(
                 id,
                 &mut self.peers,

@@ -16,7 +16,7 @@ use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 use crate::shard::cluster::peers::links::{Forgotten, GONE_PEERS_MAX};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{
-    ClusterState, Departures, DrainPhase, Event, LogLevel, Peers, Shard, ShardConfig,
+    ClusterState, Departures, DrainPhase, Event, LogLevel, Offers, Peers, Shard, ShardConfig,
 };
 
 /// Prefix of the key of an order; the node id follows. The value is empty.
@@ -92,6 +92,32 @@ impl Departures {
     pub(crate) fn forgotten_at(&self, id: NodeId) -> Option<Hlc> {
         self.orders.all.get(&id).map(|order| order.stamp.hlc)
     }
+
+    pub(crate) fn forgotten_nodes(&self, peers: &Peers, config: &ShardConfig) -> BTreeSet<NodeId> {
+        let ordered = self.orders.all.keys().copied();
+        let ordered = ordered.filter(|id| *id != config.node && !peers.contains(*id));
+        ordered.chain(peers.forgotten_peers()).collect()
+    }
+}
+
+impl Offers<'_> {
+    /// Writes an order. Above [`GONE_PEERS_MAX`] orders the oldest is removed.
+    pub(crate) fn write_forget_order(&mut self, id: NodeId) {
+        let all = &self.departures.orders.all;
+        let oldest = all.iter().min_by_key(|(_, order)| order.stamp).map(|(id, _)| *id);
+        if let Some(oldest) = oldest.filter(|_| all.len() >= GONE_PEERS_MAX) {
+            self.withdraw_forget_order(oldest);
+        }
+        self.directory().write_state(&order_key(id), Some(Bytes::new()));
+        self.peers.read_order(id, self.cluster_state, self.departures, self.config, self.now);
+    }
+
+    pub(crate) fn withdraw_forget_order(&mut self, id: NodeId) {
+        if self.departures.orders.all.contains_key(&id) {
+            self.directory().write_state(&order_key(id), None);
+            self.peers.read_order(id, self.cluster_state, self.departures, self.config, self.now);
+        }
+    }
 }
 
 impl Shard {
@@ -108,50 +134,13 @@ impl Shard {
         }
         self.publish_wills_of(id, now);
         // Written first, so that peers have the order before the removals from the directory.
-        self.write_forget_order(id);
+        self.offers().write_forget_order(id);
         self.obey(id)
     }
 
     /// The node that gave the order to forget a node, while that order is in force.
     pub fn forgotten_by(&self, id: NodeId) -> Option<NodeId> {
         self.departures.orders.all.get(&id).map(|order| order.stamp.node)
-    }
-
-    /// The nodes that are forgotten here, also those that never were peers of this node.
-    pub fn forgotten_nodes(&self) -> BTreeSet<NodeId> {
-        let ordered = self.departures.orders.all.keys().copied();
-        let ordered = ordered.filter(|id| *id != self.config.node && !self.peers.contains(*id));
-        ordered.chain(self.peers.forgotten_peers()).collect()
-    }
-
-    /// Writes an order. Above [`GONE_PEERS_MAX`] orders the oldest is removed.
-    pub(crate) fn write_forget_order(&mut self, id: NodeId) {
-        let all = &self.departures.orders.all;
-        let oldest = all.iter().min_by_key(|(_, order)| order.stamp).map(|(id, _)| *id);
-        if let Some(oldest) = oldest.filter(|_| all.len() >= GONE_PEERS_MAX) {
-            self.withdraw_forget_order(oldest);
-        }
-        self.write_state(&order_key(id), Some(Bytes::new()));
-        self.peers.read_order(
-            id,
-            &self.cluster_state,
-            &mut self.departures,
-            &self.config,
-            self.now,
-        );
-    }
-
-    pub(crate) fn withdraw_forget_order(&mut self, id: NodeId) {
-        if self.departures.orders.all.contains_key(&id) {
-            self.write_state(&order_key(id), None);
-            self.peers.read_order(
-                id,
-                &self.cluster_state,
-                &mut self.departures,
-                &self.config,
-                self.now,
-            );
-        }
     }
 
     pub(crate) fn recover_forget_orders(&mut self) {
@@ -173,7 +162,7 @@ impl Shard {
         );
         if id == self.config.node {
             if self.departures.drain_phase() < DrainPhase::Parting {
-                self.withdraw_forget_order(id);
+                self.offers().withdraw_forget_order(id);
             }
         } else if self.forgotten_by(id).is_some() && !self.peers.contains(id) {
             self.obey(id);
@@ -228,7 +217,7 @@ impl Shard {
         if has_returned || has_answered || has_written_since {
             let text = format!("node {} is alive, and is not forgotten", self.peers.name(id));
             self.events.log(LogLevel::Info, text);
-            self.withdraw_forget_order(id);
+            self.offers().withdraw_forget_order(id);
         } else if peer.is_up() {
             if !leaves && order.barrier.is_none() {
                 let barrier = Some(self.peers.send_barrier(id, &mut self.events));
@@ -245,7 +234,7 @@ impl Shard {
         let forgotten = self.forget_peer(id, self.clocks.wall_now(self.now));
         if forgotten != Forgotten::Linked {
             self.departures.orders.open.remove(&id);
-            self.remove_offer_of(id);
+            self.offers().remove_offer_of(id);
             // The order for a member that has become a leaf must not end the leaf.
             if !self.peers.is_leaf(id) {
                 self.events.push_back(Event::Forgotten(id));

@@ -170,7 +170,7 @@ impl Shard {
                 self.peers.store_version(id, version, &mut self.journal);
                 let stored = InterestSync::Stored { number, sent_ms };
                 // The peer has a new subscriber, which should find the newest retained values.
-                if self.pass_readings_on() {
+                if self.replica().pass_readings_on() {
                     self.journal.hold(AfterSync::Peer(id, PeerFrame::InterestSync(stored)));
                 } else {
                     self.peers.answer_check(id, stored, &mut self.journal, &mut self.events);

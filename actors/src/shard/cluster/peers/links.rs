@@ -167,7 +167,7 @@ impl Shard {
         self.peers.end_stranded(id);
         if is_new {
             self.peers.assign_packet_ids(&mut self.takeover, &self.config);
-            self.keep_receipts_if_alone();
+            self.arrivals().keep_receipts_if_alone();
             self.answer_owners(); // its claims may have come through another node
         }
     }
@@ -248,7 +248,7 @@ impl Shard {
         self.node_forgotten(id);
         let before = self.ledger.dropped_all();
         if id == self.config.node {
-            self.drop_outbox(id); // in a copy of another node's store; that node sends these messages
+            self.outboxes().drop_outbox(id); // in a copy of another node's store; that node sends these messages
         } else {
             self.hold_outbox(id, Loss::Forgotten);
         }
@@ -365,15 +365,17 @@ impl Shard {
             }
             PeerFrame::AheadAck { count } => {
                 peer.overtaking.handle_ack(count);
-                self.pump(id);
+                self.outboxes().pump(id);
             }
             PeerFrame::EventAck { seq } => self.event_acked(id, seq),
             PeerFrame::RuleRoles(roles) => {
                 self.peers.peer_roles(id, roles, &self.feeds, &mut self.journal, &mut self.events)
             }
-            PeerFrame::Retained { feed_seq, entry } => self.peer_retained(id, feed_seq, entry)?,
+            PeerFrame::Retained { feed_seq, entry } => {
+                self.replica().peer_retained(id, feed_seq, entry)?
+            }
             PeerFrame::RetainedNote(note) => self.peer_retained_note(id, note),
-            PeerFrame::RetainedSeen { feed_seq } => self.retained_confirmed(id, feed_seq),
+            PeerFrame::RetainedSeen { feed_seq } => self.replica().retained_confirmed(id, feed_seq),
             PeerFrame::StateHello { feed_seq } => self.peer_state_hello(id, feed_seq),
             PeerFrame::State { feed_seq, entry } => self.peer_state(id, feed_seq, entry)?,
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
@@ -430,7 +432,7 @@ impl Shard {
             self.peers.write_peer(id, &mut self.journal);
         }
         if is_first {
-            self.fetch_again(id);
+            self.outboxes().fetch_again(id);
         }
         let has_our_store_id = hello.your_store_id == self.peers.identity.store_id();
         let hello = &self.hello_for_this_store(id, hello, is_first);
@@ -447,8 +449,8 @@ impl Shard {
         if !peer.has_clock_skew {
             self.takeover.park_for_returned(id, &self.cluster_state, &self.sessions, &self.config);
         }
-        self.pump(id);
-        self.pump_retained(id);
+        self.outboxes().pump(id);
+        self.replica().pump_retained(id);
         self.connections.retry_held_publishes(); // events that came before the hello
     }
 
@@ -485,5 +487,19 @@ impl Shard {
             _ => self.recover_custody_row(id, key, value)?,
         }
         Some(())
+    }
+
+    pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
+        // After a crash, the peer may have events that are in the tail again.
+        while self.outboxes().remove_acked(id, seq) > 0
+            && self.peers.all.get(&id).is_some_and(|peer| peer.has_tail() && peer.owes_upto(seq))
+        {
+            self.outboxes().refill_outbox(id);
+        }
+        self.outboxes().pump(id);
+        if self.peers.contains(id) {
+            self.peers.pass_barriers(id, &mut self.journal);
+            self.takeover.recheck();
+        }
     }
 }

@@ -15,7 +15,7 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::session::watermarks::log_level;
 use crate::shard::{
-    Connections, Events, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal,
+    Connections, Events, LogLevel, Outboxes, Peers, Sessions, ShardConfig, ShardJournal,
 };
 
 /// Messages of an outbox kept in memory. Later ones are read from disk when their turn comes.
@@ -245,7 +245,7 @@ impl ShardConfig {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// Queues or sends a message for a peer. `waits` is as in [`crate::shard::routing::deliver::Outgoing`]: the peer could not
     /// tell a second copy from the first.
     pub(crate) fn enqueue_peer(
@@ -261,7 +261,7 @@ impl Shard {
         }
         let is_part = target.as_ref().is_some_and(|target| target.session.is_some());
         if !is_part {
-            self.span_begin(Step::Forward(id), &message);
+            self.spans().span_begin(Step::Forward(id), &message);
         }
         let keeps_qos0 = message.qos == QoS::AtMostOnce && self.keeps_qos0_for(id, &message);
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
@@ -290,11 +290,15 @@ impl Shard {
             || (is_leaf && !self.make_room_among_leaves(id, &message.topic))
         {
             self.peers.count_leaf_drop(id);
-            self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::OutboxFull);
+            self.spans().span_dropped(
+                Step::Forward(id),
+                Subject::of(&message),
+                DropReason::OutboxFull,
+            );
             return self.ledger.drop(DropReason::OutboxFull, 1);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let is_for_tail = peer.is_for_tail(id, seq, &self.config);
+        let is_for_tail = peer.is_for_tail(id, seq, self.config);
         let hot = !is_cold
             && !is_for_tail
             && peer.outbox.len() < OUTBOX_HOT_MAX
@@ -310,7 +314,7 @@ impl Shard {
             ..Owed::on_disk(seq, bytes, TopicId::of(&message.topic), target)
         };
         let rows_before = self.journal.batch_len();
-        peer.insert_owed(id, owed, &mut self.journal);
+        peer.insert_owed(id, owed, self.journal);
         self.add_outbox_quota(id, 1, bytes.into());
         self.journal.need_body(&message);
         if is_stranded {
@@ -318,7 +322,7 @@ impl Shard {
         }
         if is_unhurried {
             self.journal.make_lazy(rows_before);
-            return self.peers.note_unhurried(seq, &mut self.journal);
+            return self.peers.note_unhurried(seq, self.journal);
         }
         let send = AfterSync::Outbox { peer: id, seq };
         if hot { self.journal.hold(send) } else { self.journal.hold_for_reading(send) }
@@ -333,7 +337,11 @@ impl Shard {
     ) {
         let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| peer.is_up()) else {
             // Only clients that are connected to the peer wanted the message.
-            self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::Offline);
+            self.spans().span_dropped(
+                Step::Forward(id),
+                Subject::of(&message),
+                DropReason::Offline,
+            );
             return self.ledger.drop_unqueued(DropReason::Offline, 1);
         };
         peer.traffic.events_out += 1;
@@ -343,13 +351,13 @@ impl Shard {
         }
         (self.ledger.owed, self.ledger.delivered) =
             (self.ledger.owed + 1, self.ledger.delivered + 1);
-        self.span_end(Step::Forward(id), message.id);
-        let message = self.clocks.for_peer(id, message, &self.peers, self.now);
+        self.spans().span_end(Step::Forward(id), message.id);
+        let message = self.clocks.for_peer(id, message, self.peers, self.now);
         self.retained.send_event(
             id,
             PeerFrame::Event { seq: 0, message, target },
-            &self.peers,
-            &mut self.events,
+            self.peers,
+            self.events,
         );
     }
 
@@ -368,10 +376,10 @@ impl Shard {
         self.peers.outbox_changed(
             id,
             changed,
-            &mut self.sessions,
-            &mut self.connections,
-            &mut self.events,
-            &self.config,
+            self.sessions,
+            self.connections,
+            self.events,
+            self.config,
         );
     }
 
@@ -388,17 +396,17 @@ impl Shard {
         self.peers.outbox_changed(
             id,
             changed,
-            &mut self.sessions,
-            &mut self.connections,
-            &mut self.events,
-            &self.config,
+            self.sessions,
+            self.connections,
+            self.events,
+            self.config,
         );
     }
 
     /// Makes room for one more message in a peer's outbox by dropping the oldest messages not yet sent on this link, if the
     /// topic's policy allows. False when the new message is to be dropped.
     fn make_outbox_room(&mut self, id: NodeId, topic: &str) -> bool {
-        let limits = self.sessions.outbox_room(id, &self.peers, &self.config);
+        let limits = self.sessions.outbox_room(id, self.peers, self.config);
         loop {
             let Some(peer) = self.peers.all.get(&id) else { return true };
             if peer.quota.messages() < limits.messages && peer.quota.bytes() < limits.bytes {
@@ -409,7 +417,7 @@ impl Shard {
                 QueueFull::Refuse => return true, // the publisher was refused before, or is at another node
                 QueueFull::DropNew | QueueFull::EndSession => return false,
             }
-            let Some(seq) = self.peers.oldest_droppable(id, &self.config) else { return false };
+            let Some(seq) = self.peers.oldest_droppable(id, self.config) else { return false };
             self.drop_owed(id, seq, DropReason::OutboxFull);
         }
     }
@@ -423,7 +431,7 @@ impl Shard {
     /// Without a reason, the message counts as delivered.
     pub(super) fn remove_from_outbox(&mut self, id: NodeId, seq: u64, why: Option<DropReason>) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let Some(owed) = peer.take_one(id, seq, &mut self.journal, self.now.mono_ms) else {
+        let Some(owed) = peer.take_one(id, seq, self.journal, self.now.mono_ms) else {
             return;
         };
         peer.note_withdrawn(seq);
@@ -432,10 +440,11 @@ impl Shard {
         }
         if why.is_none() || peer.overtaking.is_stored(owed.topic, seq) {
             self.ledger.delivered += 1;
-            self.span_end(Step::Forward(id), self.peers.own_message(seq, &self.config));
+            let message = self.peers.own_message(seq, self.config);
+            self.spans().span_end(Step::Forward(id), message);
         } else if let Some(why) = why {
-            let stored = Subject::stored(self.peers.own_message(seq, &self.config));
-            self.span_dropped(
+            let stored = Subject::stored(self.peers.own_message(seq, self.config));
+            self.spans().span_dropped(
                 Step::Forward(id),
                 owed.message.as_deref().map_or(stored, Subject::of),
                 why,
@@ -445,7 +454,7 @@ impl Shard {
         let cost = owed.message.map_or(0, |message| message.cost_bytes());
         self.budget.recharge(Class::Peers, cost as u64, 0);
         self.release_outbox_quota(id, 1, owed.bytes.into());
-        self.journal.release_body(self.peers.own_message(seq, &self.config));
+        self.journal.release_body(self.peers.own_message(seq, self.config));
         self.refill_outbox(id);
     }
 
@@ -457,7 +466,7 @@ impl Shard {
     ) -> Result<Option<OwedBody>, outpost_store::ReadError> {
         let store = self.journal.store();
         let row = if has_target { DiskQueue::Outbox(id).get(seq, store)? } else { None };
-        let key = self.peers.own_message(seq, &self.config).to_bytes();
+        let key = self.peers.own_message(seq, self.config).to_bytes();
         let body = store.get(Space::Messages, &key)?;
         let message = body.ok_or_else(|| "it is not there".to_owned());
         Ok(
@@ -495,18 +504,18 @@ impl Shard {
             peer.note_withdrawn(owed.seq);
             bytes += u64::from(owed.bytes);
             cost += owed.message.as_ref().map_or(0, |message| message.cost_bytes() as u64);
-            DiskQueue::Outbox(id).delete(owed.seq, &mut self.journal);
+            DiskQueue::Outbox(id).delete(owed.seq, self.journal);
         }
         self.budget.recharge(Class::Peers, cost, 0);
         self.release_outbox_quota(id, taken.len() as u64, bytes);
-        self.peers.write_peer(id, &mut self.journal);
+        self.peers.write_peer(id, self.journal);
         taken
     }
 
     /// Adds messages that are owed, and whose bodies are counted, to an outbox of which nothing was sent on this link.
     pub(super) fn put_back_owed(&mut self, id: NodeId, all: Vec<Owed>) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let is_there = |owed: &Owed| matches!(peer.find_owed(owed.seq, &self.journal), Ok(Some(_)));
+        let is_there = |owed: &Owed| matches!(peer.find_owed(owed.seq, self.journal), Ok(Some(_)));
         let (copies, new): (Vec<Owed>, Vec<Owed>) = all.into_iter().partition(is_there);
         let (messages, bytes) = (new.len() as u64, new.iter().map(|it| u64::from(it.bytes)).sum());
         // Inserted one by one, each would move those behind it.
@@ -514,14 +523,14 @@ impl Shard {
         for owed in new {
             peer.sent_upto = peer.sent_upto.max(owed.seq);
             self.journal.hold_for_reading(AfterSync::Outbox { peer: id, seq: owed.seq });
-            peer.insert_owed(id, owed, &mut self.journal);
+            peer.insert_owed(id, owed, self.journal);
         }
         peer.outbox.extend(others);
         peer.outbox.make_contiguous().sort_by_key(|owed| owed.seq);
         self.add_outbox_quota(id, messages, bytes);
         for copy in copies {
             self.ledger.delivered += 1;
-            self.journal.release_body(self.peers.own_message(copy.seq, &self.config));
+            self.journal.release_body(self.peers.own_message(copy.seq, self.config));
         }
     }
 
@@ -530,14 +539,14 @@ impl Shard {
         let mut dropped = 0;
         if let Some(tail) = self.take_tail(id) {
             dropped = tail.head.messages as usize;
-            self.peers.drop_tail(tail, &mut self.journal);
+            self.peers.drop_tail(tail, self.journal);
         }
         for owed in self.take_owed(id, |_| true) {
             dropped += 1;
-            self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
+            self.journal.release_body(self.peers.own_message(owed.seq, self.config));
         }
         self.ledger.drop(DropReason::Drained, dropped as u64);
-        self.span_queue_ended(Step::Forward(id), dropped, DropReason::Drained);
+        self.spans().span_queue_ended(Step::Forward(id), dropped, DropReason::Drained);
         dropped
     }
 }

@@ -10,12 +10,12 @@ use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::durability::disk_queue::{DiskQueue, HELD};
 use crate::shard::durability::summary::{Summary, Trust, visit_except};
-use crate::shard::{LogLevel, Shard};
+use crate::shard::{LogLevel, Outboxes};
 
 /// Held messages under the keys of version 0.1, with their node. That version had all of them in memory.
 type EarlierHeld = Vec<(NodeId, Owed)>;
 
-impl Shard {
+impl Outboxes<'_> {
     /// After the rows of peers and of lost stores. `before` describes the last start.
     pub(crate) fn recover_outboxes(
         &mut self,
@@ -39,7 +39,7 @@ impl Shard {
                 }
                 skipped.extend(tail.sources.iter().chain([&tail]).map(Tail::keys));
                 if matches!(kind, Summary::Dropped) {
-                    self.peers.drop_tail(tail, &mut self.journal);
+                    self.peers.drop_tail(tail, self.journal);
                     continue;
                 }
                 if tail.head.is_held && tail.owner() == id {
@@ -67,7 +67,7 @@ impl Shard {
         for (node, owed) in earlier_held {
             self.migrate_held(node, owed);
         }
-        self.peers.note_held_migrated(&mut self.journal);
+        self.peers.note_held_migrated(self.journal);
         self.recover_copies();
         for (id, tail) in tails {
             self.peers.all.entry(id).or_default();
@@ -98,7 +98,7 @@ impl Shard {
         let store = self.journal.shared_store();
         store.visit_range(Space::Outbox, &keys.start, Some(&keys.end), &mut |key, row| {
             let Some((id, seq)) = split(key) else { return };
-            self.journal.count_body(self.peers.own_message(seq, &self.config));
+            self.journal.count_body(self.peers.own_message(seq, self.config));
             match key.get(16) {
                 None | Some(&HELD) => tail.count(&Owed::of_row(seq, row)),
                 Some(_) => earlier_held.push((id, Owed::of_row(seq, row))),
@@ -118,7 +118,7 @@ impl Shard {
         earlier_held: &mut EarlierHeld,
     ) -> Option<()> {
         let (id, seq) = split(key)?;
-        self.journal.count_body(self.peers.own_message(seq, &self.config));
+        self.journal.count_body(self.peers.own_message(seq, self.config));
         if let Some(kind) = key.get(16) {
             let owed = Owed::of_row(seq, row);
             if *kind == HELD {

@@ -9,7 +9,7 @@ use outpost_store::ReadError;
 use crate::ledger::DropReason;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Shard, ShardJournal};
+use crate::shard::{Outboxes, ShardJournal};
 
 /// Rows of the index that are read at once.
 const INDEX_ROWS: usize = 256;
@@ -41,7 +41,7 @@ impl Peer {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// The first `count_max` messages, in order. Damaged ones are dropped.
     pub(crate) fn owed_on(
         &mut self,
@@ -50,7 +50,7 @@ impl Shard {
         count_max: usize,
     ) -> Result<Vec<Arc<Message>>, ReadError> {
         let Some(peer) = self.peers.get(id) else { return Ok(Vec::new()) };
-        let found = peer.owed_on(topic, (u64::MAX, count_max), &self.journal)?;
+        let found = peer.owed_on(topic, (u64::MAX, count_max), self.journal)?;
         let mut messages = Vec::new();
         for Owed { seq, durable, message, .. } in found {
             match message {
@@ -69,7 +69,7 @@ impl Shard {
     pub(crate) fn settle_owed_on(&mut self, id: NodeId, topic: TopicId, last: u64) {
         let Some(peer) = self.peers.get(id).filter(|peer| !peer.is_up()) else { return };
         // Messages that cannot be read now are delivered again.
-        let done = peer.owed_on(topic, (last, usize::MAX), &self.journal).unwrap_or_default();
+        let done = peer.owed_on(topic, (last, usize::MAX), self.journal).unwrap_or_default();
         for Owed { seq, .. } in done {
             self.remove_from_outbox(id, seq, None);
         }

@@ -17,7 +17,7 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::durability::summary::Summary;
-use crate::shard::{LogLevel, Peers, Shard, ShardConfig, ShardJournal};
+use crate::shard::{LogLevel, Outboxes, Peers, ShardConfig, ShardJournal};
 
 /// Rows read at once. Fewer: more scans; more: a turn takes longer.
 const PAGE_ROWS: usize = 1_024;
@@ -236,17 +236,17 @@ fn write_dropped(tail: &Tail, journal: &mut ShardJournal) {
     journal.put(Space::Queues, key, record::encode(&head));
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// Fills the window of an outbox when it is half empty, unless the link is faster than the disk.
     #[inline]
     pub(super) fn refill_outbox(&mut self, id: NodeId) {
         let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.tail.is_some()) else { return };
-        let rows = peer.window_rows(&self.config);
+        let rows = peer.window_rows(self.config);
         let is_ahead = |shard: &Self| {
             let peer =
                 shard.peers.all.get(&id).filter(|peer| peer.is_up() && !peer.quota.is_full());
             let tail = peer.and_then(|peer| peer.tail.as_deref());
-            tail.is_some_and(|it| it.taken_unsynced(&shard.journal) >= UNSYNCED_ROWS.max(2 * rows))
+            tail.is_some_and(|it| it.taken_unsynced(shard.journal) >= UNSYNCED_ROWS.max(2 * rows))
         };
         if !is_ahead(self) {
             self.load_tail(id, rows.div_ceil(2)..=rows);
@@ -284,20 +284,20 @@ impl Shard {
             if is_void || tail.head.from >= tail.complete_below() {
                 return;
             }
-            let page =
-                match tail.take(PAGE_ROWS.min(rows.end() - peer.outbox.len()), &mut self.journal) {
-                    Ok(page) => page,
-                    Err(error) => {
-                        let name = self.peers.peer_name(id);
-                        let text = format!("events for peer {name} stay on disk: {error}");
-                        return self.events.log(LogLevel::Warn, text);
-                    }
-                };
+            let page = match tail.take(PAGE_ROWS.min(rows.end() - peer.outbox.len()), self.journal)
+            {
+                Ok(page) => page,
+                Err(error) => {
+                    let name = self.peers.peer_name(id);
+                    let text = format!("events for peer {name} stay on disk: {error}");
+                    return self.events.log(LogLevel::Warn, text);
+                }
+            };
             for mut owed in page {
                 if tail.owner() != id {
-                    tail.delete_row(owed.seq, &mut self.journal);
+                    tail.delete_row(owed.seq, self.journal);
                     owed.is_taken = false;
-                    DiskQueue::Outbox(id).put(owed.seq, owed.row(), &mut self.journal);
+                    DiskQueue::Outbox(id).put(owed.seq, owed.row(), self.journal);
                 }
                 peer.overtaking.insert(owed.topic, owed.seq);
                 owed.late_ms = 0;

@@ -123,7 +123,7 @@ impl Shard {
         let right = |hlc: Hlc| moved.get(&hlc).copied().unwrap_or(hlc);
         // In the order of their stamps, as peers take an older entry behind a newer one for removed.
         for (hlc, topic) in retained.iter().filter(|(hlc, _)| set_back.is_wrong(*hlc)) {
-            self.restamp_retained(topic, right(*hlc));
+            self.replica().restamp_retained(topic, right(*hlc));
         }
         for (hlc, key) in state.iter().filter(|(hlc, _)| set_back.is_wrong(*hlc)) {
             self.cluster_state.restamp_state(key, right(*hlc), &self.peers, &mut self.journal);

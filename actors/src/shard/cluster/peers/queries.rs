@@ -1,10 +1,10 @@
 //! What a driver can ask of a shard about peers and leaves: names, backlogs and messages in custody.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_model::{Message, NodeId};
 
-use crate::shard::Shard;
+use crate::shard::{LeafStats, PeerBacklog, Shard};
 
 impl Shard {
     /// Messages for a node's lost store that no receiver has taken.
@@ -45,5 +45,30 @@ impl Shard {
     /// The forgotten peers that have not returned.
     pub fn forgotten_peers(&self) -> Vec<NodeId> {
         self.peers.forgotten_peers()
+    }
+
+    /// The nodes that are forgotten here, also those that never were peers of this node.
+    pub fn forgotten_nodes(&self) -> BTreeSet<NodeId> {
+        self.departures.forgotten_nodes(&self.peers, &self.config)
+    }
+
+    /// Also for a leaf of which this node is a standby.
+    pub fn leaf(&self, id: NodeId) -> Option<LeafStats> {
+        self.peers.leaf(id)
+    }
+
+    /// The leaves of a hub, or the hub of a leaf.
+    pub fn leaves(&self) -> Vec<LeafStats> {
+        self.peers.leaves()
+    }
+
+    /// The outbox of each member, or of a leaf's hub, linked or not. Reads at most one row for each.
+    pub fn backlogs(&self) -> Vec<PeerBacklog> {
+        self.peers.backlogs(&self.clocks, &self.journal, &self.config)
+    }
+
+    /// Messages for leaves of other hubs that may be on this disk alone. A leave waits for them.
+    pub fn unconfirmed_copies(&self) -> u64 {
+        self.peers.unconfirmed_copies()
     }
 }

@@ -8,7 +8,7 @@ use crate::ledger::DropReason;
 use crate::shard::cluster::peers::links::{PEER_WINDOW, PEER_WINDOW_BYTES};
 use crate::shard::cluster::peers::outbox::{Owed, OwedBody};
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{LogLevel, Shard, ShardJournal};
+use crate::shard::{LogLevel, Outboxes, ShardJournal};
 
 /// The first window of a link. It holds fewer than [`PEER_WINDOW`] events, the peer's limit before the hello.
 pub(crate) const PEER_WINDOW_BYTES_MIN: usize = 64 * 1024;
@@ -66,7 +66,7 @@ impl Peer {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// The row of an event is synced, so the event may be sent.
     pub(crate) fn outbox_durable(&mut self, id: NodeId, seq: u64) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
@@ -77,7 +77,7 @@ impl Shard {
             owed.target.take_if(|_| owed.message.is_none());
             owed.topic
         });
-        let topic = topic.or_else(|| peer.tail.as_mut()?.note_durable(seq, &self.journal));
+        let topic = topic.or_else(|| peer.tail.as_mut()?.note_durable(seq, self.journal));
         self.refill_outbox(id);
         if self.peers.waits_for_fetch(id) {
             return;
@@ -86,7 +86,7 @@ impl Shard {
         let behind =
             self.peers.all.get_mut(&id).filter(|peer| peer.is_up() && peer.last_sent() < seq);
         if let (Some(peer), Some(topic)) = (behind, topic) {
-            peer.nominate(topic, &self.journal, &self.config);
+            peer.nominate(topic, self.journal, self.config);
             while self.send_ahead(id).is_some() {}
         }
     }
@@ -122,8 +122,8 @@ impl Shard {
         self.retained.send_event(
             id,
             PeerFrame::Event { seq, message, target },
-            &self.peers,
-            &mut self.events,
+            self.peers,
+            self.events,
         );
         Some(())
     }
@@ -139,7 +139,7 @@ impl Shard {
             if seq >= tail.head.from {
                 peer.overtaking.remove(topic, seq);
             }
-            peer.nominate(topic, &self.journal, &self.config);
+            peer.nominate(topic, self.journal, self.config);
         }
         peer.sent_upto = peer.sent_upto.max(seq);
         peer.traffic.events_out += 1;
@@ -155,8 +155,8 @@ impl Shard {
         self.retained.send_event(
             id,
             PeerFrame::EventAhead { seq, message, target },
-            &self.peers,
-            &mut self.events,
+            self.peers,
+            self.events,
         );
         Some(())
     }
@@ -171,7 +171,7 @@ impl Shard {
             let peer =
                 self.peers.all.get_mut(&id).filter(|peer| peer.phase.has_received_hello())?;
             let size = peer.window.size(&self.config.peer_window_bytes, self.now.mono_ms);
-            let mut owed = choose(peer, size, &self.journal)?;
+            let mut owed = choose(peer, size, self.journal)?;
             let (seq, has_target, is_part) = (owed.seq, owed.has_target, owed.is_part);
             let body = if let Some(message) = owed.message.take() {
                 Ok(Some((message, owed.target.take())))
@@ -183,17 +183,17 @@ impl Shard {
             match body {
                 Ok(Some((message, target))) => {
                     if let Some(why) =
-                        self.peers.is_void_for_leaf(id, &message, &self.clocks, self.now)
+                        self.peers.is_void_for_leaf(id, &message, self.clocks, self.now)
                     {
                         self.drop_owed(id, seq, why);
                         continue;
                     }
                     if !is_part {
-                        self.span_resume(Step::Forward(id), &message);
+                        self.spans().span_resume(Step::Forward(id), &message);
                     }
                     return Some((
                         owed,
-                        (self.clocks.for_peer(id, message, &self.peers, self.now), target),
+                        (self.clocks.for_peer(id, message, self.peers, self.now), target),
                     ));
                 }
                 Ok(None) => self.drop_owed(id, seq, DropReason::Damaged),

@@ -14,8 +14,8 @@ use crate::record;
 use crate::shard::diagnostics::incident::digest;
 use crate::shard::session::will_record::WillRecord;
 use crate::shard::{
-    ClusterState, ConnId, Connections, Events, LogLevel, Peers, Presences, STATE_BYTES_MAX,
-    Sessions, Shard, ShardConfig,
+    Announcer, ClusterState, ConnId, Connections, Events, LogLevel, Peers, Presences,
+    STATE_BYTES_MAX, Sessions, Shard, ShardConfig,
 };
 
 /// Prefix of the key for a connection; the client id follows.
@@ -144,14 +144,8 @@ impl ShardConfig {
     }
 }
 
-impl Shard {
-    /// The node with the connection of a client id, or else with its persistent session, as far as known here.
-    pub fn node_of(&self, client_id: &str) -> Option<NodeId> {
-        let connected = self.cluster_state.connection_entry(client_id).map(|(stamp, _)| stamp.node);
-        connected.or_else(|| Some(self.cluster_state.session_claim(client_id, &self.config)?.0))
-    }
-
-    /// Stamps the connection that a session has got. [`Shard::announce_connection`] follows.
+impl Announcer<'_> {
+    /// Stamps the connection that a session has got. [`Announcer::announce_connection`] follows.
     pub(crate) fn begin_presence(&mut self, session: u32) {
         let client_id = &self.sessions[session].client_id;
         if self.peers.is_empty() || self.config.is_local_client(client_id) {
@@ -159,8 +153,12 @@ impl Shard {
         }
         let earlier = self.cluster_state.entry(&key_of(client_id)).map(|entry| entry.stamp.hlc);
         self.clocks.stamps_mut().raise_to(earlier.unwrap_or_default());
-        let local =
-            Local { since: self.new_stamp(), is_announced: false, doubt: None, has_met: false };
+        let local = Local {
+            since: self.clocks.new_stamp(self.journal, self.now),
+            is_announced: false,
+            doubt: None,
+            has_met: false,
+        };
         self.presence.local.insert(session, local);
     }
 
@@ -180,9 +178,9 @@ impl Shard {
             self.presence.look_for_rival(
                 session,
                 stamp.node,
-                &self.peers,
-                &self.sessions,
-                &mut self.events,
+                self.peers,
+                self.sessions,
+                self.events,
                 self.now,
             );
         }
@@ -192,7 +190,7 @@ impl Shard {
             &earlier.presence(),
             &self
                 .presence
-                .connection_record(session, &self.peers, &self.sessions, &self.config, self.now)
+                .connection_record(session, self.peers, self.sessions, self.config, self.now)
                 .presence(),
         );
         matches!(meeting, Meeting::TakenOver | Meeting::BySession).then_some(stamp.node)
@@ -242,9 +240,9 @@ impl Shard {
             is_before_connack,
             ..self.presence.connection_record(
                 session,
-                &self.peers,
-                &self.sessions,
-                &self.config,
+                self.peers,
+                self.sessions,
+                self.config,
                 self.now,
             )
         };
@@ -260,7 +258,8 @@ impl Shard {
             self.cluster_state.count_refused();
             value = record::encode(&ConnectionRecord { will: None, ..record });
         }
-        self.write_state_at(since, &key_of(&self.sessions[session].client_id), Some(value))
+        let key = key_of(&self.sessions[session].client_id);
+        self.directory().write_state_at(since, &key, Some(value))
     }
 
     /// Removes the entry of a session that has neither a connection nor a pending will.
@@ -283,8 +282,16 @@ impl Shard {
         if let Some(stamp) = entry.map(|entry| entry.stamp)
             && stamp.node == self.config.node
         {
-            self.write_state_at(stamp.hlc, &key, None); // of two equal stamps the removal wins
+            self.directory().write_state_at(stamp.hlc, &key, None); // of two equal stamps the removal wins
         }
+    }
+}
+
+impl Shard {
+    /// The node with the connection of a client id, or else with its persistent session, as far as known here.
+    pub fn node_of(&self, client_id: &str) -> Option<NodeId> {
+        let connected = self.cluster_state.connection_entry(client_id).map(|(stamp, _)| stamp.node);
+        connected.or_else(|| Some(self.cluster_state.session_claim(client_id, &self.config)?.0))
     }
 
     /// A peer has sent a change of a client id's entry. `before`: the node that wrote the entry last.
@@ -298,9 +305,9 @@ impl Shard {
             session.and_then(|session| Some((session, *self.presence.local.get(&session)?)));
         let Some((session, local)) = local else {
             if let Some(session) = session {
-                self.review_presence(session);
+                self.announcer().review_presence(session);
             }
-            return self.connection_changed_without_client(client_id, stamp, later);
+            return self.announcer().connection_changed_without_client(client_id, stamp, later);
         };
         if stamp.node != me
             && stamp.hlc == local.since
@@ -312,12 +319,12 @@ impl Shard {
         let is_later = has_replaced || stamp > (LwwStamp { hlc: local.since, node: me });
         if stamp.node == me {
             if later.is_some() || stamp.hlc > local.since {
-                self.announce_again(session); // an entry or a removal of an earlier disk
+                self.announcer().announce_again(session); // an entry or a removal of an earlier disk
             }
         } else if is_later {
             self.meet_later_connection(session, stamp, later.as_ref());
         } else if later.is_some() {
-            self.write_connection(session);
+            self.announcer().write_connection(session);
         }
     }
 
@@ -339,7 +346,7 @@ impl Shard {
                 if !(later.is_some_and(|later| later.is_before_connack)
                     && self.presence.is_connect_waiting(stamp, &self.peers, &self.clocks, self.now))
                 {
-                    self.skip_will(session);
+                    self.announcer().skip_will(session);
                 }
                 self.close_session(session, "the client has connected to another node");
             }

@@ -9,7 +9,8 @@ use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 use super::directory::{CONNECTION, ConnectionRecord, key_of};
 use crate::shard::session::will_record::WillRecord;
 use crate::shard::{
-    ClusterState, LogLevel, Presences, Retained, Sessions, Shard, ShardConfig, ShardJournal,
+    Announcer, ClusterState, LogLevel, Presences, Retained, Sessions, Shard, ShardConfig,
+    ShardJournal,
 };
 
 /// Time after a start in which wills wait for the state of absent peers, milliseconds. Shorter: a client that has moved to
@@ -121,60 +122,13 @@ impl ClusterState {
     }
 }
 
-impl Shard {
+impl Announcer<'_> {
     /// At start: removes the entries of the earlier process, except those whose wills are held.
     pub(crate) fn remove_earlier_connections(&mut self) {
         for client_id in self.cluster_state.connections_at(self.config.node) {
             if !self.presence.held.all.contains_key(&client_id) {
                 self.remove_own_connection(&client_id);
             }
-        }
-    }
-
-    pub(super) fn release_wills(&mut self) {
-        let held = &self.presence.held;
-        let Some(due_ms) = held.due_ms() else { return };
-        let has_all_state =
-            !held.lacks_peers && self.peers.ids().all(|id| self.presence.complete.contains(&id));
-        if has_all_state || due_ms <= self.now.mono_ms {
-            for (client_id, will) in std::mem::take(&mut self.presence.held).all {
-                self.release_will(&client_id, &will);
-            }
-        }
-    }
-
-    /// The client connects here, so its held will is due before the new connection.
-    pub(crate) fn release_will_of(&mut self, client_id: &str) {
-        if let Some(will) = self.presence.held.all.remove(client_id) {
-            self.release_will(client_id, &will);
-        }
-    }
-
-    fn release_will(&mut self, client_id: &str, held: &HeldWill) {
-        let retained = held.record.will().filter(|will| will.retain);
-        // A status that was only written again, to overrule a late will, is no sign of life.
-        let stamp = retained.and_then(|will| self.retained.written_at(&will.topic));
-        let is_leaving = self
-            .sessions
-            .of_client(client_id)
-            .is_some_and(|session| self.takeover.is_leaving(session));
-        let is_outdated = stamp.zip(held.retained_upto).is_some_and(|(it, upto)| it.hlc > upto);
-        let is_last_connection = self.cluster_state.is_handed_over(client_id)
-            || self.cluster_state.claimed_at(client_id) < held.record.connected();
-        if is_leaving && !is_outdated && is_last_connection {
-            // The session leaves for an heir or for an earlier CONNECT, and a held will does not move with it.
-            self.publish_foreign_will(client_id, &held.record);
-            self.journal.delete_will_row(client_id);
-            return self.remove_own_connection(client_id);
-        }
-        if is_leaving || is_outdated {
-            return self.discard_held_will(client_id);
-        }
-        self.restore_will(client_id, &held.record);
-        self.run_cells();
-        let session = self.sessions.of_client(client_id);
-        if session.is_none_or(|session| !self.presence.local.contains_key(&session)) {
-            self.remove_own_connection(client_id);
         }
     }
 
@@ -236,7 +190,7 @@ impl Shard {
         // A node that meets its first peer also claims sessions, whose clients have been connected for a while. Such a claim
         // names no other node, and its session has sequence numbers already.
         let is_of_connect =
-            self.cluster_state.session_claim(&client_id, &self.config).is_some_and(|(_, claim)| {
+            self.cluster_state.session_claim(&client_id, self.config).is_some_and(|(_, claim)| {
                 claim.discards || claim.seq_below == 0 || claim.from.contains(&self.config.node)
             });
         // A claim that was written again, after its CONNACK, may follow the client's new status.
@@ -246,7 +200,7 @@ impl Shard {
             .is_some_and(|it| it.node == claim.node && Some(it.hlc) > self.presence.since(session));
         let is_awaited = is_of_connect
             && !has_new_status
-            && self.presence.is_connect_waiting(claim, &self.peers, &self.clocks, self.now);
+            && self.presence.is_connect_waiting(claim, self.peers, self.clocks, self.now);
         if let Some(held) = self.presence.held.all.get(&*client_id) {
             if Some(claim.hlc) > held.record.connected() {
                 self.discard_held_will(&client_id);
@@ -262,6 +216,55 @@ impl Shard {
             self.forget_will(session);
         }
     }
+}
+
+impl Shard {
+    pub(super) fn release_wills(&mut self) {
+        let held = &self.presence.held;
+        let Some(due_ms) = held.due_ms() else { return };
+        let has_all_state =
+            !held.lacks_peers && self.peers.ids().all(|id| self.presence.complete.contains(&id));
+        if has_all_state || due_ms <= self.now.mono_ms {
+            for (client_id, will) in std::mem::take(&mut self.presence.held).all {
+                self.release_will(&client_id, &will);
+            }
+        }
+    }
+
+    /// The client connects here, so its held will is due before the new connection.
+    pub(crate) fn release_will_of(&mut self, client_id: &str) {
+        if let Some(will) = self.presence.held.all.remove(client_id) {
+            self.release_will(client_id, &will);
+        }
+    }
+
+    fn release_will(&mut self, client_id: &str, held: &HeldWill) {
+        let retained = held.record.will().filter(|will| will.retain);
+        // A status that was only written again, to overrule a late will, is no sign of life.
+        let stamp = retained.and_then(|will| self.retained.written_at(&will.topic));
+        let is_leaving = self
+            .sessions
+            .of_client(client_id)
+            .is_some_and(|session| self.takeover.is_leaving(session));
+        let is_outdated = stamp.zip(held.retained_upto).is_some_and(|(it, upto)| it.hlc > upto);
+        let is_last_connection = self.cluster_state.is_handed_over(client_id)
+            || self.cluster_state.claimed_at(client_id) < held.record.connected();
+        if is_leaving && !is_outdated && is_last_connection {
+            // The session leaves for an heir or for an earlier CONNECT, and a held will does not move with it.
+            self.publish_foreign_will(client_id, &held.record);
+            self.journal.delete_will_row(client_id);
+            return self.announcer().remove_own_connection(client_id);
+        }
+        if is_leaving || is_outdated {
+            return self.announcer().discard_held_will(client_id);
+        }
+        self.restore_will(client_id, &held.record);
+        self.run_cells();
+        let session = self.sessions.of_client(client_id);
+        if session.is_none_or(|session| !self.presence.local.contains_key(&session)) {
+            self.announcer().remove_own_connection(client_id);
+        }
+    }
 
     /// Publishes the wills of the connections at a node that is lost, and removes their entries. One node does this, or
     /// the wills would come several times. Returns the number of wills.
@@ -272,7 +275,7 @@ impl Shard {
             let Some((_, entry)) = self.cluster_state.connection_entry(&client_id) else {
                 continue;
             };
-            self.remove_in_place(&key_of(&client_id));
+            self.directory().remove_in_place(&key_of(&client_id));
             let session = self.sessions.of_client(&client_id);
             let is_here = session.is_some_and(|session| self.sessions[session].conn.is_some());
             if let Some(record) = entry.will.filter(|_| !is_here) {

@@ -115,7 +115,7 @@ impl Shard {
     /// Continues whatever waits for a time or for a peer.
     pub(crate) fn continue_presence(&mut self) {
         if self.presence.due_ms().is_some() {
-            self.announce_due();
+            self.announcer().announce_due();
             self.presence.release_connacks(
                 &self.peers,
                 &mut self.sessions,

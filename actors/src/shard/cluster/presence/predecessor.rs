@@ -5,7 +5,7 @@ use outpost_model::{LwwStamp, NodeId, Now};
 use outpost_mqtt::packet::{Connack, Connect};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Clocks, ConnId, Peers, Presences, Sessions, Shard, ShardJournal};
+use crate::shard::{Announcer, Clocks, ConnId, Peers, Presences, Sessions, ShardJournal};
 
 /// Time that a CONNACK waits for the node of the client's earlier connection, milliseconds. Shorter: more wills are
 /// skipped on slow links; longer: the clients of a node that has just died wait as long.
@@ -68,7 +68,7 @@ impl Presences {
     }
 }
 
-impl Shard {
+impl Announcer<'_> {
     /// Holds a CONNACK until `node` has confirmed the entry that was just written.
     pub(crate) fn wait_for_predecessor(
         &mut self,

@@ -3,22 +3,10 @@
 use outpost_model::NodeId;
 
 use crate::record::PartKind;
-use crate::shard::Shard;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState};
+use crate::shard::{Arrivals, Shard};
 
-impl Shard {
-    /// A client has connected whose session was at another node, which may still send parts.
-    pub(crate) fn expect_after_connect(&mut self, session: u32) {
-        if self.peers.is_alone() {
-            return;
-        }
-        self.keep_receipts_if_lost(session);
-        self.keep_receipts_if_cut(session);
-        if self.cluster_state.expects_more(&self.sessions[session].client_id, &self.config) {
-            self.expect_more(session);
-        }
-    }
-
+impl Arrivals<'_> {
     pub(crate) fn expect_more(&mut self, session: u32) {
         let stay = self.takeover.migrations.next_step();
         let arrived = Arrived { stay, ..Arrived::default() };
@@ -27,6 +15,20 @@ impl Shard {
         self.takeover.recheck();
     }
 
+    /// A client has connected whose session was at another node, which may still send parts.
+    pub(crate) fn expect_after_connect(&mut self, session: u32) {
+        if self.peers.is_alone() {
+            return;
+        }
+        self.keep_receipts_if_lost(session);
+        self.keep_receipts_if_cut(session);
+        if self.cluster_state.expects_more(&self.sessions[session].client_id, self.config) {
+            self.expect_more(session);
+        }
+    }
+}
+
+impl Shard {
     /// Sends barriers to nodes that may not know the subscriptions of an arrived session yet, and writes to the directory which
     /// nodes do.
     pub(crate) fn announce_arrival(&mut self, session: u32, barriers: &mut Asked) {
@@ -35,7 +37,7 @@ impl Shard {
         if !self.cluster_state.expects_more(&client_id, &self.config) {
             return self.end_arrival(session, barriers);
         }
-        self.keep_receipts_if_delayed(session);
+        self.arrivals().keep_receipts_if_delayed(session);
         let migration = self.cluster_state.migration(self.config.node, &client_id);
         let Some(mut migration) = migration.filter(|migration| !migration.received_from.is_empty())
         else {
@@ -58,7 +60,7 @@ impl Shard {
             arrived.asked = asked;
         }
         if changed {
-            self.write_migration(&client_id, &migration);
+            self.directory().write_migration(&client_id, &migration);
         }
     }
 
@@ -102,7 +104,7 @@ impl Shard {
             if migration.received_from.is_empty() {
                 migration.known_by.clear();
             }
-            self.write_migration(client_id, &migration);
+            self.directory().write_migration(client_id, &migration);
         }
         if !self.cluster_state.expects_more(client_id, &self.config) {
             match self.sessions.of_client(client_id) {
@@ -115,7 +117,7 @@ impl Shard {
                 // The claim of a CONNECT stays, because it may have named an outdated owner. The node with the session would take a
                 // removal for the end of that session.
                 None if claim.connected_ms.is_none() && !self.takeover.is_waiting(client_id) => {
-                    return self.leave_directory(client_id);
+                    return self.directory().leave_directory(client_id);
                 }
                 None => {}
             }
@@ -137,7 +139,7 @@ impl Shard {
             sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
         for client_id in client_ids {
             if let Some(session) = self.sessions.of_client(&client_id) {
-                self.keep_receipts_if_delayed(session);
+                self.arrivals().keep_receipts_if_delayed(session);
             }
             self.handle_absent(&client_id, node);
         }

@@ -18,7 +18,9 @@ use crate::shard::cluster::peers::custody::LOST;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::presence::directory::CONNECTION;
 use crate::shard::feed::shadow_readers::SHADOW_READER;
-use crate::shard::{Clocks, ClusterState, LogLevel, Sessions, Shard, ShardConfig, Takeover};
+use crate::shard::{
+    Clocks, ClusterState, Directory, LogLevel, Sessions, Shard, ShardConfig, Takeover,
+};
 
 /// Sessions compared with the directory in one turn. More: a turn takes longer; fewer: the comparison takes longer after a
 /// first link.
@@ -182,24 +184,7 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// The first kept sessions of another node whose client ids begin with `prefix`, with their users.
-    pub fn sessions_at(
-        &self,
-        node: NodeId,
-        prefix: &str,
-        limit: usize,
-    ) -> Vec<(String, Option<String>)> {
-        let prefix = session_key(prefix);
-        let theirs =
-            self.cluster_state.entries(&prefix).filter(|(_, entry)| entry.stamp.node == node);
-        let client_ids = theirs.filter_map(|(key, _)| key.strip_prefix(SESSION));
-        let with_user = |id: &str| {
-            Some((id.to_owned(), self.cluster_state.session_claim(id, &self.config)?.1.user))
-        };
-        client_ids.filter_map(with_user).take(limit).collect()
-    }
-
+impl Directory<'_> {
     pub(crate) fn write_migration(&mut self, client_id: &str, migration: &Migration) {
         let Migration { received_from, known_by, gone, seq_below } = migration;
         let next_seq = self.sessions.of_client(client_id).map(|s| self.sessions[s].next_seq);
@@ -222,6 +207,58 @@ impl Shard {
         self.write_state(&session_key(client_id), Some(encode(claim)))
     }
 
+    /// Removes the entries of a session that has ended here.
+    pub(crate) fn leave_directory(&mut self, client_id: &str) {
+        if self.cluster_state.is_empty() {
+            return; // a node without peers has no directory
+        }
+        if self
+            .cluster_state
+            .stored_claim(client_id)
+            .is_some_and(|(owner, _)| owner == self.config.node)
+        {
+            self.write_state(&session_key(client_id), None);
+        }
+        self.remove_arrival(client_id);
+    }
+
+    /// Repeats an entry that a peer sent back, written by this node in a lost life. The answers to it are lost too; with a new
+    /// stamp the other nodes answer again.
+    fn repeat_entry(&mut self, key: &str) {
+        let me = self.config.node;
+        let entry = self.cluster_state.entry(key);
+        if entry.is_none_or(|entry| entry.stamp.node != me || entry.value.is_none()) {
+            return;
+        }
+        let claim = key
+            .strip_prefix(SESSION)
+            .and_then(|client_id| self.cluster_state.session_claim(client_id, self.config));
+        let expects = claim.is_some_and(|(_, claim)| !claim.from.is_empty());
+        if expects || key.starts_with(&*migration_key(me, "")) {
+            let hlc = self.clocks.new_stamp(self.journal, self.now);
+            self.cluster_state.restamp_state(&key.into(), hlc, self.peers, self.journal);
+        }
+    }
+}
+
+impl Shard {
+    /// The first kept sessions of another node whose client ids begin with `prefix`, with their users.
+    pub fn sessions_at(
+        &self,
+        node: NodeId,
+        prefix: &str,
+        limit: usize,
+    ) -> Vec<(String, Option<String>)> {
+        let prefix = session_key(prefix);
+        let theirs =
+            self.cluster_state.entries(&prefix).filter(|(_, entry)| entry.stamp.node == node);
+        let client_ids = theirs.filter_map(|(key, _)| key.strip_prefix(SESSION));
+        let with_user = |id: &str| {
+            Some((id.to_owned(), self.cluster_state.session_claim(id, &self.config)?.1.user))
+        };
+        client_ids.filter_map(with_user).take(limit).collect()
+    }
+
     /// Claims the session of an authenticated client. Returns the linked nodes that may have parts of the session, for which
     /// the CONNECT waits.
     pub(crate) fn claim(
@@ -237,7 +274,7 @@ impl Shard {
         }
         let before = self.cluster_state.session_claim(client_id, &self.config);
         if clean && !self.cancel_connect(client_id).is_empty() && !stays {
-            self.leave_directory(client_id);
+            self.directory().leave_directory(client_id);
             return no_nodes;
         }
         let from = match &before {
@@ -266,29 +303,14 @@ impl Shard {
         });
         let connected_ms = Some(self.now.wall_ms);
         let claim = SessionClaim { user, discards: clean, from, replaces, seq_below, connected_ms };
-        self.remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
+        self.directory().remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
         self.takeover.recheck();
-        if !self.write_session_claim(client_id, &claim) {
+        if !self.directory().write_session_claim(client_id, &claim) {
             return no_nodes; // the directory is full: the client gets the session of this node
         }
         let from = claim.from.into_iter();
-        let answers = |peer: &Peer| peer.shares_state() || self.has_new_link(peer);
+        let answers = |peer: &Peer| peer.shares_state() || peer.has_new_link(self.now);
         from.filter(|node| self.peers.get(*node).is_some_and(answers)).collect()
-    }
-
-    /// Removes the entries of a session that has ended here.
-    pub(crate) fn leave_directory(&mut self, client_id: &str) {
-        if self.cluster_state.is_empty() {
-            return; // a node without peers has no directory
-        }
-        if self
-            .cluster_state
-            .stored_claim(client_id)
-            .is_some_and(|(owner, _)| owner == self.config.node)
-        {
-            self.write_state(&session_key(client_id), None);
-        }
-        self.remove_arrival(client_id);
     }
 
     /// Handles a change of the cluster state by a peer. `before`: the node that wrote the entry last.
@@ -307,7 +329,7 @@ impl Shard {
             }
             return self.takeover.review_all(&self.sessions); // the claims of that node may have come first
         }
-        self.repeat_entry(key);
+        self.directory().repeat_entry(key);
         if let Some(key) = key.strip_prefix(MIGRATION) {
             self.takeover.recheck();
             return self.check_arrival(key);
@@ -328,30 +350,12 @@ impl Shard {
             return;
         }
         let waited_for = self.cancel_connect(client_id);
-        self.remove_arrival(client_id);
+        self.directory().remove_arrival(client_id);
         if self.sessions.of_client(client_id).is_some() {
             return self.review(client_id);
         }
         if !claim.discards && (claim.from.contains(&me) || before == Some(me)) {
             self.answer_absent(client_id, owner, waited_for);
-        }
-    }
-
-    /// Repeats an entry that a peer sent back, written by this node in a lost life. The answers to it are lost too; with a new
-    /// stamp the other nodes answer again.
-    fn repeat_entry(&mut self, key: &str) {
-        let me = self.config.node;
-        let entry = self.cluster_state.entry(key);
-        if entry.is_none_or(|entry| entry.stamp.node != me || entry.value.is_none()) {
-            return;
-        }
-        let claim = key
-            .strip_prefix(SESSION)
-            .and_then(|client_id| self.cluster_state.session_claim(client_id, &self.config));
-        let expects = claim.is_some_and(|(_, claim)| !claim.from.is_empty());
-        if expects || key.starts_with(&*migration_key(me, "")) {
-            let hlc = self.new_stamp();
-            self.cluster_state.restamp_state(&key.into(), hlc, &self.peers, &mut self.journal);
         }
     }
 
@@ -396,9 +400,9 @@ impl Shard {
             return;
         }
         if self.config.is_local_client(client_id) {
-            return self.leave_directory(client_id); // claimed before the id became local
+            return self.directory().leave_directory(client_id); // claimed before the id became local
         }
-        self.review_presence(session);
+        self.announcer().review_presence(session);
         let slot = &self.sessions[session];
         let (user, is_durable, is_here) = (slot.user.clone(), slot.durable, slot.conn.is_some());
         let entry = self.cluster_state.session_claim(client_id, &self.config);
@@ -424,21 +428,25 @@ impl Shard {
         };
         if let TakeoverAction::MoveTo(node) | TakeoverAction::End(node) = action {
             let hlc = self.cluster_state.claimed_at(client_id).unwrap_or_default();
-            self.skip_will_before_claim(session, LwwStamp { hlc, node });
+            self.announcer().skip_will_before_claim(session, LwwStamp { hlc, node });
         }
         match action {
             TakeoverAction::Keep if self.cluster_state.expects_more(client_id, &self.config) => {
-                self.expect_more(session)
+                self.arrivals().expect_more(session)
             }
             TakeoverAction::Keep => {}
             TakeoverAction::Claim if self.takeover.is_leaving(session) => self.end_session(session),
             TakeoverAction::Claim if is_durable => {
                 // When two nodes meet for the first time, the session belongs to the node that the client is connected to.
-                let hlc = if is_here { self.new_stamp() } else { OLDEST_STAMP };
+                let hlc = if is_here {
+                    self.clocks.new_stamp(&mut self.journal, self.now)
+                } else {
+                    OLDEST_STAMP
+                };
                 let user = user.as_deref().map(ToOwned::to_owned);
                 let seq_below = self.sessions[session].next_seq;
                 let claim = SessionClaim { user, seq_below, ..SessionClaim::default() };
-                self.write_state_at(hlc, &session_key(client_id), Some(encode(&claim)));
+                self.directory().write_state_at(hlc, &session_key(client_id), Some(encode(&claim)));
             }
             // A new node has served the client before it had the directory.
             TakeoverAction::MoveTo(lost)
@@ -452,7 +460,7 @@ impl Shard {
                     )
                     && !self.takeover.is_leaving(session) =>
             {
-                self.keep_receipts(session, [lost], [lost]);
+                self.arrivals().keep_receipts(session, [lost], [lost]);
                 self.adopt(session, lost);
             }
             TakeoverAction::MoveTo(to)
@@ -521,7 +529,7 @@ impl Shard {
         let theirs = all.filter(|(key, entry)| is_theirs(key, entry.stamp.node));
         let theirs: Vec<Arc<str>> = theirs.map(|(key, _)| Arc::clone(key)).collect();
         for key in theirs {
-            self.remove_in_place(&key);
+            self.directory().remove_in_place(&key);
         }
         self.keep_sessions_of(node);
         self.expect_nothing_of(node);

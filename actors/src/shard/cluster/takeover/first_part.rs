@@ -102,8 +102,8 @@ impl Shard {
             &received_of(&received, checksums),
             &mut self.journal,
         );
-        self.receive_absence(session, absence);
-        self.keep_receipts_if_delayed(session);
+        self.arrivals().receive_absence(session, absence);
+        self.arrivals().keep_receipts_if_delayed(session);
         self.takeover.begin_parking(
             session,
             &self.peers,

@@ -13,7 +13,7 @@ use crate::record::{self, SessionClaimRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::{SESSION, session_key};
 use crate::shard::cluster::takeover::migrations::MigrationState;
-use crate::shard::{ClusterState, Peers, Sessions, Shard, ShardConfig, Takeover};
+use crate::shard::{ClusterState, Directory, Peers, Sessions, Shard, ShardConfig, Takeover};
 
 fn decode(entry: &LwwEntry<Bytes>) -> Option<SessionClaimRecord> {
     record::decode("session claim", entry.value.as_ref()?).ok()
@@ -167,6 +167,21 @@ impl ClusterState {
     }
 }
 
+impl Directory<'_> {
+    fn write_above(&mut self, stamp: Hlc, key: &str, value: Option<Bytes>) -> bool {
+        self.clocks.new_stamp(self.journal, self.now); // the next stamp of this node must be later than this write
+        self.write_state_at(Hlc(stamp.0.saturating_add(1)), key, value)
+    }
+
+    /// Removes an entry with a stamp just above its own, so that a later write that is still on its way wins.
+    pub(crate) fn remove_in_place(&mut self, key: &str) {
+        let entry = self.cluster_state.entry(key).filter(|entry| entry.value.is_some());
+        if let Some(stamp) = entry.map(|entry| entry.stamp.hlc) {
+            self.write_above(stamp, key, None);
+        }
+    }
+}
+
 impl Shard {
     /// Claims a session of a node that leaves, or that stops and `will_return`. False when that node is not the owner any more,
     /// or when another user has the client id here.
@@ -201,9 +216,12 @@ impl Shard {
             handed_over: Some(true),
             ..SessionClaimRecord::default()
         };
-        self.remove_arrival(client_id);
-        let is_claimed =
-            self.write_above(stamp, &session_key(client_id), Some(record::encode(&claim)));
+        self.directory().remove_arrival(client_id);
+        let is_claimed = self.directory().write_above(
+            stamp,
+            &session_key(client_id),
+            Some(record::encode(&claim)),
+        );
         if let Some(session) = session.filter(|_| is_claimed) {
             self.keep_session(session, true);
         }
@@ -244,22 +262,9 @@ impl Shard {
             ours.stamp < entry.stamp && decode(ours).is_some_and(|it| !(it.discards && is_outdated))
         });
         if is_connected && would_lose {
-            let hlc = self.new_stamp();
+            let hlc = self.clocks.new_stamp(&mut self.journal, self.now);
             self.cluster_state.restamp_state(key, hlc, &self.peers, &mut self.journal);
         }
         true
-    }
-
-    /// Removes an entry with a stamp just above its own, so that a later write that is still on its way wins.
-    pub(crate) fn remove_in_place(&mut self, key: &str) {
-        let entry = self.cluster_state.entry(key).filter(|entry| entry.value.is_some());
-        if let Some(stamp) = entry.map(|entry| entry.stamp.hlc) {
-            self.write_above(stamp, key, None);
-        }
-    }
-
-    fn write_above(&mut self, stamp: Hlc, key: &str, value: Option<Bytes>) -> bool {
-        self.new_stamp(); // the next stamp of this node must be later than this write
-        self.write_state_at(Hlc(stamp.0.saturating_add(1)), key, value)
     }
 }

@@ -48,10 +48,10 @@ impl Shard {
             connected_ms: Some(ours_ms),
             ..claim.clone()
         };
-        self.remove_arrival(client_id);
-        let is_claimed = self.write_session_claim(client_id, &again);
+        self.directory().remove_arrival(client_id);
+        let is_claimed = self.directory().write_session_claim(client_id, &again);
         if is_claimed {
-            self.expect_more(session);
+            self.arrivals().expect_more(session);
             let Self { takeover, peers, cluster_state, sessions, config, .. } = self;
             takeover.begin_parking(session, peers, cluster_state, sessions, config);
         }

@@ -230,7 +230,7 @@ impl Shard {
         match kind {
             PartKind::Begin { received, checksums, next_seq, absence, will, .. } => {
                 self.receive_will(session, will);
-                self.receive_absence(session, absence);
+                self.arrivals().receive_absence(session, absence);
                 // If the session goes back there, no packet id may be used that its client still holds.
                 let slot = &mut self.sessions[session];
                 slot.next_seq = slot.next_seq.max(next_seq.min(SEQ_MAX));
@@ -283,14 +283,15 @@ impl Shard {
         self.takeover.absences.last_part = Some((message.id, origin));
         // With another packet id, the client would accept the message again and never release the old id.
         let holds_id = holds_id(seq, &record);
-        let is_repeat = match self.decide_forwarded(session, &record, &message.topic, holds_id) {
-            Verdict::Repeat(Evidence::Receipt) => return, // the decision has counted it
-            Verdict::Repeat(_) => {
-                self.takeover.absences.repeats += 1;
-                return;
-            }
-            verdict => verdict == Verdict::ReleaseOnly,
-        };
+        let is_repeat =
+            match self.arrivals().decide_forwarded(session, &record, &message.topic, holds_id) {
+                Verdict::Repeat(Evidence::Receipt) => return, // the decision has counted it
+                Verdict::Repeat(_) => {
+                    self.takeover.absences.repeats += 1;
+                    return;
+                }
+                verdict => verdict == Verdict::ReleaseOnly,
+            };
         if record.is_will.is_some() {
             self.retained.note_will(message.id, None);
         }
@@ -407,7 +408,7 @@ impl Shard {
             self.ledger.owed += 1; // this node has other access rules
             return self.drop_message(session, DropReason::Revoked, message);
         }
-        if !self.admit_late_retained(session, part, message) {
+        if !self.replica().admit_late_retained(session, part, message) {
             self.takeover.absences.repeats += 1;
             return;
         }
@@ -460,7 +461,7 @@ impl Shard {
             migration.known_by.clear();
         }
         migration.known_by.insert(me);
-        self.write_migration(&client_id, &migration);
+        self.directory().write_migration(&client_id, &migration);
         self.takeover.write_absence(session, &self.sessions, &mut self.journal);
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session).filter(|_| is_more) {
             arrived.asked.clear();

@@ -138,9 +138,9 @@ impl Shard {
         if !self.sessions.contains(session) {
             return self.send_part(to, &client_id, None, PartKind::Absent, None); // its queue was full
         }
-        self.remove_arrival(&client_id);
+        self.directory().remove_arrival(&client_id);
         if !self.prepare_handover(session, to) {
-            self.forget_will(session);
+            self.announcer().forget_will(session);
         }
         self.sessions.cancel_wake(session);
         self.retained.cancel_replays(session);
@@ -452,7 +452,7 @@ impl Shard {
         for session in theirs {
             self.keep_session(session, false);
             if self.peers.holds_for(node) {
-                self.keep_receipts(session, [node], [node]);
+                self.arrivals().keep_receipts(session, [node], [node]);
                 self.adopt(session, node);
                 self.review(&self.sessions[session].client_id());
             }

@@ -279,7 +279,7 @@ impl Shard {
         else {
             let may_wait = outgoing.qos > QoS::AtMostOnce && share.is_none();
             let is_taken = (may_wait && self.park_direct(session, outgoing))
-                || (once && !self.is_new_directly(session, outgoing.message));
+                || (once && !self.arrivals().is_new_directly(session, outgoing.message));
             if !is_taken {
                 self.takeover.reserve_next_seq(session, &mut self.sessions);
             }
@@ -301,7 +301,7 @@ impl Shard {
             return true; // the new owner gets the message from that node
         }
         let (to, forwards) = (leaving.to, leaving.forwards());
-        if once && !self.is_new_directly(session, outgoing.message) {
+        if once && !self.arrivals().is_new_directly(session, outgoing.message) {
             return true;
         }
         let refuses = self.config.when_full(&outgoing.message.topic) == QueueFull::Refuse;
@@ -381,10 +381,10 @@ impl Shard {
         let target = EventTarget { session: Some(record::encode(part)), ..EventTarget::default() };
         let target = Some(Arc::new(target));
         if self.peers.contains(to) {
-            self.enqueue_peer(to, true, target, false, message);
+            self.outboxes().enqueue_peer(to, true, target, false, message);
         } else if matches!(part.kind, PartKind::Delivery { .. }) {
             if self.peers.holds_for(to) {
-                self.hold_new(to, target, &message);
+                self.outboxes().hold_new(to, target, &message);
             } else {
                 self.reject_part(&part.kind, &message);
             }

@@ -305,7 +305,7 @@ impl Shard {
         }
         let Some(delivery) = delivery_of(0, &record, message) else { return };
         self.takeover.note_single(message.id);
-        if record.retain || self.is_new_directly(session, message) {
+        if record.retain || self.arrivals().is_new_directly(session, message) {
             self.takeover.reserve_next_seq(session, &mut self.sessions);
             self.enqueue_here(session, Outgoing { waits: true, ..Outgoing::of(&delivery) }, None);
             self.run_cells();

@@ -15,7 +15,8 @@ use crate::shard::cluster::takeover::migrations::Asked;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{
-    ConnId, Connections, LogLevel, Scheduler, Sessions, Shard, ShardJournal, Takeover,
+    ClusterState, ConnId, Connections, LogLevel, Peers, Presences, Scheduler, Sessions, Shard,
+    ShardConfig, ShardJournal, Takeover,
 };
 
 /// Time that a CONNECT waits for parts of the session at other linked nodes, milliseconds. Shorter: older messages come after
@@ -38,7 +39,7 @@ pub(super) struct PendingConnects {
     answers: BTreeMap<String, Answer>,
     /// Sessions from this one on are still to be compared with the directory.
     pub(super) review_from: Option<usize>,
-    /// CONNECTs that have not claimed their sessions yet. See [`Shard::is_out_of_reach`].
+    /// CONNECTs that have not claimed their sessions yet. See [`ClusterState::is_out_of_reach`].
     deferred: BTreeMap<ByteString, Deferred>,
     /// Client ids that an heir has claimed, with the change of the cluster state that the other nodes must have first.
     pub(super) handovers: BTreeMap<String, u64>,
@@ -180,6 +181,69 @@ impl Takeover {
     }
 }
 
+impl Peer {
+    pub(super) fn has_new_link(&self, now: Now) -> bool {
+        self.is_up() && now.mono_ms < self.linked_ms + DEFERRED_MS_MAX
+    }
+}
+
+impl Presences {
+    /// Whether a link that has just begun is still bringing the cluster state.
+    pub(crate) fn is_catching_up(&self, peers: &Peers, now: Now) -> bool {
+        peers.iter().any(|(node, peer)| peer.has_new_link(now) && !self.has_claims_of(node, peers))
+    }
+}
+
+impl ClusterState {
+    /// The nodes that are about to send a session which an earlier CONNECT has claimed. An old claim on an old link does not count,
+    /// or a backlog on that link would keep an impatient client out.
+    pub(crate) fn nodes_about_to_send(
+        &self,
+        client_id: &str,
+        peers: &Peers,
+        config: &ShardConfig,
+        now: Now,
+    ) -> BTreeSet<NodeId> {
+        let Some((_, mut claim)) = self.session_claim(client_id, config) else {
+            return BTreeSet::new();
+        };
+        let is_fresh =
+            claim.connected_ms.is_some_and(|ms| ms.abs_diff(now.wall_ms) < TAKEOVER_WAIT_MS_MAX);
+        let is_sending = |peer: &Peer| peer.has_new_link(now) || (is_fresh && peer.shares_state());
+        claim.from.retain(|node| {
+            peers.get(*node).is_some_and(is_sending) && self.awaits_queue(client_id, *node, config)
+        });
+        claim.from
+    }
+
+    /// Whether a session may be ready to move in a moment. The clients of a restarted node are back before its links are, and a new
+    /// link brings the claims that this node has missed.
+    fn is_out_of_reach(
+        &self,
+        client_id: &str,
+        peers: &Peers,
+        presence: &Presences,
+        sessions: &Sessions,
+        config: &ShardConfig,
+        now: Now,
+    ) -> bool {
+        let me = config.node;
+        let is_unheard =
+            |node: NodeId| peers.contains(node) && !presence.has_claims_of(node, peers);
+        let Some((owner, claim)) = self.session_claim(client_id, config) else {
+            return presence.is_catching_up(peers, now)
+                && sessions.of_client(client_id).is_none()
+                && !config.is_local_client(client_id);
+        };
+        let is_on_its_way =
+            |node: &NodeId| is_unheard(*node) && self.awaits_queue(client_id, *node, config);
+        self.is_handed_over(client_id)
+            && ((owner != me && is_unheard(owner))
+                || claim.from.iter().any(is_on_its_way)
+                || peers.is_being_handed_over(client_id, self, config))
+    }
+}
+
 impl Shard {
     /// Whether a CONNECT has to wait before it claims its session. An earlier such CONNECT is closed.
     pub(crate) fn must_defer(&mut self, conn: ConnId, client_id: &str, clean: bool) -> bool {
@@ -191,56 +255,16 @@ impl Shard {
             );
         }
         let has_waited = self.connections.get(conn).is_some_and(Connection::awaits_session);
-        !clean && !has_waited && self.is_out_of_reach(client_id)
-    }
-
-    /// Whether a session may be ready to move in a moment. The clients of a restarted node are back before its links are, and a new
-    /// link brings the claims that this node has missed.
-    fn is_out_of_reach(&self, client_id: &str) -> bool {
-        let me = self.config.node;
-        let is_unheard = |node: NodeId| {
-            self.peers.contains(node) && !self.presence.has_claims_of(node, &self.peers)
-        };
-        let Some((owner, claim)) = self.cluster_state.session_claim(client_id, &self.config) else {
-            return self.is_catching_up()
-                && self.sessions.of_client(client_id).is_none()
-                && !self.config.is_local_client(client_id);
-        };
-        let is_on_its_way = |node: &NodeId| {
-            is_unheard(*node) && self.cluster_state.awaits_queue(client_id, *node, &self.config)
-        };
-        self.cluster_state.is_handed_over(client_id)
-            && ((owner != me && is_unheard(owner))
-                || claim.from.iter().any(is_on_its_way)
-                || self.peers.is_being_handed_over(client_id, &self.cluster_state, &self.config))
-    }
-
-    /// Whether a link that has just begun is still bringing the cluster state.
-    pub(crate) fn is_catching_up(&self) -> bool {
-        self.peers.iter().any(|(node, peer)| {
-            self.has_new_link(peer) && !self.presence.has_claims_of(node, &self.peers)
-        })
-    }
-
-    pub(super) fn has_new_link(&self, peer: &Peer) -> bool {
-        peer.is_up() && self.now.mono_ms < peer.linked_ms + DEFERRED_MS_MAX
-    }
-
-    /// The nodes that are about to send a session which an earlier CONNECT has claimed. An old claim on an old link does not count,
-    /// or a backlog on that link would keep an impatient client out.
-    pub(crate) fn nodes_about_to_send(&self, client_id: &str) -> BTreeSet<NodeId> {
-        let Some((_, mut claim)) = self.cluster_state.session_claim(client_id, &self.config) else {
-            return BTreeSet::new();
-        };
-        let is_fresh = claim
-            .connected_ms
-            .is_some_and(|ms| ms.abs_diff(self.now.wall_ms) < TAKEOVER_WAIT_MS_MAX);
-        let is_sending = |peer: &Peer| self.has_new_link(peer) || (is_fresh && peer.shares_state());
-        claim.from.retain(|node| {
-            self.peers.get(*node).is_some_and(is_sending)
-                && self.cluster_state.awaits_queue(client_id, *node, &self.config)
-        });
-        claim.from
+        !clean
+            && !has_waited
+            && self.cluster_state.is_out_of_reach(
+                client_id,
+                &self.peers,
+                &self.presence,
+                &self.sessions,
+                &self.config,
+                self.now,
+            )
     }
 
     /// Goes on with the handovers and CONNECTs that have waited for each other.
@@ -268,7 +292,19 @@ impl Shard {
             }
         }
         let deferred = self.takeover.pending.deferred.keys();
-        let due: Vec<_> = deferred.filter(|id| !self.is_out_of_reach(id)).cloned().collect();
+        let due: Vec<_> = deferred
+            .filter(|id| {
+                !self.cluster_state.is_out_of_reach(
+                    id,
+                    &self.peers,
+                    &self.presence,
+                    &self.sessions,
+                    &self.config,
+                    self.now,
+                )
+            })
+            .cloned()
+            .collect();
         for client_id in due {
             self.resume_deferred(&client_id);
         }

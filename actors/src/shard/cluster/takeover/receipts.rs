@@ -18,7 +18,7 @@ use crate::shard::cluster::takeover::given::{given_of, rows_of};
 use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState};
 use crate::shard::cluster::takeover::requests::Requests;
 use crate::shard::{
-    ClusterState, LogLevel, Peers, Presences, Scheduler, Sessions, Shard, ShardConfig,
+    Arrivals, ClusterState, LogLevel, Peers, Presences, Scheduler, Sessions, ShardConfig,
     ShardJournal, Takeover,
 };
 
@@ -245,14 +245,14 @@ impl ShardJournal {
     }
 }
 
-impl Shard {
+impl Arrivals<'_> {
     /// Begins the receipts of a session that expects parts, if these may be late. With QoS 2 it always has receipts,
     /// because a crash loses the ids in memory.
     pub(super) fn keep_receipts_if_delayed(&mut self, session: u32) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         let claim = self
             .cluster_state
-            .session_claim(&slot.client_id, &self.config)
+            .session_claim(&slot.client_id, self.config)
             .filter(|(owner, _)| *owner == me);
         let Some((_, claim)) = claim else { return };
         let migration = self.cluster_state.migration(me, &slot.client_id).unwrap_or_default();
@@ -263,7 +263,7 @@ impl Shard {
         };
         // An earlier node forwards messages until every node has confirmed the move.
         let is_delayed = self.takeover.absences.all.contains_key(&session)
-            || self.sessions.has_qos_2(session, &self.scheduler)
+            || self.sessions.has_qos_2(session, self.scheduler)
             || expected.iter().any(is_late)
             || !self.peers.iter().all(|(_, peer)| Peer::is_up(peer));
         if is_delayed && !expected.is_empty() {
@@ -276,18 +276,18 @@ impl Shard {
     pub(crate) fn keep_receipts_if_cut(&mut self, session: u32) {
         let slot = &self.sessions[session];
         let unheard =
-            || self.peers.ids().filter(|node| !self.presence.has_claims_of(*node, &self.peers));
+            || self.peers.ids().filter(|node| !self.presence.has_claims_of(*node, self.peers));
         if slot.durable
             && unheard().next().is_some()
             && !self.config.is_local_client(&slot.client_id)
-            && self.sessions.has_qos_2(session, &self.scheduler)
+            && self.sessions.has_qos_2(session, self.scheduler)
         {
             let unheard: Vec<NodeId> = unheard().collect();
             let is_new = !self.takeover.absences.all.contains_key(&session);
             self.keep_receipts(session, [], []);
             self.takeover.absences.all.entry(session).and_modify(|it| it.unheard.extend(unheard));
             if is_new {
-                self.takeover.write_absence(session, &self.sessions, &mut self.journal);
+                self.takeover.write_absence(session, self.sessions, self.journal);
             }
         }
     }
@@ -310,14 +310,14 @@ impl Shard {
         }
         let claim = self
             .cluster_state
-            .session_claim(&slot.client_id, &self.config)
+            .session_claim(&slot.client_id, self.config)
             .filter(|(_, claim)| !claim.discards);
         let local = || self.config.is_local_client(&slot.client_id).then(BTreeSet::new);
         let Some(from) = claim.map(|(_, claim)| claim.from).or_else(local) else { return };
         let mut lost: Vec<NodeId> = from.into_iter().chain([me]).collect();
         let is_replacement = self.now.mono_ms < self.takeover.absences.replaced_until_ms;
         lost.retain(|node| {
-            self.peers.loss_of(*node, &self.cluster_state, &self.clocks, self.now).is_some()
+            self.peers.loss_of(*node, self.cluster_state, self.clocks, self.now).is_some()
                 || (*node == me && is_replacement)
         });
         if !lost.is_empty() {
@@ -341,7 +341,7 @@ impl Shard {
         absence.nodes.extend(nodes);
         absence.lost.extend(lost);
         if absence.nodes.len() + absence.lost.len() > before {
-            self.takeover.write_absence(session, &self.sessions, &mut self.journal);
+            self.takeover.write_absence(session, self.sessions, self.journal);
         }
         self.takeover.absences.due.get_or_insert((now_ms, 0));
     }
@@ -353,7 +353,7 @@ impl Shard {
                 self.peers.was_peer(*node)
                     || self
                         .peers
-                        .loss_of(*node, &self.cluster_state, &self.clocks, self.now)
+                        .loss_of(*node, self.cluster_state, self.clocks, self.now)
                         .is_some()
             };
             numbers.into_iter().map(NodeId).filter(is_known).collect()

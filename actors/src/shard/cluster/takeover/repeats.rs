@@ -10,7 +10,7 @@ use crate::record::DeliveryRecord;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::MigrationState;
 use crate::shard::cluster::takeover::receipts::{NODE_RECEIPT_RUNS_MAX, needs_receipt};
-use crate::shard::{Events, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
+use crate::shard::{Arrivals, Events, Peers, Sessions, ShardConfig, ShardJournal, Takeover};
 
 impl Takeover {
     /// Whether a session has had a message during its present stay, or at its earlier node.
@@ -89,17 +89,17 @@ impl Takeover {
     }
 }
 
-impl Shard {
+impl Arrivals<'_> {
     /// Decides on a message that comes from the node which accepted it.
     pub(crate) fn is_new_directly(&mut self, session: u32, message: &Message) -> bool {
         !self.takeover.has_migrations()
             || matches!(
                 self.takeover.decide(
                     session,
-                    &self.takeover.direct(message, &self.peers, &self.config),
-                    &self.sessions,
-                    &mut self.journal,
-                    &mut self.events,
+                    &self.takeover.direct(message, self.peers, self.config),
+                    self.sessions,
+                    self.journal,
+                    self.events,
                     self.now
                 ),
                 Verdict::New(_)
@@ -121,9 +121,9 @@ impl Shard {
         self.takeover.decide(
             session,
             &Candidate { holds_id, ..forwarded(record, topic) },
-            &self.sessions,
-            &mut self.journal,
-            &mut self.events,
+            self.sessions,
+            self.journal,
+            self.events,
             self.now,
         )
     }

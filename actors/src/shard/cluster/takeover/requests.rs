@@ -133,7 +133,7 @@ impl Shard {
             Some((*node, self.peers.loss_of(*node, &self.cluster_state, &self.clocks, self.now)?))
         });
         let losses: Vec<(NodeId, Loss)> = losses.collect();
-        self.keep_receipts(session, [], losses.iter().map(|(node, _)| *node));
+        self.arrivals().keep_receipts(session, [], losses.iter().map(|(node, _)| *node));
         if self.takeover.is_arriving_or_leaving(session) {
             return self.takeover.forget_requests(session);
         }
@@ -194,8 +194,8 @@ impl Shard {
         let from = takeover::sources(self.config.node, (forgotten, &before), migration.as_ref());
         let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below).max(next_seq);
         let claim = SessionClaim { user, from, seq_below, ..SessionClaim::default() };
-        if self.write_session_claim(&client_id, &claim) {
-            self.expect_more(session);
+        if self.directory().write_session_claim(&client_id, &claim) {
+            self.arrivals().expect_more(session);
         }
     }
 
@@ -283,7 +283,7 @@ impl Shard {
             |(session, slot): &(u32, &SessionSlot)| slot.durable && !self.feeds.is_local(*session);
         let sessions = self.sessions.iter().filter(is_kept);
         for session in sessions.map(|(session, _)| session).collect::<Vec<u32>>() {
-            self.keep_receipts(session, [node], is_mine.then_some(node));
+            self.arrivals().keep_receipts(session, [node], is_mine.then_some(node));
         }
     }
 
@@ -292,7 +292,8 @@ impl Shard {
         if self.now.mono_ms < self.takeover.absences.replaced_until_ms
             && !self.feeds.is_local(session)
         {
-            self.keep_receipts(session, [self.config.node], [self.config.node]);
+            let me = self.config.node;
+            self.arrivals().keep_receipts(session, [me], [me]);
         }
     }
 }

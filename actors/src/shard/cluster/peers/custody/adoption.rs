@@ -11,7 +11,7 @@ use crate::record::{self, LostFilters};
 use crate::shard::cluster::peers::cluster_state::STATE_BYTES_MAX;
 use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, lost_key};
-use crate::shard::{ClusterState, Events, LogLevel, Peers, Shard};
+use crate::shard::{ClusterState, Directory, Events, LogLevel, Peers, Shard};
 
 /// Prefix of the key in the cluster state; the node id follows.
 const LOST_FILTERS: &str = "lost-filters/";
@@ -69,10 +69,10 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Directory<'_> {
     pub(super) fn share_lost_filters(&mut self, id: NodeId) {
         if self.peers.has_leaf_links()
-            && let Some(entry) = self.peers.lost_filters(id, &mut self.events, self.now)
+            && let Some(entry) = self.peers.lost_filters(id, self.events, self.now)
         {
             self.write_state(&key(id), Some(entry));
         }
@@ -85,7 +85,9 @@ impl Shard {
             self.write_state(&key(id), None);
         }
     }
+}
 
+impl Shard {
     /// A leaf links, and is about to send its backlog.
     pub(in crate::shard::cluster::peers) fn adopt_lost_stores(&mut self) {
         let now = self.now;

@@ -12,7 +12,7 @@ use crate::shard::cluster::peers::custody::held::FormerStore;
 use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::tail::Page;
-use crate::shard::{LogLevel, Peers, Shard, ShardJournal};
+use crate::shard::{LogLevel, Outboxes, Peers, Shard, ShardJournal};
 
 /// Pause between two looks at whether the fetch for a leaf has ended.
 const FETCH_RETRY_MS: u64 = 100;
@@ -121,6 +121,51 @@ impl Peers {
     }
 }
 
+impl Outboxes<'_> {
+    /// Removes a message for a leaf, whether the message is held or in the outbox. Another copy takes its place.
+    pub(in crate::shard::cluster::peers) fn withdraw_for_leaf(&mut self, leaf: NodeId, seq: u64) {
+        match self.peers.former_gateway(leaf).map(|it| it.queue.get(seq, self.journal)) {
+            Some(Ok(Some(owed))) => self.end_held(leaf, &owed, None),
+            _ => self.remove_from_outbox(leaf, seq, None),
+        }
+    }
+
+    /// Moves some held messages that the new gateway wants into its outbox.
+    ///
+    /// # Errors
+    /// The milliseconds after which the work goes on.
+    pub(super) fn serve_gateway(&mut self, leaf: NodeId) -> Result<(), u64> {
+        if self.peers.waits_for_fetch(leaf) {
+            return Err(FETCH_RETRY_MS);
+        }
+        for _ in 0..STEP_MESSAGES {
+            let seq = match self.peers.next_for_gateway(leaf, self.journal).map_err(|_| RETRY_MS)? {
+                Found::Message(seq) => seq,
+                Found::NotYet => break,
+                Found::End => return Ok(()),
+            };
+            if self.peers.all.get(&leaf).is_some_and(|peer| peer.quota.is_full()) {
+                return Err(RETRY_MS);
+            }
+            let found = self.read_held(leaf, seq)?;
+            let former = self.peers.custody.former.get_mut(&leaf);
+            if let Some((search, _)) = former.and_then(|former| former.offering.as_mut()) {
+                search.advance();
+            }
+            if let Some((owed, message)) = found
+                && self.peers.is_due_at_gateway(leaf, &message.topic)
+            {
+                let copy = self.message_ids.renumbered(&message, self.journal);
+                self.end_held(leaf, &owed, None);
+                self.enqueue_peer(leaf, true, None, false, copy);
+                self.peers.note_copy(leaf, self.now);
+                self.peers.custody.handed_over += 1;
+            }
+        }
+        Err(0)
+    }
+}
+
 impl Shard {
     /// A leaf has come with a new store.
     pub(in crate::shard::cluster::peers) fn hold_for_gateway(&mut self, id: NodeId) {
@@ -134,7 +179,7 @@ impl Shard {
             self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
             self.peers.add_former_filter(id, &filter, &mut self.journal, &mut self.events, now);
         }
-        self.hold_all_owed(id, Loss::Replaced);
+        self.outboxes().hold_all_owed(id, Loss::Replaced);
         self.router.receivers_changed();
         let text = format!(
             "leaf {name} has a store that is new to this node; {} messages wait for {} hours until its devices subscribe again",
@@ -142,50 +187,6 @@ impl Shard {
             HELD_MS_MAX / 3_600_000
         );
         self.events.log(LogLevel::Info, text);
-    }
-
-    /// Moves some held messages that the new gateway wants into its outbox.
-    ///
-    /// # Errors
-    /// The milliseconds after which the work goes on.
-    pub(super) fn serve_gateway(&mut self, leaf: NodeId) -> Result<(), u64> {
-        if self.peers.waits_for_fetch(leaf) {
-            return Err(FETCH_RETRY_MS);
-        }
-        for _ in 0..STEP_MESSAGES {
-            let seq =
-                match self.peers.next_for_gateway(leaf, &self.journal).map_err(|_| RETRY_MS)? {
-                    Found::Message(seq) => seq,
-                    Found::NotYet => break,
-                    Found::End => return Ok(()),
-                };
-            if self.peers.all.get(&leaf).is_some_and(|peer| peer.quota.is_full()) {
-                return Err(RETRY_MS);
-            }
-            let found = self.read_held(leaf, seq)?;
-            let former = self.peers.custody.former.get_mut(&leaf);
-            if let Some((search, _)) = former.and_then(|former| former.offering.as_mut()) {
-                search.advance();
-            }
-            if let Some((owed, message)) = found
-                && self.peers.is_due_at_gateway(leaf, &message.topic)
-            {
-                let copy = self.message_ids.renumbered(&message, &mut self.journal);
-                self.end_held(leaf, &owed, None);
-                self.enqueue_peer(leaf, true, None, false, copy);
-                self.peers.note_copy(leaf, self.now);
-                self.peers.custody.handed_over += 1;
-            }
-        }
-        Err(0)
-    }
-
-    /// Removes a message for a leaf, whether the message is held or in the outbox. Another copy takes its place.
-    pub(in crate::shard::cluster::peers) fn withdraw_for_leaf(&mut self, leaf: NodeId, seq: u64) {
-        match self.peers.former_gateway(leaf).map(|it| it.queue.get(seq, &self.journal)) {
-            Some(Ok(Some(owed))) => self.end_held(leaf, &owed, None),
-            _ => self.remove_from_outbox(leaf, seq, None),
-        }
     }
 
     /// The leaf is removed.

@@ -243,7 +243,7 @@ impl Shard {
             };
             self.wait_for_room(to, &key.1)?;
             *budget = budget.checked_sub(1).ok_or(0_u64)?;
-            let found = self.read_held(lost, seq)?;
+            let found = self.outboxes().read_held(lost, seq)?;
             let custody = &mut self.peers.custody;
             let Some(Heir { record, due }) = custody.heirs.all.get_mut(key) else { return Ok(()) };
             due.iter_mut().for_each(Search::advance);
@@ -267,7 +267,7 @@ impl Shard {
             let Some(part) = part else { continue };
             custody.handed_over += 1;
             if is_moving {
-                self.end_held(lost, &owed, None);
+                self.outboxes().end_held(lost, &owed, None);
             } else {
                 self.peers.mark_taken(lost, owed, &mut self.journal, &mut self.ledger);
             }

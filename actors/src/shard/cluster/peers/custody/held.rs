@@ -19,7 +19,7 @@ use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::{Page, Tail};
 use crate::shard::durability::disk_queue::DiskQueue;
-use crate::shard::{Peers, Shard, ShardConfig, ShardJournal};
+use crate::shard::{Outboxes, Peers, ShardConfig, ShardJournal};
 
 /// The names of held topics may take one part in so many of the memory budget. Without a name, a search reads all messages.
 const NAMES_SHARE: u64 = 16;
@@ -186,7 +186,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// Holds a new message for a former store.
     pub(crate) fn hold_new(
         &mut self,
@@ -211,7 +211,7 @@ impl Shard {
         let owed = Owed { is_taken, ..Owed::on_disk(message.id.seq, bytes, topic, target) };
         self.ledger.owed += 1;
         self.journal.need_body(message);
-        self.peers.note_contents(node, &owed, Some(&message.topic), &self.config);
+        self.peers.note_contents(node, &owed, Some(&message.topic), self.config);
         self.hold(node, owed);
         self.trim_held(node, Some(before));
     }
@@ -225,11 +225,11 @@ impl Shard {
             former.taken_from = former.taken_from.min(seq);
             self.ledger.delivered += 1;
         }
-        former.queue.follow_syncs(&self.journal);
-        if let Some(was_taken) = former.queue.add(owed, &mut self.journal) {
+        former.queue.follow_syncs(self.journal);
+        if let Some(was_taken) = former.queue.add(owed, self.journal) {
             // It waited for two stores of the node.
             self.ledger.delivered += u64::from(!was_taken);
-            self.journal.release_body(self.peers.own_message(seq, &self.config));
+            self.journal.release_body(self.peers.own_message(seq, self.config));
         }
         if has_groups {
             self.peers.wake_custody(RETRY_MS, self.now);
@@ -239,13 +239,13 @@ impl Shard {
     /// Ends a held message. If no receiver has taken it, it is dropped for the reason, or delivered without one.
     pub(super) fn end_held(&mut self, node: NodeId, owed: &Owed, why: Option<DropReason>) {
         let Some(former) = self.peers.change_held(node) else { return };
-        former.queue.remove(owed, &mut self.journal);
+        former.queue.remove(owed, self.journal);
         match why {
             _ if owed.is_taken => {}
             Some(why) => self.ledger.drop(why, 1),
             None => self.ledger.delivered += 1,
         }
-        self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
+        self.journal.release_body(self.peers.own_message(owed.seq, self.config));
     }
 
     /// Keeps the held messages within the limits of an outbox. Messages that a receiver has taken go first. The others only make
@@ -263,7 +263,7 @@ impl Shard {
                 return;
             }
             let from = if has_taken { *taken_from } else { 0 };
-            let Ok(page) = queue.page(from, rows, &self.journal) else { return };
+            let Ok(page) = queue.page(from, rows, self.journal) else { return };
             let found = page.rows.into_iter().find(|owed| owed.is_taken || !has_taken);
             let next = found.as_ref().map_or(page.next, |owed| owed.seq + 1);
             *(if has_taken { taken_from } else { &mut queue.head.from }) = next;
@@ -289,14 +289,14 @@ impl Shard {
     pub(super) fn read_contents(&mut self, node: NodeId) -> Result<(), u64> {
         let former = self.peers.custody.former.get(&node).filter(|it| !it.contents.is_read());
         let Some(FormerStore { queue, contents, .. }) = former else { return Ok(()) };
-        let page = queue.page(contents.read_below, STEP_MESSAGES, &self.journal);
+        let page = queue.page(contents.read_below, STEP_MESSAGES, self.journal);
         let Page { rows, next } = page.map_err(|_| RETRY_MS)?;
         let is_last = next > queue.head.last;
         for owed in rows {
             let lacks_topic = self.peers.custody.former[&node].contents.lacks_topic(&owed);
             let found = if lacks_topic { self.read_held(node, owed.seq)? } else { None };
             let topic = found.as_ref().map(|(_, message)| &*message.topic);
-            self.peers.note_contents(node, &owed, topic, &self.config);
+            self.peers.note_contents(node, &owed, topic, self.config);
         }
         if let Some(former) = self.peers.custody.former.get_mut(&node) {
             former.contents.read_below = if is_last { u64::MAX } else { next };
@@ -314,8 +314,8 @@ impl Shard {
         seq: u64,
     ) -> Result<Option<(Owed, Arc<Message>)>, u64> {
         let Some(former) = self.peers.custody.former.get_mut(&node) else { return Ok(None) };
-        former.queue.follow_syncs(&self.journal);
-        let Some(owed) = former.queue.get(seq, &self.journal).map_err(|_| RETRY_MS)? else {
+        former.queue.follow_syncs(self.journal);
+        let Some(owed) = former.queue.get(seq, self.journal).map_err(|_| RETRY_MS)? else {
             return Ok(None);
         };
         if !owed.durable {

@@ -253,21 +253,21 @@ impl Shard {
             self.expire_former(node);
         }
         for node in std::mem::take(&mut self.peers.custody.returned) {
-            if let Err(after_ms) = self.continue_return(node) {
+            if let Err(after_ms) = self.outboxes().continue_return(node) {
                 self.peers.custody.returned.insert(node);
                 self.peers.wake_custody(after_ms, self.now);
             }
-            self.pump(node);
+            self.outboxes().pump(node);
         }
         self.serve_heirs();
     }
 
     /// Fails with the milliseconds after which the work goes on.
     fn continue_former(&mut self, node: NodeId) -> Result<(), u64> {
-        self.continue_holding(node)?;
-        self.trim_held(node, None);
-        self.read_contents(node)?;
-        self.serve_gateway(node)?;
+        self.outboxes().continue_holding(node)?;
+        self.outboxes().trim_held(node, None);
+        self.outboxes().read_contents(node)?;
+        self.outboxes().serve_gateway(node)?;
         self.hand_over_held_groups(node)
     }
 }

@@ -8,12 +8,49 @@ use crate::record::PeerRecord;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::{LogLevel, Peers, Shard};
+use crate::shard::{LogLevel, Outboxes, Peers, Shard};
 
 impl Peers {
     pub(in crate::shard::cluster::peers) fn note_returned(&mut self, id: NodeId, now: Now) {
         self.custody.returned.insert(id);
         self.wake_custody(0, now);
+    }
+}
+
+impl Outboxes<'_> {
+    /// One step of the work that an outbox needs before all of a returned tail can be sent.
+    ///
+    /// # Errors
+    /// The milliseconds after which the work goes on.
+    pub(super) fn continue_return(&mut self, id: NodeId) -> Result<(), u64> {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+        let (acked, Some(tail)) = (peer.record.acked, &mut peer.tail) else { return Ok(()) };
+        let mut ended = Vec::new();
+        if !tail.sources.is_empty() {
+            let rows = tail.take_from_source(STEP_MESSAGES, self.journal);
+            for owed in rows.map_err(|_| RETRY_MS)?.ok_or(SYNC_RETRY_MS)? {
+                ended.extend(tail.add(owed.clone(), self.journal).map(|_| owed));
+            }
+            self.ledger.delivered += ended.len() as u64;
+        } else if let Some(acked) = acked.filter(|it| *it >= tail.head.from && !tail.is_empty()) {
+            // These messages are for a still earlier store, and this one would take them for repeats.
+            let page = tail.page(0, STEP_MESSAGES, self.journal).map_err(|_| RETRY_MS)?;
+            ended.extend(page.rows.into_iter().take_while(|owed| owed.seq <= acked));
+            ended.iter().for_each(|owed| tail.remove(owed, self.journal));
+            tail.head.from = page.next.min(acked + 1);
+            let taken = ended.iter().filter(|owed| owed.is_taken).count();
+            self.ledger.delivered += taken as u64;
+            self.ledger.drop(DropReason::Drained, (ended.len() - taken) as u64);
+        } else {
+            return Ok(());
+        }
+        for owed in &ended {
+            self.journal.release_body(self.peers.own_message(owed.seq, self.config));
+        }
+        let bytes = ended.iter().map(|owed| u64::from(owed.bytes)).sum();
+        self.release_outbox_quota(id, ended.len() as u64, bytes);
+        self.peers.pass_barriers(id, self.journal);
+        Err(0)
     }
 }
 
@@ -26,14 +63,14 @@ impl Shard {
             former.queue.head.messages
         );
         self.events.log(LogLevel::Info, text);
-        let tail = self.take_tail(id);
-        for owed in self.take_owed(id, |_| true) {
+        let tail = self.outboxes().take_tail(id);
+        for owed in self.outboxes().take_owed(id, |_| true) {
             let target = self.peers.target_of_owed(id, &owed, &self.journal, &self.config);
             if owed.has_target && target.is_none() {
                 self.ledger.drop(DropReason::Damaged, 1);
                 self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
             } else {
-                self.hold(id, Owed { target, message: None, durable: false, ..owed });
+                self.outboxes().hold(id, Owed { target, message: None, durable: false, ..owed });
             }
         }
         let Some(mut former) = self.remove_former(id) else { return };
@@ -41,15 +78,15 @@ impl Shard {
         tail.into_iter().for_each(|tail| former.queue.absorb(tail));
         former.queue.skip_deleted(&self.journal);
         self.ledger.owed += former.queue.head.taken;
-        self.put_tail(id, former.queue);
-        self.unmark_lost(id);
+        self.outboxes().put_tail(id, former.queue);
+        self.directory().unmark_lost(id);
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
         if let Some(peer) = self.peers.get_mut(id) {
             peer.record = record.clone();
             peer.retained.progress = LwwPeer::from_disk(0, Hlc(record.retained_own.unwrap_or(0)));
             peer.state.progress = LwwPeer::from_disk(0, Hlc(record.state_own.unwrap_or(0)));
         }
-        self.refill_outbox(id);
+        self.outboxes().refill_outbox(id);
         // The filters count until the peer has sent its list. Above the limit of filters the list alone counts.
         if !filters.is_empty() {
             _ = self.peers.apply_interest(
@@ -60,40 +97,5 @@ impl Shard {
                 &mut self.journal,
             );
         }
-    }
-
-    /// One step of the work that an outbox needs before all of a returned tail can be sent.
-    ///
-    /// # Errors
-    /// The milliseconds after which the work goes on.
-    pub(super) fn continue_return(&mut self, id: NodeId) -> Result<(), u64> {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
-        let (acked, Some(tail)) = (peer.record.acked, &mut peer.tail) else { return Ok(()) };
-        let mut ended = Vec::new();
-        if !tail.sources.is_empty() {
-            let rows = tail.take_from_source(STEP_MESSAGES, &mut self.journal);
-            for owed in rows.map_err(|_| RETRY_MS)?.ok_or(SYNC_RETRY_MS)? {
-                ended.extend(tail.add(owed.clone(), &mut self.journal).map(|_| owed));
-            }
-            self.ledger.delivered += ended.len() as u64;
-        } else if let Some(acked) = acked.filter(|it| *it >= tail.head.from && !tail.is_empty()) {
-            // These messages are for a still earlier store, and this one would take them for repeats.
-            let page = tail.page(0, STEP_MESSAGES, &self.journal).map_err(|_| RETRY_MS)?;
-            ended.extend(page.rows.into_iter().take_while(|owed| owed.seq <= acked));
-            ended.iter().for_each(|owed| tail.remove(owed, &mut self.journal));
-            tail.head.from = page.next.min(acked + 1);
-            let taken = ended.iter().filter(|owed| owed.is_taken).count();
-            self.ledger.delivered += taken as u64;
-            self.ledger.drop(DropReason::Drained, (ended.len() - taken) as u64);
-        } else {
-            return Ok(());
-        }
-        for owed in &ended {
-            self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
-        }
-        let bytes = ended.iter().map(|owed| u64::from(owed.bytes)).sum();
-        self.release_outbox_quota(id, ended.len() as u64, bytes);
-        self.peers.pass_barriers(id, &mut self.journal);
-        Err(0)
     }
 }

@@ -136,7 +136,7 @@ impl Shard {
         }
         stranded.waiting.retain(|_, seqs| !seqs.is_empty());
         for seq in emptied {
-            self.remove_from_outbox(id, seq, None);
+            self.outboxes().remove_from_outbox(id, seq, None);
         }
         budget == 0
     }
@@ -149,7 +149,7 @@ impl Shard {
         let target = self.peers.target_of_owed(id, &owed, &self.journal, &self.config)?;
         let message = match owed.message {
             Some(message) => message,
-            None => self.read_owed(id, seq, false).ok()??.0,
+            None => self.outboxes().read_owed(id, seq, false).ok()??.0,
         };
         (!may_have_it || message.qos < QoS::ExactlyOnce).then_some((message, target))
     }
@@ -174,7 +174,7 @@ impl Shard {
         let must_be_connected = !former.record.is_forgotten;
         let page = former.queue.page(from, rows, &self.journal).map_err(|_| RETRY_MS)?;
         for row in page.rows.iter().filter(|owed| owed.groups().iter().any(|it| it == group)) {
-            let Some((_, message)) = self.read_held(id, row.seq)? else { continue };
+            let Some((_, message)) = self.outboxes().read_held(id, row.seq)? else { continue };
             if !self.pass_to_member(group, &message, must_be_connected) {
                 return Err(RETRY_MS);
             }
@@ -197,7 +197,7 @@ impl Shard {
             let rest = Owed { has_target: target.is_some(), target, ..owed };
             former.queue.replace(rest, &mut self.journal);
         } else {
-            self.end_held(id, &owed, None);
+            self.outboxes().end_held(id, &owed, None);
         }
     }
 

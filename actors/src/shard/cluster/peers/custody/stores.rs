@@ -14,7 +14,7 @@ use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, addre
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
-use crate::shard::{Events, LogLevel, Peers, Shard, ShardJournal};
+use crate::shard::{Events, LogLevel, Outboxes, Peers, Shard, ShardJournal};
 
 /// Time that messages are held for a lost store, unless a cut keeps them from their receivers. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
@@ -105,6 +105,97 @@ impl Peers {
     }
 }
 
+impl Outboxes<'_> {
+    /// Moves an outbox to the former store of its peer. [`Outboxes::continue_holding`] moves the rows of a long one.
+    pub(super) fn hold_all_owed(&mut self, id: NodeId, loss: Loss) {
+        let rows = self.config.paging.outbox_linked;
+        self.load_tail(id, rows..=rows);
+        let tail = self.take_tail(id);
+        let former = self.peers.former_mut(id, self.now);
+        (former.contents.read_below, former.offered, former.offering) = (0, 0, None);
+        match tail {
+            // These messages were held until their store returned, and nothing has been held since.
+            Some(tail) if tail.head.is_held && former.queue.is_empty() => {
+                self.ledger.delivered += tail.head.taken;
+                former.queue = tail;
+            }
+            Some(tail) => former.queue.absorb(tail),
+            None => {}
+        }
+        self.peers.change_held(id);
+        // A moving session goes on to the node's present store. The former store gets copies of the parts.
+        let is_copied = |owed: &Owed| owed.is_part && loss == Loss::Replaced;
+        let window: Vec<Owed> =
+            self.peers.all.get(&id).into_iter().flat_map(|it| it.outbox.clone()).collect();
+        self.take_owed(id, |owed| !is_copied(owed));
+        for owed in window {
+            let target = self.peers.target_of_owed(id, &owed, self.journal, self.config);
+            if is_copied(&owed) {
+                self.ledger.owed += 1;
+                self.journal.share_body(self.peers.own_message(owed.seq, self.config));
+            }
+            let is_taken = is_copied(&owed);
+            self.hold_owed(id, Owed { target, is_taken, message: None, durable: false, ..owed });
+        }
+    }
+
+    /// Moves a page of a long outbox.
+    ///
+    /// # Errors
+    /// The milliseconds after which the work goes on.
+    pub(super) fn continue_holding(&mut self, id: NodeId) -> Result<(), u64> {
+        if self.peers.custody.former.get(&id).is_none_or(|it| it.queue.sources.is_empty()) {
+            return Ok(());
+        }
+        let Some(former) = self.peers.change_held(id) else { return Ok(()) };
+        former.queue.follow_syncs(self.journal);
+        let rows = former.queue.take_from_source(STEP_MESSAGES, self.journal);
+        for owed in rows.map_err(|_| RETRY_MS)?.ok_or(SYNC_RETRY_MS)? {
+            if owed.is_part
+                && self.peers.contains(id)
+                && let Ok(Some((message, _))) = self.read_owed(id, owed.seq, false)
+            {
+                // The present store may have later events already, so the part needs a new number.
+                let part = self.message_ids.message_of_part(Some(&message), self.journal, self.now);
+                self.enqueue_peer(id, true, owed.target, false, part);
+                self.ledger.delivered += 1;
+                self.journal.release_body(self.peers.own_message(owed.seq, self.config));
+            } else {
+                self.hold_owed(id, owed);
+            }
+        }
+        Err(0)
+    }
+
+    fn hold_owed(&mut self, id: NodeId, owed: Owed) {
+        let is_damaged = owed.has_target && owed.target.is_none();
+        // Other parts than deliveries have no message, and their session stays here.
+        let is_void = owed.is_part && !owed.is_taken && owed.delivery().is_none();
+        if is_damaged && !owed.is_taken {
+            self.ledger.drop(DropReason::Damaged, 1);
+        } else if is_damaged || is_void {
+            self.ledger.delivered += 1;
+        } else {
+            return self.hold(id, owed);
+        }
+        self.journal.release_body(self.peers.own_message(owed.seq, self.config));
+    }
+
+    /// The oldest topic that no receiver has taken, and a client that has not come back.
+    fn examples(&mut self, id: NodeId, former: &FormerStore) -> String {
+        let page = former.queue.page(0, STEP_MESSAGES, self.journal);
+        let first = page.into_iter().flat_map(|it| it.rows).find(|owed| !owed.is_taken);
+        let found = first.and_then(|owed| self.read_owed(id, owed.seq, false).ok()?);
+        let example = |what: &str, name: Option<&str>| {
+            name.map_or_else(String::new, |name| {
+                format!("; the first {what} is {:?}", name.chars().take(200).collect::<String>())
+            })
+        };
+        example("topic", found.as_ref().map(|(message, _)| &*message.topic))
+            + &example("missing client", former.clients.keys().next().map(|id| &**id))
+    }
+}
+
 impl Shard {
     /// The hello of a peer names another store than the last one. Returns the record of that store, if it was lost and is
     /// back.
@@ -166,8 +257,8 @@ impl Shard {
                 self.now,
             );
         }
-        self.hold_all_owed(id, loss);
-        self.span_queue_ended(Step::Forward(id), 0, DropReason::Drained);
+        self.outboxes().hold_all_owed(id, loss);
+        self.spans().span_queue_ended(Step::Forward(id), 0, DropReason::Drained);
         self.peers.custody.stranded.remove(&id);
         let (name, now) = (self.peers.peer_name(id), self.now);
         let record = self.peers.get(id).map(Peer::full_record).filter(|it| it.store_id != 0);
@@ -179,83 +270,7 @@ impl Shard {
         (former.record.name, former.record.since_ms) = (name, now.wall_ms);
         former.until_ms = now.mono_ms + HELD_MS_MAX;
         self.mark_lost(id, loss);
-        self.share_lost_filters(id);
-    }
-
-    /// Moves an outbox to the former store of its peer. [`Shard::continue_holding`] moves the rows of a long one.
-    pub(super) fn hold_all_owed(&mut self, id: NodeId, loss: Loss) {
-        let rows = self.config.paging.outbox_linked;
-        self.load_tail(id, rows..=rows);
-        let tail = self.take_tail(id);
-        let former = self.peers.former_mut(id, self.now);
-        (former.contents.read_below, former.offered, former.offering) = (0, 0, None);
-        match tail {
-            // These messages were held until their store returned, and nothing has been held since.
-            Some(tail) if tail.head.is_held && former.queue.is_empty() => {
-                self.ledger.delivered += tail.head.taken;
-                former.queue = tail;
-            }
-            Some(tail) => former.queue.absorb(tail),
-            None => {}
-        }
-        self.peers.change_held(id);
-        // A moving session goes on to the node's present store. The former store gets copies of the parts.
-        let is_copied = |owed: &Owed| owed.is_part && loss == Loss::Replaced;
-        let window: Vec<Owed> =
-            self.peers.all.get(&id).into_iter().flat_map(|it| it.outbox.clone()).collect();
-        self.take_owed(id, |owed| !is_copied(owed));
-        for owed in window {
-            let target = self.peers.target_of_owed(id, &owed, &self.journal, &self.config);
-            if is_copied(&owed) {
-                self.ledger.owed += 1;
-                self.journal.share_body(self.peers.own_message(owed.seq, &self.config));
-            }
-            let is_taken = is_copied(&owed);
-            self.hold_owed(id, Owed { target, is_taken, message: None, durable: false, ..owed });
-        }
-    }
-
-    /// Moves a page of a long outbox.
-    ///
-    /// # Errors
-    /// The milliseconds after which the work goes on.
-    pub(super) fn continue_holding(&mut self, id: NodeId) -> Result<(), u64> {
-        if self.peers.custody.former.get(&id).is_none_or(|it| it.queue.sources.is_empty()) {
-            return Ok(());
-        }
-        let Some(former) = self.peers.change_held(id) else { return Ok(()) };
-        former.queue.follow_syncs(&self.journal);
-        let rows = former.queue.take_from_source(STEP_MESSAGES, &mut self.journal);
-        for owed in rows.map_err(|_| RETRY_MS)?.ok_or(SYNC_RETRY_MS)? {
-            if owed.is_part
-                && self.peers.contains(id)
-                && let Ok(Some((message, _))) = self.read_owed(id, owed.seq, false)
-            {
-                // The present store may have later events already, so the part needs a new number.
-                let part =
-                    self.message_ids.message_of_part(Some(&message), &mut self.journal, self.now);
-                self.enqueue_peer(id, true, owed.target, false, part);
-                self.ledger.delivered += 1;
-                self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
-            } else {
-                self.hold_owed(id, owed);
-            }
-        }
-        Err(0)
-    }
-
-    fn hold_owed(&mut self, id: NodeId, owed: Owed) {
-        let is_damaged = owed.has_target && owed.target.is_none();
-        // Other parts than deliveries have no message, and their session stays here.
-        let is_void = owed.is_part && !owed.is_taken && owed.delivery().is_none();
-        if is_damaged && !owed.is_taken {
-            self.ledger.drop(DropReason::Damaged, 1);
-        } else if is_damaged || is_void {
-            self.ledger.delivered += 1;
-        } else {
-            return self.hold(id, owed);
-        }
-        self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
+        self.directory().share_lost_filters(id);
     }
 
     /// Writes the clients and the record of a former store, and the mark for the other nodes.
@@ -272,7 +287,7 @@ impl Shard {
         let former = self.peers.former_mut(id, self.now);
         former.record.is_forgotten = loss == Loss::Forgotten;
         former.write_record(id, &mut self.journal);
-        self.write_state(&lost_key(id), Some(vec![loss as u8].into()));
+        self.directory().write_state(&lost_key(id), Some(vec![loss as u8].into()));
         self.router.receivers_changed();
         self.peers.wake_custody(0, self.now);
     }
@@ -305,7 +320,7 @@ impl Shard {
                 "{} messages for the lost store of node {} are dropped, as no client has subscribed to them again (HELD_MS_MAX){}",
                 former.waiting(),
                 former.record.name,
-                self.examples(id, &former)
+                self.outboxes().examples(id, &former)
             );
             self.events.log(LogLevel::Warn, text);
         }
@@ -314,25 +329,11 @@ impl Shard {
         // The last node to hold messages has written the mark last.
         let writer = self.cluster_state.entry(&lost_key(id)).map(|entry| entry.stamp.node);
         if writer.is_some_and(|node| node == self.config.node || !self.peers.contains(node)) {
-            self.unmark_lost(id);
+            self.directory().unmark_lost(id);
         }
         if !self.peers.contains(id) && id != self.config.node {
             self.forget_session_claims(id);
         }
-    }
-
-    /// The oldest topic that no receiver has taken, and a client that has not come back.
-    fn examples(&mut self, id: NodeId, former: &FormerStore) -> String {
-        let page = former.queue.page(0, STEP_MESSAGES, &self.journal);
-        let first = page.into_iter().flat_map(|it| it.rows).find(|owed| !owed.is_taken);
-        let found = first.and_then(|owed| self.read_owed(id, owed.seq, false).ok()?);
-        let example = |what: &str, name: Option<&str>| {
-            name.map_or_else(String::new, |name| {
-                format!("; the first {what} is {:?}", name.chars().take(200).collect::<String>())
-            })
-        };
-        example("topic", found.as_ref().map(|(message, _)| &*message.topic))
-            + &example("missing client", former.clients.keys().next().map(|id| &**id))
     }
 
     /// The caller settles the messages.

@@ -6,7 +6,7 @@ use outpost_flow::{Budget, Class, QueueFull};
 use outpost_model::{Message, NodeId, Now};
 
 use crate::ledger::DropReason;
-use crate::shard::{Clocks, Connections, Peers, Shard, ShardConfig};
+use crate::shard::{Clocks, Connections, Outboxes, Peers, ShardConfig};
 
 /// Memory for messages of peers above which those for leaves stay on disk only. Lower: more reads; higher: a thousand slow
 /// leaves take more memory.
@@ -104,7 +104,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// Makes room in the budget for one more message. False when the new message is to be dropped.
     pub(in crate::shard::cluster::peers) fn make_room_among_leaves(
         &mut self,
@@ -115,10 +115,10 @@ impl Shard {
         if policy == QueueFull::Refuse {
             return true; // the sender was held back before
         }
-        while let Some(measure) = self.peers.used_up_measure(&self.config) {
+        while let Some(measure) = self.peers.used_up_measure(self.config) {
             let longest = self.peers.leaves.lengths.0[measure].iter().rev().take(TRIED);
             let mut droppable = longest.filter_map(|(_, leaf)| {
-                Some((*leaf, self.peers.oldest_droppable(*leaf, &self.config)?))
+                Some((*leaf, self.peers.oldest_droppable(*leaf, self.config)?))
             });
             let found =
                 droppable.next().filter(|(leaf, _)| *leaf != id || policy == QueueFull::DropOld);

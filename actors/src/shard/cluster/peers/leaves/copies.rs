@@ -10,7 +10,7 @@ use outpost_model::NodeId;
 
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::durability::disk_queue::DiskQueue;
-use crate::shard::{LogLevel, Peers, Shard};
+use crate::shard::{LogLevel, Outboxes, Peers};
 
 /// Acknowledged messages of which a leaf keeps a copy, while a sink or a member lags behind the hub. The copies also take at most
 /// a quarter of `limits.outbox_bytes_max`. The oldest copy goes first, and its message is then on the hub's disk alone.
@@ -46,7 +46,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     pub(in crate::shard::cluster::peers) fn keep_copy(
         &mut self,
         seq: u64,
@@ -91,8 +91,8 @@ impl Shard {
             self.peers.leaves.copies.all.pop_front_if(|copy| copy.0 <= upto)
         {
             self.peers.leaves.copies.bytes -= u64::from(bytes);
-            DiskQueue::Outbox(hub).delete(seq, &mut self.journal);
-            self.journal.release_body(self.peers.own_message(seq, &self.config));
+            DiskQueue::Outbox(hub).delete(seq, self.journal);
+            self.journal.release_body(self.peers.own_message(seq, self.config));
         }
         if self.peers.leaves.copies.all.is_empty() {
             self.peers.leaves.copies.all.shrink_to(64);
@@ -117,7 +117,7 @@ impl Shard {
             peer.record.withdrawn = peer.record.withdrawn.max(peer.record.acked);
             peer.record.acked = Some(first - 1);
         }
-        self.peers.write_peer(hub, &mut self.journal);
+        self.peers.write_peer(hub, self.journal);
         self.ledger.owed += returned.len() as u64;
         let text =
             format!("{} messages that a hub had acknowledged are sent again", returned.len());

@@ -84,18 +84,19 @@ impl Shard {
 
     /// A hub that still has the leaf's link could route further events, so it does not answer. The new hub asks again.
     pub(super) fn send_cursors(&mut self, to: NodeId, leaf: NodeId) {
+        let owed = self.releases().members_owed(leaf);
         let cursors = match self.peers.all.outer.get(&leaf) {
             Some(peer) if peer.is_up() => return,
-            Some(peer) => self.cursors_of(leaf, peer),
+            Some(peer) => self.cursors_of(leaf, peer, owed),
             None => LeafCursors::default(),
         };
         let note = CustodyNote::Cursors(leaf, cursors);
         self.journal.hold(AfterSync::Peer(to, PeerFrame::Custody(note)));
     }
 
-    fn cursors_of(&self, leaf: NodeId, peer: &Peer) -> LeafCursors {
+    fn cursors_of(&self, leaf: NodeId, peer: &Peer, mut owed: BTreeSet<NodeId>) -> LeafCursors {
         let (store, seen) = (peer.record.store_id, peer.record.events_seen);
-        let (mut owed, mut topics) = (self.members_owed(leaf), peer.ahead.cursors().clone());
+        let mut topics = peer.ahead.cursors().clone();
         let released = if owed.is_empty() { seen } else { self.peers.last_release(leaf) };
         let mut events = seen;
         if let Some(earlier) = self.peers.routed(leaf) {

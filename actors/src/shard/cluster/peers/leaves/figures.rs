@@ -2,7 +2,7 @@
 
 use outpost_model::{Meter, NodeId, Observe};
 
-use crate::shard::{Peers, Shard};
+use crate::shard::Peers;
 
 /// The figures of one leaf at its hub, or of the hub at a leaf. Counters begin with each start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,18 +57,9 @@ impl Peers {
     pub(crate) fn leaf_totals(&self) -> LeafTotals {
         LeafTotals { copies: self.leaves.copies.len() as u64, ..self.leaves.totals }
     }
-}
 
-impl Shard {
-    /// The leaves of a hub, or the hub of a leaf.
-    pub fn leaves(&self) -> Vec<LeafStats> {
-        let own = self.peers.all.outer.keys().filter(|id| self.peers.standby_for(**id).is_none());
-        own.filter_map(|id| self.leaf(*id)).collect()
-    }
-
-    /// Also for a leaf of which this node is a standby.
-    pub fn leaf(&self, id: NodeId) -> Option<LeafStats> {
-        let peer = self.peers.all.outer.get(&id)?;
+    pub(crate) fn leaf(&self, id: NodeId) -> Option<LeafStats> {
+        let peer = self.all.outer.get(&id)?;
         let link = peer.leaf.as_deref()?;
         Some(LeafStats {
             id,
@@ -81,5 +72,10 @@ impl Shard {
             events_in: peer.traffic.events_in,
             events_out: peer.traffic.events_out,
         })
+    }
+
+    pub(crate) fn leaves(&self) -> Vec<LeafStats> {
+        let own = self.all.outer.keys().filter(|id| self.standby_for(**id).is_none());
+        own.filter_map(|id| self.leaf(*id)).collect()
     }
 }

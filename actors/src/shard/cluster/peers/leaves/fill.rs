@@ -17,7 +17,7 @@ use super::{FORMER_GATEWAY, Peer};
 use crate::record;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{LogLevel, Peers, Shard};
+use crate::shard::{LogLevel, Outboxes, Peers, Shard};
 
 /// Messages and bytes of one answer. One answer is on its way between two members at a time.
 pub(super) const PAGE: (usize, usize) = (256, 256 << 10);
@@ -100,12 +100,7 @@ impl Peers {
     }
 }
 
-impl Shard {
-    /// Messages for leaves of other hubs that may be on this disk alone. A leave waits for them.
-    pub fn unconfirmed_copies(&self) -> u64 {
-        self.peers.unconfirmed_copies()
-    }
-
+impl Outboxes<'_> {
     /// One step. It precedes the questions of a standby, so that a hub fetches before it clears.
     pub(super) fn fill_timeout(&mut self) {
         let sources = self.peers.leaves.fills.wanted.iter().map(|(source, _)| *source);
@@ -113,7 +108,7 @@ impl Shard {
             self.fetch_next(source);
         }
         let mut unconfirmed = std::mem::take(&mut self.peers.leaves.fills.unconfirmed);
-        let peers = &self.peers;
+        let peers = &*self.peers;
         let hub_of = |leaf: &NodeId| peers.standby_for(*leaf).filter(|hub| peers.is_linked(*hub));
         unconfirmed.retain(|leaf| hub_of(leaf).is_some());
         let mut by_hub: Vec<_> = unconfirmed.iter().map(|leaf| (hub_of(leaf), *leaf)).collect();
@@ -121,46 +116,13 @@ impl Shard {
         for some in by_hub.chunk_by(|a, b| a.0 == b.0).flat_map(|all| all.chunks(NOTE_LEAVES)) {
             let note = CustodyNote::Confirm(some.iter().map(|(_, leaf)| *leaf).collect());
             if let Some(hub) = some[0].0 {
-                peers.send_to_peer(hub, PeerFrame::Custody(note), &mut self.events);
+                peers.send_to_peer(hub, PeerFrame::Custody(note), self.events);
             }
         }
         if !unconfirmed.is_empty() {
             self.peers.leaves.wake(self.now);
         }
         self.peers.leaves.fills.unconfirmed = unconfirmed;
-    }
-
-    /// A frame of a member.
-    pub(in crate::shard::cluster::peers) fn handle_custody(
-        &mut self,
-        from: NodeId,
-        note: CustodyNote,
-    ) -> Result<(), String> {
-        self.peers.leaves.order.sources.insert(from);
-        match note {
-            CustodyNote::Fetch { leaf, after } => self.send_copies(from, leaf, after),
-            CustodyNote::Copies { leaf, upto, is_last, messages } => {
-                self.take_copies(from, leaf, (upto, is_last), &messages)?;
-            }
-            CustodyNote::AskCursors(leaf) => self.send_cursors(from, leaf),
-            CustodyNote::Cursors(leaf, cursors) => self.take_cursors(from, leaf, cursors),
-            CustodyNote::Confirm(leaves) => self.confirm(from, leaves),
-            CustodyNote::Complete(leaves) => {
-                for (leaf, gateway) in leaves {
-                    let link = self.peers.leaf_link_mut(leaf);
-                    if let Some(link) = link.filter(|link| link.standby_for == Some(from)) {
-                        link.is_confirmed = true;
-                        if gateway != 0 && std::mem::replace(&mut link.gateway, gateway) != gateway
-                        {
-                            self.peers.write_leaf_link(leaf, &mut self.journal);
-                        }
-                        self.peers.leaves.fills.unconfirmed.remove(&leaf);
-                    }
-                }
-            }
-            note => self.peers.handle_clearing(from, note, self.now)?,
-        }
-        Ok(())
     }
 
     pub(super) fn fetch_next(&mut self, source: NodeId) {
@@ -173,7 +135,7 @@ impl Shard {
             };
             if self.peers.is_linked(source) && self.peers.leaves.fills.asked.insert(source) {
                 let fetch = CustodyNote::Fetch { leaf, after: lack.after };
-                self.peers.send_to_peer(source, PeerFrame::Custody(fetch), &mut self.events);
+                self.peers.send_to_peer(source, PeerFrame::Custody(fetch), self.events);
             }
             return;
         }
@@ -192,7 +154,7 @@ impl Shard {
         let is_hub = self.peers.standby_for(leaf).is_none();
         let is_filling = is_hub && source.is_some_and(|it| it != to && self.peers.is_linked(it));
         let note = CustodyNote::Copies { leaf, upto, is_last: is_at_end && !is_filling, messages };
-        self.peers.send_to_peer(to, PeerFrame::Custody(note), &mut self.events);
+        self.peers.send_to_peer(to, PeerFrame::Custody(note), self.events);
     }
 
     /// Reads a page behind the number `upto`, and moves that number. Returns whether no further message waits, in the outbox
@@ -210,10 +172,10 @@ impl Shard {
         // The outbox is read up to here. `None`: it has no further message.
         let mut end = rows.last().map(|(seq, ..)| *seq);
         if let Some(tail) = peer.tail.as_ref().filter(|it| end.is_none() && it.head.last > *upto) {
-            let page = tail.page(*upto + 1, PAGE.0, &self.journal)?;
+            let page = tail.page(*upto + 1, PAGE.0, self.journal)?;
             (rows, end) = (page.rows.iter().map(row).collect(), Some(page.next - 1));
         }
-        if let Some(held) = self.peers.held_for_gateway(leaf, (*upto, PAGE.0), &self.journal)? {
+        if let Some(held) = self.peers.held_for_gateway(leaf, (*upto, PAGE.0), self.journal)? {
             let both = end.unwrap_or(u64::MAX).min(held.next - 1);
             rows.extend(held.rows.iter().map(row));
             rows.retain(|(seq, ..)| *seq <= both);
@@ -267,7 +229,7 @@ impl Shard {
                 if share.is_some_and(|share| share.goes_down(&message.topic))
                     && self.takes_fetched(leaf, &message, is_here)
                 {
-                    let copy = self.message_ids.renumbered(&message, &mut self.journal);
+                    let copy = self.message_ids.renumbered(&message, self.journal);
                     self.enqueue_or_hold((leaf, true), false, &copy);
                 }
             }
@@ -294,14 +256,62 @@ impl Shard {
         Ok(())
     }
 
+    pub(super) fn set_lack(&mut self, leaf: NodeId, lack: Option<Lack>) {
+        if let Some(link) = self.peers.leaf_link_mut(leaf) {
+            let had_source =
+                std::mem::replace(&mut link.lack, lack).is_some_and(|it| it.source.is_some());
+            self.peers.write_leaf_link(leaf, self.journal);
+            if lack.is_none() {
+                self.peers.leaves.order.end_fetch(leaf);
+            } else if !had_source {
+                self.note_waiting(leaf);
+            }
+        }
+    }
+}
+
+impl Shard {
+    /// A frame of a member.
+    pub(in crate::shard::cluster::peers) fn handle_custody(
+        &mut self,
+        from: NodeId,
+        note: CustodyNote,
+    ) -> Result<(), String> {
+        self.peers.leaves.order.sources.insert(from);
+        match note {
+            CustodyNote::Fetch { leaf, after } => self.outboxes().send_copies(from, leaf, after),
+            CustodyNote::Copies { leaf, upto, is_last, messages } => {
+                self.outboxes().take_copies(from, leaf, (upto, is_last), &messages)?;
+            }
+            CustodyNote::AskCursors(leaf) => self.send_cursors(from, leaf),
+            CustodyNote::Cursors(leaf, cursors) => self.take_cursors(from, leaf, cursors),
+            CustodyNote::Confirm(leaves) => self.confirm(from, leaves),
+            CustodyNote::Complete(leaves) => {
+                for (leaf, gateway) in leaves {
+                    let link = self.peers.leaf_link_mut(leaf);
+                    if let Some(link) = link.filter(|link| link.standby_for == Some(from)) {
+                        link.is_confirmed = true;
+                        if gateway != 0 && std::mem::replace(&mut link.gateway, gateway) != gateway
+                        {
+                            self.peers.write_leaf_link(leaf, &mut self.journal);
+                        }
+                        self.peers.leaves.fills.unconfirmed.remove(&leaf);
+                    }
+                }
+            }
+            note => self.peers.handle_clearing(from, note, self.now)?,
+        }
+        Ok(())
+    }
+
     /// A hub that has no living source fetches from the standby that asks.
     fn confirm(&mut self, standby: NodeId, mut leaves: Vec<NodeId>) {
-        let forgotten = self.forgotten_nodes();
+        let forgotten = self.departures.forgotten_nodes(&self.peers, &self.config);
         leaves.retain(|leaf| self.peers.is_leaf(*leaf) && self.peers.standby_for(*leaf).is_none());
         for leaf in &leaves {
             let lack = self.peers.lack_of(*leaf);
             if lack.is_some_and(|lack| lack.source.is_none_or(|it| forgotten.contains(&it))) {
-                self.set_lack(*leaf, Some(Lack::all_of(Some(standby))));
+                self.outboxes().set_lack(*leaf, Some(Lack::all_of(Some(standby))));
                 self.peers.want_fill(*leaf, self.now);
             }
         }
@@ -311,19 +321,6 @@ impl Shard {
             let leaves = leaves.into_iter().map(|leaf| (leaf, self.peers.gateway_of(leaf)));
             let frame = PeerFrame::Custody(CustodyNote::Complete(leaves.collect()));
             self.journal.hold(AfterSync::Peer(standby, frame));
-        }
-    }
-
-    pub(super) fn set_lack(&mut self, leaf: NodeId, lack: Option<Lack>) {
-        if let Some(link) = self.peers.leaf_link_mut(leaf) {
-            let had_source =
-                std::mem::replace(&mut link.lack, lack).is_some_and(|it| it.source.is_some());
-            self.peers.write_leaf_link(leaf, &mut self.journal);
-            if lack.is_none() {
-                self.peers.leaves.order.end_fetch(leaf);
-            } else if !had_source {
-                self.note_waiting(leaf);
-            }
         }
     }
 }

@@ -9,7 +9,7 @@ use outpost_model::{MessageId, NodeId};
 
 use super::Peer;
 use super::fill::Lack;
-use crate::shard::{Peers, Shard};
+use crate::shard::{Outboxes, Peers};
 
 /// The last message for a leaf that a node has got from each member.
 pub(super) type Senders = BTreeMap<NodeId, u64>;
@@ -61,7 +61,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// This store meets a member for the first time. Since the fill of this store, that member may have sent messages to the hub
     /// alone, or kept them for the lost store that this one replaces.
     pub(in crate::shard::cluster::peers) fn fetch_again(&mut self, member: NodeId) {
@@ -120,7 +120,7 @@ impl Shard {
         for (id, seq) in lacking {
             if self.peers.contains(*id) {
                 self.peers.note_last_copy(*id, *seq);
-                self.peers.write_peer(*id, &mut self.journal);
+                self.peers.write_peer(*id, self.journal);
             }
         }
         Coverage::Open

@@ -15,7 +15,7 @@ use outpost_model::{Message, MessageId, NodeId, QoS, Share, TopicFilter, TopicTa
 use super::LeafLink;
 use crate::channel::Recipient;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Events, Peers, Retained, Router, Shard};
+use crate::shard::{Events, Outboxes, Peers, Retained, Router, Shard};
 
 /// Filters of one leaf that its hub keeps. Above the limit the leaf gets all messages of its share, until its next link. Lower:
 /// more unwanted messages cross the link; higher: each leaf can take more memory at the hub. Metric:
@@ -285,6 +285,38 @@ impl Peers {
     }
 }
 
+impl Outboxes<'_> {
+    /// Queues a message for a leaf or the hub. `sent` is its id at the member that it came from.
+    pub(crate) fn enqueue_leaf_link(
+        &mut self,
+        (id, durable): (NodeId, bool),
+        sent: MessageId,
+        waits: bool,
+        message: &Arc<Message>,
+    ) {
+        let is_for_all = |link: &LeafLink| link.can_move && link.share.is_down(&message.topic);
+        if message.qos > QoS::AtMostOnce && self.peers.leaf_link(id).is_some_and(is_for_all) {
+            self.peers.note_last_copy(sent.node, sent.seq);
+            self.note_direct(id, message);
+        }
+        self.enqueue_or_hold((id, durable), waits, message);
+    }
+
+    pub(super) fn enqueue_or_hold(
+        &mut self,
+        (id, durable): (NodeId, bool),
+        waits: bool,
+        message: &Arc<Message>,
+    ) {
+        if self.peers.holds_for_gateway(id, message) {
+            self.hold_new(id, None, message);
+            return self.peers.wake_custody(0, self.now);
+        }
+        self.enqueue_peer(id, durable, None, waits, Arc::clone(message));
+        self.peers.note_copy(id, self.now);
+    }
+}
+
 impl Shard {
     /// A leaf sends its filters, or a change of them.
     pub(super) fn leaf_interest(&mut self, id: NodeId, mut frame: PeerFrame) -> Result<(), String> {
@@ -316,36 +348,6 @@ impl Shard {
         }
         self.peers.wake_gateway(id, self.now);
         Ok(())
-    }
-
-    /// Queues a message for a leaf or the hub. `sent` is its id at the member that it came from.
-    pub(crate) fn enqueue_leaf_link(
-        &mut self,
-        (id, durable): (NodeId, bool),
-        sent: MessageId,
-        waits: bool,
-        message: &Arc<Message>,
-    ) {
-        let is_for_all = |link: &LeafLink| link.can_move && link.share.is_down(&message.topic);
-        if message.qos > QoS::AtMostOnce && self.peers.leaf_link(id).is_some_and(is_for_all) {
-            self.peers.note_last_copy(sent.node, sent.seq);
-            self.note_direct(id, message);
-        }
-        self.enqueue_or_hold((id, durable), waits, message);
-    }
-
-    pub(super) fn enqueue_or_hold(
-        &mut self,
-        (id, durable): (NodeId, bool),
-        waits: bool,
-        message: &Arc<Message>,
-    ) {
-        if self.peers.holds_for_gateway(id, message) {
-            self.hold_new(id, None, message);
-            return self.peers.wake_custody(0, self.now);
-        }
-        self.enqueue_peer(id, durable, None, waits, Arc::clone(message));
-        self.peers.note_copy(id, self.now);
     }
 }
 

@@ -136,7 +136,7 @@ impl Shard {
             self.peers.free_leaf_memory(id, &mut self.budget, &self.config);
         } else {
             self.peers.leaves.copies.hub_releases = false;
-            self.queue_unconfirmed(id);
+            self.outboxes().queue_unconfirmed(id);
         }
     }
 
@@ -187,17 +187,17 @@ impl Shard {
             }
             PeerFrame::AheadAck { count } => {
                 peer.overtaking.handle_ack(count);
-                self.pump(id);
-                self.pump_share(id);
+                self.outboxes().pump(id);
+                self.replica().pump_share(id);
             }
             PeerFrame::EventAck { seq } => {
                 self.event_acked(id, seq);
                 if !self.peers.leaves.copies.hub_releases {
-                    self.release_copies(seq);
+                    self.outboxes().release_copies(seq);
                 }
-                self.pump_share(id);
+                self.replica().pump_share(id);
             }
-            PeerFrame::RetainedSeen { feed_seq } => self.share_confirmed(id, feed_seq),
+            PeerFrame::RetainedSeen { feed_seq } => self.replica().share_confirmed(id, feed_seq),
             frame if is_leaf => self.frame_of_leaf(id, frame)?,
             frame => self.frame_of_hub(id, frame)?,
         }
@@ -225,7 +225,9 @@ impl Shard {
                     link.release.qos0 = Some(0);
                 }
             }
-            PeerFrame::Retained { feed_seq, entry } => self.leaf_entry(id, feed_seq, entry),
+            PeerFrame::Retained { feed_seq, entry } => {
+                self.replica().leaf_entry(id, feed_seq, entry)
+            }
             PeerFrame::RetainedNote(RetainedNote::Question { number, topics }) => {
                 self.retained.leaf_question(
                     id,
@@ -253,14 +255,16 @@ impl Shard {
             PeerFrame::Custody(CustodyNote::Released { seq, qos0 }) => {
                 self.peers.leaves.copies.hub_releases = true;
                 self.peers.confirm_qos0(qos0);
-                self.continue_release(seq);
+                self.outboxes().continue_release(seq);
             }
-            PeerFrame::Retained { feed_seq, entry } => self.hub_entry(id, feed_seq, entry)?,
+            PeerFrame::Retained { feed_seq, entry } => {
+                self.replica().hub_entry(id, feed_seq, entry)?
+            }
             PeerFrame::RetainedNote(RetainedNote::ListBegins) => {
                 self.retained.list_begins(id, &mut self.peers, &mut self.journal, &self.config)
             }
             PeerFrame::RetainedNote(RetainedNote::ListEnds { feed_seq }) => {
-                self.list_ends(id, feed_seq);
+                self.replica().list_ends(id, feed_seq);
             }
             PeerFrame::RetainedNote(
                 note @ (RetainedNote::Question { .. } | RetainedNote::Answer { .. }),
@@ -287,7 +291,7 @@ impl Shard {
             !is_same_store && self.peers.predecessor(peer).is_none()
         };
         if is_leaf && is_replaced {
-            self.note_waiting(id); // newly held messages cannot be read until the next sync
+            self.outboxes().note_waiting(id); // newly held messages cannot be read until the next sync
             self.hold_for_gateway(id);
         }
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| told != 0) {
@@ -316,10 +320,10 @@ impl Shard {
             self.peers.leaves.look_at(id, self.now);
             self.adopt_lost_stores();
             if self.peers.lack_of(id).is_some_and(|lack| lack.source.is_none()) {
-                self.set_lack(id, None);
+                self.outboxes().set_lack(id, None);
             }
         } else {
-            self.send_copies_again(id, hello, is_ours);
+            self.outboxes().send_copies_again(id, hello, is_ours);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         peer.phase.handle(LinkEvent::HelloReceived);
@@ -337,7 +341,7 @@ impl Shard {
             &self.clocks,
             self.now,
         );
-        self.wait_for_fetch(id);
+        self.outboxes().wait_for_fetch(id);
         if self.peers.leaves.stalled.contains(&id) {
             self.connections.retry_held_publishes(); // events that came before the hello
         }

@@ -309,12 +309,12 @@ impl Shard {
         if before.is_none() {
             let earlier = self.peers.hub().unwrap_or(hub);
             self.peer_down(earlier, now);
-            self.return_copies(earlier, 0);
+            self.outboxes().return_copies(earlier, 0);
             sent = self.peers.all.outer.get(&earlier).and_then(|peer| {
                 peer.record.acked.max(peer.record.withdrawn).max(Some(peer.sent_upto))
             });
-            tail = self.take_tail(earlier);
-            inherited = self.take_owed(earlier, |owed| !owed.has_target);
+            tail = self.outboxes().take_tail(earlier);
+            inherited = self.outboxes().take_owed(earlier, |owed| !owed.has_target);
             for owed in &mut inherited {
                 (owed.message, owed.durable) = (None, false); // its row is written again
             }
@@ -326,12 +326,12 @@ impl Shard {
             peer.record.withdrawn = sent;
             self.peers.write_peer(hub, &mut self.journal);
         }
-        self.put_back_owed(hub, inherited);
+        self.outboxes().put_back_owed(hub, inherited);
         if let Some(tail) = tail {
-            self.put_tail(hub, tail);
+            self.outboxes().put_tail(hub, tail);
         }
         self.retained.index_shares();
-        self.fit_retained_to_share(hub, before.as_deref());
+        self.replica().fit_retained_to_share(hub, before.as_deref());
         self.settle();
     }
 
@@ -339,11 +339,11 @@ impl Shard {
     pub(super) fn remove_leaf_link(&mut self, id: NodeId) {
         self.leaf_link_down(id);
         if self.peers.hub() == Some(id) {
-            self.release_copies(u64::MAX);
+            self.outboxes().release_copies(u64::MAX);
         }
         self.end_former_gateway(id);
         self.peers.leaves.order.end_fetch(id);
-        let dropped = self.drop_outbox(id);
+        let dropped = self.outboxes().drop_outbox(id);
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
         self.peers.unroute_share(
             id,
@@ -373,12 +373,12 @@ impl Shard {
             return;
         }
         let mut releasing = std::mem::take(&mut self.peers.leaves.releasing);
-        releasing.retain(|leaf| self.release_to_leaf(*leaf));
+        releasing.retain(|leaf| self.releases().release_to_leaf(*leaf));
         self.peers.leaves.releasing.append(&mut releasing);
-        self.fill_timeout();
-        self.order_timeout();
-        self.standby_timeout();
-        self.continue_release(0);
+        self.outboxes().fill_timeout();
+        self.outboxes().order_timeout();
+        self.outboxes().standby_timeout();
+        self.outboxes().continue_release(0);
         let leaves = &mut self.peers.leaves;
         if leaves.standby.is_clearing() {
             leaves.due_ms = Some(now_ms);

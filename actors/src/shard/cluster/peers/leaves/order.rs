@@ -10,7 +10,7 @@ use outpost_model::{Message, MessageId, NodeId};
 
 use super::gaps::Senders;
 use crate::record;
-use crate::shard::{Peers, Shard};
+use crate::shard::{Outboxes, Peers};
 
 /// Direct messages and fetched topics that are remembered, for all leaves together. Each takes about 60 bytes. Lower: fewer
 /// fetches keep the order. Metric: `outpost_peers_leaf_unordered_total`.
@@ -57,7 +57,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     fn remember(&mut self, leaf: NodeId, insert: impl FnOnce(&mut Fetch) -> bool) {
         let order = &mut self.peers.leaves.order;
         if order.entries < FILL_ORDER_MAX {

@@ -10,7 +10,7 @@ use outpost_membership::TopicId;
 use outpost_model::{Message, NodeId};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Peers, Shard, ShardJournal};
+use crate::shard::{Outboxes, Peers, ShardJournal};
 
 /// Bytes of QoS 0 messages that a leaf remembers until its hub confirms them. Lower: a busy site loses the first readings of a
 /// cut, before it notices the cut; higher: more memory. Metric: `outpost_peers_leaf_copies_given_up_total`.
@@ -71,7 +71,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// Whether a QoS 0 message for a peer goes into the outbox.
     pub(in crate::shard::cluster::peers) fn keeps_qos0_for(
         &mut self,
@@ -81,7 +81,7 @@ impl Shard {
         let is_to_hub = self.config.keeps_qos0 && self.peers.hub() == Some(id);
         let Some(hub) = self.peers.all.get(&id).filter(|_| is_to_hub) else { return false };
         let must_wait = !hub.phase.has_received_hello()
-            || (hub.owed() > 0 && hub.owes(TopicId::of(&message.topic), u64::MAX, &self.journal));
+            || (hub.owed() > 0 && hub.owes(TopicId::of(&message.topic), u64::MAX, self.journal));
         if !must_wait || self.journal.stalled().is_some() {
             return false;
         }
@@ -105,7 +105,7 @@ impl Shard {
     pub(super) fn queue_unconfirmed(&mut self, hub: NodeId) {
         self.peers.leaves.qos0.bytes = 0;
         for sent in std::mem::take(&mut self.peers.leaves.qos0.unconfirmed) {
-            let copy = self.message_ids.renumbered(&sent, &mut self.journal);
+            let copy = self.message_ids.renumbered(&sent, self.journal);
             self.enqueue_peer(hub, true, None, false, copy);
         }
     }

@@ -11,7 +11,7 @@ use outpost_model::NodeId;
 
 use crate::channel::Recipient;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Peers, Shard};
+use crate::shard::{Peers, Releases};
 
 /// Messages after which a round does not wait for its time. A backlog would otherwise use up the leaf's room for copies.
 const ROUND_MESSAGES: u64 = 4_096;
@@ -79,7 +79,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Releases<'_> {
     /// A message of a leaf has gone to these recipients, under the hub's number `seq`.
     pub(crate) fn note_receivers(&mut self, leaf: NodeId, seq: u64, recipients: &[Recipient]) {
         let Some(link) = self.peers.leaf_link_mut(leaf) else { return };

@@ -6,7 +6,7 @@ use outpost_store::{ReadError, Space};
 
 use super::{LeafLink, cursors, fill};
 use crate::record;
-use crate::shard::{Events, LogLevel, Peers, Retained, Router, Shard, ShardJournal};
+use crate::shard::{Events, LogLevel, Peers, Retained, Router, ShardJournal};
 
 /// Prefix of a node's id in `Space::Meta`, for its [`LinkRecord`].
 const PREFIX: &[u8] = b"leaf_link/";
@@ -98,32 +98,26 @@ impl Peers {
         self.want_fill(id, now);
         Some(())
     }
-}
 
-impl Shard {
     /// At start, before the rows of peers: those rows do not say which peers are members.
-    pub(crate) fn recover_leaf_links(&mut self) -> Result<(), ReadError> {
-        let store = self.journal.shared_store();
+    pub(crate) fn recover_leaf_links(
+        &mut self,
+        retained: &mut Retained,
+        router: &mut Router,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+        now: Now,
+    ) -> Result<(), ReadError> {
+        let store = journal.shared_store();
         store.visit(Space::Meta, PREFIX, &mut |key, row| {
-            if self
-                .peers
-                .recover_leaf_link(
-                    key,
-                    row,
-                    &mut self.retained,
-                    &mut self.router,
-                    &mut self.events,
-                    self.now,
-                )
-                .is_none()
-            {
+            if self.recover_leaf_link(key, row, retained, router, events, now).is_none() {
                 let text = "the record of a leaf or hub cannot be read; it is left out";
-                self.events.log(LogLevel::Warn, text.to_owned());
+                events.log(LogLevel::Warn, text.to_owned());
             }
         })?;
-        self.retained.index_shares();
-        self.peers.recover_origins(&self.journal)?;
-        self.peers.recover_leaf_names(&self.journal)
+        retained.index_shares();
+        self.recover_origins(journal)?;
+        self.recover_leaf_names(journal)
     }
 }
 

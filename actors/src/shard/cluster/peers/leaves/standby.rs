@@ -11,7 +11,7 @@ use outpost_model::{NodeId, Now};
 
 use super::Peer;
 use super::gaps::{Coverage, Senders};
-use crate::shard::{Peers, Shard};
+use crate::shard::{Outboxes, Peers};
 
 /// When the sender of a message that a standby has named sends nothing for this time, the hub fetches the message from the
 /// standby. Shorter: a leaf gets more repeats to drop; longer: a command waits longer behind a crashed or cut-off member.
@@ -135,7 +135,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// One step as a standby and as a hub.
     pub(super) fn standby_timeout(&mut self) {
         self.delete_cleared();
@@ -153,7 +153,7 @@ impl Shard {
             for leaves in Vec::from_iter(leaves).chunks(NOTE_LEAVES) {
                 let ask =
                     CustodyNote::Ask { upto, senders: senders.clone(), leaves: leaves.into() };
-                self.peers.send_to_peer(hub, PeerFrame::Custody(ask), &mut self.events);
+                self.peers.send_to_peer(hub, PeerFrame::Custody(ask), self.events);
             }
         }
     }
@@ -195,7 +195,7 @@ impl Shard {
             }
             !questions.is_empty() && self.peers.is_linked(*standby)
         });
-        let peers = &self.peers;
+        let peers = &*self.peers;
         let mut answers = BTreeMap::<(NodeId, u64), Vec<NodeId>>::new();
         open.retain(|&(standby, leaf), pairs| {
             let is_source = peers.lack_of(leaf).is_some_and(|lack| lack.source == Some(standby));
@@ -209,7 +209,7 @@ impl Shard {
         for ((standby, upto), leaves) in answers {
             for leaves in leaves.chunks(NOTE_LEAVES) {
                 let cleared = CustodyNote::Cleared { upto, leaves: leaves.into() };
-                peers.send_to_peer(standby, PeerFrame::Custody(cleared), &mut self.events);
+                peers.send_to_peer(standby, PeerFrame::Custody(cleared), self.events);
             }
         }
         (self.peers.leaves.standby.asked, self.peers.leaves.standby.open) = (asked, open);
