@@ -2,6 +2,7 @@
 
 use super::case::{Case, RELINK, TRANSIT, counted, end, is_will, time};
 use super::missing::{self, Drops, Receiver};
+use super::moves::Moves;
 use super::{Check, Excuse, MESSAGES_LISTED_MAX, Step, Verdict, Violation};
 use crate::record::{Arrival, ClientIndex, Kind, REMOVED, Sent, Stream};
 use crate::scenario::Fault;
@@ -13,6 +14,7 @@ const MOVE_STALLS_MS: u32 = 400;
 /// One stream at one subscriber.
 struct Flow<'a> {
     case: &'a Case<'a>,
+    moves: &'a Moves,
     stream: &'a Stream,
     client: ClientIndex,
     arrivals: &'a [Arrival],
@@ -21,7 +23,7 @@ struct Flow<'a> {
 }
 
 pub(super) fn check(case: &Case, verdict: &mut Verdict) {
-    let (record, all_drops) = (case.record, Drops::of(case));
+    let (record, all_drops, moves) = (case.record, Drops::of(case), &Moves::of(case));
     verdict.steps = vec![Step::default(); case.episodes.len()];
     let acknowledged = |stream: &Stream| stream.sent.iter().filter_map(Sent::acknowledged).count();
     let counts: Vec<usize> = record.streams.iter().map(acknowledged).collect();
@@ -35,7 +37,7 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
             if !is_wanted && arrivals.is_empty() {
                 continue;
             }
-            let mut flow = Flow { case, stream, client, arrivals, arrived: Vec::new() };
+            let mut flow = Flow { case, moves, stream, client, arrivals, arrived: Vec::new() };
             if is_wanted && stream.reaches(case.scenario, subscriber.node) {
                 flow.check(verdict, &mut drops);
             } else if arrivals.is_empty() {
@@ -71,11 +73,12 @@ impl Flow<'_> {
         self.arrived = vec![None; stream.sent.len()];
         let (mut repeated, mut late, mut highest) = (Vec::new(), Vec::new(), None);
         let changes = node_changes(stream);
+        let mut once = vec![None; stream.sent.len()];
         for arrival in self.arrivals.iter().filter(|it| it.number != REMOVED) {
             let Some(first) = self.arrived.get_mut(arrival.number as usize) else { continue };
             let sent = &stream.sent[arrival.number as usize];
             let is_repeat = first.is_some();
-            first.get_or_insert(arrival.at);
+            let first = *first.get_or_insert(arrival.at);
             let is_late = highest.is_some_and(|highest| arrival.number < highest);
             highest = highest.max(Some(arrival.number));
             let next_change = changes.get(changes.partition_point(|it| *it <= arrival.number));
@@ -85,10 +88,11 @@ impl Flow<'_> {
             let roams =
                 [self.client, sent.client as usize].iter().any(|it| case.record.clients[*it].roams);
             if stream.qos == 2 && is_persistent {
+                let excuse = self.excuse_repeat(sent, first, is_repeat.then_some(arrival.at));
+                once[arrival.number as usize] = Some((roams, excuse));
                 if !is_repeat {
-                    verdict.cover(Check::Once, roams, self.excuse_repeat(sent, arrival.at));
                     verdict.right(Check::Once, 1);
-                } else if let Some(excuse) = self.excuse_repeat(sent, arrival.at) {
+                } else if let Some(excuse) = excuse {
                     verdict.excuse(Check::Once, excuse);
                 } else {
                     repeated.push(arrival.number);
@@ -120,6 +124,9 @@ impl Flow<'_> {
             } else {
                 late.push(arrival.number);
             }
+        }
+        for (roams, excuse) in once.into_iter().flatten() {
+            verdict.cover(Check::Once, roams, excuse);
         }
         let is_presence = stream.kind == Kind::Presence;
         if is_persistent && matches!(stream.kind, Kind::Plain | Kind::Meter) {
@@ -166,8 +173,10 @@ impl Flow<'_> {
         connections.iter().any(|it| it.opened > sent.at)
     }
 
-    /// QoS 2 holds through any crash for clients that stay at their nodes.
-    fn excuse_repeat(&self, sent: &Sent, again: Micros) -> Option<Excuse> {
+    /// QoS 2 holds through any crash for clients that stay at their nodes. Without `again`, this is the excuse that a repeat would have.
+    fn excuse_repeat(&self, sent: &Sent, first: Micros, again: Option<Micros>) -> Option<Excuse> {
+        let second_copy = self.moves.second_copy(self.client, sent, first);
+        let again = again.or(second_copy).unwrap_or(first);
         let (case, from) = (self.case, sent.at.saturating_sub(RELINK));
         let parties = [self.client, sent.client as usize];
         let route = case.route(sent.node(), case.record.clients[self.client].node);
@@ -181,7 +190,7 @@ impl Flow<'_> {
         }
         // A second node accepts a message only if the publisher sends it again.
         let is_doubled = self.was_sent_again(sent) && case.has_moved(parties[1], sent.at, again);
-        if !is_doubled && !case.has_moved(self.client, sent.at, again) {
+        if !is_doubled && (second_copy.is_none() || !case.has_moved(self.client, sent.at, again)) {
             return None;
         }
         let is_member = |fault: Fault| case.is_among_members(fault);
@@ -246,6 +255,7 @@ impl Flow<'_> {
         let open_since = case.open_move(self.client, sent.at);
         let from = open_since.unwrap_or(sent.at).saturating_sub(RELINK);
         if (open_since.is_some() || case.has_moved(self.client, sent.at, arrived))
+            && self.moves.has_detour(self.client, sent, arrived)
             && case.during(from, arrived, &is_accident)
         {
             return Some(Excuse::SessionMoved);

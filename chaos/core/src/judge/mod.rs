@@ -12,6 +12,7 @@ mod deliveries;
 mod excuses;
 mod health;
 mod missing;
+mod moves;
 mod plants;
 mod service;
 mod sink;
