@@ -1,8 +1,12 @@
 //! Events in the middle of a migration: a message, a crash, another migration, a clean start.
 
-use outpost_mqtt::packet::{Connect, Packet};
+use std::collections::VecDeque;
+
+use outpost_membership::Lane;
+use outpost_mqtt::packet::{Ack, Connect, Packet, ReasonCode};
 use outpost_store::{Lsn, Store as _};
 
+use crate::lost_nodes::publish_at;
 use crate::share_groups_cluster::sync_one;
 use crate::takeover::{
     cluster, cluster_with_client, cluster_with_client_away, has_session, numbers, rest, resume,
@@ -335,4 +339,38 @@ fn merged_subscriptions_keep_the_higher_qos() {
     rest(&mut world);
     let (client, _) = resume(&mut world, 0, "c");
     assert_eq!(world.drain(client), numbers(1, 5));
+}
+
+#[test]
+fn a_read_of_the_queue_during_a_move_does_not_forget_which_deliveries_were_sent() {
+    for acknowledged in [10, 70] {
+        let (mut world, client) = cluster_with_client(2, "t", 1);
+        world.cut(client);
+        publish_at(&mut world, 0, "t", (1, 128));
+        let (client, _) = resume(&mut world, 0, "c");
+        world.hold_lane(1, 0, Lane::Sync);
+        let moved = world.start_connect(1, v5("c"));
+        world.sync();
+
+        // The acknowledgements make room for a row that is not synced yet, and the claim arrives before that sync.
+        let sender = world.connect_to(0, fleeting("late"));
+        world.publish(sender, publish("t", "129", 1, 1));
+        let mut sent = VecDeque::from(world.take(client));
+        for _ in 0..acknowledged {
+            let Some(Packet::Publish(oldest)) = sent.pop_front() else { panic!("no delivery") };
+            world.send(
+                client,
+                Packet::Puback(Ack::new(oldest.packet_id.unwrap(), ReasonCode::Success)),
+            );
+            sent.extend(world.take(client));
+        }
+        world.release_unsynced();
+        world.sync();
+        let is_repeat = |it: &&Packet| matches!(it, Packet::Publish(it) if it.dup);
+        assert_eq!(
+            world.take(moved).iter().filter(is_repeat).count(),
+            sent.len(),
+            "{acknowledged}"
+        );
+    }
 }

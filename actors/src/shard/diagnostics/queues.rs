@@ -227,7 +227,8 @@ impl Shard {
         self.run_cells();
         let Some(slot) = self.sessions.get(session) else { return true };
         let body = self.scheduler.session(slot.cell);
-        body.is_none_or(|body| !slot.sent().concerns(body.outbound.cold().start))
+        self.takeover.is_migrating(session)
+            || body.is_none_or(|body| !slot.sent().concerns(body.outbound.cold().start))
     }
 
     /// An [`Event::Published`] with this job number follows when all earlier work is durable.

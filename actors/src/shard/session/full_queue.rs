@@ -326,7 +326,10 @@ impl Shard {
 
     /// Shortens a queue whose rows can be read now.
     pub(crate) fn shorten_read(&mut self, session: u32, number: u64) {
-        if self.sessions.slot_of(session, number).is_some() && self.load_possibly_sent(session) {
+        if self.sessions.slot_of(session, number).is_some()
+            && !self.takeover.is_migrating(session)
+            && self.load_possibly_sent(session)
+        {
             self.shorten(session, 0);
         }
         // The next message for this session retries rows that cannot be read now.

@@ -490,7 +490,8 @@ impl Shard {
         let next = if complete { end } else { next };
         if let Some(slot) = self.sessions.slot_of(session, number) {
             // Deliveries that a crash left in doubt all stand in the first window, unless it was cut short.
-            if next > from {
+            // A move reads the rows themselves, and still needs the mark.
+            if next > from && !self.takeover.is_migrating(session) {
                 slot.set_sent(if is_cut { sent } else { sent.behind(next) });
             }
         }
