@@ -6,7 +6,7 @@ use outpost_membership::{Lane, PeerFrame};
 
 use crate::lost_nodes::{publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, numbers, rest, resume};
-use crate::world::{World, v5};
+use crate::world::{World, fleeting, v5};
 
 #[test]
 fn the_old_queue_comes_before_newer_messages_of_the_outbox() {
@@ -149,6 +149,32 @@ fn a_connect_that_stops_waiting_for_one_node_sorts_the_messages_of_the_others() 
     world.skip(TAKEOVER_WAIT_MS_MAX);
     assert!(world.connack(client).unwrap().session_present);
     assert_eq!(world.drain(client), numbers(1, 6));
+}
+
+#[test]
+fn receipts_do_not_cover_the_messages_that_a_node_has_left_out_during_a_cut() {
+    let (mut world, client) = cluster_with_client(3, "t", 1);
+    world.cut(client);
+    // Node 2 keeps the first message for node 1, but only because it stands behind a message for a persistent session.
+    subscriber(&mut world, 1, "other", "u");
+    let clean = world.connect_to(1, fleeting("clean"));
+    world.subscribe(clean, "t", 1);
+    world.hold_events(2, 1);
+    publish_at(&mut world, 2, "u", (1, 1));
+    publish_at(&mut world, 2, "t", (1, 1));
+    world.unlink(1, 2);
+    world.unlink(0, 1);
+    world.hold_lane(2, 1, Lane::Express); // drops the held events
+    world.release_events();
+    publish_at(&mut world, 2, "t", (2, 2));
+    world.unlink(0, 2);
+
+    let client = subscriber(&mut world, 1, "c", "t");
+    world.skip(100);
+    world.relink(1, &[2]);
+    publish_at(&mut world, 2, "t", (3, 3));
+    world.relink(0, &[1, 2]);
+    assert_eq!(read(&mut world, client), numbers(1, 3));
 }
 
 /// Node 0 has sent the session with three messages, and the link holds those events back.

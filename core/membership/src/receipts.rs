@@ -1,6 +1,6 @@
 //! Receipts: the messages that a session has been given while another node may still hold copies of them.
 //!
-//! A node gets the messages of one publishing node and one topic in order, and leaves none out while the link lasts. So one
+//! A node gets the messages of one publishing node and one topic in order, and leaves none out in a stretch of a link. So one
 //! [`Run`] stands for any number of messages: "of node A, on `meter/1`, from number 200 to number 950".
 //!
 //! A run must never cover a message that the session did not get, because the only copy would be dropped. A missing run
@@ -35,7 +35,7 @@ pub struct Run {
 /// The way by which a message has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// From the node that accepted it, over the link of this number.
+    /// From the node that accepted it, in the stretch of this number. Within a stretch, that node leaves no message out.
     Direct(u64),
     /// From the queue of the session at another node.
     Forwarded,
@@ -59,7 +59,7 @@ pub enum Recorded {
 pub struct Receipts {
     /// The last number of each run, by its first.
     runs: BTreeMap<(NodeId, TopicId, u64), u64>,
-    /// First number and link of the runs that the next direct message extends.
+    /// First number and stretch of the runs that the next direct message extends.
     open: BTreeMap<(NodeId, TopicId), (u64, u64)>,
 }
 
@@ -84,7 +84,7 @@ impl Receipts {
     pub fn record(&mut self, id: MessageId, topic: TopicId, way: Way, has_room: bool) -> Recorded {
         let before = self.run_before(id, topic);
         let is_open = |run: &Run| match way {
-            Way::Direct(link) => self.open.get(&(id.node, topic)) == Some(&(run.first, link)),
+            Way::Direct(stretch) => self.open.get(&(id.node, topic)) == Some(&(run.first, stretch)),
             Way::Forwarded => false,
         };
         let is_near = |run: &Run| id.seq.saturating_sub(run.last) <= GAP_MAX;
@@ -109,8 +109,8 @@ impl Receipts {
             }
         };
         self.runs.insert((run.node, topic, run.first), run.last);
-        if let Way::Direct(link) = way {
-            self.open.insert((run.node, topic), (run.first, link));
+        if let Way::Direct(stretch) = way {
+            self.open.insert((run.node, topic), (run.first, stretch));
         }
         given_up.map_or(Recorded::New(run), |oldest| Recorded::Replaced(run, oldest))
     }

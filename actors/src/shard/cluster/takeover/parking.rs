@@ -180,7 +180,7 @@ impl Shard {
         let message = outgoing.message;
         // Notifications of shadows have their own order. A retained message is not forwarded under its id.
         let waits = !outgoing.retain && parking.awaits(message.id.node, None);
-        let candidate = self.takeover.direct(message, &self.peers, &self.config);
+        let candidate = self.takeover.direct(message, &self.peers, &self.config, self.now);
         if is_notification(&message.topic)
             || !(waits || parking.has_topic(candidate.topic))
             || (!outgoing.retain && self.takeover.has_had(session, &candidate))

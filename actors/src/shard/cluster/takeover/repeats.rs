@@ -41,12 +41,13 @@ impl Takeover {
         message: &Message,
         peers: &Peers,
         config: &ShardConfig,
+        now: Now,
     ) -> Candidate {
         let (id, peer) = (message.id, peers.get(message.id.node));
         let way = if self.absences.last_single == Some(id) {
             Way::Forwarded
         } else {
-            Way::Direct(peer.map_or(0, Peer::link))
+            Way::Direct(peer.map_or(0, |peer| stretch(peer, message, now)))
         };
         // Each node has its own copy of a shadow's notification, which may be held back and queued later.
         let is_own_notification = id.node == config.node && is_notification(&message.topic);
@@ -96,7 +97,7 @@ impl Arrivals<'_> {
             || matches!(
                 self.takeover.decide(
                     session,
-                    &self.takeover.direct(message, self.peers, self.config),
+                    &self.takeover.direct(message, self.peers, self.config, self.now),
                     self.sessions,
                     self.journal,
                     self.events,
@@ -127,6 +128,13 @@ impl Arrivals<'_> {
             self.now,
         )
     }
+}
+
+/// A link brings two stretches of messages: those from before it began, and the later ones. In between, the peer may have lacked the
+/// filter of the session, and left messages out.
+fn stretch(peer: &Peer, message: &Message, now: Now) -> u64 {
+    let age_ms = now.wall_ms.saturating_sub(message.accepted_wall_ms);
+    2 * peer.link() + u64::from(age_ms <= now.mono_ms.saturating_sub(peer.linked_ms))
 }
 
 pub(super) fn forwarded(record: &DeliveryRecord, topic: &str) -> Candidate {
