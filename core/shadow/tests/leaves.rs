@@ -89,6 +89,25 @@ fn an_accepted_update_stays_when_its_thing_leaves_the_share_before_the_answer() 
 }
 
 #[test]
+fn an_answer_after_a_change_of_the_share_does_not_complete_a_request_from_before() {
+    let mut net = fleet(&Limits::default(), &Rules::default());
+    net.update(HUB, &ShadowKey::classic("a-1"), &json!({"state": {"reported": {"n": 1}}}));
+    net.cut(HUB, A);
+    let (leaf, hub, now) = (net.nodes[A].id, net.nodes[HUB].id, net.now(HUB));
+    let share = Share::new(Vec::new(), Vec::new(), vec!["a-*".into(), "more".into()]).unwrap();
+    net.nodes[HUB].hub.set_leaves(&[LeafShare { leaf, hub, share }], now);
+    net.connect(HUB, A);
+    net.settle();
+    net.update(HUB, &ShadowKey::classic("a-2"), &json!({"state": {"reported": {"n": 2}}}));
+    net.settle();
+    net.now_ms += 3_000;
+    net.tick(HUB);
+    net.settle();
+    assert_eq!(net.take_published(HUB, "update/accepted").len(), 2);
+    assert_eq!(["a-1", "a-2"].map(|thing| reported(&net, HUB, thing)), [json!(1), json!(2)]);
+}
+
+#[test]
 fn a_leaf_decides_no_shadow_outside_its_share() {
     let mut net = fleet(&Limits::default(), &Rules::default());
     net.cut(HUB, A);

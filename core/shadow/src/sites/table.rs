@@ -66,6 +66,8 @@ impl Hub {
     }
 
     fn add_leaf(&mut self, one: &LeafShare, now: Now) {
+        // Requests may still wait for the leaf. With the same numbers, the answer to a new request would complete an old one.
+        let counters = self.sites.leaves.get(&one.leaf).map(|site| (site.links, site.requests));
         let last_contact_ms = self.remove_leaf(one.leaf, now);
         self.note_return(one.leaf);
         let share = things_of(&one.share);
@@ -77,6 +79,7 @@ impl Hub {
         };
         let mut site = Site::new(one.hub, scope, self.new_salt(one.leaf));
         site.peer.last_contact_ms = last_contact_ms;
+        (site.links, site.requests) = counters.unwrap_or_default();
         self.sites.leaves.insert(one.leaf, site);
         self.save_leaf(one.leaf);
     }
