@@ -98,7 +98,8 @@ struct Pair {
 
 impl Pair {
     fn new(shadows: usize) -> Self {
-        let limits = Limits { shadows_max: shadows + 1, ..Limits::default() };
+        // A node keeps a part of its room free from the shadows of peers.
+        let limits = Limits { shadows_max: 2 * shadows, ..Limits::default() };
         let hub = |n: u64| {
             let node_name = format!("node-{n}");
             let node = NodeId::from_name(&node_name);
