@@ -9,12 +9,14 @@ use outpost_model::{Hlc, Message, MessageId, MessageProperties, NodeId, QoS};
 use outpost_mqtt::window::SendProgress;
 
 mod custody;
+mod directory;
 mod feed;
 mod retained_mark;
 mod session_part;
 mod summary;
 
 pub use custody::{AbsenceRecord, FormerRecord, HeirRecord, LostFilters, WantedRecord};
+pub use directory::{MigrationRecord, SessionClaimRecord};
 pub use feed::{EntryRecord, FeedRecord};
 pub use retained_mark::decode_retained_mark;
 pub use session_part::{ParkedRecord, PartKind, SessionPart};
@@ -81,54 +83,6 @@ pub struct RightsRecord {
     /// The site whose short names the client uses.
     #[n(2)]
     pub site: Option<String>,
-}
-
-/// Entry of a client id in the directory; see [`outpost_membership::SessionClaim`].
-#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct SessionClaimRecord {
-    #[n(0)]
-    pub user: Option<String>,
-    /// The client has discarded its session at other nodes.
-    #[n(1)]
-    pub discards: bool,
-    /// The session was at another node before.
-    #[n(2)]
-    pub moved: bool,
-    /// Nodes that may have parts of the session.
-    #[n(3)]
-    pub from: Option<Vec<u64>>,
-    /// The session replaces those of other users.
-    #[n(4)]
-    pub replaces: Option<bool>,
-    /// The sequence numbers of its deliveries were below this.
-    #[n(5)]
-    pub seq_below: Option<u64>,
-    /// The heir of a leaving node has claimed the session, and the client has not connected since.
-    #[n(6)]
-    pub handed_over: Option<bool>,
-    /// The time of the CONNECT, by the clock that the owner stamps messages with.
-    #[n(7)]
-    pub connected_ms: Option<u64>,
-    /// The node that has handed the session over at a stop. That node takes the session back after its start.
-    #[n(8)]
-    pub home: Option<u64>,
-}
-
-/// Progress of a session's migration; see [`outpost_membership::Migration`].
-#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct MigrationRecord {
-    /// Nodes that have sent all their parts of the session.
-    #[n(0)]
-    pub received_from: Vec<u64>,
-    /// Nodes that know the subscriptions of the session.
-    #[n(1)]
-    pub known_by: Vec<u64>,
-    /// Nodes that have no parts of the session.
-    #[n(2)]
-    pub gone: Option<Vec<u64>>,
-    /// The sequence numbers of its deliveries were below this.
-    #[n(3)]
-    pub seq_below: Option<u64>,
 }
 
 /// An entry of the cluster state (`Space::Meta`, key: `state/` and the entry's own key).

@@ -1,5 +1,6 @@
 //! Held messages and receipts, when a second fault or a move comes on top of the loss of a node.
 
+use outpost_actors::shard::RECEIPTS_LINGER_MS;
 use outpost_mqtt::packet::{Ack, Packet, ReasonCode};
 
 use crate::lost_nodes::{lost_with_ten_waiting, publish_at, read, subscriber};
@@ -98,4 +99,54 @@ fn a_request_that_a_restored_node_has_lost_is_sent_again() {
     world.relink(2, &[1]);
     world.forget_at(&[2], 0);
     assert_eq!(read(&mut world, client), numbers(1, 10));
+}
+
+#[test]
+fn a_client_that_had_left_a_store_before_the_loss_gets_no_held_message() {
+    for (publisher, is_forgotten) in [(1, false), (2, false), (1, true), (2, true)] {
+        let mut world = cluster(3);
+        subscriber(&mut world, 0, "stays", "t");
+        subscriber(&mut world, 0, "c", "t");
+        rest(&mut world);
+        let (client, _) = resume(&mut world, 1, "c");
+        rest(&mut world);
+        (0..2).for_each(|_| world.skip(RECEIPTS_LINGER_MS));
+        world.take_down(0);
+        if is_forgotten {
+            world.forget_at(&[1, 2], 0);
+        }
+        world.restart_alone(0, |world| world.wipe(0));
+        world.relink(0, &[1, 2]);
+        publish_at(&mut world, publisher, "t", (1, 10));
+        assert_eq!(read(&mut world, client), numbers(1, 10));
+        for node in [0, 1] {
+            let (client, _) = resume(&mut world, node, "c");
+            assert_eq!(read(&mut world, client), [""; 0], "{publisher} {is_forgotten} {node}");
+        }
+        let stays = subscriber(&mut world, 0, "stays", "t");
+        assert_eq!(read(&mut world, stays), numbers(1, 10));
+    }
+}
+
+#[test]
+fn a_client_whose_move_was_cut_short_by_the_loss_gets_the_held_messages() {
+    for is_forgotten in [false, true] {
+        let mut world = cluster(3);
+        subscriber(&mut world, 0, "c", "t");
+        rest(&mut world);
+        world.take_down(2);
+        let (client, _) = resume(&mut world, 1, "c");
+        rest(&mut world);
+        publish_at(&mut world, 2, "t", (1, 10));
+        world.take_down(0);
+        if is_forgotten {
+            world.forget_at(&[1], 0);
+        }
+        world.restart_alone(0, |world| world.wipe(0));
+        world.relink(0, &[1]);
+        // Node 2 learns of the end of the move before it meets the empty store.
+        world.relink(2, &[1]);
+        world.relink(2, &[0]);
+        assert_eq!(read(&mut world, client), numbers(1, 10), "{is_forgotten}");
+    }
 }

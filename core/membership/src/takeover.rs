@@ -66,6 +66,8 @@ pub struct Migration {
     pub known_by: BTreeSet<NodeId>,
     /// Nodes without any part of the session.
     pub gone: BTreeSet<NodeId>,
+    /// Those of `gone` that have forwarded messages until all nodes knew of the move. A later loss of their stores does not concern the session.
+    pub finished: BTreeSet<NodeId>,
     /// See [`SessionClaim::seq_below`].
     pub seq_below: u64,
 }

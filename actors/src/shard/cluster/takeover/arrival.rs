@@ -100,6 +100,12 @@ impl Shard {
         }
         let mut migration = self.cluster_state.migration(owner, client_id).unwrap_or_default();
         let had_some = migration.received_from.remove(&node);
+        // An empty store gives the same answer, while messages of the session are held for the earlier store.
+        let is_lost = !self.peers.contains(node)
+            || self.peers.loss_of(node, &self.cluster_state, &self.clocks, self.now).is_some();
+        if had_some && !is_lost {
+            migration.finished.insert(node);
+        }
         if (migration.gone.insert(node) && claim.from.contains(&node)) || had_some {
             if migration.received_from.is_empty() {
                 migration.known_by.clear();

@@ -106,7 +106,7 @@ impl ClusterState {
         ))
     }
 
-    /// The client ids whose sessions a node owns, and with `or_had` those that came from there.
+    /// The client ids whose sessions a node owns, and with `or_had` those that came from there without a finished move.
     pub(crate) fn clients_with_sessions_at(
         &self,
         node: NodeId,
@@ -117,7 +117,10 @@ impl ClusterState {
         let is_theirs = |client_id: &&str| {
             let claim = self.session_claim(client_id, config);
             claim.is_some_and(|(owner, claim)| {
-                owner == node || (or_had && claim.from.contains(&node))
+                let is_finished = || {
+                    self.migration(owner, client_id).is_some_and(|it| it.finished.contains(&node))
+                };
+                owner == node || (or_had && claim.from.contains(&node) && !is_finished())
             })
         };
         all.filter(is_theirs).map(ToOwned::to_owned).collect()
@@ -132,12 +135,13 @@ impl ClusterState {
     pub(crate) fn migration(&self, owner: NodeId, client_id: &str) -> Option<Migration> {
         let row = self.get(&migration_key(owner, client_id))?;
         let record: MigrationRecord = record::decode("migration", row).ok()?;
-        let MigrationRecord { received_from, known_by, gone, seq_below } = record;
+        let MigrationRecord { received_from, known_by, gone, finished, seq_below } = record;
         let (gone, seq_below) = (nodes(gone.unwrap_or_default()), seq_below.unwrap_or(0));
         Some(Migration {
             received_from: nodes(received_from),
             known_by: nodes(known_by),
             gone,
+            finished: nodes(finished.unwrap_or_default()),
             seq_below,
         })
     }
@@ -186,12 +190,14 @@ impl Sessions {
 
 impl Directory<'_> {
     pub(crate) fn write_migration(&mut self, client_id: &str, migration: &Migration) {
-        let Migration { received_from, known_by, gone, seq_below } = migration;
+        let Migration { received_from, known_by, gone, finished, seq_below } = migration;
         let next_seq = self.sessions.of_client(client_id).map(|s| self.sessions[s].next_seq);
         let seq_below = Some(next_seq.unwrap_or(0).max(*seq_below));
         let (received_from, known_by) = (numbers(received_from), numbers(known_by));
-        let gone = Some(numbers(gone));
-        let row = record::encode(&MigrationRecord { received_from, known_by, gone, seq_below });
+        let (gone, finished) =
+            (Some(numbers(gone)), (!finished.is_empty()).then(|| numbers(finished)));
+        let row =
+            record::encode(&MigrationRecord { received_from, known_by, gone, finished, seq_below });
         self.write_state(&migration_key(self.config.node, client_id), Some(row));
     }
 

@@ -456,6 +456,7 @@ impl Shard {
         }
         if from != me {
             migration.received_from.insert(from);
+            migration.finished.remove(&from);
         }
         if is_more {
             migration.known_by.clear();
