@@ -135,7 +135,7 @@ impl ClusterState {
     pub(crate) fn migration(&self, owner: NodeId, client_id: &str) -> Option<Migration> {
         let row = self.get(&migration_key(owner, client_id))?;
         let record: MigrationRecord = record::decode("migration", row).ok()?;
-        let MigrationRecord { received_from, known_by, gone, finished, seq_below } = record;
+        let MigrationRecord { received_from, known_by, gone, seq_below, finished } = record;
         let (gone, seq_below) = (nodes(gone.unwrap_or_default()), seq_below.unwrap_or(0));
         Some(Migration {
             received_from: nodes(received_from),
@@ -197,7 +197,7 @@ impl Directory<'_> {
         let (gone, finished) =
             (Some(numbers(gone)), (!finished.is_empty()).then(|| numbers(finished)));
         let row =
-            record::encode(&MigrationRecord { received_from, known_by, gone, finished, seq_below });
+            record::encode(&MigrationRecord { received_from, known_by, gone, seq_below, finished });
         self.write_state(&migration_key(self.config.node, client_id), Some(row));
     }
 
