@@ -71,6 +71,9 @@ pub struct SessionRecord {
     pub rights: Option<RightsRecord>,
     #[n(11)]
     pub feed: Option<FeedRecord>,
+    /// `unsure` for QoS 1 and for QoS 2, after some of these deliveries have left for another node.
+    #[n(12)]
+    pub unsure_by_qos: Option<[u8; 2]>,
 }
 
 /// The roles from a client's token, and the mount point within its stored filters.

@@ -24,6 +24,7 @@ mod held_backlogs;
 mod hub_change;
 mod idle_memory;
 mod large_messages;
+mod late_parts;
 mod leaf_distrust;
 mod leaf_retained;
 mod leave;

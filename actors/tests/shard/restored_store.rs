@@ -1,7 +1,7 @@
 //! Nodes with a store restored from a backup or copied: their new messages arrive, and no message comes twice.
 
 use outpost_membership::Lane;
-use outpost_mqtt::packet::Connect;
+use outpost_mqtt::packet::{Connect, Packet};
 use outpost_store::MemoryStore;
 
 use crate::lost_nodes::restart;
@@ -428,4 +428,33 @@ fn the_cursor_of_a_replaced_disk_deletes_nothing_from_the_outbox_of_the_new_disk
     rest(&mut world);
     let (client, _) = resume(&mut world, 0, "c");
     assert_eq!(world.drain(client), numbers(7, 9));
+}
+
+#[test]
+fn an_unnoticed_backup_does_not_begin_at_the_packet_ids_that_its_client_holds() {
+    let (mut world, client) = cluster_with_client(2, "t", 2);
+    let backup = world.back_up(0);
+    send(&mut world, 0, &numbers(1, 5), 2);
+    for packet in world.take(client) {
+        let Packet::Publish(lost) = packet else { panic!("{packet:?}") };
+        world.note_taken("c", lost.packet_id.unwrap());
+    }
+    world.restore(0, backup);
+    let (client, is_present) = resume(&mut world, 0, "c");
+    send(&mut world, 0, &numbers(6, 15), 2);
+    assert_eq!((is_present, world.drain(client)), (true, numbers(6, 15)));
+}
+
+#[test]
+fn a_copied_disk_does_not_repeat_what_a_member_of_a_share_group_was_sent() {
+    let (mut world, client) = cluster_with_client(3, "$share/g/t", 2);
+    send(&mut world, 2, &numbers(1, 3), 2);
+    world.sync();
+    let backup = world.back_up(0);
+    assert_eq!(world.drain(client), numbers(1, 3));
+    world.restart_alone(1, |world| world.copy(1, backup));
+    world.relink(1, &[0, 2]);
+    send(&mut world, 2, &numbers(4, 6), 2);
+    rest(&mut world);
+    assert_eq!(world.drain(client), numbers(4, 6));
 }

@@ -52,6 +52,18 @@ impl PacketIdRange {
         Some(Self { begin: share as u64 * IDS_EACH + part * len, len })
     }
 
+    /// The sequence number after a random part of the range, between an eighth and five eighths of it.
+    pub fn skip(self, seq: u64, random: u64) -> u64 {
+        let (seq, count) = (self.next(seq), self.len / 8 + random % (self.len / 2));
+        let is_past_end = seq.saturating_sub(1) % IDS + count >= self.begin + self.len;
+        seq + count + if is_past_end { IDS - self.len } else { 0 }
+    }
+
+    /// Whether the packet id of a sequence number is in the range.
+    pub fn contains(self, seq: u64) -> bool {
+        (self.begin..self.begin + self.len).contains(&(seq.wrapping_sub(1) % IDS))
+    }
+
     /// The first sequence number from `seq` on whose packet id is in the range.
     pub fn next(self, seq: u64) -> u64 {
         let (index, begin) = (seq.saturating_sub(1) % IDS, self.begin);
@@ -92,6 +104,18 @@ mod tests {
         let all = [7, 7 + SHARES, 8].map(NodeId);
         let first_id = |node| PacketIdRange::of(node, all).map(|range| range.next(1));
         assert_eq!(all.map(first_id), [8_996, 11_566, 10_281].map(Some));
+    }
+
+    #[test]
+    fn a_skip_ends_where_as_many_deliveries_would() {
+        let range = PacketIdRange::of(NodeId(7), [NodeId(8)]).expect("not alone");
+        for (seq, random, count) in
+            [(1, 0, 160), (10_120, 0, 160), (10_121, 642, 160), (10_000, 641, 801)]
+        {
+            let expected = (0..count).fold(range.next(seq), |seq, _| range.next(seq + 1));
+            assert_eq!(range.skip(seq, random), expected);
+            assert!(range.contains(expected) && !range.contains(expected + IDS_EACH));
+        }
     }
 
     /// The ids of three rounds.

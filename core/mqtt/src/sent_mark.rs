@@ -26,7 +26,7 @@ pub struct SentMark {
     /// Deliveries below this sequence number were sent.
     pub below: u64,
     /// Above it, this many of each QoS may have been sent …
-    unsure: [u8; 2],
+    pub unsure: [u8; 2],
     /// … if their sequence numbers are below this.
     unsure_below: u64,
 }

@@ -150,7 +150,7 @@ impl Session {
 
     /// One of these packet ids, as it is to be stored.
     pub fn received_id(&self, id: PacketId) -> ReceivedId {
-        ReceivedId { id, checksum: self.received.checksum(id) }
+        self.received.to_store(id)
     }
 
     /// Removes and returns these packet ids: the client no longer uses them.
@@ -386,7 +386,7 @@ impl Session {
         if publish.qos == QoS::ExactlyOnce
             && let Some(id) = publish.packet_id
         {
-            match self.received.novelty(id, &publish.payload) {
+            match self.received.novelty(id, &publish.payload, publish.dup) {
                 Novelty::New => {}
                 Novelty::Unanswered => return, // its PUBREC is on its way
                 Novelty::Answered => {

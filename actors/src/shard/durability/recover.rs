@@ -101,6 +101,7 @@ impl Shard {
         let numbers = self.sessions.iter().map(|(i, s)| (s.number, i)).collect();
         self.recover_subscriptions(&numbers)?;
         self.recover_queues(&numbers, trust)?;
+        self.skip_packet_ids();
         self.arrivals().recover_receipts()?;
         self.recover_parked(&numbers)?;
         self.retained.recover_unsettled(
@@ -199,10 +200,12 @@ impl Shard {
         slot.expires_ms = Deadline::at(self.now.mono_ms + left_s * 1000);
         // Sequence numbers are not reused, even after the queue was empty.
         slot.next_seq = record.next_seq.unwrap_or(1).max(1);
-        slot.set_sent(match record.sent_below {
+        let mut sent = match record.sent_below {
             Some(below) => SentMark::new(below, record.unsure.unwrap_or(0), 0),
             None => SentMark::unknown(0),
-        });
+        };
+        sent.unsure = record.unsure_by_qos.unwrap_or(sent.unsure);
+        slot.set_sent(sent);
         self.sessions.wake_at(session, self.now.mono_ms + left_s * 1000);
         if let Some(feed) = record.feed {
             self.feeds.make_feed(session, feed, &mut self.sessions);

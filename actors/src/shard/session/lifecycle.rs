@@ -94,6 +94,7 @@ impl Shard {
             renewals: Some(slot.renewals.into()).filter(|renewals| *renewals > 0),
             sent_below: Some(sent.below),
             unsure: Some(unsure),
+            unsure_by_qos: leaves_to.map(|_| sent.unsure),
             next_seq: Some(slot.next_seq),
             rights: slot.rights_record(),
             feed: self.feeds.record(session),

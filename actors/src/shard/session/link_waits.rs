@@ -86,6 +86,10 @@ impl Sessions {
         }
     }
 
+    pub(crate) fn count_link_wait(&mut self) {
+        self.link_waits.count += 1;
+    }
+
     pub(crate) fn link_waits(&self) -> u64 {
         self.link_waits.count
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use outpost_flow::Budget;
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::packet::PacketId;
@@ -34,11 +33,12 @@ pub(crate) enum ReadFailure {
     Damaged(MessageId, u64),
 }
 
-/// The row of a packet id is empty, or has the checksum of the message.
+/// The row of a packet id is empty, or has the checksum of the message. One more byte marks the id of a merged session.
 pub(crate) fn received_id(key: &[u8], row: &[u8]) -> Option<ReceivedId> {
     let bytes = key.get(9..11).filter(|_| key[8] == 1)?;
     let id = PacketId::new(u16::from_be_bytes(bytes.try_into().ok()?))?;
-    Some(ReceivedId { id, checksum: row.try_into().ok().map(u32::from_be_bytes) })
+    let checksum = row.first_chunk().copied().map(u32::from_be_bytes);
+    Some(ReceivedId { id, checksum, is_merged: row.len() > 4 })
 }
 
 fn received_key(number: u64, id: PacketId) -> Vec<u8> {
@@ -105,7 +105,8 @@ impl Sessions {
         journal: &mut ShardJournal,
     ) {
         let body = self.get(session).and_then(|slot| scheduler.session(slot.cell));
-        let received = body.map_or(ReceivedId { id, checksum: None }, |body| body.received_id(id));
+        let unknown = ReceivedId { id, checksum: None, is_merged: false };
+        let received = body.map_or(unknown, |body| body.received_id(id));
         self.write_received_row(session, received, taken, journal);
     }
 
@@ -123,8 +124,12 @@ impl Sessions {
         slot.ids_mark = journal.mark();
         let key = received_key(slot.number, received.id);
         if taken {
-            let row = received.checksum.map(|it| Bytes::copy_from_slice(&it.to_be_bytes()));
-            journal.put(Space::Queues, key, row.unwrap_or_default());
+            let checksum = received.checksum.into_iter().flat_map(u32::to_be_bytes);
+            journal.put(
+                Space::Queues,
+                key,
+                checksum.chain(received.is_merged.then_some(1)).collect(),
+            );
         } else {
             journal.delete(Space::Queues, key);
         }

@@ -36,6 +36,24 @@ impl Sessions {
 }
 
 impl Shard {
+    /// At a start. If the disk was put back unnoticed, a client may hold the next packet ids, and would take new QoS 2 messages
+    /// for repeats. So the session goes on at other ids, which usually last until a peer has shown that the store is a copy.
+    pub(crate) fn skip_packet_ids(&mut self) {
+        let Self { sessions, takeover, feeds, cluster_state, scheduler, config, .. } = self;
+        let Some(ids) = takeover.packet_ids() else { return };
+        for session in 0..sessions.end() {
+            // Several skips could come round to the id of a delivery that is at another node.
+            let is_settled = sessions.get(session).is_some_and(|slot| {
+                sessions.has_qos_2(session, scheduler)
+                    && !takeover.is_leaving(session)
+                    && !cluster_state.expects_more(&slot.client_id, config)
+            });
+            if is_settled && !feeds.contains(session) {
+                sessions[session].next_seq = ids.skip(sessions[session].next_seq, config.life);
+            }
+        }
+    }
+
     /// Disconnects the clients of durable sessions when the store turns out to be an older copy. They connect again.
     pub(crate) fn renew_sessions(&mut self) {
         let here = self.sessions.iter().filter(|(_, slot)| slot.durable);

@@ -304,6 +304,7 @@ impl Shard {
             return false;
         }
         if !has_full {
+            self.takeover.end_overfill();
             return true;
         }
         if self.peers.is_leaf(id) {
@@ -317,11 +318,12 @@ impl Shard {
             return true;
         }
         let (here, away) = self.receivers_of_event(message, event.target.as_deref());
-        !here
-            .recipients
-            .iter()
-            .any(|r| self.is_full(r) && !self.takeover.may_pass_on(r, &self.peers, &self.config))
-            && !away.iter().any(|share| self.is_passing_full(share, message))
+        let is_full =
+            |it| self.is_full(it) && !self.takeover.may_pass_on(it, &self.peers, &self.config);
+        let lacks_room = here.recipients.iter().any(is_full)
+            || away.iter().any(|share| self.is_passing_full(share, message));
+        let Self { takeover, sessions, events, now, .. } = self;
+        !lacks_room || takeover.admit_overfill((id, message.cost_bytes()), sessions, events, *now)
     }
 
     /// Whether an event writes only its cursor, for which a full disk has its reserve.

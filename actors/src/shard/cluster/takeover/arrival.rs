@@ -6,6 +6,10 @@ use crate::record::PartKind;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState};
 use crate::shard::{Arrivals, Shard};
 
+/// Bytes of the filters that a client removes before its session has arrived. Lower: more of these subscriptions return; higher: memory
+/// for each such client. `outpost_mqtt_receipts_refused_total`
+const UNSUBSCRIBED_BYTES_MAX: usize = 4 * 1024;
+
 impl Arrivals<'_> {
     pub(crate) fn expect_more(&mut self, session: u32) {
         let stay = self.takeover.migrations.next_step();
@@ -19,6 +23,9 @@ impl Arrivals<'_> {
     pub(crate) fn expect_after_connect(&mut self, session: u32) {
         if self.peers.is_alone() {
             return;
+        }
+        if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+            arrived.unsubscribed.clear(); // the client may have subscribed again at another node
         }
         self.keep_receipts_if_lost(session);
         self.keep_receipts_if_cut(session);
@@ -151,14 +158,35 @@ impl Shard {
         }
     }
 
+    /// Whether the connected client has removed a subscription that arrives from a node. That node then stops forwarding for it.
+    pub(super) fn reject_unsubscribed(&mut self, session: u32, from: NodeId, filter: &str) -> bool {
+        let (slot, arrived) =
+            (&self.sessions[session], self.takeover.migrations.arrived_mut(session));
+        let is_removed = slot.conn.is_some()
+            && slot.subscriptions.get(filter).is_none()
+            && arrived.is_some_and(|it| it.unsubscribed.contains(filter));
+        if is_removed {
+            let (client_id, user) = (slot.client_id(), slot.user.clone());
+            let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
+            self.send_part(from, &client_id, user.as_deref(), kind, None);
+        }
+        is_removed
+    }
+
     /// Sends an unsubscription to nodes that still forward messages to an arrived session.
     pub(crate) fn send_unsubscribed(&mut self, session: u32, filter: &str) {
         self.takeover.close_receipts(session);
-        if self.takeover.migrations.arrived_mut(session).is_none() {
-            return;
-        }
+        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
         let slot = &self.sessions[session];
         let (client_id, user) = (slot.client_id(), slot.user.clone());
+        let bytes = arrived.unsubscribed.iter().map(|it| it.len() + size_of::<String>());
+        if bytes.sum::<usize>() + filter.len() <= UNSUBSCRIBED_BYTES_MAX {
+            arrived.unsubscribed.insert(filter.to_owned());
+        } else {
+            self.takeover.absences.refused += 1;
+            let effect = "a removed subscription may return with the rest of its session";
+            self.events.log_limit("UNSUBSCRIBED_BYTES_MAX", Some(&client_id), effect, self.now);
+        }
         let migration = self.cluster_state.migration(self.config.node, &client_id);
         for node in migration.into_iter().flat_map(|migration| migration.received_from) {
             let kind = PartKind::Unsubscribed { filter: filter.to_owned() };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, NodeId};
+use outpost_mqtt::window::SendProgress;
 
 use crate::ledger::DropReason;
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
@@ -84,8 +85,13 @@ impl Shard {
             return Some(kind); // the other store may have the only copy of a message
         }
         match kind {
-            PartKind::Delivery { ref record, .. } => {
-                let is_new = !self.peers.has_own(from, record, &self.message_ids, &self.config);
+            PartKind::Delivery { seq, ref record } => {
+                // The client has not been at the copy, so only this node can have sent the delivery.
+                let was_sent_here = record.progress() != SendProgress::Unsent
+                    && ![self.config.node, from].contains(&NodeId(record.node))
+                    && self.takeover.packet_ids().is_some_and(|ids| ids.contains(seq));
+                let is_new = !was_sent_here
+                    && !self.peers.has_own(from, record, &self.message_ids, &self.config);
                 if is_new && self.sessions.wants(session, record, &message.topic) {
                     return Some(kind);
                 }

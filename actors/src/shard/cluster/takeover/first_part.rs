@@ -8,8 +8,9 @@ use outpost_model::{Message, NodeId};
 use crate::ports::Identity;
 use crate::record::{PartKind, SessionPart};
 use crate::shard::Shard;
-use crate::shard::cluster::takeover::migrate_in::{SEQ_MAX, received_of};
+use crate::shard::cluster::takeover::migrate_in::SEQ_MAX;
 use crate::shard::cluster::takeover::migrations::{Arriving, MigrationState};
+use crate::shard::cluster::takeover::received::received_of;
 use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::session::slot::Deadline;
 
@@ -75,8 +76,16 @@ impl Shard {
 
     fn begin_arrival(&mut self, part: SessionPart) {
         let SessionPart { client_id, user, kind, node, .. } = part;
-        let PartKind::Begin { expiry_s, next_seq, received, rights, absence, checksums, will } =
-            kind
+        let PartKind::Begin {
+            expiry_s,
+            next_seq,
+            received,
+            rights,
+            absence,
+            checksums,
+            will,
+            merged,
+        } = kind
         else {
             return;
         };
@@ -99,7 +108,7 @@ impl Shard {
         self.sessions.arm_session(session);
         self.sessions.write_all_received(
             session,
-            &received_of(&received, checksums),
+            &received_of(&received, checksums, merged),
             &mut self.journal,
         );
         self.arrivals().receive_absence(session, absence);

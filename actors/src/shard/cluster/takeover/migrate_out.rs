@@ -7,7 +7,7 @@ use outpost_membership::move_phase::{MoveEvent, MovePhase};
 use outpost_membership::repeats::Given;
 use outpost_model::{NodeId, Now};
 use outpost_mqtt::session::Session;
-use outpost_mqtt::window::HOT_BYTES_MAX;
+use outpost_mqtt::window::{HOT_BYTES_MAX, SendProgress};
 use outpost_store::Space;
 
 use crate::channel::Recipient;
@@ -145,6 +145,8 @@ impl Shard {
         self.sessions.cancel_wake(session);
         self.retained.cancel_replays(session);
         self.sessions[session].expires_ms = Deadline::NEVER;
+        let sent = self.sessions.sent_mark(session, &self.takeover, &self.scheduler);
+        self.sessions[session].set_sent(sent);
         self.begin_leaving(session, to, false);
     }
 
@@ -153,8 +155,6 @@ impl Shard {
         let claimed_at = self.cluster_state.claimed_at(&self.sessions[session].client_id);
         let (step, given) =
             (self.takeover.migrations.next_step(), self.takeover.migrations.given(session));
-        let sent = self.sessions.sent_mark(session, &self.takeover, &self.scheduler);
-        self.sessions[session].set_sent(sent);
         let catch_up = self.takeover.begin_catch_up(session, &self.sessions);
         let leaving = Leaving {
             to,
@@ -255,7 +255,10 @@ impl Shard {
         if !has_begun {
             let will = self.take_will_to_move(session);
             let slot = &self.sessions[session];
+            let (merged, received): (Vec<_>, Vec<_>) =
+                received.into_iter().partition(|it| it.is_merged);
             let begin = PartKind::Begin {
+                merged: merged.iter().map(|it| Some((it.id.get(), it.checksum?))).collect(),
                 will,
                 expiry_s: slot.expiry_s,
                 next_seq: slot.next_seq,
@@ -326,6 +329,10 @@ impl Shard {
         let mut sent = slot.sent();
         let progress = sent.progress(&delivery, progress, self.now.wall_ms);
         slot.set_sent(sent);
+        if progress == SendProgress::Unsure {
+            self.write_session(session, None); // or a start would leave as many further deliveries in doubt
+        }
+        let slot = &self.sessions[session];
         let record = record::decode::<DeliveryRecord>("delivery", row).expect("just read");
         let mut record = record.at(progress);
         if let Some(origin) = record.origin.take() {
@@ -477,7 +484,7 @@ impl Shard {
         slot.expires_ms = Deadline::at(self.now.mono_ms + u64::from(slot.expiry_s) * 1000);
         let step = self.takeover.migrations.next_step();
         let given = if has_gone { Given::new() } else { self.takeover.migrations.given(session) };
-        let arrived = Arrived { stay: step, step: Some(step), back, asked: Asked::new(), given };
+        let arrived = Arrived { stay: step, step: Some(step), back, given, ..Arrived::default() };
         self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
         self.takeover.begin_parking(
             session,

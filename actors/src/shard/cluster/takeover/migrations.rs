@@ -27,6 +27,8 @@ pub(super) struct Migrations {
     pub(super) unsorted: BTreeSet<u32>,
     /// The deliveries of leaving sessions in the outbox of each peer.
     pub(super) batches: BTreeMap<NodeId, Batch>,
+    /// The events that full queues have taken for the sake of a move, since all queues last had room.
+    pub(super) overfill_bytes: usize,
     /// Sessions from this one on are to be checked.
     pub(super) recheck_from: Option<u32>,
     pub(super) packet_ids: Option<PacketIdRange>,
@@ -93,6 +95,8 @@ pub(super) struct Arrived {
     pub(super) asked: Asked,
     /// Deliveries at the earlier node. Empty when the session was at several nodes, which delivered different messages.
     pub(super) given: Given,
+    /// The filters that the client has removed on its latest connection. Subscriptions that arrive during that connection are older.
+    pub(super) unsubscribed: BTreeSet<String>,
 }
 
 /// Laps after which a busy session stops queuing at the node that it leaves. Fewer: more moves change the order of

@@ -5,11 +5,18 @@
 //!
 //! A full queue has no pace while events of a peer wait for room. Otherwise two nodes that exchange full queues would wait for
 //! each other: each queue waits behind an event that waits for the other queue.
+//!
+//! A session also stands behind the events that wait for the full queues of other clients. While a CONNECT waits for the session,
+//! these queues take more than their limit.
 
 use outpost_membership::move_phase::MovePhase;
-use outpost_model::NodeId;
+use outpost_model::{NodeId, Now};
 
-use crate::shard::{MessageIds, Peers, Sessions, ShardConfig, ShardJournal, Takeover};
+use crate::shard::{Events, MessageIds, Peers, Sessions, ShardConfig, ShardJournal, Takeover};
+
+/// Bytes by which full queues with the policy `refuse` grow, so that moving sessions get through a link. Lower: more clients miss
+/// their sessions; higher: these queues exceed their limits by more. `outpost_peers_link_waits_total`
+const OVERFILL_BYTES_MAX: usize = 4 << 20;
 
 /// The deliveries that have entered one outbox since it last held none.
 #[derive(Debug, Default)]
@@ -21,6 +28,32 @@ pub(super) struct Batch {
 }
 
 impl Takeover {
+    /// Whether an event of a peer may enter full queues, because a CONNECT waits for a session behind that event.
+    pub(crate) fn admit_overfill(
+        &mut self,
+        (from, bytes): (NodeId, usize),
+        sessions: &mut Sessions,
+        events: &mut Events,
+        now: Now,
+    ) -> bool {
+        let overfill = &mut self.migrations.overfill_bytes;
+        if *overfill >= OVERFILL_BYTES_MAX || !self.pending.waits_for(from) {
+            return false;
+        }
+        *overfill += bytes;
+        if *overfill >= OVERFILL_BYTES_MAX {
+            sessions.count_link_wait();
+            let effect = "moving sessions wait until full queues have room (limits.queue_full)";
+            events.log_limit("OVERFILL_BYTES_MAX", None, effect, now);
+        }
+        true
+    }
+
+    /// No queue is full.
+    pub(crate) fn end_overfill(&mut self) {
+        self.migrations.overfill_bytes = 0;
+    }
+
     /// Whether one more delivery of a leaving session may enter the outbox of a peer.
     pub(super) fn has_room_to_move(
         &mut self,

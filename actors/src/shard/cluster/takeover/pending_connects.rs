@@ -48,6 +48,12 @@ pub(super) struct PendingConnects {
 }
 
 impl PendingConnects {
+    /// Whether a CONNECT, here or at another node, waits for events that this node gets from a peer.
+    pub(super) fn waits_for(&self, node: NodeId) -> bool {
+        self.waiting.values().any(|waiting| waiting.from.contains(&node))
+            || self.answers.values().any(|answer| answer.asked.contains_key(&node))
+    }
+
     pub(super) fn recheck(&mut self) {
         self.is_due = !self.deferred.is_empty() || !self.handovers.is_empty();
     }
@@ -156,10 +162,7 @@ impl Takeover {
                 return true;
             }
         }
-        let sent = sessions.sent_mark(session, self, scheduler);
-        sessions[session].set_sent(sent);
-        let step = self.migrations.reopen(session);
-        journal.hold_for_reading(AfterSync::Arrive { session, step });
+        self.reopen(session, sessions, scheduler, journal);
         false
     }
 
@@ -347,6 +350,9 @@ impl Shard {
         let client_id = connect.client_id.clone();
         if !self.connections.await_session(conn, connect, due_ms) {
             return;
+        }
+        if !from.is_empty() && self.peers.has_stalled_events() {
+            self.connections.retry_held_publishes();
         }
         let waiting = Waiting { conn, identity, from, sorting: Sorting::NotBegun };
         if let Some(other) = self.takeover.pending.waiting.insert(client_id, waiting)

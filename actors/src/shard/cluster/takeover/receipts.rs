@@ -227,7 +227,7 @@ impl Presences {
 }
 
 impl Sessions {
-    fn has_qos_2(&self, session: u32, scheduler: &Scheduler) -> bool {
+    pub(crate) fn has_qos_2(&self, session: u32, scheduler: &Scheduler) -> bool {
         let mut all = self[session].subscriptions.iter();
         all.any(|(_, cell)| {
             scheduler.subscription_of(*cell).is_some_and(|(it, _)| it.qos == QoS::ExactlyOnce)

@@ -1,0 +1,148 @@
+//! Parts of a session that arrive late: behind a full queue, after a crash, or after the client has gone on.
+
+use outpost_actors::shard::TAKEOVER_WAIT_MS_MAX;
+use outpost_mqtt::packet::{Connect, Packet, Publish};
+
+use crate::lost_nodes::{publish_at, read, subscriber};
+use crate::takeover::{cluster, cluster_with_client, numbers, rest, resume};
+use crate::world::{Client, World, fleeting, publish, v5};
+
+#[test]
+fn the_full_queue_of_another_client_does_not_hold_a_session_up() {
+    let (mut world, client) = move_behind_a_full_queue(10);
+    assert!(world.connack(client).expect("no wait").session_present);
+    assert_eq!(world.drain(client), numbers(1, 3));
+
+    publish_at(&mut world, 0, "full", (1, 2));
+    assert_eq!(world.shard(0).stats().outbox, 2, "without a move, the limit holds again");
+    let (absent, _) = resume(&mut world, 1, "absent");
+    assert_eq!(world.drain(absent).len(), 32);
+}
+
+#[test]
+fn a_move_overfills_a_queue_only_up_to_a_limit() {
+    let (mut world, client) = move_behind_a_full_queue(200_000);
+    assert!(world.connack(client).is_none());
+    assert_eq!(world.shard(1).stats().link_waits, 1);
+    assert!(world.logs.iter().any(|line| line.starts_with("OVERFILL_BYTES_MAX is reached")));
+    world.skip(TAKEOVER_WAIT_MS_MAX);
+    assert!(!world.connack(client).unwrap().session_present);
+    let (absent, _) = resume(&mut world, 1, "absent");
+    assert_eq!(world.drain(absent).len(), 30);
+    assert_eq!(read(&mut world, client), numbers(1, 3));
+}
+
+#[test]
+fn late_subscriptions_do_not_undo_an_unsubscribe() {
+    let (mut world, client) = unsubscribe_during_a_cut();
+    world.relink(0, &[1]);
+    rest(&mut world);
+    for node in [0, 1] {
+        publish_at(&mut world, node, "t", (1, 1));
+        publish_at(&mut world, node, "kept", (2, 2));
+        assert_eq!(read(&mut world, client), ["2"]);
+    }
+}
+
+#[test]
+fn an_unsubscribe_does_not_remove_a_later_subscription_of_the_other_side() {
+    let (mut world, client) = unsubscribe_during_a_cut();
+    world.cut(client);
+    let client = subscriber(&mut world, 0, "c", "t");
+    world.cut(client);
+    let (client, _) = resume(&mut world, 1, "c");
+    world.relink(0, &[1]);
+    rest(&mut world);
+    publish_at(&mut world, 0, "t", (1, 1));
+    assert_eq!(read(&mut world, client), ["1"]);
+}
+
+#[test]
+fn merged_sessions_recognize_a_repeated_publish_and_accept_a_new_one() {
+    for (dup, copies) in [(true, 1), (false, 2)] {
+        for (node, restarts) in [(0, false), (1, false), (1, true)] {
+            let mut world = cluster(2);
+            let reader = subscriber(&mut world, 0, "reader", "t");
+            let (client, _) = resume(&mut world, 0, "c");
+            world.cut(client);
+            world.unlink(0, 1);
+            world.skip(1_000);
+            let (client, _) = resume(&mut world, 1, "c");
+            world.cut(client);
+            let (client, _) = resume(&mut world, 0, "c");
+            world.publish(client, publish("t", "on", 2, 7));
+            world.sync();
+            world.cut(client);
+            world.relink(0, &[1]);
+            rest(&mut world);
+            if restarts {
+                world.take_down(1);
+                world.relink(1, &[0]);
+            }
+
+            let (client, _) = resume(&mut world, node, "c");
+            world.publish(client, Publish { dup, ..publish("t", "on", 2, 7) });
+            world.sync();
+            assert_eq!(world.accepted(client), [7]);
+            assert_eq!(world.drain(reader).len(), copies, "{dup} {node} {restarts}");
+        }
+    }
+}
+
+#[test]
+fn a_crash_during_a_move_leaves_no_further_deliveries_in_doubt() {
+    let repeats = |crashes_again: bool| {
+        let mut world = World::with(2, |config| config.outbox_messages_max = 8);
+        world.join();
+        let client = world.connect_to(0, Connect { receive_max: Some(2), ..v5("c") });
+        world.subscribe(client, "t", 2);
+        publish_at(&mut world, 0, "t", (1, 12));
+        world.take_down(0);
+        world.relink(0, &[1]);
+        world.hold_events(0, 1);
+        let client = world.start_connect(1, v5("c"));
+        world.sync();
+        if crashes_again {
+            world.take_down(0);
+            world.relink(0, &[1]);
+        }
+        world.release_events();
+        let sent = world.take(client).into_iter().filter_map(|packet| match packet {
+            Packet::Publish(publish) => Some(publish.dup),
+            _ => None,
+        });
+        sent.collect::<Vec<bool>>()
+    };
+    let expected: Vec<bool> = (0..12).map(|index| index < 2).collect();
+    assert_eq!([repeats(false), repeats(true)], [expected.clone(), expected]);
+}
+
+/// Thirty messages of this size go from node 0 to a queue of five at node 1. Then a client with three messages moves to node 1.
+fn move_behind_a_full_queue(bytes: usize) -> (World, Client) {
+    let mut world = World::refusing(2, |config| config.queue_messages_max = 5);
+    world.join();
+    for (node, name, filter) in [(0, "c", "t"), (1, "absent", "full")] {
+        let client = subscriber(&mut world, node, name, filter);
+        world.cut(client);
+    }
+    publish_at(&mut world, 0, "t", (1, 3));
+    let sender = world.connect_to(0, fleeting("flood"));
+    for id in 1..=30 {
+        world.publish(sender, publish("full", &"x".repeat(bytes), 1, id));
+        world.sync();
+    }
+    let client = world.start_connect(1, v5("c"));
+    world.sync();
+    (world, client)
+}
+
+/// The session at node 0 has the filters `t` and `kept`. Its client is at node 1, and has unsubscribed from `t` there.
+fn unsubscribe_during_a_cut() -> (World, Client) {
+    let (mut world, client) = cluster_with_client(2, "t", 1);
+    world.subscribe(client, "kept", 1);
+    world.cut(client);
+    world.unlink(0, 1);
+    let client = subscriber(&mut world, 1, "c", "t");
+    world.unsubscribe(client, "t");
+    (world, client)
+}
