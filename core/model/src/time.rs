@@ -70,6 +70,25 @@ pub struct HlcClock {
     peers: PeerClocks,
     /// The last stamp before the first far jump that the wall clock had not confirmed.
     before_leap: Hlc,
+    fastest: Option<FastestClock>,
+}
+
+/// The time of the fastest peer, as its stamps show it. Without it, the stamps of a node whose clock is 10 s behind would stand still
+/// after each stamp of that peer, and the node's writes would lose against earlier writes that are still on their way.
+#[derive(Debug, Clone, Copy)]
+struct FastestClock {
+    stamp_ms: u64,
+    seen_mono_ms: u64,
+}
+
+impl FastestClock {
+    /// The time loses one part in so many. Otherwise the nodes would keep each other ahead after the fast clock is set right.
+    const LOSS_PARTS: u64 = 32;
+
+    fn ms(self, now: Now) -> u64 {
+        let passed_ms = now.mono_ms.saturating_sub(self.seen_mono_ms);
+        self.stamp_ms + passed_ms - passed_ms.div_ceil(Self::LOSS_PARTS)
+    }
 }
 
 impl HlcClock {
@@ -78,7 +97,12 @@ impl HlcClock {
     }
 
     pub fn tick(&mut self, now: Now) -> Hlc {
-        let stamp = Hlc::from_ms(self.look(now).stamp_ms(now));
+        let own_ms = self.look(now).stamp_ms(now);
+        let fastest_ms = self
+            .fastest
+            .map(|it| it.ms(now))
+            .filter(|ms| ms.saturating_sub(own_ms) <= SKEW_LIMIT_MS);
+        let stamp = Hlc::from_ms(own_ms.max(fastest_ms.unwrap_or(0)));
         self.last = stamp.max(Hlc(self.last.0.saturating_add(1)));
         self.last
     }
@@ -94,6 +118,9 @@ impl HlcClock {
             return Err(TooFarAhead { ahead_ms, limit_ms });
         }
         self.last = self.last.max(remote);
+        if self.fastest.is_none_or(|it| it.ms(now) < remote.ms()) {
+            self.fastest = Some(FastestClock { stamp_ms: remote.ms(), seen_mono_ms: now.mono_ms });
+        }
         if let Some(discipline) = &mut self.discipline {
             discipline.observe_peer(remote.ms(), now);
         }
@@ -144,6 +171,7 @@ impl HlcClock {
         let above = Hlc::from_ms(now.wall_ms + SKEW_LIMIT_MS);
         let after = Some(self.before_leap).filter(|stamp| *stamp <= above).unwrap_or_default();
         self.last = after.max(Hlc::from_ms(now.wall_ms));
+        self.fastest = None;
         Some(SetBack { above, by_ms, after })
     }
 
@@ -202,6 +230,29 @@ mod tests {
         let mut clock = HlcClock::default();
         clock.observe(Hlc::from_ms(5_000), at(4_000), 60_000).expect("within the limit");
         assert!(clock.tick(at(4_001)) > Hlc::from_ms(5_000));
+    }
+
+    #[test]
+    fn a_slow_clock_stamps_a_later_write_above_one_that_it_has_not_seen() {
+        let now = |mono_ms, ahead_ms| Now { mono_ms, wall_ms: PLAUSIBLE_MS + mono_ms + ahead_ms };
+        let (mut fast, mut slow) = (HlcClock::default(), HlcClock::default());
+        slow.observe(fast.tick(now(0, 20_000)), now(5, 0), 60_000).unwrap();
+        let unseen = fast.tick(now(3_000, 20_000));
+        let later = slow.tick(now(3_200, 0));
+        assert!(unseen < later && later < fast.tick(now(3_200, 20_000)));
+    }
+
+    #[test]
+    fn busy_nodes_return_to_their_clocks_after_a_fast_peer_has_gone() {
+        let now = |mono_ms| Now { mono_ms, wall_ms: PLAUSIBLE_MS + mono_ms };
+        let mut clocks = [HlcClock::default(), HlcClock::default()];
+        clocks[0].observe(Hlc::from_ms(PLAUSIBLE_MS + 10_000), now(0), 60_000).unwrap();
+        for ms in (0..320_000).step_by(7) {
+            let stamp = clocks[0].tick(now(ms));
+            clocks[1].observe(stamp, now(ms), 60_000).unwrap();
+            clocks.reverse();
+        }
+        assert_eq!(clocks[0].tick(now(320_000)).ms(), PLAUSIBLE_MS + 320_000);
     }
 
     #[test]
