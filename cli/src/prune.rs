@@ -4,6 +4,7 @@ use clap::Args;
 use outpost_actors::ports::{BRIDGE_CLIENTS, FEED_CLIENTS};
 use outpost_api::Route;
 use outpost_api::clients::{Client, ClientsQuery, KickClient, KickQuery, ListClients};
+use outpost_model::counted;
 
 use crate::api::Api;
 use crate::client::PAGE;
@@ -44,10 +45,8 @@ impl Prune {
             }
         }
         let verb = if self.dry_run { "would end" } else { "ended" };
-        output::print(&format!(
-            "{verb} {sessions} sessions with {messages} messages ({})\n",
-            size(bytes)
-        ))
+        let (sessions, messages) = (counted(sessions, "session"), counted(messages, "message"));
+        output::print(&format!("{verb} {sessions} with {messages} ({})\n", size(bytes)))
     }
 
     /// The clients that fit, with the seconds since they left.

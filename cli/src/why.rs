@@ -7,6 +7,7 @@ use outpost_api::Route;
 use outpost_api::why::{
     ClientExplanation, Explain, ExplainQuery, Explanation, SourceExplanation, TopicExplanation,
 };
+use outpost_model::counted;
 use outpost_node::system::clock::utc;
 
 use super::api::SiteApi;
@@ -135,9 +136,8 @@ fn source(kind: &str, name: &str, found: &SourceExplanation, paint: Paint) -> St
     if ids.chain(found.recent.iter().map(|refusal| &refusal.client_id)).all(|id| id == name) {
         return out;
     }
-    let count = found.clients_count;
-    let noun = if count == 1 { "client" } else { "clients" };
-    let _ = writeln!(out, "{}", paint.strong(&format!("{kind} {name}: {count} {noun}")));
+    let clients = counted(found.clients_count, "client");
+    let _ = writeln!(out, "{}", paint.strong(&format!("{kind} {name}: {clients}")));
     for client in &found.clients {
         let id = printable(&client.client_id);
         let _ = match &client.connection {

@@ -1,6 +1,7 @@
 //! The path to a member and the messages that wait for it, in words.
 
 use outpost_api::cluster::{Member, MemberPath, Outbox};
+use outpost_model::counted;
 use outpost_node::system::clock::utc;
 
 pub(crate) fn path(member: &MemberPath) -> String {
@@ -27,9 +28,8 @@ pub(crate) fn waiting(member: &Member) -> impl Iterator<Item = String> {
 /// `None` for an empty outbox.
 pub(crate) fn owed(outbox: &Outbox) -> Option<String> {
     let Outbox { messages, bytes, oldest_wall_ms } = *outbox;
-    let noun = if messages == 1 { "message" } else { "messages" };
-    (messages > 0)
-        .then(|| format!("{messages} {noun} ({bytes} B) waiting here{}", since(oldest_wall_ms)))
+    let count = counted(messages, "message");
+    (messages > 0).then(|| format!("{count} ({bytes} B) waiting here{}", since(oldest_wall_ms)))
 }
 
 /// The path unless it is direct, and the queues.

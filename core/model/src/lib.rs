@@ -34,3 +34,9 @@ pub use topic_table::TopicTable;
 
 /// The beginning of each client id that a node assigns.
 pub const ASSIGNED_ID_PREFIX: &str = "auto-";
+
+/// A count for people to read, such as `1 message` or `2 messages`.
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}

@@ -248,8 +248,3 @@ pub(super) fn name(stream: &Stream, number: u32) -> String {
 pub(super) fn time(at: Micros) -> String {
     format!("{}.{:03} s", at / SECOND, at % SECOND / 1_000)
 }
-
-/// Such as `1 message` or `2 messages`.
-pub(super) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}

@@ -1,6 +1,8 @@
 //! The checks of what subscribers got: delivery, once, order, share, and the wills of presence.
 
-use super::case::{Case, RELINK, TRANSIT, counted, end, is_will, time};
+use outpost_model::counted;
+
+use super::case::{Case, RELINK, TRANSIT, end, is_will, time};
 use super::missing::{self, Drops, Receiver};
 use super::moves::Moves;
 use super::{Check, Excuse, MESSAGES_LISTED_MAX, Step, Verdict, Violation};

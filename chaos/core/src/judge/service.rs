@@ -1,6 +1,8 @@
 //! The check of local service: a node that runs accepts the messages of its clients, and delivers them to its subscriber.
 
-use super::case::{Case, counted, end, time};
+use outpost_model::counted;
+
+use super::case::{Case, end, time};
 use super::{Check, Excuse, Verdict, Violation};
 use crate::record::{Answer, Arrival, PATIENCE, SECOND, Sent};
 use crate::scenario::{Fault, NodeIndex};

@@ -1,6 +1,8 @@
 //! The check of the sinks: each message of a meter has a row, in order, and under an id of its own.
 
-use super::case::{Case, counted};
+use outpost_model::counted;
+
+use super::case::Case;
 use super::missing::{self, Drops, Receiver};
 use super::{Check, Verdict};
 use crate::record::{Kind, Row, Sent, Stream};

@@ -3,7 +3,9 @@
 //! The messages of a meter are numbered, so a result with its lowest number, highest number, count and sum shows which
 //! messages it has counted.
 
-use super::case::{Case, RELINK, counted, time};
+use outpost_model::counted;
+
+use super::case::{Case, RELINK, time};
 use super::missing::{self, Drops, Receiver};
 use super::{Check, Excuse, MESSAGES_LISTED_MAX, Verdict};
 use crate::record::{Kind, SECOND, Sent, Stream, WINDOW, Window, weight};

@@ -143,5 +143,5 @@ pub fn duration(ms: f64) -> String {
 }
 
 pub(super) fn counted(number: u64, noun: &str) -> String {
-    format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
+    outpost_model::counted(count(number), noun)
 }

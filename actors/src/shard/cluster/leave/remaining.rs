@@ -1,6 +1,6 @@
 //! The data that only a draining node has, and the reasons why its leave does not go on.
 
-use outpost_model::{NodeId, Now};
+use outpost_model::{NodeId, Now, counted};
 
 use crate::ports::{BRIDGE_CLIENTS, FEED_CLIENTS, is_bound_to_node};
 use crate::shard::cluster::leave::DrainPhase;
@@ -49,16 +49,12 @@ pub struct Wait {
 impl Wait {
     /// `None` for a count of 0. The text follows the count, for example "3 messages for node edge-1".
     pub fn counted(kind: &'static str, count: u64, noun: &str, rest: &str) -> Option<Self> {
-        (count > 0).then(|| Self { kind, count, text: format!("{} {rest}", plural(count, noun)) })
+        (count > 0).then(|| Self { kind, count, text: format!("{} {rest}", counted(count, noun)) })
     }
 
     fn reason(kind: &'static str, text: impl Into<String>) -> Self {
         Self { kind, count: 1, text: text.into() }
     }
-}
-
-fn plural(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Sessions and their messages.
@@ -77,7 +73,7 @@ impl Tally {
     }
 
     fn wait(&self, kind: &'static str, rest: &str) -> Option<Wait> {
-        let rest = format!("with {}{rest}", plural(self.messages, "queued message"));
+        let rest = format!("with {}{rest}", counted(self.messages, "queued message"));
         Wait::counted(kind, self.sessions, "persistent session", &rest)
     }
 }
