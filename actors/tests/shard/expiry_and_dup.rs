@@ -244,3 +244,35 @@ fn expiring_retained_messages_wait_until_the_time_is_known() {
         assert_eq!(world.drain(late), expected, "{wall_ms}");
     }
 }
+
+#[test]
+fn a_qos_2_delivery_behind_many_acknowledged_ones_is_repeated_with_dup() {
+    let (mut world, receiver, sender) = two(v5("r"));
+    world.cut(receiver);
+    for id in 1..=301 {
+        world.publish(sender, publish("t", "x", if id == 300 { 2 } else { 1 }, id));
+        world.drain(sender);
+    }
+    // The disk syncs only when the node waits for it.
+    let dup_of_qos_2 = |world: &mut World| {
+        let receiver = world.connect(v5("r"));
+        for _ in 0..300 {
+            let packets = world.take(receiver);
+            if packets.is_empty() {
+                world.sync();
+            }
+            for packet in packets {
+                let Packet::Publish(publish) = packet else { panic!("{packet:?}") };
+                if publish.qos as u8 == 2 {
+                    return publish.dup;
+                }
+                let ack = Ack::new(publish.packet_id.unwrap(), ReasonCode::Success);
+                world.send(receiver, Packet::Puback(ack));
+            }
+        }
+        panic!("no QoS 2 delivery");
+    };
+    assert!(!dup_of_qos_2(&mut world));
+    world.crash(0);
+    assert!(dup_of_qos_2(&mut world));
+}

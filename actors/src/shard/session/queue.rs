@@ -411,8 +411,13 @@ impl Shard {
             // All rows of this session can be read, whatever other sessions have written since.
             return self.load(session, number, from, count, upto);
         }
+        // A start looks for sent deliveries only among the first rows, so QoS 2 waits until the rows before these are deleted.
+        let may_read_ahead = !slot.owes_qos2()
+            || self.journal.stalled().is_some()
+            || self.journal.failed().is_some();
         // Rows of a queue become readable in order, so earlier rows need not wait for those of this turn.
-        if self.journal.is_synced(self.sessions.queue_expiry.gone)
+        if may_read_ahead
+            && self.journal.is_synced(self.sessions.queue_expiry.gone)
             && self.load_from(session, number, from, count, None)
         {
             return;
