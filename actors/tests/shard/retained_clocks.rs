@@ -201,3 +201,29 @@ fn a_backup_with_times_that_are_ahead_loses_no_later_message() {
         assert_eq!(shown(&mut world, node), ["a", "b", "c", "d"], "node {node}");
     }
 }
+
+#[test]
+fn a_backup_loses_no_message_from_before_a_restart_and_its_first_link() {
+    let mut world = World::with(3, |_| {});
+    world.mesh();
+    let right_ms = world.now().wall_ms;
+    let write = |world: &mut World, topic: &str| {
+        let sender = world.connect_to(0, fleeting("s"));
+        put(world, sender, topic, topic);
+    };
+    write(&mut world, "a");
+    let backup = world.back_up(0);
+    world.set_clock(right_ms + 15_000);
+    write(&mut world, "b");
+
+    world.set_clock(right_ms + 1_000);
+    world.restart_alone(0, |world| world.restore(0, backup));
+    write(&mut world, "c");
+    world.take_down(0);
+    // Node 2 gets the message through node 1, and knows nothing of the restore.
+    world.relink(0, &[1]);
+    world.relink(0, &[2]);
+    for node in 0..3 {
+        assert_eq!(shown(&mut world, node), ["a", "b", "c"], "node {node}");
+    }
+}

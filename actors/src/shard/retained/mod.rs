@@ -47,7 +47,7 @@ pub(crate) struct Retained {
     map: LwwMap<Arc<str>, Kept>,
     /// Stamps of the entries that this node wrote.
     own: OwnWrites,
-    /// The writes of a new store from before its first link, and the monotonic time up to which peers may mistake them.
+    /// The writes that no peer had at the first link of this start, and the monotonic time up to which peers may mistake them.
     first_writes: Option<(OwnWrites, u64)>,
     usage: Usage,
     /// Marks of the entries that have one.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outpost_membership::{PeerFrame, RetainedEntry, RetainedMark, RetainedNote};
 use outpost_model::lww::was_removed;
-use outpost_model::{LwwEntry, LwwStamp, NodeId, Now, topic};
+use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId, Now, topic};
 use outpost_store::Space;
 
 use crate::record::{self, RetainedFloor};
@@ -19,20 +19,25 @@ use crate::shard::{
 /// Removals dropped in one turn. More: the turn after a peer has come back takes longer; fewer: removals use memory for longer.
 pub(crate) const COLLECTED_AT_ONCE: usize = 1_024;
 
-/// Time after the first link of a new store in which all members are expected to learn of that store.
+/// Time after the first link of a start in which all members are expected to learn of a new or restored store.
 const INTRODUCTION_MS: u64 = 60_000;
 
 /// Key of [`RetainedFloor`] in `Space::Meta`.
 pub(crate) const FLOOR_KEY: &[u8] = b"retained_floor";
 
 impl Retained {
-    /// The store gets its first peer.
-    pub(crate) fn note_first_link(&mut self, now: Now) {
-        self.first_writes = Some((self.own, now.mono_ms + INTRODUCTION_MS));
+    /// A link to a member begins. No peer has had the writes after the stamp `unsent_after`.
+    pub(crate) fn note_link(&mut self, unsent_after: Option<Hlc>, now: Now) {
+        let mut writes = self.own;
+        writes.span = writes
+            .span
+            .zip(unsent_after)
+            .map(|((first, last), after)| (first.max(Hlc(after.0.saturating_add(1))), last));
+        self.first_writes.get_or_insert((writes, now.mono_ms + INTRODUCTION_MS));
     }
 
-    /// Whether a member took a write of this new store for a removed write of the machine that this one replaces. That happens
-    /// when the clock here was behind, and the write reached the member through a third node before the first link did.
+    /// Whether a member took a write of this new or restored store for a removed write of the disk that this one replaces. That
+    /// happens when the clock here was behind, and the write reached the member before the news of this store did.
     fn is_mistaken(&self, topic: &str, removal: &LwwEntry<Kept>, me: NodeId, now: Now) -> bool {
         let Some((writes, until_ms)) = self.first_writes else { return false };
         let is_removed = |it: &LwwEntry<Kept>| it.value.is_some() && it.stamp == removal.stamp;

@@ -132,9 +132,7 @@ impl Shard {
         self.events.drop_unsent_frames(id, &mut self.ledger);
         // Before the hello, so that no acknowledgement leaves on the new link.
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
-        if self.peers.is_empty() && self.peers.gone.is_empty() {
-            self.retained.note_first_link(self.now);
-        }
+        self.retained.note_link(self.peers.last_contact_stamp(), self.now);
         self.peers.links += 1;
         let link = self.peers.links;
         let is_new = !self.peers.contains(id);

@@ -1,5 +1,6 @@
 //! Lives: each start of a node on a store, with the numbers that it may issue.
 
+use outpost_model::Hlc;
 use outpost_store::{ReadError, Space};
 
 use super::{IDENTITY_KEY, Identity, LIVES_MAX};
@@ -14,6 +15,16 @@ pub(super) const UNUSED_BITS: u32 = 24;
 const UNUSED_STAMP_BITS: u32 = 42;
 
 impl Peers {
+    /// The last stamp of the last life with a link to a member. `None`: that life is unknown, or is the present one.
+    pub(crate) fn last_contact_stamp(&self) -> Option<Hlc> {
+        if self.is_empty() && self.gone.is_empty() {
+            return Some(Hlc::default());
+        }
+        let records = self.iter().map(|(_, peer)| &peer.record).chain(self.gone.values());
+        let (_, stamp) = self.end_of(records.filter_map(|record| record.contact).max()?)?;
+        Some(Hlc(stamp))
+    }
+
     /// The last start and this one, as the writers of summary rows. The store's id is the present one in both.
     pub(crate) fn last_two_starts(&self, config: &ShardConfig) -> [WrittenBy; 2] {
         let mut lives = self.identity.lives.iter().rev().map(|life| life.messages.0);
