@@ -31,6 +31,9 @@ pub struct SessionClaimRecord {
     /// The node that has handed the session over at a stop. That node takes the session back after its start.
     #[n(8)]
     pub home: Option<u64>,
+    /// The client had its CONNACK before this claim was written.
+    #[n(9)]
+    pub is_after_connack: Option<bool>,
 }
 
 /// Progress of a session's migration; see [`outpost_membership::Migration`].

@@ -398,3 +398,21 @@ fn a_client_at_a_new_machine_with_a_forgotten_name_is_not_taken_over() {
     rest(&mut world);
     assert_eq!(status(&mut world, 0), "gone");
 }
+
+#[test]
+fn a_visit_to_a_node_whose_clock_is_ahead_lets_no_will_replace_the_status() {
+    let mut world = cluster(2);
+    let first = come_online(&mut world, 0, v5("lamp"));
+    world.unlink(0, 1);
+    world.cut(first);
+    world.set_clock(world.now().wall_ms + 5_000);
+    come_online(&mut world, 1, v5("lamp"));
+    world.set_clock(world.now().wall_ms - 5_000);
+    world.pass(600);
+    let lamp = come_online(&mut world, 0, v5("lamp"));
+    world.set_clock(world.now().wall_ms + 5_000);
+    world.relink(0, &[1]);
+    rest(&mut world);
+    assert!(world.is_open(lamp));
+    assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
+}

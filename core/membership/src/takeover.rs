@@ -30,6 +30,8 @@ pub struct SessionClaim {
     /// The time of the CONNECT by the owner's [`AgeClock`](outpost_model::age_clock::AgeClock). `None`: no client has
     /// connected for this claim, or the owner runs an earlier release.
     pub connected_ms: Option<u64>,
+    /// No CONNECT waits for this claim, so the client may have published its new status already.
+    pub is_after_connack: bool,
 }
 
 /// The difference between the clock of a peer and this node's, as measured at the beginning of their last link.

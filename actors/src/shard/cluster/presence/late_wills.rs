@@ -191,7 +191,9 @@ impl Announcer<'_> {
         // names no other node, and its session has sequence numbers already.
         let is_of_connect =
             self.cluster_state.session_claim(&client_id, self.config).is_some_and(|(_, claim)| {
-                claim.discards || claim.seq_below == 0 || claim.from.contains(&self.config.node)
+                let names_this_node = claim.from.contains(&self.config.node);
+                !claim.is_after_connack
+                    && (claim.discards || claim.seq_below == 0 || names_this_node)
             });
         // A claim that was written again, after its CONNACK, may follow the client's new status.
         let will = self.sessions[session].will.as_ref();

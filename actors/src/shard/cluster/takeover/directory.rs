@@ -41,7 +41,8 @@ fn migration_key(owner: NodeId, client_id: &str) -> String {
 }
 
 fn encode(claim: &SessionClaim) -> Bytes {
-    let SessionClaim { user, discards, from, replaces, seq_below, connected_ms } = claim.clone();
+    let SessionClaim { user, discards, from, replaces, seq_below, connected_ms, .. } =
+        claim.clone();
     let (moved, from) = (!from.is_empty(), Some(numbers(&from)));
     let (replaces, seq_below) = (Some(replaces), Some(seq_below));
     record::encode(&SessionClaimRecord {
@@ -54,6 +55,7 @@ fn encode(claim: &SessionClaim) -> Bytes {
         handed_over: None,
         connected_ms,
         home: None,
+        is_after_connack: claim.is_after_connack.then_some(true),
     })
 }
 
@@ -98,11 +100,20 @@ impl ClusterState {
             record::decode("session claim", entry.value.as_ref()?).ok()?;
         let SessionClaimRecord { user, discards, from, replaces, seq_below, connected_ms, .. } =
             record;
+        let is_after_connack = record.is_after_connack == Some(true);
         let from = nodes(from.unwrap_or_default());
         let (replaces, seq_below) = (replaces.unwrap_or(false), seq_below.unwrap_or(0));
         Some((
             entry.stamp.node,
-            SessionClaim { user, discards, from, replaces, seq_below, connected_ms },
+            SessionClaim {
+                user,
+                discards,
+                from,
+                replaces,
+                seq_below,
+                connected_ms,
+                is_after_connack,
+            },
         ))
     }
 
@@ -308,7 +319,15 @@ impl Shard {
             migration.map_or(0, |migration| migration.seq_below).max(claim.seq_below)
         });
         let connected_ms = Some(self.now.wall_ms);
-        let claim = SessionClaim { user, discards: clean, from, replaces, seq_below, connected_ms };
+        let claim = SessionClaim {
+            user,
+            discards: clean,
+            from,
+            replaces,
+            seq_below,
+            connected_ms,
+            is_after_connack: false,
+        };
         self.directory().remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
         self.takeover.recheck();
         if !self.directory().write_session_claim(client_id, &claim) {

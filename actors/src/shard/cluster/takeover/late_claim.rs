@@ -46,6 +46,7 @@ impl Shard {
             from,
             seq_below: seq_below.max(slot.next_seq),
             connected_ms: Some(ours_ms),
+            is_after_connack: true,
             ..claim.clone()
         };
         self.directory().remove_arrival(client_id);
