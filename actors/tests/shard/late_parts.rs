@@ -33,6 +33,36 @@ fn a_move_overfills_a_queue_only_up_to_a_limit() {
 }
 
 #[test]
+fn the_full_queue_of_another_client_does_not_hold_forwarded_messages_up() {
+    let mut world = World::refusing(2, |config| config.queue_messages_max = 5);
+    world.join();
+    let absent = subscriber(&mut world, 1, "absent", "full");
+    world.cut(absent);
+    subscriber(&mut world, 0, "c", "t");
+    world.hold_events(1, 0);
+    publish_at(&mut world, 1, "t", (1, 1));
+    let (client, _) = resume(&mut world, 1, "c");
+    publish_at(&mut world, 0, "full", (1, 10));
+    world.release_events();
+    publish_at(&mut world, 1, "t", (2, 2));
+    assert_eq!(world.drain(client), numbers(1, 2));
+}
+
+#[test]
+fn a_client_that_comes_back_gets_no_copy_from_the_backlog_of_the_other_node() {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    subscriber(&mut world, 1, "other", "t");
+    world.hold_events(2, 1);
+    publish_at(&mut world, 2, "t", (1, 3));
+    assert_eq!(world.drain(client), numbers(1, 3));
+    resume(&mut world, 1, "c");
+    let (client, _) = resume(&mut world, 0, "c");
+    world.release_events();
+    publish_at(&mut world, 2, "t", (4, 4));
+    assert_eq!(read(&mut world, client), ["4"]);
+}
+
+#[test]
 fn late_subscriptions_do_not_undo_an_unsubscribe() {
     let (mut world, client) = unsubscribe_during_a_cut();
     world.relink(0, &[1]);

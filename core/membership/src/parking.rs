@@ -113,6 +113,11 @@ impl<T> Parking<T> {
         !self.given_up.contains(&node) && self.earlier.iter().any(may_have_older)
     }
 
+    /// Whether parked messages wait for what an earlier node still sends.
+    pub fn waits_for(&self, earlier: NodeId) -> bool {
+        !self.topics.is_empty() && self.earlier.contains_key(&earlier)
+    }
+
     pub fn has_topic(&self, topic: TopicId) -> bool {
         self.topics.contains_key(&topic)
     }

@@ -10,7 +10,7 @@
 //! |---|---|---|---|
 //! | `Settled` | | | read and written |
 //! | `Arrived` | read, for a direct message | read and written | read and written |
-//! | `Leaving` | | read and written | read; the next node writes them |
+//! | `Leaving` | read, for a direct message | read and written | read; the next node writes them |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -64,6 +64,7 @@ pub enum Stay<'a> {
     },
     Leaving {
         number: u64,
+        given: &'a Given,
     },
 }
 
@@ -116,12 +117,14 @@ impl Stay<'_> {
     fn number(self) -> Option<u64> {
         match self {
             Self::Settled => None,
-            Self::Arrived { number, .. } | Self::Leaving { number } => Some(number),
+            Self::Arrived { number, .. } | Self::Leaving { number, .. } => Some(number),
         }
     }
 
     fn was_given(self, Candidate { id, topic, store_id, .. }: &Candidate) -> bool {
-        let Self::Arrived { given, .. } = self else { return false };
+        let (Self::Arrived { given, .. } | Self::Leaving { given, .. }) = self else {
+            return false;
+        };
         given.get(&id.node).is_some_and(|of| {
             Some(of.store_id) == *store_id && (id.seq <= of.upto || of.ahead.covers(*topic, id.seq))
         })
@@ -162,12 +165,15 @@ mod tests {
         use Evidence::{Cursor, Id, Receipt};
         let given =
             Given::from([(NODE, Delivered { store_id: 9, upto: 5, ..Delivered::default() })]);
-        let (arrived, leaving) =
-            (Stay::Arrived { number: 1, given: &given }, Stay::Leaving { number: 1 });
+        let (arrived, leaving) = (
+            Stay::Arrived { number: 1, given: &given },
+            Stay::Leaving { number: 1, given: &given },
+        );
         let next_stay = Stay::Arrived { number: 2, given: &given };
 
         check(false, &[(Stay::Settled, direct(6), None), (Stay::Settled, direct(6), None)]);
         check(false, &[(arrived, direct(5), Some(Cursor)), (arrived, forwarded(5), None)]);
+        check(false, &[(leaving, direct(5), Some(Cursor))]);
         check(false, &[(arrived, Candidate { store_id: Some(8), ..direct(5) }, None)]);
         check(false, &[(arrived, direct(6), None), (arrived, forwarded(6), Some(Id))]);
         check(false, &[(arrived, forwarded(6), None), (leaving, direct(6), Some(Id))]);

@@ -115,7 +115,7 @@ impl MigrationState {
     pub(super) fn stay(&self) -> Stay<'_> {
         static NONE: Given = Given::new();
         match self {
-            Self::Leaving(Leaving { stay, .. }) => Stay::Leaving { number: *stay },
+            Self::Leaving(Leaving { stay, given, .. }) => Stay::Leaving { number: *stay, given },
             Self::Arriving(Arriving { stay, .. }) => Stay::Arrived { number: *stay, given: &NONE },
             Self::Arrived(Arrived { stay, given, .. }) => Stay::Arrived { number: *stay, given },
         }

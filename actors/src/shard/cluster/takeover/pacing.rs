@@ -6,8 +6,8 @@
 //! A full queue has no pace while events of a peer wait for room. Otherwise two nodes that exchange full queues would wait for
 //! each other: each queue waits behind an event that waits for the other queue.
 //!
-//! A session also stands behind the events that wait for the full queues of other clients. While a CONNECT waits for the session,
-//! these queues take more than their limit.
+//! A session also stands behind the events that wait for the full queues of other clients. While a CONNECT or a parked message
+//! waits for the session, these queues take more than their limit.
 
 use outpost_membership::move_phase::MovePhase;
 use outpost_model::{NodeId, Now};
@@ -28,7 +28,7 @@ pub(super) struct Batch {
 }
 
 impl Takeover {
-    /// Whether an event of a peer may enter full queues, because a CONNECT waits for a session behind that event.
+    /// Whether an event of a peer may enter full queues, because a moved client waits for a part of its session behind that event.
     pub(crate) fn admit_overfill(
         &mut self,
         (from, bytes): (NodeId, usize),
@@ -37,7 +37,9 @@ impl Takeover {
         now: Now,
     ) -> bool {
         let overfill = &mut self.migrations.overfill_bytes;
-        if *overfill >= OVERFILL_BYTES_MAX || !self.pending.waits_for(from) {
+        if *overfill >= OVERFILL_BYTES_MAX
+            || !(self.pending.waits_for(from) || self.parkings.waits_for(from))
+        {
             return false;
         }
         *overfill += bytes;

@@ -58,6 +58,10 @@ impl Parkings {
         if self.changed.is_empty() { self.due_ms } else { Some(now_ms) }
     }
 
+    pub(super) fn waits_for(&self, node: NodeId) -> bool {
+        self.bytes > 0 && self.all.values().any(|parking| parking.waits_for(node))
+    }
+
     pub(super) fn handle_end(&mut self, session: u32, node: NodeId, reports: bool) {
         self.change(session, |it| if reports { it.handle_end(node) } else { it.handle_gone(node) });
     }
@@ -230,6 +234,9 @@ impl Shard {
     ) {
         let parkings = &mut self.takeover.parkings;
         let Some(parking) = parkings.all.get_mut(&session) else { return };
+        if parking.poll_timeout().is_none() && self.peers.has_stalled_events() {
+            self.connections.retry_held_publishes(); // the older messages may stand behind these events
+        }
         parkings.last_row += 1;
         parkings.bytes += message.cost_bytes();
         let stored = ParkedRecord {
