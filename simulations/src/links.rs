@@ -1,6 +1,5 @@
 //! Traffic between nodes, and between clients and nodes.
 
-use outpost_membership::frame::{InterestSync, NodeFilters};
 use outpost_membership::{EventTarget, Lane, PeerFrame};
 use outpost_model::NodeId;
 
@@ -267,9 +266,6 @@ impl World {
             }
             PeerFrame::InterestAdd(more) => (more.as_slice(), &[][..]),
             PeerFrame::InterestRemove(gone) => (&[][..], gone.as_slice()),
-            PeerFrame::InterestSync(InterestSync::Filters(list)) => {
-                return self.note_passed_filters(receiver, list);
-            }
             _ => return,
         };
         for interest in set {
@@ -285,24 +281,6 @@ impl World {
             self.history.interest.remove(&key(pattern));
             self.interest_pending.remove(&key(pattern));
         }
-    }
-
-    /// Records the removals in a list that a neighbour passes on. The filters of a lost disk must stay in force, so the list of
-    /// another store removes nothing. A backup has the id of its store until a peer detects the backup.
-    fn note_passed_filters(&mut self, receiver: usize, list: &NodeFilters) {
-        let Some(origin) = self.nodes.iter().position(|node| node.id == list.node) else { return };
-        let is_other_store = self.history.lost.iter().any(|it| it.node == origin)
-            && self.history.greeted_by.get(&(receiver, origin)) != Some(&list.store_id);
-        let was_replaced = self.history.replacements.iter().any(|(node, _)| *node == origin)
-            || self.history.destroyed.iter().any(|it| it.node == origin);
-        if was_replaced || is_other_store {
-            return;
-        }
-        let is_gone = |(at, of, filter): &(usize, usize, String)| {
-            (*at, *of) == (receiver, origin) && !list.filters.contains(filter)
-        };
-        self.history.interest.retain(|key, _| !is_gone(key));
-        self.interest_pending.retain(|key| !is_gone(key));
     }
 
     /// Marks the interest that a node has received as synced.

@@ -36,7 +36,7 @@ fn a_site_learns_a_filter_while_the_subscribers_node_is_away() {
 }
 
 #[test]
-fn filters_and_their_removal_pass_along_a_chain_with_the_name_of_their_node() {
+fn filters_pass_along_a_chain_and_only_their_own_node_removes_them() {
     let mut world = World::with(4, |_| {});
     world.join();
     world.link(SITE, 3);
@@ -50,6 +50,9 @@ fn filters_and_their_removal_pass_along_a_chain_with_the_name_of_their_node() {
     let receiver = world.connect_to(AWAY, v5("r"));
     world.unsubscribe(receiver, "t");
     world.unlink(CLOUD, AWAY);
+    assert!(keeps(&mut world, 3, "t"), "the client may have subscribed again");
+    world.relink(3, &[AWAY]);
+    world.unlink(3, AWAY);
     assert!(!keeps(&mut world, 3, "t"));
 }
 
@@ -77,8 +80,9 @@ fn an_older_list_replaces_no_newer_one_even_after_the_loss_of_disk_and_clock() {
     world.wipe(AWAY);
     subscribe_and_leave(&mut world, "new");
     world.join();
-    for node in [SITE, CLOUD] {
-        assert_eq!((keeps(&mut world, node, "old"), keeps(&mut world, node, "new")), (false, true));
+    // Only the cloud has the new list from the node itself.
+    for (node, old) in [(SITE, true), (CLOUD, false)] {
+        assert_eq!((keeps(&mut world, node, "old"), keeps(&mut world, node, "new")), (old, true));
     }
 }
 

@@ -316,7 +316,7 @@ pub struct NodeFilters {
     pub node: NodeId,
     /// The node's name, if the sender has it.
     pub name: Option<String>,
-    /// The node's store on its last link to the sender. 0: there was no link.
+    /// The node's store on its last link to the sender. 0: there was no link. Only earlier releases read it.
     pub store_id: u64,
     pub version: u64,
     pub filters: Vec<String>,

@@ -25,16 +25,13 @@ pub struct FixedInterest {
 }
 
 impl Peer {
-    /// The changes that a neighbour's list brings. The list of another store removes nothing while both lists fit: the node may
-    /// have started without its volume, and the clients of the lost store still need their messages.
-    fn changes_to(&self, store_id: u64, mut filters: Vec<String>) -> Vec<PeerFrame> {
-        let known = self.record.store_id;
-        if known != 0 && store_id != 0 && known != store_id {
-            let mut both: BTreeSet<String> = filters.iter().cloned().collect();
-            both.extend(self.interest.durable_filters());
-            if both.len() <= PEER_FILTERS_MAX {
-                filters = both.into_iter().collect();
-            }
+    /// The changes that a neighbour's list brings. It removes nothing while both lists fit. A client of the absent node may have
+    /// subscribed again since, or that node may have started without its volume.
+    fn changes_to(&self, mut filters: Vec<String>) -> Vec<PeerFrame> {
+        let mut both: BTreeSet<String> = filters.iter().cloned().collect();
+        both.extend(self.interest.durable_filters());
+        if both.len() <= PEER_FILTERS_MAX {
+            filters = both.into_iter().collect();
         }
         self.interest.changes_to_durable(filters)
     }
@@ -168,7 +165,7 @@ impl Shard {
     pub(super) fn peer_filters(&mut self, id: NodeId, part: NodeFilters) -> Result<(), String> {
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         let list = peer.exchange.passing.handle_part(part).map_err(|error| error.to_string())?;
-        let Some(NodeFilters { node, name, store_id, version, filters, .. }) = list else {
+        let Some(NodeFilters { node, name, version, filters, .. }) = list else {
             return Ok(());
         };
         let known = self.peers.get(node).map(|peer| peer.interest_version);
@@ -182,7 +179,7 @@ impl Shard {
         if let Some(name) = name {
             self.name_peer(node, &name);
         }
-        let changes = self.peers.get(node).map(|peer| peer.changes_to(store_id, filters));
+        let changes = self.peers.get(node).map(|peer| peer.changes_to(filters));
         for frame in changes.into_iter().flatten() {
             self.peers.apply_interest(
                 node,
