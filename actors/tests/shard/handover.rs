@@ -7,7 +7,7 @@ use outpost_membership::Lane;
 use outpost_membership::parking::PARKED_MS_MAX;
 use outpost_mqtt::packet::Connect;
 
-use crate::takeover::{cluster, cluster_with_client, numbers, resume, send};
+use crate::takeover::{cluster, cluster_with_client, has_session, numbers, resume, send};
 use crate::world::{Client, World, node_id, publish, v5, will};
 
 #[test]
@@ -386,6 +386,29 @@ fn qos_2_arrives_once_at_a_client_that_was_on_both_sides_of_a_long_cut() {
     world.release_events();
     assert!(world.is_open(client));
     assert_eq!((world.drain(client), world.shard(1).stats().sessions_moving), (vec![], 0));
+}
+
+#[test]
+fn a_connect_whose_claim_comes_after_the_handover_waits_for_the_heir() {
+    let (mut world, _) = cluster_with_client(3, "t", 1);
+    let pass_frames = |world: &mut World, slow: (usize, Lane)| {
+        world.pass(10);
+        world.sync();
+        while let Some(way) = world.next_way(|(from, _, lane)| (from, lane) != slow) {
+            world.pass_way(way, |_| {});
+            world.sync();
+        }
+    };
+    world.hold_all_frames();
+    world.pass(100);
+    let (now, client) = (world.now(), world.start_connect(2, v5("c")));
+    world.shard_mut(0).stop(now);
+    (0..50).for_each(|_| pass_frames(&mut world, (2, Lane::Sync)));
+    assert!(has_session(&world, 1, "c") && !has_session(&world, 0, "c"));
+    pass_frames(&mut world, (1, Lane::Events));
+    world.release_all_frames();
+    world.sync();
+    assert!(world.connack(client).unwrap().session_present);
 }
 
 /// The client has moved from node 0 to node 1. The publisher's link to node 0 is slow, and has the older message.

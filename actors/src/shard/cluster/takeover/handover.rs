@@ -253,6 +253,10 @@ impl Shard {
         let Some(client_id) = key.strip_prefix(SESSION).filter(|_| is_handover(entry)) else {
             return false;
         };
+        if self.peers.get(entry.stamp.node).is_some_and(Peer::shares_state) {
+            let from = decode(entry).and_then(|claim| claim.from).unwrap_or_default();
+            self.takeover.wait_for_heir(client_id, entry.stamp.node, &from);
+        }
         let is_connected = self.takeover.is_waiting(client_id)
             || self.sessions.of_client(client_id).is_some_and(|s| self.sessions[s].conn.is_some());
         let ours = self.cluster_state.entry(key).filter(|it| it.stamp.node == self.config.node);

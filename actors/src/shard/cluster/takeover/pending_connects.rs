@@ -82,6 +82,8 @@ struct Waiting {
     identity: Identity,
     /// Nodes that may have parts of the session. Empty when the session is read from this node's disk.
     from: BTreeSet<NodeId>,
+    /// Nodes that have sent all their parts, or have none.
+    answered: BTreeSet<NodeId>,
     sorting: Sorting,
 }
 
@@ -135,6 +137,17 @@ impl Takeover {
     pub(crate) fn stop_waiting_for_nodes(&mut self, client_id: &str, nodes: [NodeId; 2]) {
         if let Some(waiting) = self.pending.waiting.get_mut(client_id) {
             waiting.from.retain(|node| !nodes.contains(node));
+            waiting.answered.extend(nodes);
+        }
+    }
+
+    /// An heir has claimed a session from these nodes before it knew of the CONNECT here, and may have the session by now.
+    pub(super) fn wait_for_heir(&mut self, client_id: &str, heir: NodeId, from: &[u64]) {
+        if let Some(waiting) = self.pending.waiting.get_mut(client_id)
+            && !waiting.answered.contains(&heir)
+            && waiting.from.iter().any(|node| from.contains(&node.0))
+        {
+            waiting.from.insert(heir);
         }
     }
 
@@ -354,7 +367,8 @@ impl Shard {
         if !from.is_empty() && self.peers.has_stalled_events() {
             self.connections.retry_held_publishes();
         }
-        let waiting = Waiting { conn, identity, from, sorting: Sorting::NotBegun };
+        let waiting =
+            Waiting { conn, identity, from, answered: BTreeSet::new(), sorting: Sorting::NotBegun };
         if let Some(other) = self.takeover.pending.waiting.insert(client_id, waiting)
             && other.conn != conn
         {
