@@ -177,6 +177,25 @@ fn receipts_do_not_cover_the_messages_that_a_node_has_left_out_during_a_cut() {
     assert_eq!(read(&mut world, client), numbers(1, 3));
 }
 
+#[test]
+fn a_claim_from_a_third_node_waits_until_a_link_shows_which_connect_was_later() {
+    for is_stale in [false, true] {
+        let (mut world, _) = cluster_with_client(3, "t", 1);
+        world.take_down(0);
+        let connect = |node| {
+            world.pass(1_000);
+            resume(&mut world, node, "c").0
+        };
+        let [earlier, later] = if is_stale { [0, 1] } else { [1, 0] }.map(connect);
+        world.relink(0, &[2]);
+        world.relink(0, &[1]);
+        rest(&mut world);
+        publish_at(&mut world, 2, "t", (1, 3));
+        assert!(!world.is_open(earlier) && world.is_open(later), "{is_stale}");
+        assert_eq!(read(&mut world, later), numbers(1, 3));
+    }
+}
+
 /// Node 0 has sent the session with three messages, and the link holds those events back.
 fn abandon_a_connect_at_node_1() -> World {
     let (mut world, client) = cluster_with_client(2, "t", 1);

@@ -451,6 +451,11 @@ impl Shard {
             }
             action => action,
         };
+        if let (TakeoverAction::MoveTo(_), Some((owner, claim))) = (action, entry)
+            && self.overrule_late_claim(client_id, owner, claim)
+        {
+            return;
+        }
         if let TakeoverAction::MoveTo(node) | TakeoverAction::End(node) = action {
             let hlc = self.cluster_state.claimed_at(client_id).unwrap_or_default();
             self.announcer().skip_will_before_claim(session, LwwStamp { hlc, node });

@@ -6,7 +6,8 @@
 //! ```
 //! B's claim is the latest one in the directory, so A would close the connection and send the session to a node that has no
 //! client. The stamps cannot show the order, because the clocks of A and B may differ. So a claim has the time of its CONNECT,
-//! and A compares that time through the lead of B's clock.
+//! and A compares that time through the lead of B's clock. If the claim comes through a third node after a start of A, that lead
+//! is unknown. The client then stays until A has a link to B, which the session would need anyway.
 
 use outpost_membership::{SessionClaim, takeover};
 use outpost_model::NodeId;
@@ -14,7 +15,7 @@ use outpost_model::NodeId;
 use crate::shard::Shard;
 
 impl Shard {
-    /// Claims a session again whose client has connected here after the CONNECT of `claim`. False: the claim holds.
+    /// Claims a session again whose client has connected here after the CONNECT of `claim`, or puts that decision off. False: the claim holds.
     pub(super) fn overrule_late_claim(
         &mut self,
         client_id: &str,
@@ -28,6 +29,11 @@ impl Shard {
         let Some(connection) = slot.conn.and_then(|conn| self.connections.get(conn)) else {
             return false;
         };
+        let is_unmeasured =
+            self.peers.get(owner).is_some_and(|peer| peer.lead().is_none() && !peer.shares_state());
+        if is_same_session && is_unmeasured && claim.connected_ms.is_some() {
+            return true;
+        }
         let open_ms = self.now.mono_ms.saturating_sub(connection.traffic().moments_ms().0);
         let ours_ms = self.now.wall_ms.saturating_sub(open_ms);
         let theirs = self.peers.get(owner).and_then(|peer| peer.lead().zip(claim.connected_ms));
