@@ -63,6 +63,25 @@ fn a_client_that_comes_back_gets_no_copy_from_the_backlog_of_the_other_node() {
 }
 
 #[test]
+fn a_client_that_turns_back_waits_for_the_session_that_is_still_on_the_link() {
+    let mut world = cluster(2);
+    let reader = subscriber(&mut world, 0, "reader", "t");
+    let (client, _) = resume(&mut world, 0, "c");
+    world.publish(client, publish("t", "1", 2, 7));
+    world.sync();
+    world.hold_events(0, 1);
+    world.start_connect(1, v5("c"));
+    world.sync();
+    let client = world.start_connect(0, v5("c"));
+    world.sync();
+    assert_eq!(world.connack(client), None);
+    world.release_events();
+    assert!(world.connack(client).unwrap().session_present);
+    world.publish(client, Publish { dup: true, ..publish("t", "1", 2, 7) });
+    assert_eq!(read(&mut world, reader), ["1"]);
+}
+
+#[test]
 fn late_subscriptions_do_not_undo_an_unsubscribe() {
     let (mut world, client) = unsubscribe_during_a_cut();
     world.relink(0, &[1]);

@@ -464,7 +464,8 @@ impl Shard {
         let earlier = self.takeover.pending.answers.remove(client_id);
         let mut asked = earlier.map(|answer| answer.asked).unwrap_or_default();
         if self.takeover.pending.answers.len() < TAKEOVER_ANSWERS_MAX {
-            for node in waited_for.into_iter().filter(|node| *node != owner) {
+            // The owner is one of them if its client has turned back.
+            for node in waited_for {
                 // Sent after the directory change: a node that has received the change sends nothing more here.
                 let number = self.peers.next_barrier(node);
                 self.journal.hold(AfterSync::Peer(node, PeerFrame::Barrier { number }));
