@@ -416,3 +416,20 @@ fn a_visit_to_a_node_whose_clock_is_ahead_lets_no_will_replace_the_status() {
     assert!(world.is_open(lamp));
     assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
 }
+
+#[test]
+fn a_will_from_before_the_first_link_of_a_new_node_replaces_no_later_status() {
+    for (nodes, expected) in [([1, 0], "online"), ([0, 1], "gone")] {
+        let mut world = World::with(3, |_| {});
+        world.relink(0, &[2]);
+        let clients = nodes.map(|node| {
+            let client = come_online(&mut world, node, fleeting("lamp"));
+            world.pass(100);
+            client
+        });
+        world.cut(clients[usize::from(nodes[1] == 1)]);
+        world.relink(1, &[0]);
+        rest(&mut world);
+        assert_eq!([0, 1].map(|node| status(&mut world, node)), [expected; 2]);
+    }
+}

@@ -278,7 +278,13 @@ impl Shard {
             self.note_publish_refused(session, &publish_of(will), ReasonCode::NotAuthorized);
             return self.ledger.drop_unqueued(DropReason::Denied, 1);
         }
-        let to = audience_of(self.presence.since(session));
+        // Before the first link of a node, a CONNECT gets no stamp. The status that the will replaces stands in for that stamp.
+        let is_unlinked = will.retain
+            && self.peers.is_empty()
+            && self.peers.hub().is_none()
+            && !self.config.is_local_client(&identity.client_id);
+        let status = self.retained.written_at(&will.topic).filter(|_| is_unlinked);
+        let to = audience_of(self.presence.since(session).or(status.map(|it| it.hlc)));
         if self.route_within(publish_of(will), Some(session), AckTo::None, to).is_ok() {
             return self.sessions.unwrite_will(session, &mut self.journal);
         }
