@@ -255,10 +255,12 @@ fn a_qos_2_delivery_behind_many_acknowledged_ones_is_repeated_with_dup() {
     }
     // The disk syncs only when the node waits for it.
     let dup_of_qos_2 = |world: &mut World| {
-        let receiver = world.connect(v5("r"));
+        let (receiver, mut syncs) = (world.connect(v5("r")), 0);
         for _ in 0..300 {
             let packets = world.take(receiver);
             if packets.is_empty() {
+                syncs += 1;
+                assert_eq!(syncs, 1, "only the QoS 2 delivery waits for the disk");
                 world.sync();
             }
             for packet in packets {

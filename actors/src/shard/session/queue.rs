@@ -41,6 +41,11 @@ pub(crate) fn received_id(key: &[u8], row: &[u8]) -> Option<ReceivedId> {
     Some(ReceivedId { id, checksum, is_merged: row.len() > 4 })
 }
 
+fn has_qos2(row: &[u8]) -> bool {
+    record::decode::<DeliveryRecord>("delivery", row)
+        .is_ok_and(|it| it.qos == QoS::ExactlyOnce as u8)
+}
+
 fn received_key(number: u64, id: PacketId) -> Vec<u8> {
     [&number.to_be_bytes()[..], &[1], &id.get().to_be_bytes()].concat()
 }
@@ -411,13 +416,8 @@ impl Shard {
             // All rows of this session can be read, whatever other sessions have written since.
             return self.load(session, number, from, count, upto);
         }
-        // A start looks for sent deliveries only among the first rows, so QoS 2 waits until the rows before these are deleted.
-        let may_read_ahead = !slot.owes_qos2()
-            || self.journal.stalled().is_some()
-            || self.journal.failed().is_some();
         // Rows of a queue become readable in order, so earlier rows need not wait for those of this turn.
-        if may_read_ahead
-            && self.journal.is_synced(self.sessions.queue_expiry.gone)
+        if self.journal.is_synced(self.sessions.queue_expiry.gone)
             && self.load_from(session, number, from, count, None)
         {
             return;
@@ -446,12 +446,12 @@ impl Shard {
             return true; // the session has ended, or its cell has failed
         };
         slot.set_loading(None);
-        let (cell, mut sent) = (slot.cell, slot.sent());
+        let (cell, mut sent, owes_qos2) = (slot.cell, slot.sent(), slot.owes_qos2());
         let (hot_bytes, share) = (self.scheduler.hot_bytes(slot), share_bytes(&self.budget));
         // Later rows are not durable yet.
         let end = upto.unwrap_or(u64::MAX);
         let page = DiskQueue::Session(number).page(from..end, count, self.journal.store());
-        let (rows, has_more) = match page {
+        let (mut rows, has_more) = match page {
             Ok(page) => (page.rows, page.next.is_some()),
             Err(error) => {
                 self.sessions.reread_later(session, self.now);
@@ -459,6 +459,11 @@ impl Shard {
                 return true;
             }
         };
+        let can_sync = self.journal.stalled().is_none() && self.journal.failed().is_none();
+        if owes_qos2 && upto.is_none() && can_sync {
+            // A start looks for sent deliveries only among the first rows. So a QoS 2 row waits until the acknowledged rows are deleted.
+            rows.truncate(rows.iter().take_while(|(_, row)| !has_qos2(row)).count());
+        }
         if rows.is_empty() && upto.is_none() {
             if let Some(slot) = self.sessions.slot_of(session, number) {
                 slot.set_loading(Some(from));
