@@ -46,9 +46,6 @@ pub enum PartKind {
         /// In a handover: the row of a delayed will, and the milliseconds until it is due.
         #[n(6)]
         will: Option<(ByteVec, u64)>,
-        /// Further packet ids with their checksums, which have come from a second session of the client.
-        #[n(7)]
-        merged: Option<Vec<(u16, u32)>>,
     },
     /// A queued delivery. Its message is that of the event.
     #[n(1)]

@@ -107,38 +107,6 @@ fn an_unsubscribe_does_not_remove_a_later_subscription_of_the_other_side() {
 }
 
 #[test]
-fn merged_sessions_recognize_a_repeated_publish_and_accept_a_new_one() {
-    for (dup, copies) in [(true, 1), (false, 2)] {
-        for (node, restarts) in [(0, false), (1, false), (1, true)] {
-            let mut world = cluster(2);
-            let reader = subscriber(&mut world, 0, "reader", "t");
-            let (client, _) = resume(&mut world, 0, "c");
-            world.cut(client);
-            world.unlink(0, 1);
-            world.skip(1_000);
-            let (client, _) = resume(&mut world, 1, "c");
-            world.cut(client);
-            let (client, _) = resume(&mut world, 0, "c");
-            world.publish(client, publish("t", "on", 2, 7));
-            world.sync();
-            world.cut(client);
-            world.relink(0, &[1]);
-            rest(&mut world);
-            if restarts {
-                world.take_down(1);
-                world.relink(1, &[0]);
-            }
-
-            let (client, _) = resume(&mut world, node, "c");
-            world.publish(client, Publish { dup, ..publish("t", "on", 2, 7) });
-            world.sync();
-            assert_eq!(world.accepted(client), [7]);
-            assert_eq!(world.drain(reader).len(), copies, "{dup} {node} {restarts}");
-        }
-    }
-}
-
-#[test]
 fn a_crash_during_a_move_leaves_no_further_deliveries_in_doubt() {
     let repeats = |crashes_again: bool| {
         let mut world = World::with(2, |config| config.outbox_messages_max = 8);

@@ -1,11 +1,11 @@
 //! Nodes with a store restored from a backup or copied: their new messages arrive, and no message comes twice.
 
 use outpost_membership::Lane;
-use outpost_mqtt::packet::{Connect, Packet};
+use outpost_mqtt::packet::{Ack, Connect, Packet, Publish, ReasonCode};
 use outpost_store::MemoryStore;
 
 use crate::lost_nodes::restart;
-use crate::packets::will;
+use crate::packets::{id, will};
 use crate::retained::retained;
 use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
 use crate::world::{World, fleeting, publish, v5};
@@ -457,4 +457,23 @@ fn a_copied_disk_does_not_repeat_what_a_member_of_a_share_group_was_sent() {
     send(&mut world, 2, &numbers(4, 6), 2);
     rest(&mut world);
     assert_eq!(world.drain(client), numbers(4, 6));
+}
+
+#[test]
+fn a_copied_disk_brings_no_finished_qos_2_publish_back() {
+    let (mut world, reader) = cluster_with_client(2, "t", 2);
+    let (sender, _) = resume(&mut world, 0, "s");
+    world.publish(sender, publish("t", "on", 2, 7));
+    world.sync();
+    let backup = world.back_up(0);
+    world.send(sender, Packet::Pubrel(Ack::new(id(7), ReasonCode::Success)));
+    world.sync();
+    world.cut(sender);
+    world.restart_alone(1, |world| world.copy(1, backup));
+    world.relink(1, &[0]);
+    rest(&mut world);
+    // A new message with the same id, whose first PUBLISH was lost.
+    let (sender, _) = resume(&mut world, 0, "s");
+    world.publish(sender, Publish { dup: true, ..publish("t", "on", 2, 7) });
+    assert_eq!(world.drain(reader), ["on", "on"]);
 }

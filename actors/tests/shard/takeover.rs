@@ -440,7 +440,6 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         copied: None,
     };
     let begin = |next_seq| PartKind::Begin {
-        merged: None,
         will: None,
         expiry_s: 60,
         next_seq,

@@ -16,9 +16,6 @@ pub struct ReceivedId {
     pub id: PacketId,
     /// Absent when an earlier release has stored the id.
     pub checksum: Option<u32>,
-    /// The id is from a second session of the client, which may have finished that exchange in the first session. So only a
-    /// PUBLISH with DUP counts as a repeat.
-    pub is_merged: bool,
 }
 
 /// What a QoS 2 PUBLISH is to the ids that are held.
@@ -33,7 +30,6 @@ pub(crate) enum Novelty {
 #[derive(Debug, Clone, Copy)]
 struct Exchange {
     checksum: Option<u32>,
-    is_merged: bool,
     /// The PUBREC is due or sent.
     is_answered: bool,
     /// The message came on an earlier connection.
@@ -51,9 +47,8 @@ pub(crate) struct Received(Option<Box<BTreeMap<PacketId, Exchange>>>);
 impl Received {
     pub(crate) fn from_disk(ids: impl IntoIterator<Item = ReceivedId>) -> Self {
         let mut received = Self::default();
-        for ReceivedId { id, checksum, is_merged } in ids {
-            received
-                .insert(id, Exchange { checksum, is_merged, is_answered: true, is_earlier: true });
+        for ReceivedId { id, checksum } in ids {
+            received.insert(id, Exchange { checksum, is_answered: true, is_earlier: true });
         }
         received
     }
@@ -67,17 +62,14 @@ impl Received {
         Some(self.get(id)?.is_answered)
     }
 
-    pub(crate) fn to_store(&self, id: PacketId) -> ReceivedId {
-        let held = self.get(id);
-        let is_merged = held.is_some_and(|it| it.is_merged);
-        ReceivedId { id, checksum: held.and_then(|it| it.checksum), is_merged }
+    pub(crate) fn checksum(&self, id: PacketId) -> Option<u32> {
+        self.get(id)?.checksum
     }
 
     /// On one connection, an id in use always marks a repeat (MQTT-4.3.3-10).
-    pub(crate) fn novelty(&self, id: PacketId, payload: &[u8], dup: bool) -> Novelty {
+    pub(crate) fn novelty(&self, id: PacketId, payload: &[u8]) -> Novelty {
         match self.get(id) {
             None => Novelty::New,
-            Some(Exchange { is_merged: true, .. }) if !dup => Novelty::New,
             Some(Exchange { is_answered: false, .. }) => Novelty::Unanswered,
             Some(Exchange { is_earlier: true, checksum: Some(held), .. })
                 if held != checksum_of(payload) =>
@@ -90,15 +82,11 @@ impl Received {
 
     pub(crate) fn begin(&mut self, id: PacketId, payload: &[u8]) {
         let checksum = Some(checksum_of(payload));
-        self.insert(
-            id,
-            Exchange { checksum, is_merged: false, is_answered: false, is_earlier: false },
-        );
+        self.insert(id, Exchange { checksum, is_answered: false, is_earlier: false });
     }
 
     pub(crate) fn answer(&mut self, id: PacketId) {
-        let unknown =
-            Exchange { checksum: None, is_merged: false, is_answered: true, is_earlier: true };
+        let unknown = Exchange { checksum: None, is_answered: true, is_earlier: true };
         self.insert(id, Exchange { is_answered: true, ..self.get(id).unwrap_or(unknown) });
     }
 

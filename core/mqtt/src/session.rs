@@ -150,7 +150,7 @@ impl Session {
 
     /// One of these packet ids, as it is to be stored.
     pub fn received_id(&self, id: PacketId) -> ReceivedId {
-        self.received.to_store(id)
+        ReceivedId { id, checksum: self.received.checksum(id) }
     }
 
     /// Removes and returns these packet ids: the client no longer uses them.
@@ -386,7 +386,7 @@ impl Session {
         if publish.qos == QoS::ExactlyOnce
             && let Some(id) = publish.packet_id
         {
-            match self.received.novelty(id, &publish.payload, publish.dup) {
+            match self.received.novelty(id, &publish.payload) {
                 Novelty::New => {}
                 Novelty::Unanswered => return, // its PUBREC is on its way
                 Novelty::Answered => {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use outpost_flow::Budget;
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::packet::PacketId;
@@ -33,12 +34,11 @@ pub(crate) enum ReadFailure {
     Damaged(MessageId, u64),
 }
 
-/// The row of a packet id is empty, or has the checksum of the message. One more byte marks the id of a merged session.
+/// The row of a packet id is empty, or has the checksum of the message.
 pub(crate) fn received_id(key: &[u8], row: &[u8]) -> Option<ReceivedId> {
     let bytes = key.get(9..11).filter(|_| key[8] == 1)?;
     let id = PacketId::new(u16::from_be_bytes(bytes.try_into().ok()?))?;
-    let checksum = row.first_chunk().copied().map(u32::from_be_bytes);
-    Some(ReceivedId { id, checksum, is_merged: row.len() > 4 })
+    Some(ReceivedId { id, checksum: row.try_into().ok().map(u32::from_be_bytes) })
 }
 
 fn has_qos2(row: &[u8]) -> bool {
@@ -110,8 +110,7 @@ impl Sessions {
         journal: &mut ShardJournal,
     ) {
         let body = self.get(session).and_then(|slot| scheduler.session(slot.cell));
-        let unknown = ReceivedId { id, checksum: None, is_merged: false };
-        let received = body.map_or(unknown, |body| body.received_id(id));
+        let received = body.map_or(ReceivedId { id, checksum: None }, |body| body.received_id(id));
         self.write_received_row(session, received, taken, journal);
     }
 
@@ -129,12 +128,8 @@ impl Sessions {
         slot.ids_mark = journal.mark();
         let key = received_key(slot.number, received.id);
         if taken {
-            let checksum = received.checksum.into_iter().flat_map(u32::to_be_bytes);
-            journal.put(
-                Space::Queues,
-                key,
-                checksum.chain(received.is_merged.then_some(1)).collect(),
-            );
+            let row = received.checksum.map(|it| Bytes::copy_from_slice(&it.to_be_bytes()));
+            journal.put(Space::Queues, key, row.unwrap_or_default());
         } else {
             journal.delete(Space::Queues, key);
         }

@@ -8,9 +8,8 @@ use outpost_model::{Message, NodeId};
 use crate::ports::Identity;
 use crate::record::{PartKind, SessionPart};
 use crate::shard::Shard;
-use crate::shard::cluster::takeover::migrate_in::SEQ_MAX;
+use crate::shard::cluster::takeover::migrate_in::{SEQ_MAX, received_of};
 use crate::shard::cluster::takeover::migrations::{Arriving, MigrationState};
-use crate::shard::cluster::takeover::received::received_of;
 use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::session::slot::Deadline;
 
@@ -76,16 +75,8 @@ impl Shard {
 
     fn begin_arrival(&mut self, part: SessionPart) {
         let SessionPart { client_id, user, kind, node, .. } = part;
-        let PartKind::Begin {
-            expiry_s,
-            next_seq,
-            received,
-            rights,
-            absence,
-            checksums,
-            will,
-            merged,
-        } = kind
+        let PartKind::Begin { expiry_s, next_seq, received, rights, absence, checksums, will } =
+            kind
         else {
             return;
         };
@@ -108,7 +99,7 @@ impl Shard {
         self.sessions.arm_session(session);
         self.sessions.write_all_received(
             session,
-            &received_of(&received, checksums, merged),
+            &received_of(&received, checksums),
             &mut self.journal,
         );
         self.arrivals().receive_absence(session, absence);

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use outpost_membership::repeats::{Evidence, Given, Verdict};
 use outpost_membership::takeover::may_take_over;
 use outpost_model::{Message, NodeId, QoS, TopicFilter};
+use outpost_mqtt::packet::PacketId;
+use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Delivery, Outbound, SendProgress, packet_id_of};
 
@@ -14,7 +16,6 @@ use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRec
 use crate::session::SessionMsg;
 use crate::shard::cluster::takeover::given::given_of;
 use crate::shard::cluster::takeover::migrations::{Arrived, Leaving, MigrationState};
-use crate::shard::cluster::takeover::received::received_of;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::routing::deliver::Outgoing;
@@ -29,6 +30,25 @@ use crate::shard::{
 pub(super) const SEQ_MAX: u64 = 1 << 62;
 
 impl Takeover {
+    /// Stores the unfinished QoS 2 packet ids of a session that comes back, before its client may connect.
+    fn take_back_received(
+        &mut self,
+        session: u32,
+        received: &[ReceivedId],
+        sessions: &mut Sessions,
+        journal: &mut ShardJournal,
+    ) {
+        let is_here = sessions[session].conn.is_some();
+        let step = self.migrations.next_step();
+        let Some(arrived) = self.migrations.arrived_mut(session) else { return };
+        if is_here || arrived.back.is_none() {
+            return; // the client has begun a new session since
+        }
+        arrived.step = Some(step);
+        sessions.write_all_received(session, received, journal);
+        journal.hold_for_reading(AfterSync::Arrive { session, step });
+    }
+
     /// Whether a delivery can keep its sequence number: the number is free here, and the session has not been read past it.
     fn keeps_seq(
         &mut self,
@@ -93,6 +113,15 @@ impl Sessions {
             Some((owner, claim)) => owner == config.node && claim.discards,
             None => !self[session].durable,
         }
+    }
+
+    pub(super) fn write_all_received(
+        &mut self,
+        session: u32,
+        received: &[ReceivedId],
+        journal: &mut ShardJournal,
+    ) {
+        received.iter().for_each(|one| self.write_received_row(session, *one, true, journal));
     }
 }
 
@@ -199,15 +228,18 @@ impl Shard {
         message: &Arc<Message>,
     ) {
         match kind {
-            PartKind::Begin { received, checksums, merged, next_seq, absence, will, .. } => {
+            PartKind::Begin { received, checksums, next_seq, absence, will, .. } => {
                 self.receive_will(session, will);
                 self.arrivals().receive_absence(session, absence);
                 // If the session goes back there, no packet id may be used that its client still holds.
                 let slot = &mut self.sessions[session];
                 slot.next_seq = slot.next_seq.max(next_seq.min(SEQ_MAX));
-                let Self { takeover, sessions, scheduler, journal, .. } = self;
-                let received = received_of(&received, checksums, merged);
-                takeover.add_received(session, received, sessions, scheduler, journal);
+                self.takeover.take_back_received(
+                    session,
+                    &received_of(&received, checksums),
+                    &mut self.sessions,
+                    &mut self.journal,
+                );
             }
             PartKind::Absent
             | PartKind::Gone
@@ -518,6 +550,13 @@ impl Shard {
         }
         self.admit_waiting(&client_id);
     }
+}
+
+/// The packet ids of a first part, with their checksums.
+pub(super) fn received_of(ids: &[u16], checksums: Option<Vec<Option<u32>>>) -> Vec<ReceivedId> {
+    let checksums = checksums.into_iter().flatten().chain(std::iter::repeat(None));
+    let one = |(id, checksum): (&u16, _)| Some(ReceivedId { id: PacketId::new(*id)?, checksum });
+    ids.iter().zip(checksums).filter_map(one).collect()
 }
 
 /// Whether a client may still hold the packet id of a delivery from another node.

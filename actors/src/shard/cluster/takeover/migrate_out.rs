@@ -255,10 +255,7 @@ impl Shard {
         if !has_begun {
             let will = self.take_will_to_move(session);
             let slot = &self.sessions[session];
-            let (merged, received): (Vec<_>, Vec<_>) =
-                received.into_iter().partition(|it| it.is_merged);
             let begin = PartKind::Begin {
-                merged: merged.iter().map(|it| Some((it.id.get(), it.checksum?))).collect(),
                 will,
                 expiry_s: slot.expiry_s,
                 next_seq: slot.next_seq,

@@ -18,7 +18,6 @@ mod pacing;
 pub(crate) mod parking;
 pub(crate) mod pending_connects;
 pub(crate) mod receipts;
-mod received;
 mod repeats;
 pub(crate) mod requests;
 pub(crate) mod sorting;

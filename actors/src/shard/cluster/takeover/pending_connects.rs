@@ -175,7 +175,10 @@ impl Takeover {
                 return true;
             }
         }
-        self.reopen(session, sessions, scheduler, journal);
+        let sent = sessions.sent_mark(session, self, scheduler);
+        sessions[session].set_sent(sent);
+        let step = self.migrations.reopen(session);
+        journal.hold_for_reading(AfterSync::Arrive { session, step });
         false
     }
 
