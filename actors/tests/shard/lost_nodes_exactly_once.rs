@@ -1,9 +1,11 @@
 //! Held messages and receipts, when a second fault or a move comes on top of the loss of a node.
 
-use outpost_actors::shard::RECEIPTS_LINGER_MS;
-use outpost_mqtt::packet::{Ack, Packet, ReasonCode};
+use outpost_actors::shard::{RECEIPTS_LINGER_MS, WILL_HOLD_MS_MAX};
+use outpost_mqtt::packet::{Ack, Connect, Packet, ReasonCode};
 
 use crate::lost_nodes::{lost_with_ten_waiting, publish_at, read, subscriber};
+use crate::packets::v5;
+use crate::presence::{come_online, status};
 use crate::retained_healing::within;
 use crate::retained_peers::put;
 use crate::takeover::{cluster, cluster_with_client, numbers, rest, resume};
@@ -148,5 +150,21 @@ fn a_client_whose_move_was_cut_short_by_the_loss_gets_the_held_messages() {
         world.relink(2, &[1]);
         world.relink(2, &[0]);
         assert_eq!(read(&mut world, client), numbers(1, 10), "{is_forgotten}");
+    }
+}
+
+#[test]
+fn the_will_of_a_lost_session_leaves_its_messages_held() {
+    for (node, clean_start) in [(0, false), (1, false), (2, false), (1, true)] {
+        let mut world = cluster(3);
+        let client = come_online(&mut world, 0, Connect { clean_start, ..v5("c") });
+        world.subscribe(client, "t", 2);
+        world.restart_alone(0, |world| world.wipe(0));
+        publish_at(&mut world, 2, "t", (1, 10));
+        world.relink(0, &[1, 2]);
+        world.skip(WILL_HOLD_MS_MAX);
+        assert_eq!(status(&mut world, 1), "gone");
+        let client = subscriber(&mut world, node, "c", "t");
+        assert_eq!(read(&mut world, client), numbers(1, 10), "{node} {clean_start}");
     }
 }

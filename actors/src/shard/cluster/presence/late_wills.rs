@@ -251,8 +251,10 @@ impl Shard {
         let is_outdated = stamp.zip(held.retained_upto).is_some_and(|(it, upto)| it.hlc > upto);
         let is_last_connection = self.cluster_state.is_handed_over(client_id)
             || self.cluster_state.claimed_at(client_id) < held.record.connected();
-        if is_leaving && !is_outdated && is_last_connection {
-            // The session leaves for an heir or for an earlier CONNECT, and a held will does not move with it.
+        // A session just for this will would remove the claim of the lost session at its end. The client needs that claim for its held messages.
+        let is_lost = held.retained_upto.is_none() && self.sessions.of_client(client_id).is_none();
+        // A held will does not move with a session that leaves for an heir or for an earlier CONNECT.
+        if is_lost || (is_leaving && !is_outdated && is_last_connection) {
             self.publish_foreign_will(client_id, &held.record);
             self.journal.delete_will_row(client_id);
             return self.announcer().remove_own_connection(client_id);
