@@ -302,6 +302,18 @@ impl Shard {
 
     /// Publishes the will of a client that was connected to another node. False when the will is refused.
     pub(crate) fn publish_foreign_will(&mut self, client_id: &str, record: &WillRecord) -> bool {
+        // The hash of a password may differ between nodes.
+        let credential = Credential { proof: Proof::None, ..record.credential() };
+        self.publish_stored_will(client_id, record, credential)
+    }
+
+    /// Publishes a will without a session, unless this credential was withdrawn. False when the will is refused.
+    pub(crate) fn publish_stored_will(
+        &mut self,
+        client_id: &str,
+        record: &WillRecord,
+        credential: Credential,
+    ) -> bool {
         let Some(will) = record.will() else { return false };
         let roles = record.rights.iter().flat_map(|rights| &rights.roles);
         let identity = Identity {
@@ -309,8 +321,6 @@ impl Shard {
             user: record.user.as_deref().map(Into::into),
             roles: roles.map(|role| Role::restore(role)).collect(),
         };
-        // The hash of a password may differ between nodes.
-        let credential = Credential { proof: Proof::None, ..record.credential() };
         if topic::check_name(&will.topic).is_err()
             || !self.config.may_publish(&identity, &will.topic, &*self.gate)
             || self.gate.has_withdrawn(&identity, credential)

@@ -56,7 +56,7 @@ impl WillRecord {
         self.connected = Some(stamp.0);
     }
 
-    pub(super) fn credential(&self) -> Credential {
+    pub(crate) fn credential(&self) -> Credential {
         let proof = self.secret.map_or(Proof::None, Proof::Secret);
         Credential { proof, certificate: self.certificate.map(Into::into) }
     }

@@ -255,7 +255,11 @@ impl Shard {
         let is_lost = held.retained_upto.is_none() && self.sessions.of_client(client_id).is_none();
         // A held will does not move with a session that leaves for an heir or for an earlier CONNECT.
         if is_lost || (is_leaving && !is_outdated && is_last_connection) {
-            self.publish_foreign_will(client_id, &held.record);
+            if is_lost {
+                self.publish_stored_will(client_id, &held.record, held.record.credential());
+            } else {
+                self.publish_foreign_will(client_id, &held.record);
+            }
             self.journal.delete_will_row(client_id);
             return self.announcer().remove_own_connection(client_id);
         }
