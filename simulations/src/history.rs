@@ -155,8 +155,8 @@ pub struct History {
     pub shadow_writes: BTreeMap<usize, ShadowWrite>,
     /// Since when a node has stored a peer's durable interest: (node, peer, filter).
     pub interest: BTreeMap<(usize, usize, String), Micros>,
-    /// The store that a peer named in its last hello to a node: (node, peer).
-    pub greeted_by: BTreeMap<(usize, usize), u64>,
+    /// The peers whose hello the present disk of a node has had: (node, peer).
+    pub greeted_by: BTreeSet<(usize, usize)>,
     /// Crashes that struck while writes waited for the disk: (node, time).
     pub unsynced_crashes: Vec<(usize, Micros)>,
     /// When the messages that a node held for a lost store exceeded the limit of an outbox: (node, time).

@@ -260,8 +260,8 @@ impl World {
                 self.interest_pending.retain(|key| !mine(key));
                 (all.as_slice(), &[][..])
             }
-            PeerFrame::Hello(hello) => {
-                self.history.greeted_by.insert((receiver, origin), hello.store_id);
+            PeerFrame::Hello(_) => {
+                self.history.greeted_by.insert((receiver, origin));
                 return;
             }
             PeerFrame::InterestAdd(more) => (more.as_slice(), &[][..]),

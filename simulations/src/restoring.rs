@@ -207,7 +207,7 @@ impl History {
     fn forget(&mut self, lost: Lost) {
         let Lost { node, from, .. } = lost;
         self.lost.push(lost);
-        self.greeted_by.retain(|(receiver, _), _| *receiver != node);
+        self.greeted_by.retain(|(receiver, _)| *receiver != node);
         self.interest.retain(|(receiver, ..), since| *receiver != node || *since < from);
         for subscription in &mut self.subscriptions {
             let is_younger = subscription.granted.is_none_or(|granted| granted >= from);
@@ -258,7 +258,7 @@ impl World {
                 self.history.in_backups.extend(numbers_in(&rows).map(|number| (at, number)));
                 let boot = self.nodes[node].boot;
                 let is_repeat = self.history.lost.iter().any(|lost| lost.node == node)
-                    && !self.history.greeted_by.keys().any(|(receiver, _)| *receiver == node);
+                    && !self.history.greeted_by.iter().any(|(receiver, _)| *receiver == node);
                 self.restores.backup = Some(Backup { node, boot, is_repeat, at, store_id, rows });
             }
             Some(backup) => {

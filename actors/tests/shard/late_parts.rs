@@ -94,6 +94,17 @@ fn late_subscriptions_do_not_undo_an_unsubscribe() {
 }
 
 #[test]
+fn removed_filters_are_remembered_only_up_to_a_limit() {
+    let (mut world, client) = unsubscribe_during_a_cut();
+    for (letter, is_reached) in [("a", false), ("b", true)] {
+        world.unsubscribe(client, &letter.repeat(3_000));
+        let is_logged =
+            world.logs.iter().any(|it| it.starts_with("UNSUBSCRIBED_BYTES_MAX is reached"));
+        assert_eq!(is_logged, is_reached);
+    }
+}
+
+#[test]
 fn an_unsubscribe_does_not_remove_a_later_subscription_of_the_other_side() {
     let (mut world, client) = unsubscribe_during_a_cut();
     world.cut(client);

@@ -169,10 +169,6 @@ fn a_backup_with_times_that_are_ahead_loses_no_later_message() {
     let mut world = World::with(3, |_| {});
     world.mesh();
     let right_ms = world.now().wall_ms;
-    let write = |world: &mut World, topic: &str| {
-        let sender = world.connect_to(0, fleeting("s"));
-        put(world, sender, topic, topic);
-    };
     write(&mut world, "a");
     world.set_clock(right_ms + DAY_MS);
     world.take_down(0);
@@ -207,10 +203,6 @@ fn a_backup_loses_no_message_from_before_a_restart_and_its_first_link() {
     let mut world = World::with(3, |_| {});
     world.mesh();
     let right_ms = world.now().wall_ms;
-    let write = |world: &mut World, topic: &str| {
-        let sender = world.connect_to(0, fleeting("s"));
-        put(world, sender, topic, topic);
-    };
     write(&mut world, "a");
     let backup = world.back_up(0);
     world.set_clock(right_ms + 15_000);
@@ -226,4 +218,10 @@ fn a_backup_loses_no_message_from_before_a_restart_and_its_first_link() {
     for node in 0..3 {
         assert_eq!(shown(&mut world, node), ["a", "b", "c"], "node {node}");
     }
+}
+
+/// Retains the name of a topic as its message, at node 0.
+fn write(world: &mut World, topic: &str) {
+    let sender = world.connect_to(0, fleeting("s"));
+    put(world, sender, topic, topic);
 }
