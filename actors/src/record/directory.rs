@@ -34,6 +34,9 @@ pub struct SessionClaimRecord {
     /// The client had its CONNACK before this claim was written.
     #[n(9)]
     pub is_after_connack: Option<bool>,
+    /// The nodes that may still have a session from before the last clean start, and the time of that clean start.
+    #[n(10)]
+    pub discarded: Option<(Vec<u64>, u64)>,
 }
 
 /// Progress of a session's migration; see [`outpost_membership::Migration`].

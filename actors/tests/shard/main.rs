@@ -10,6 +10,7 @@ mod backlog;
 mod both_sides;
 mod bridges;
 mod cell_panics;
+mod clean_starts;
 mod clients;
 mod disk_outage;
 mod driver;

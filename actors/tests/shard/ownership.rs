@@ -106,3 +106,40 @@ fn another_user_is_rejected_for_a_session_on_another_node_too() {
         }
     }
 }
+
+#[test]
+fn another_user_at_a_new_node_takes_no_client_id_away() {
+    for node in [0, 1] {
+        let mut world = World::with(3, |_| {});
+        world.link(0, 1);
+        leave(&mut world, 0, as_user(v5("lamp"), "ann"));
+        let other = world.connect_to(2, as_user(v5("lamp"), "bob"));
+        world.pass(1_000);
+        world.relink(2, &[0, 1]);
+        world.pass(1_000);
+
+        let client = world.connect_to(node, as_user(v5("lamp"), "ann"));
+        assert_eq!(world.drain(client), ["kept"]);
+        assert_eq!(world.drain(other), Vec::<String>::new());
+        let (_, connack) = world.try_connect(1 - node, as_user(v5("lamp"), "bob"));
+        assert_eq!(connack.reason, ReasonCode::NotAuthorized);
+    }
+}
+
+#[test]
+fn two_users_that_took_one_client_id_during_a_cut_each_keep_their_session() {
+    let mut world = World::with(2, |_| {});
+    world.join();
+    world.cut_link();
+    let users = [(0, "ann"), (1, "bob")];
+    for (node, user) in users {
+        leave(&mut world, node, as_user(v5("lamp"), user));
+    }
+    world.join();
+    for (node, user) in users {
+        let client = world.connect_to(node, as_user(v5("lamp"), user));
+        assert_eq!(world.drain(client), ["kept"], "{user}");
+        let (_, connack) = world.try_connect(1 - node, as_user(v5("lamp"), user));
+        assert_eq!(connack.reason, ReasonCode::NotAuthorized);
+    }
+}

@@ -32,6 +32,30 @@ pub struct SessionClaim {
     pub connected_ms: Option<u64>,
     /// No CONNECT waits for this claim, so the client may have published its new status already.
     pub is_after_connack: bool,
+    pub discarded: Discarded,
+}
+
+/// The session that the client's last clean start has discarded. Each later claim repeats the nodes that have not answered, because
+/// such a node sees only the last claim.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Discarded {
+    /// Nodes that may have had parts of that session.
+    pub nodes: BTreeSet<NodeId>,
+    /// The time of the clean start, by the owner's clock.
+    pub at_ms: u64,
+}
+
+impl Discarded {
+    /// Whether a node may still have parts of the discarded session.
+    pub fn is_at(&self, node: NodeId, migration: Option<&Migration>) -> bool {
+        self.nodes.contains(&node) && migration.is_none_or(|it| !it.gone.contains(&node))
+    }
+
+    /// All such nodes except the owner, which has the present session.
+    pub fn unanswered(&self, owner: NodeId, migration: Option<&Migration>) -> BTreeSet<NodeId> {
+        let nodes = self.nodes.iter().copied();
+        nodes.filter(|node| *node != owner && self.is_at(*node, migration)).collect()
+    }
 }
 
 /// The difference between the clock of a peer and this node's, as measured at the beginning of their last link.
@@ -44,12 +68,16 @@ pub struct ClockLead {
 }
 
 impl ClockLead {
+    /// This node's time for a time of the peer.
+    pub fn to_ours(self, theirs_ms: u64) -> u64 {
+        theirs_ms.saturating_add_signed(self.ahead_ms.saturating_neg())
+    }
+
     /// Whether a time of the peer is certainly before a time of this node. Two nodes never both say so of two CONNECTs.
     pub fn is_before(self, theirs_ms: u64, ours_ms: u64) -> bool {
         // Two crystals drift apart by less than a millisecond in five seconds.
         let drift_ms = ours_ms.abs_diff(self.measured_ms) / 5_000;
-        let latest_ms = theirs_ms.saturating_add_signed(self.ahead_ms.saturating_neg());
-        latest_ms.saturating_add(drift_ms) < ours_ms
+        self.to_ours(theirs_ms).saturating_add(drift_ms) < ours_ms
     }
 }
 
@@ -82,6 +110,7 @@ pub fn sources(
     migration: Option<&Migration>,
 ) -> BTreeSet<NodeId> {
     let mut sources = expected_from(claim, migration);
+    sources.extend(claim.discarded.unanswered(owner, migration));
     sources.insert(owner);
     sources.remove(&me);
     sources
@@ -119,7 +148,12 @@ pub fn action_for(
         Some((owner, _)) if owner == me => TakeoverAction::Keep,
         Some((owner, SessionClaim { replaces: true, .. })) => TakeoverAction::End(owner),
         Some((owner, claim)) if !may_take_over(user, claim.user.as_deref()) => {
-            TakeoverAction::OtherUser(owner)
+            // An earlier claim of that user has replaced the session.
+            if claim.discarded.nodes.contains(&me) {
+                TakeoverAction::End(owner)
+            } else {
+                TakeoverAction::OtherUser(owner)
+            }
         }
         Some((owner, SessionClaim { discards: true, .. })) => TakeoverAction::End(owner),
         Some((owner, _)) => TakeoverAction::MoveTo(owner),

@@ -23,6 +23,13 @@ use crate::shard::{
     ConnId, Connections, Event, MessageIds, Sessions, Shard, ShardConfig, ShardJournal,
 };
 
+/// Where a clean start ends an earlier session. The CONNACK waits for that end, or a crash or the next CONNECT could bring the session back.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Ended {
+    here: bool,
+    elsewhere: Option<outpost_model::NodeId>,
+}
+
 impl Connections {
     /// The CONNECT of a connection that waits for the check of its credentials.
     pub(crate) fn take_checked_connect(&mut self, conn: ConnId) -> Option<Box<Connect>> {
@@ -289,7 +296,13 @@ impl Shard {
             );
         }
         if !clean {
-            let mut elsewhere = self.claim(&identity, false, stays);
+            existing = self.unless_outdated(existing);
+            let mut elsewhere = if self.directory().claim_to_resume(&identity, stays) {
+                self.takeover.recheck();
+                self.directory().linked_sources(&identity.client_id)
+            } else {
+                self.takeover.nodes_waited_for(&identity.client_id)
+            };
             if waited == Waited::NotYet {
                 elsewhere.append(&mut self.cluster_state.nodes_about_to_send(
                     &identity.client_id,
@@ -314,15 +327,11 @@ impl Shard {
                 return self.admit_waiting(&client_id);
             }
         }
-        let mut wait = false;
-        if let (Some(session), true) = (existing, clean) {
-            wait = self.journal.failed().is_none(); // or a crash could bring it back
-            self.end_session(session);
-            existing = None;
-        }
-        if clean {
-            self.claim(&identity, true, stays);
-        }
+        let ended = if clean {
+            self.start_clean(&identity, existing.take(), stays)
+        } else {
+            Ended::default()
+        };
         let session = match existing {
             Some(session) if self.sessions.is_session_down(session, &self.scheduler) => {
                 return self.reject(conn, &connect, Cause::SessionDown);
@@ -352,7 +361,41 @@ impl Shard {
                 &mut self.scheduler,
                 &mut self.journal,
             );
-        self.welcome(conn, session, connect, is_present, wait);
+        self.welcome(conn, session, connect, is_present, ended);
+    }
+
+    /// Ends the earlier session of a client, here and at other nodes.
+    pub(super) fn start_clean(
+        &mut self,
+        identity: &Identity,
+        existing: Option<u32>,
+        stays: bool,
+    ) -> Ended {
+        let earlier = self.directory().next_claim(&identity.client_id);
+        let here = existing.is_some() && self.journal.failed().is_none();
+        if let Some(session) = existing {
+            self.end_session(session);
+        }
+        if self.peers.is_alone() {
+            return Ended { here, elsewhere: None };
+        }
+        self.cancel_connect(&identity.client_id);
+        if earlier.is_some() {
+            self.takeover.recheck();
+        }
+        let owns_client_id = self.gate.owns_client_id(identity);
+        Ended {
+            here,
+            elsewhere: self.directory().claim_clean(identity, earlier, stays, owns_client_id),
+        }
+    }
+
+    /// Returns a session of this node, or ends it because its client has made a clean start at another node since.
+    pub(crate) fn unless_outdated(&mut self, mut session: Option<u32>) -> Option<u32> {
+        if let Some(outdated) = session.take_if(|it| self.arrivals().is_outdated(*it)) {
+            self.end_session(outdated);
+        }
+        session
     }
 
     fn welcome(
@@ -361,7 +404,7 @@ impl Shard {
         session: u32,
         connect: Box<Connect>,
         session_present: bool,
-        wait: bool,
+        ended: Ended,
     ) {
         let kind = self.connections.kind_of(conn, &connect);
         // The session of a bridge of this node lasts as long as the configuration says.
@@ -431,9 +474,9 @@ impl Shard {
         let (slot, connack) = (&self.sessions[session], Box::new(connack));
         // While the disk takes nothing, the former row of a returning session is enough.
         let may_pass = self.journal.stalled().is_some() && (slot.on_disk || !slot.durable);
-        if let Some(node) = predecessor {
+        if let Some(node) = predecessor.or(ended.elsewhere) {
             self.announcer().wait_for_predecessor(node, (session, conn), connect, connack);
-        } else if (((slot.durable && !is_kept) || keeps_will) && !may_pass) || wait {
+        } else if (((slot.durable && !is_kept) || keeps_will) && !may_pass) || ended.here {
             self.sessions[session].held += 1;
             self.journal.hold(AfterSync::Welcome { session, number, conn, connect, connack });
         } else {

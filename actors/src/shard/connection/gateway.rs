@@ -103,7 +103,7 @@ impl Shard {
             return;
         }
         if !slot.durable {
-            self.claim(&slot.identity(), true, true);
+            self.start_clean(&slot.identity(), None, true);
         }
         self.sessions[session].expiry_kept = false;
         self.set_expiry(session, expiry_s);

@@ -66,6 +66,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// When the connection was accepted, by the clock of `now`.
+    pub(crate) fn opened_wall_ms(&self, now: outpost_model::Now) -> u64 {
+        now.wall_ms.saturating_sub(now.mono_ms.saturating_sub(self.traffic().moments_ms().0))
+    }
+
     /// Bytes written since the last call; adds them to the connection's traffic.
     pub(super) fn take_written(&mut self) -> u64 {
         let written = self.out.take_count();

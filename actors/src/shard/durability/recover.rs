@@ -207,6 +207,9 @@ impl Shard {
         sent.unsure = record.unsure_by_qos.unwrap_or(sent.unsure);
         slot.set_sent(sent);
         self.sessions.wake_at(session, self.now.mono_ms + left_s * 1000);
+        if let Some(connected_ms) = record.connected_ms {
+            self.takeover.last_connects.set(session, self.clocks.correct_age(connected_ms));
+        }
         if let Some(feed) = record.feed {
             self.feeds.make_feed(session, feed, &mut self.sessions);
         }

@@ -97,6 +97,7 @@ impl Shard {
             unsure_by_qos: leaves_to.map(|_| sent.unsure),
             next_seq: Some(slot.next_seq),
             rights: slot.rights_record(),
+            connected_ms: self.takeover.last_connects.get(session),
             feed: self.feeds.record(session),
         };
         let key = Bytes::copy_from_slice(slot.client_id.as_bytes());

@@ -1,7 +1,6 @@
 //! Decides who may use the session of a client id. The session goes on for its own user, and for the first login of a
 //! client that had none. Another user replaces the session when the client id is listed with that user.
 
-use outpost_membership::takeover::may_take_over;
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::ports::Identity;
@@ -59,25 +58,17 @@ impl Sessions {
 
 impl Shard {
     pub(crate) fn session_access(
-        &self,
+        &mut self,
         identity: &Identity,
         existing: Option<u32>,
     ) -> SessionAccess {
         let here = existing.and_then(|session| self.sessions.get(session));
-        let here = here.map(|slot| slot.user.as_deref().map(ToOwned::to_owned));
-        let claim = self.cluster_state.session_claim(&identity.client_id, &self.config);
-        let claim = claim.filter(|(owner, _)| {
-            !self.peers.is_forgotten(
-                *owner,
-                &self.cluster_state,
-                &self.clocks,
-                &self.config,
-                self.now,
-            )
-        });
-        let elsewhere = claim.map(|(_, claim)| claim.user);
-        let mut users = here.into_iter().chain(elsewhere);
-        if users.all(|user| may_take_over(user.as_deref(), identity.user.as_deref())) {
+        // Two nodes without a link can each have admitted another user. Each of these users keeps the session at that node.
+        let may_resume = match here.and_then(|slot| slot.user.as_deref()) {
+            Some(user) => Some(user) == identity.user.as_deref(),
+            None => !self.directory().is_of_other_user(identity),
+        };
+        if may_resume {
             SessionAccess::Resume
         } else if self.gate.owns_client_id(identity) {
             SessionAccess::Replace

@@ -430,6 +430,7 @@ impl Shard {
             let hlc = self.clocks.new_stamp(&mut self.journal, self.now);
             self.cluster_state.restamp_state(&key, hlc, &self.peers, &mut self.journal);
         }
+        self.directory().defend_user(&key, &entry);
         // The stamp of a handover is older than other writes of its node.
         let is_handover = self.defend_connection(&key, &entry);
         let writer = self.peers.get(node).filter(|_| node != id && !is_handover);

@@ -24,6 +24,7 @@ impl Arrivals<'_> {
         if self.peers.is_alone() {
             return;
         }
+        self.takeover.last_connects.set(session, self.now.wall_ms);
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
             arrived.unsubscribed.clear(); // the client may have subscribed again at another node
         }
@@ -113,7 +114,8 @@ impl Shard {
         if had_some && !is_lost {
             migration.finished.insert(node);
         }
-        if (migration.gone.insert(node) && claim.from.contains(&node)) || had_some {
+        let is_listed = claim.from.contains(&node) || claim.discarded.nodes.contains(&node);
+        if (migration.gone.insert(node) && is_listed) || had_some {
             if migration.received_from.is_empty() {
                 migration.known_by.clear();
             }
@@ -129,7 +131,9 @@ impl Shard {
                 }
                 // The claim of a CONNECT stays, because it may have named an outdated owner. The node with the session would take a
                 // removal for the end of that session.
-                None if claim.connected_ms.is_none() && !self.takeover.is_waiting(client_id) => {
+                None if (claim.connected_ms.is_none() || claim.discards)
+                    && !self.takeover.is_waiting(client_id) =>
+                {
                     return self.directory().leave_directory(client_id);
                 }
                 None => {}
@@ -148,8 +152,14 @@ impl Shard {
             .keys()
             .filter(|session| !self.takeover.is_leaving(**session));
         let sessions = arriving.filter_map(|session| self.sessions.get(*session));
-        let client_ids: Vec<_> =
+        let mut client_ids: Vec<_> =
             sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
+        let is_discarded = |client_id: &String| {
+            let claim = self.cluster_state.session_claim(client_id, &self.config);
+            claim.is_some_and(|(_, it)| it.discards && it.discarded.nodes.contains(&node))
+        };
+        let own = self.cluster_state.client_ids_of(self.config.node);
+        client_ids.extend(own.filter(is_discarded).map(Into::into));
         for client_id in client_ids {
             if let Some(session) = self.sessions.of_client(&client_id) {
                 self.arrivals().keep_receipts_if_delayed(session);

@@ -5,17 +5,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use outpost_membership::takeover::Discarded;
 use outpost_membership::{Migration, SessionClaim, TakeoverAction, takeover};
 use outpost_model::Now;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId};
 use outpost_mqtt::packet::ReasonCode;
 
-use crate::ports::Identity;
 use crate::record::{self, MigrationRecord, PartKind, SessionClaimRecord};
 use crate::shard::cluster::peers::cluster_state::OLDEST_STAMP;
 use crate::shard::cluster::peers::custody::LOST;
-use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::presence::directory::CONNECTION;
 use crate::shard::feed::shadow_readers::SHADOW_READER;
 use crate::shard::{
@@ -41,11 +40,16 @@ fn migration_key(owner: NodeId, client_id: &str) -> String {
 }
 
 fn encode(claim: &SessionClaim) -> Bytes {
+    record::encode(&record_of(claim))
+}
+
+pub(super) fn record_of(claim: &SessionClaim) -> SessionClaimRecord {
+    let Discarded { nodes, at_ms } = &claim.discarded;
     let SessionClaim { user, discards, from, replaces, seq_below, connected_ms, .. } =
         claim.clone();
     let (moved, from) = (!from.is_empty(), Some(numbers(&from)));
     let (replaces, seq_below) = (Some(replaces), Some(seq_below));
-    record::encode(&SessionClaimRecord {
+    SessionClaimRecord {
         user,
         discards,
         moved,
@@ -56,7 +60,8 @@ fn encode(claim: &SessionClaim) -> Bytes {
         connected_ms,
         home: None,
         is_after_connack: claim.is_after_connack.then_some(true),
-    })
+        discarded: (!nodes.is_empty()).then(|| (numbers(nodes), *at_ms)),
+    }
 }
 
 fn numbers(nodes: &BTreeSet<NodeId>) -> Vec<u64> {
@@ -101,6 +106,7 @@ impl ClusterState {
         let SessionClaimRecord { user, discards, from, replaces, seq_below, connected_ms, .. } =
             record;
         let is_after_connack = record.is_after_connack == Some(true);
+        let (discarded_at, at_ms) = record.discarded.unwrap_or_default();
         let from = nodes(from.unwrap_or_default());
         let (replaces, seq_below) = (replaces.unwrap_or(false), seq_below.unwrap_or(0));
         Some((
@@ -113,6 +119,7 @@ impl ClusterState {
                 seq_below,
                 connected_ms,
                 is_after_connack,
+                discarded: Discarded { nodes: nodes(discarded_at), at_ms },
             },
         ))
     }
@@ -229,11 +236,13 @@ impl Directory<'_> {
         if self.cluster_state.is_empty() {
             return; // a node without peers has no directory
         }
-        if self
-            .cluster_state
-            .stored_claim(client_id)
-            .is_some_and(|(owner, _)| owner == self.config.node)
-        {
+        let me = self.config.node;
+        let claim = self.cluster_state.stored_claim(client_id).filter(|(owner, _)| *owner == me);
+        if let Some((_, claim)) = claim {
+            let migration = self.cluster_state.migration(me, client_id);
+            if claim.discards && !claim.discarded.unanswered(me, migration.as_ref()).is_empty() {
+                return; // without the claim, these nodes would keep the earlier session
+            }
             self.write_state(&session_key(client_id), None);
         }
         self.remove_arrival(client_id);
@@ -276,68 +285,6 @@ impl Shard {
         client_ids.filter_map(with_user).take(limit).collect()
     }
 
-    /// Claims the session of an authenticated client. Returns the linked nodes that may have parts of the session, for which
-    /// the CONNECT waits.
-    pub(crate) fn claim(
-        &mut self,
-        identity: &Identity,
-        clean: bool,
-        stays: bool,
-    ) -> BTreeSet<NodeId> {
-        let (me, client_id) = (self.config.node, &identity.client_id);
-        let no_nodes = BTreeSet::new();
-        if self.peers.is_alone() || self.config.is_local_client(client_id) {
-            return no_nodes;
-        }
-        let before = self.cluster_state.session_claim(client_id, &self.config);
-        if clean && !self.cancel_connect(client_id).is_empty() && !stays {
-            self.directory().leave_directory(client_id);
-            return no_nodes;
-        }
-        let from = match &before {
-            Some((owner, claim))
-                if *owner == me
-                    && !clean
-                    && claim.user.as_deref() == identity.user.as_deref()
-                    && !self.cluster_state.is_handed_over(client_id)
-                    // The session of that clean start was lost with the disk.
-                    && (!claim.discards || self.sessions.of_client(client_id).is_some()) =>
-            {
-                return self.takeover.nodes_waited_for(client_id);
-            }
-            None if !stays => return no_nodes,
-            Some((owner, claim)) if !clean => {
-                let migration = self.cluster_state.migration(*owner, client_id);
-                takeover::sources(me, (*owner, claim), migration.as_ref())
-            }
-            _ => BTreeSet::new(),
-        };
-        let user = identity.user.as_deref().map(ToOwned::to_owned);
-        let replaces = clean && self.gate.owns_client_id(identity);
-        let seq_below = before.map_or(0, |(owner, claim)| {
-            let migration = self.cluster_state.migration(owner, client_id);
-            migration.map_or(0, |migration| migration.seq_below).max(claim.seq_below)
-        });
-        let connected_ms = Some(self.now.wall_ms);
-        let claim = SessionClaim {
-            user,
-            discards: clean,
-            from,
-            replaces,
-            seq_below,
-            connected_ms,
-            is_after_connack: false,
-        };
-        self.directory().remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
-        self.takeover.recheck();
-        if !self.directory().write_session_claim(client_id, &claim) {
-            return no_nodes; // the directory is full: the client gets the session of this node
-        }
-        let from = claim.from.into_iter();
-        let answers = |peer: &Peer| peer.shares_state() || peer.has_new_link(self.now);
-        from.filter(|node| self.peers.get(*node).is_some_and(answers)).collect()
-    }
-
     /// Handles a change of the cluster state by a peer. `before`: the node that wrote the entry last.
     pub(crate) fn state_changed(&mut self, key: &str, before: Option<NodeId>) {
         self.departure_changed(key);
@@ -366,7 +313,7 @@ impl Shard {
             self.cluster_state.stored_claim(client_id).filter(|(owner, _)| *owner != me);
         let Some((owner, claim)) = elsewhere else { return self.review(client_id) };
         if self.config.is_local_client(client_id) {
-            if claim.from.contains(&me) {
+            if claim.from.contains(&me) || claim.discarded.nodes.contains(&me) {
                 self.answer_absent(client_id, owner, BTreeSet::new());
             }
             return;
@@ -379,7 +326,8 @@ impl Shard {
         if self.sessions.of_client(client_id).is_some() {
             return self.review(client_id);
         }
-        if !claim.discards && (claim.from.contains(&me) || before == Some(me)) {
+        let is_expected = !claim.discards && (claim.from.contains(&me) || before == Some(me));
+        if is_expected || claim.discarded.nodes.contains(&me) {
             self.answer_absent(client_id, owner, waited_for);
         }
     }
@@ -408,8 +356,9 @@ impl Shard {
         let waits = |client_id: &str| {
             let (owner, claim) = self.cluster_state.session_claim(client_id, &self.config)?;
             let migration = self.cluster_state.migration(owner, client_id);
-            let is_expected = takeover::expected_from(&claim, migration.as_ref()).contains(&me);
-            let is_here = claim.discards || self.sessions.of_client(client_id).is_some();
+            let is_expected = takeover::expected_from(&claim, migration.as_ref()).contains(&me)
+                || claim.discarded.unanswered(owner, migration.as_ref()).contains(&me);
+            let is_here = self.sessions.of_client(client_id).is_some();
             (is_expected && !is_here).then(|| (owner, client_id.to_owned()))
         };
         let client_ids = all.filter_map(|(key, _)| key.strip_prefix(SESSION));
@@ -451,7 +400,8 @@ impl Shard {
             }
             action => action,
         };
-        if let (TakeoverAction::MoveTo(_), Some((owner, claim))) = (action, entry)
+        if let (TakeoverAction::MoveTo(_) | TakeoverAction::End(_), Some((owner, claim))) =
+            (action, entry)
             && self.overrule_late_claim(client_id, owner, claim)
         {
             return;
@@ -511,7 +461,10 @@ impl Shard {
                 );
                 // A restored owner may get a clean start of its lost life back, while it waits for the end of this move.
                 let migration = self.cluster_state.migration(owner, client_id);
-                if migration.is_some_and(|it| it.received_from.contains(&self.config.node)) {
+                let me = self.config.node;
+                if migration.is_some_and(|it| it.received_from.contains(&me))
+                    || entry.is_some_and(|(_, claim)| claim.discarded.nodes.contains(&me))
+                {
                     self.send_part(owner, client_id, None, PartKind::Gone, None);
                 }
                 self.close_session(session, text);

@@ -1,4 +1,4 @@
-//! Parts of a session that this node does not have yet. See [`crate::shard::cluster::takeover`].
+//! Parts of a session that this node does not have yet, or that a clean start has discarded. See [`crate::shard::cluster::takeover`].
 
 use std::sync::Arc;
 
@@ -71,6 +71,44 @@ impl Shard {
         let mount = self.gate.mount_point(&self.sessions[session].identity());
         self.sessions[session].set_mount(mount);
         self.keep_session(session, false);
+    }
+
+    /// Reduces a part from before a clean start to what the present session wants. Such a part opens no session.
+    pub(super) fn without_discarded(
+        &mut self,
+        mut part: SessionPart,
+        clean_start_ms: u64,
+        message: &Arc<Message>,
+    ) -> Option<SessionPart> {
+        let (session, node) = (self.sessions.of_client(&part.client_id), NodeId(part.node));
+        match (&mut part.kind, session) {
+            (PartKind::Begin { .. }, _) => return None,
+            (PartKind::Delivery { seq, record }, _) => {
+                let session = session.filter(|_| message.accepted_wall_ms >= clean_start_ms);
+                let wanted =
+                    session.and_then(|it| self.arrivals().wanted_delivery(it, record, message));
+                let Some(wanted) = wanted else {
+                    self.reject_part(&part.kind, message);
+                    return None;
+                };
+                // A queued delivery stays one, but its number means nothing to the present session.
+                (*seq, *record) = (if *seq == 0 { 0 } else { u64::MAX }, wanted);
+            }
+            (PartKind::End { subscriptions, notified, runs, .. }, Some(session)) => {
+                (*notified, *runs) = (None, None);
+                for (filter, _) in std::mem::take(subscriptions) {
+                    if self.sessions[session].subscriptions.get(&filter).is_none() {
+                        let kind = PartKind::Unsubscribed { filter };
+                        self.send_part(node, &part.client_id, part.user.as_deref(), kind, None);
+                    }
+                }
+            }
+            (PartKind::End { .. }, None) => {
+                self.directory().note_discarded_end(&part.client_id, node)
+            }
+            _ => {}
+        }
+        Some(part)
     }
 
     fn begin_arrival(&mut self, part: SessionPart) {

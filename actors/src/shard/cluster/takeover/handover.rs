@@ -11,11 +11,11 @@ use outpost_model::{Hlc, LwwEntry, NodeId};
 
 use crate::record::{self, SessionClaimRecord};
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::cluster::takeover::directory::{SESSION, session_key};
+use crate::shard::cluster::takeover::directory::{SESSION, record_of, session_key};
 use crate::shard::cluster::takeover::migrations::MigrationState;
 use crate::shard::{ClusterState, Directory, Peers, Sessions, Shard, ShardConfig, Takeover};
 
-fn decode(entry: &LwwEntry<Bytes>) -> Option<SessionClaimRecord> {
+pub(super) fn decode(entry: &LwwEntry<Bytes>) -> Option<SessionClaimRecord> {
     record::decode("session claim", entry.value.as_ref()?).ok()
 }
 
@@ -195,26 +195,20 @@ impl Shard {
             .cluster_state
             .session_claim(client_id, &self.config)
             .filter(|(owner, _)| *owner == leaving);
-        let (Some((_, before)), Some(stamp)) = (before, self.cluster_state.claimed_at(client_id))
-        else {
+        let (Some(_), Some(stamp)) = (before, self.cluster_state.claimed_at(client_id)) else {
             return false;
         };
         let session = self.sessions.of_client(client_id);
         if session.is_some_and(|session| !self.takeover.is_leaving(session)) {
             return false;
         }
-        let migration = self.cluster_state.migration(leaving, client_id);
-        let from = takeover::sources(self.config.node, (leaving, &before), migration.as_ref());
-        let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below);
+        let session = self.unless_outdated(session);
+        let next = self.directory().next_claim(client_id).unwrap_or_default();
         let home = self.cluster_state.home_of(client_id).filter(|home| *home != leaving);
         let claim = SessionClaimRecord {
             home: home.or(will_return.then_some(leaving)).map(|node| node.0),
-            user: before.user,
-            moved: true,
-            from: Some(from.iter().map(|node| node.0).collect()),
-            seq_below: Some(seq_below),
             handed_over: Some(true),
-            ..SessionClaimRecord::default()
+            ..record_of(&next)
         };
         self.directory().remove_arrival(client_id);
         let is_claimed = self.directory().write_above(

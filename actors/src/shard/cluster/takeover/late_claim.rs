@@ -8,8 +8,10 @@
 //! client. The stamps cannot show the order, because the clocks of A and B may differ. So a claim has the time of its CONNECT,
 //! and A compares that time through the lead of B's clock. If the claim comes through a third node after a start of A, that lead
 //! is unknown. The client then stays until A has a link to B, which the session would need anyway.
+//!
+//! If CONNECT 1 was a clean start, A also keeps a session whose client has left again. That client relies on the subscriptions at A.
 
-use outpost_membership::{SessionClaim, takeover};
+use outpost_membership::SessionClaim;
 use outpost_model::NodeId;
 
 use crate::shard::Shard;
@@ -23,38 +25,31 @@ impl Shard {
         claim: &SessionClaim,
     ) -> bool {
         let Some(session) = self.sessions.of_client(client_id) else { return false };
-        let slot = &self.sessions[session];
-        let is_same_session =
-            slot.durable && !claim.discards && claim.user.as_deref() == slot.user.as_deref();
-        let Some(connection) = slot.conn.and_then(|conn| self.connections.get(conn)) else {
+        let (me, slot) = (self.config.node, &self.sessions[session]);
+        let Some(peer) = self.peers.get(owner) else { return false };
+        if !slot.durable || claim.user.as_deref() != slot.user.as_deref() {
+            return false;
+        }
+        // Each pair has a time of the owner, and a time of this node.
+        let connection = slot.conn.and_then(|conn| self.connections.get(conn));
+        let opened_ms = connection.map(|it| it.opened_wall_ms(self.now));
+        let connects = claim.connected_ms.zip(opened_ms).filter(|_| !claim.discards);
+        let is_discarded =
+            claim.discarded.nodes.contains(&me) && !self.takeover.is_leaving(session);
+        let last_ms = self.takeover.last_connects.get(session);
+        let clean_start = is_discarded.then_some(claim.discarded.at_ms).zip(last_ms);
+        let mut pairs = connects.into_iter().chain(clean_start);
+        let Some(lead) = peer.lead() else { return pairs.next().is_some() && !peer.shares_state() };
+        let Some((_, ours_ms)) = pairs.find(|(theirs, ours)| lead.is_before(*theirs, *ours)) else {
             return false;
         };
-        let is_unmeasured =
-            self.peers.get(owner).is_some_and(|peer| peer.lead().is_none() && !peer.shares_state());
-        if is_same_session && is_unmeasured && claim.connected_ms.is_some() {
-            return true;
-        }
-        let open_ms = self.now.mono_ms.saturating_sub(connection.traffic().moments_ms().0);
-        let ours_ms = self.now.wall_ms.saturating_sub(open_ms);
-        let theirs = self.peers.get(owner).and_then(|peer| peer.lead().zip(claim.connected_ms));
-        if !is_same_session || !theirs.is_some_and(|(lead, ms)| lead.is_before(ms, ours_ms)) {
-            return false;
-        }
-        let me = self.config.node;
-        let migration = self.cluster_state.migration(owner, client_id);
-        let mut from = takeover::sources(me, (owner, claim), migration.as_ref());
+        let next_seq = slot.next_seq;
+        let mut again = self.directory().next_claim(client_id).unwrap_or_default();
         // These nodes still forward messages for an earlier move.
-        from.extend(
-            self.cluster_state.migration(me, client_id).into_iter().flat_map(|it| it.received_from),
-        );
-        let seq_below = migration.map_or(0, |it| it.seq_below).max(claim.seq_below);
-        let again = SessionClaim {
-            from,
-            seq_below: seq_below.max(slot.next_seq),
-            connected_ms: Some(ours_ms),
-            is_after_connack: true,
-            ..claim.clone()
-        };
+        let migration = self.cluster_state.migration(me, client_id);
+        again.from.extend(migration.into_iter().flat_map(|it| it.received_from));
+        again.seq_below = again.seq_below.max(next_seq);
+        (again.connected_ms, again.is_after_connack) = (Some(ours_ms), true);
         self.directory().remove_arrival(client_id);
         let is_claimed = self.directory().write_session_claim(client_id, &again);
         if is_claimed {

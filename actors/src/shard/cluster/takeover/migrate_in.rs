@@ -154,6 +154,11 @@ impl Shard {
             );
             return self.events.log(LogLevel::Warn, text);
         }
+        let part = match self.arrivals().discarded_ms(&part, is_requested) {
+            Some(at_ms) => self.without_discarded(part, at_ms, message),
+            None => Some(part),
+        };
+        let Some(part) = part else { return };
         if is_delivery {
             self.open_without_begin(&part);
         }

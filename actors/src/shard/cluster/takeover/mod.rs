@@ -4,6 +4,8 @@
 //! event, so that a crash leaves exactly one of them, and the receiver takes each event once.
 
 mod arrival;
+mod claims;
+mod clean_start;
 pub(crate) mod copied_store;
 pub(crate) mod directory;
 pub(crate) mod first_part;
@@ -58,6 +60,7 @@ pub(crate) struct Takeover {
     notifications: notifications::Notifications,
     absences: Absences,
     parkings: parking::Parkings,
+    pub(crate) last_connects: clean_start::LastConnects,
 }
 
 impl Takeover {
@@ -108,6 +111,7 @@ impl Takeover {
     pub(crate) fn forget(&mut self, session: u32) {
         self.migrations.remove(session);
         self.migrations.unsorted.remove(&session);
+        self.last_connects.forget(session);
         self.absences.ended.extend(self.absences.all.remove(&session));
     }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use outpost_membership::{SessionClaim, takeover};
+use outpost_membership::SessionClaim;
 use outpost_model::{Message, NodeId};
 
 use crate::record::{self, PartKind, SessionPart};
@@ -179,21 +179,18 @@ impl Shard {
     /// Claims a session that is here, if the directory has it at a forgotten node.
     pub(super) fn adopt(&mut self, session: u32, forgotten: NodeId) {
         let slot = &self.sessions[session];
-        let (client_id, next_seq) = (slot.client_id(), slot.next_seq);
+        let (client_id, next_seq, is_away) = (slot.client_id(), slot.next_seq, slot.conn.is_none());
         let user = slot.user.as_deref().map(ToOwned::to_owned);
         let before = self
             .cluster_state
             .session_claim(&client_id, &self.config)
             .filter(|(owner, _)| *owner == forgotten);
-        let Some((_, before)) = before else { return };
+        let Some(next) = before.and(self.directory().next_claim(&client_id)) else { return };
         let claimed_at = self.cluster_state.claimed_at(&client_id);
-        if slot.conn.is_none() && self.cluster_state.is_name_in_use_again(forgotten, claimed_at) {
+        if is_away && self.cluster_state.is_name_in_use_again(forgotten, claimed_at) {
             return; // the session follows with the first link to the new machine
         }
-        let migration = self.cluster_state.migration(forgotten, &client_id);
-        let from = takeover::sources(self.config.node, (forgotten, &before), migration.as_ref());
-        let seq_below = migration.map_or(0, |it| it.seq_below).max(before.seq_below).max(next_seq);
-        let claim = SessionClaim { user, from, seq_below, ..SessionClaim::default() };
+        let claim = SessionClaim { user, seq_below: next.seq_below.max(next_seq), ..next };
         if self.directory().write_session_claim(&client_id, &claim) {
             self.arrivals().expect_more(session);
         }

@@ -1,0 +1,110 @@
+//! The claims that a CONNECT writes, and the facts that each claim takes over from the claim before it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_membership::SessionClaim;
+use outpost_membership::takeover::{self, Discarded, may_take_over};
+use outpost_model::{LwwEntry, NodeId};
+
+use crate::ports::Identity;
+use crate::record::SessionClaimRecord;
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::takeover::directory::SESSION;
+use crate::shard::cluster::takeover::handover::decode;
+use crate::shard::{Directory, LogLevel};
+
+impl Directory<'_> {
+    /// The claim by which this node would continue a session. No client has connected for it yet.
+    pub(crate) fn next_claim(&self, client_id: &str) -> Option<SessionClaim> {
+        let (owner, claim) = self.cluster_state.session_claim(client_id, self.config)?;
+        let migration = self.cluster_state.migration(owner, client_id);
+        let (lead, at_ms) = (self.peers.get(owner).and_then(Peer::lead), claim.discarded.at_ms);
+        Some(SessionClaim {
+            from: takeover::sources(self.config.node, (owner, &claim), migration.as_ref()),
+            discarded: Discarded {
+                nodes: claim.discarded.unanswered(owner, migration.as_ref()),
+                at_ms: lead.map_or(at_ms, |lead| lead.to_ours(at_ms)),
+            },
+            seq_below: migration.map_or(0, |it| it.seq_below).max(claim.seq_below),
+            user: claim.user,
+            ..SessionClaim::default()
+        })
+    }
+
+    /// Whether a client id belongs to another user, at a node that is not forgotten.
+    pub(crate) fn is_of_other_user(&self, identity: &Identity) -> bool {
+        let Self { peers, cluster_state, clocks, config, now, .. } = self;
+        cluster_state.session_claim(&identity.client_id, config).is_some_and(|(owner, claim)| {
+            !may_take_over(claim.user.as_deref(), identity.user.as_deref())
+                && !peers.is_forgotten(owner, cluster_state, clocks, config, *now)
+        })
+    }
+
+    /// Claims the session that a client resumes. Returns whether a claim was written. `stays`: the session outlives the connection.
+    pub(crate) fn claim_to_resume(&mut self, identity: &Identity, stays: bool) -> bool {
+        let client_id = &identity.client_id;
+        let is_needed = match self.cluster_state.session_claim(client_id, self.config) {
+            None => stays,
+            Some((owner, claim)) => {
+                owner != self.config.node
+                    || claim.user.as_deref() != identity.user.as_deref()
+                    || self.cluster_state.is_handed_over(client_id)
+                    || (claim.discards && self.sessions.of_client(client_id).is_none())
+            }
+        };
+        is_needed && self.claim_for(identity, self.next_claim(client_id).unwrap_or_default())
+    }
+
+    /// Writes the claim of a CONNECT. False: the client gets the session of this node, for example because the directory is full.
+    pub(super) fn claim_for(&mut self, identity: &Identity, claim: SessionClaim) -> bool {
+        let client_id = &identity.client_id;
+        if self.peers.is_alone()
+            || self.config.is_local_client(client_id)
+            || (!claim.replaces && self.is_of_other_user(identity))
+        {
+            return false;
+        }
+        self.remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
+        let user = identity.user.as_deref().map(ToOwned::to_owned);
+        let connected_ms = Some(self.now.wall_ms);
+        self.write_session_claim(client_id, &SessionClaim { user, connected_ms, ..claim })
+    }
+
+    /// The linked nodes that may have parts of a session which this node has just claimed.
+    pub(crate) fn linked_sources(&self, client_id: &str) -> BTreeSet<NodeId> {
+        let claim = self.cluster_state.session_claim(client_id, self.config);
+        let from = claim.into_iter().flat_map(|(_, claim)| claim.from);
+        let answers = |peer: &Peer| peer.shares_state() || peer.has_new_link(self.now);
+        from.filter(|node| self.peers.get(*node).is_some_and(answers)).collect()
+    }
+
+    /// Looks at an entry of a peer before it is merged. A new node admits any user before it has the directory, and claims that
+    /// session at its first link. Such a claim must not take a client id from its user, so this node's claim gets a later stamp.
+    pub(crate) fn defend_user(&mut self, key: &Arc<str>, entry: &LwwEntry<Bytes>) {
+        let client_id = key.strip_prefix(SESSION);
+        let Some(client_id) = client_id.filter(|id| self.sessions.of_client(id).is_some()) else {
+            return;
+        };
+        let would_lose = |ours: &&LwwEntry<Bytes>| {
+            ours.stamp.node == self.config.node && ours.stamp < entry.stamp
+        };
+        let ours = self.cluster_state.entry(key).filter(would_lose).and_then(decode);
+        let Some((ours, theirs)) = ours.zip(decode(entry)) else { return };
+        let is_unchecked =
+            |it: &SessionClaimRecord| it.connected_ms.is_none() && !it.moved && !it.discards;
+        if is_unchecked(&theirs)
+            && !is_unchecked(&ours)
+            && !may_take_over(ours.user.as_deref(), theirs.user.as_deref())
+        {
+            let hlc = self.clocks.new_stamp(self.journal, self.now);
+            self.cluster_state.restamp_state(key, hlc, self.peers, self.journal);
+            let text = format!(
+                "client {client_id:?} has a session of another user at node {}; that user is served only there",
+                self.peers.name(entry.stamp.node)
+            );
+            self.events.log(LogLevel::Warn, text);
+        }
+    }
+}

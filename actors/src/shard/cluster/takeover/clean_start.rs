@@ -1,0 +1,136 @@
+//! A clean start whose earlier session is at another node.
+//!
+//! ```text
+//!  A: session ─── cut ─── queues messages 1 ─────────────────── 2 ─── link ─── sends its session
+//!  B:                                         clean start, SUBSCRIBE ─ link ─── keeps only message 2
+//! ```
+//! A node that learns of the clean start at once ends its session. A node that is out of reach goes on collecting messages, and the new
+//! session may want the later ones. So that session moves as usual, and the owner takes from it only these messages.
+
+use outpost_membership::SessionClaim;
+use outpost_membership::takeover::{Discarded, may_take_over};
+use outpost_model::topic::pattern_matches;
+use outpost_model::{Message, NodeId, QoS};
+use outpost_mqtt::window::SendProgress;
+
+use crate::ports::Identity;
+use crate::record::{DeliveryRecord, SessionPart};
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{Arrivals, Directory};
+
+/// The time of each session's last CONNECT at this node, by the index of the session. 0 stands for none.
+#[derive(Debug, Default)]
+pub(crate) struct LastConnects(Vec<u64>);
+
+impl LastConnects {
+    pub(crate) fn get(&self, session: u32) -> Option<u64> {
+        self.0.get(session as usize).copied().filter(|ms| *ms > 0)
+    }
+
+    pub(crate) fn set(&mut self, session: u32, ms: u64) {
+        self.0.resize(self.0.len().max(session as usize + 1), 0);
+        self.0[session as usize] = ms;
+    }
+
+    pub(super) fn forget(&mut self, session: u32) {
+        if let Some(ms) = self.0.get_mut(session as usize) {
+            *ms = 0;
+        }
+    }
+}
+
+impl Directory<'_> {
+    /// Writes the claim of a clean start. `earlier` is the [`Directory::next_claim`] from before the end of the session here.
+    /// Returns a linked node that has to end the earlier session.
+    pub(crate) fn claim_clean(
+        &mut self,
+        identity: &Identity,
+        earlier: Option<SessionClaim>,
+        stays: bool,
+        owns_client_id: bool,
+    ) -> Option<NodeId> {
+        let is_claimed =
+            self.cluster_state.session_claim(&identity.client_id, self.config).is_some();
+        let SessionClaim { user, from: mut nodes, seq_below, .. } = earlier.unwrap_or_default();
+        nodes.retain(|node| self.peers.contains(*node));
+        if !stays && !is_claimed && nodes.is_empty() {
+            return None;
+        }
+        let is_linked = |node: &NodeId| self.peers.state_confirmed_by(*node).is_some();
+        let linked = nodes.iter().copied().find(is_linked);
+        let collects = stays
+            && !nodes.iter().all(is_linked)
+            && may_take_over(user.as_deref(), identity.user.as_deref());
+        let claim = SessionClaim {
+            discards: !collects,
+            replaces: !collects && owns_client_id,
+            from: nodes.iter().copied().filter(|_| collects).collect(),
+            seq_below,
+            discarded: Discarded { nodes, at_ms: self.now.wall_ms },
+            ..SessionClaim::default()
+        };
+        self.claim_for(identity, claim).then_some(linked).flatten()
+    }
+
+    /// A node has sent all of a discarded session, and the present session is not here yet.
+    pub(super) fn note_discarded_end(&mut self, client_id: &str, node: NodeId) {
+        let me = self.config.node;
+        if self.cluster_state.awaits_queue(client_id, node, self.config) {
+            let mut migration = self.cluster_state.migration(me, client_id).unwrap_or_default();
+            migration.received_from.insert(node);
+            migration.known_by.insert(me);
+            self.write_migration(client_id, &migration);
+        }
+    }
+}
+
+impl Arrivals<'_> {
+    /// Whether a clean start at another node has discarded this session, and the client has not been here since.
+    pub(crate) fn is_outdated(&self, session: u32) -> bool {
+        let (me, client_id) = (self.config.node, &self.sessions[session].client_id);
+        self.cluster_state.session_claim(client_id, self.config).is_some_and(|(owner, claim)| {
+            let (lead, at_ms) = (self.peers.get(owner).and_then(Peer::lead), claim.discarded.at_ms);
+            let is_later = |ms| lead.map_or(at_ms < ms, |lead| lead.is_before(at_ms, ms));
+            owner != me
+                && claim.discarded.nodes.contains(&me)
+                && !self.takeover.last_connects.get(session).is_some_and(is_later)
+        })
+    }
+
+    /// The time of the clean start that has discarded the session of a part. `is_requested`: the part may be a held message.
+    pub(super) fn discarded_ms(&self, part: &SessionPart, is_requested: bool) -> Option<u64> {
+        let claim = self.cluster_state.session_claim(&part.client_id, self.config);
+        let (owner, SessionClaim { discarded, .. }) =
+            claim.filter(|(_, it)| !it.discarded.nodes.is_empty())?;
+        let session = self.sessions.of_client(&part.client_id);
+        if session.is_none() && owner != self.config.node {
+            return None; // the part goes on to the owner
+        }
+        let absence = session.and_then(|it| self.takeover.absences.all.get(&it));
+        let is_held = is_requested && absence.is_some_and(|it| it.lost.is_subset(&discarded.nodes));
+        let migration = self.cluster_state.migration(owner, &part.client_id);
+        let lead = self.peers.get(owner).and_then(Peer::lead);
+        (is_held || discarded.is_at(NodeId(part.node), migration.as_ref()))
+            .then(|| lead.map_or(discarded.at_ms, |lead| lead.to_ours(discarded.at_ms)))
+    }
+
+    /// A delivery of the discarded session, as the subscriptions of the present session ask for it.
+    pub(super) fn wanted_delivery(
+        &self,
+        session: u32,
+        record: &DeliveryRecord,
+        message: &Message,
+    ) -> Option<DeliveryRecord> {
+        let mut wanted = record.clone().at(SendProgress::Unsent);
+        (wanted.qos, wanted.retain, wanted.subscription_ids) = (0, false, Vec::new());
+        let all = self.sessions[session].subscriptions.iter();
+        let matching = all.filter(|(filter, _)| pattern_matches(filter, &message.topic));
+        for (options, id) in matching.filter_map(|(_, cell)| self.scheduler.subscription_of(*cell))
+        {
+            wanted.qos = wanted.qos.max(options.qos.min(message.qos) as u8);
+            wanted.retain |= options.retain_as_published && message.retain;
+            wanted.subscription_ids.extend(id);
+        }
+        (record.share.is_none() && wanted.qos > QoS::AtMostOnce as u8).then_some(wanted)
+    }
+}

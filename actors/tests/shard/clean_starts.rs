@@ -1,0 +1,150 @@
+//! A clean start at one node, while the earlier session is at another node.
+
+use outpost_membership::Lane;
+use outpost_mqtt::packet::Connect;
+
+use crate::lost_nodes::{publish_at, read, subscriber};
+use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
+use crate::world::{Client, World, v4, v5};
+
+#[test]
+fn a_clean_start_behind_a_cut_gets_only_later_messages_of_its_new_filters() {
+    for (start, then) in
+        [v4("c"), v5("c")].into_iter().flat_map(|it| [0, 1, 2].map(|node| (it.clone(), node)))
+    {
+        let mut world = cut_off_from_the_session();
+        clean_start(&mut world, start);
+        let client = subscriber(&mut world, 1, "c", "t");
+        world.cut(client);
+        for node in 0..3 {
+            publish_at(&mut world, node, "t", (11 + node as u16, 11 + node as u16));
+            publish_at(&mut world, node, "old", (91, 91));
+        }
+        world.relink(1, &[0, 2]);
+        rest(&mut world);
+
+        let (client, _) = resume(&mut world, then, "c");
+        publish_at(&mut world, 0, "old", (92, 92));
+        assert_eq!(sorted(&mut world, client), numbers(11, 13), "at node {then}");
+    }
+}
+
+#[test]
+fn a_clean_session_that_has_ended_still_ends_the_session_behind_a_cut() {
+    let mut world = cut_off_from_the_session();
+    clean_start(&mut world, v4("c"));
+    world.take_down(1);
+    world.relink(1, &[0, 2]);
+    rest(&mut world);
+    assert!(!has_session(&world, 0, "c"));
+    assert_eq!(claims(&world), 0);
+}
+
+#[test]
+fn the_claim_of_an_ended_clean_session_goes_when_the_earlier_node_is_forgotten() {
+    let mut world = cut_off_from_the_session();
+    clean_start(&mut world, v4("c"));
+    assert_eq!(claims(&world), 1);
+    world.forget_at(&[1], 0);
+    assert_eq!(claims(&world), 0);
+}
+
+#[test]
+fn a_clean_start_holds_after_the_client_has_moved_to_a_third_node() {
+    for start in [v4("c"), v5("c")] {
+        let mut world = old_session();
+        world.take_down(0);
+        clean_start(&mut world, start);
+        let client = subscriber(&mut world, 2, "c", "t");
+        publish_at(&mut world, 1, "t", (11, 12));
+        world.relink(0, &[1, 2]);
+        rest(&mut world);
+        publish_at(&mut world, 0, "old", (92, 92));
+        assert_eq!(read(&mut world, client), numbers(11, 12));
+        assert!(!has_session(&world, 0, "c"));
+    }
+}
+
+#[test]
+fn the_connack_of_a_clean_session_waits_for_the_end_of_the_earlier_session() {
+    let mut world = old_session();
+    world.hold_lane(1, 0, Lane::Sync);
+    world.unlink(2, 0);
+    let client = world.start_connect(1, Connect { clean_start: true, ..v4("c") });
+    world.sync();
+    assert_eq!(world.connack(client), None);
+    world.release_events();
+    assert!(world.connack(client).is_some());
+    assert!(!has_session(&world, 0, "c"));
+}
+
+#[test]
+fn a_session_that_its_client_has_resumed_after_the_clean_start_stays() {
+    for (start, restarts) in [(v4("c"), false), (v5("c"), false), (v4("c"), true)] {
+        let mut world = cut_off_from_the_session();
+        clean_start(&mut world, start);
+        world.pass(1_000);
+        let client = subscriber(&mut world, 0, "c", "new");
+        world.drain(client);
+        world.cut(client);
+        publish_at(&mut world, 0, "new", (11, 11));
+        if restarts {
+            world.take_down(0);
+            world.relink(0, &[2]);
+        }
+        world.relink(1, &[2, 0]);
+        rest(&mut world);
+
+        let (client, _) = resume(&mut world, 2, "c");
+        publish_at(&mut world, 1, "new", (12, 12));
+        assert_eq!(read(&mut world, client), numbers(11, 12));
+    }
+}
+
+#[test]
+fn a_clean_start_gets_no_earlier_messages_that_were_held_for_a_lost_node() {
+    let mut world = old_session();
+    world.take_down(0);
+    publish_at(&mut world, 2, "t", (4, 5));
+    world.pass(1_000);
+    clean_start(&mut world, v5("c"));
+    let client = subscriber(&mut world, 1, "c", "t");
+    publish_at(&mut world, 2, "t", (11, 12));
+    world.forget_at(&[1, 2], 0);
+    rest(&mut world);
+    assert_eq!(read(&mut world, client), numbers(11, 12));
+}
+
+/// Three nodes. The session at node 0 has the filters `t` and `old`, and three messages.
+fn old_session() -> World {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.subscribe(client, "old", 2);
+    world.cut(client);
+    publish_at(&mut world, 2, "t", (1, 3));
+    world.pass(1_000);
+    world
+}
+
+fn cut_off_from_the_session() -> World {
+    let mut world = old_session();
+    world.unlink(0, 1);
+    world.unlink(1, 2);
+    world
+}
+
+/// At node 1. The client leaves at once.
+fn clean_start(world: &mut World, connect: Connect) {
+    let client = world.connect_to(1, Connect { clean_start: true, ..connect });
+    world.disconnect(client);
+    world.sync();
+}
+
+fn sorted(world: &mut World, client: Client) -> Vec<String> {
+    let mut got = read(world, client);
+    got.sort();
+    got
+}
+
+fn claims(world: &World) -> usize {
+    world.shard(1).sessions_at(crate::world::node_id(1), "c", 1).len()
+}
