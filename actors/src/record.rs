@@ -336,6 +336,9 @@ pub struct IdentityRecord {
     /// The last of these times at which the name changed.
     #[n(5)]
     pub named: Option<u16>,
+    /// The ids of the stores that this node had before this one.
+    #[n(6)]
+    pub replaced: Option<Vec<u64>>,
 }
 
 /// Numbers of deleted retained messages, which are never reused (`Space::Meta`).

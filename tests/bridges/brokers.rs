@@ -228,16 +228,11 @@ async fn five_thousand_while_the_other_is_down_are_five_thousand_after_a_kill_9_
     until("all of them are queued", async || shown(node.http, "cloud").await["queued"] == 5_000)
         .await;
     // The broker starts only now. The node stands still, so that the subscriber connects before the bridge.
-    let signal = |name: &str| {
-        let id = node.running.id().to_string();
-        let status = std::process::Command::new("kill").args([name, &id]).status();
-        assert!(status.expect("kill runs").success());
-    };
-    signal("-STOP");
+    node.running.signal("-STOP");
     let mosquitto = Mosquitto::start_at(far, OPEN).await;
     let mut device = Client::connect(mosquitto.addr, Options::v5("device")).await;
     device.subscribe("job", 1).await;
-    signal("-CONT");
+    node.running.signal("-CONT");
     let (got, count) = device.collect(5_000).await;
     assert!(got.is_superset(&first) && got.is_superset(&second), "{count} came");
     until("nothing is owed", async || shown(node.http, "cloud").await["queued"] == 0).await;

@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 
 use outpost_node::Hooks;
+use outpost_node::config::{Dialect, LoginService};
 
 use crate::support::client::{BOTH, Client, Options, Will};
+use crate::support::login_service::Service;
 use crate::support::node::TestNode;
-use crate::support::outpost::user;
-use crate::support::wire::{Wire, kept_connect};
+use crate::support::outpost::{Dev, user};
+use crate::support::stall::Stall;
+use crate::support::wire::{Wire, connect, kept_connect, named_connect};
 
 #[e2e]
 async fn the_newer_connection_wins_and_the_older_is_told() {
@@ -118,5 +121,45 @@ async fn a_wrong_password_leaves_alone_who_has_the_client_id() {
         there.publish("a", "x", 1).await;
         assert_eq!(there.next().await.payload, "x");
     }
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_connect_that_was_given_up_during_a_stall_takes_nothing_over() {
+    let data = tempfile::tempdir().expect("a folder");
+    let node = Dev::start(data.path()).await;
+    let mut live = Wire::connected(node.mqtt, "device").await;
+    node.process.signal("-STOP");
+    let mut given_up = Wire::open(node.mqtt).await;
+    given_up.send(&connect(5, "device")).await;
+    given_up.shut_down().await;
+    node.process.signal("-CONT");
+    while given_up.packet().await.is_some() {}
+    assert!(live.ping().await);
+}
+
+#[e2e]
+async fn a_connect_that_was_given_up_during_its_login_takes_nothing_over() {
+    let service = Service::start(|_, _| serde_json::json!({ "ok": true })).await;
+    let stall = Stall::in_front_of(service.address).await;
+    let login_url = format!("http://{}/user", stall.addr());
+    let keys = LoginService { login_url, ..service.keys(Dialect::GoAuth) };
+    let node =
+        TestNode::start_with(|config| config.security.login_service = Some(keys), Hooks::default())
+            .await;
+    let mut live = Client::connect(node.mqtt(), Options::v5("device").login("ann", "right")).await;
+    stall.set_stalled(true);
+    let mut given_up = Wire::open(node.mqtt()).await;
+    given_up.send(&named_connect("device", "ann")).await;
+    live.subscribe("a", 1).await;
+    given_up.shut_down().await;
+    live.subscribe("b", 1).await;
+    stall.set_stalled(false);
+    // An I/O thread ends the connection without an answer.
+    if let Some(connack) = given_up.packet().await {
+        assert_eq!(connack[3], 0x88);
+    }
+    live.publish("a", "x", 1).await;
+    assert_eq!(live.next().await.payload, "x");
     node.stop().await;
 }

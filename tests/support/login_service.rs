@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 type Decide = Box<dyn Fn(&str, &Value) -> Value + Send>;
 
 pub struct Service {
-    address: SocketAddr,
+    pub address: SocketAddr,
     decide: Mutex<Decide>,
     requests: Mutex<Vec<(String, Value)>>,
     is_away: AtomicBool,

@@ -163,6 +163,13 @@ impl Running {
         self.child.id().expect("it runs")
     }
 
+    /// Sends a signal such as `-STOP`.
+    pub fn signal(&self, name: &str) {
+        let status =
+            std::process::Command::new("kill").args([name, &self.id().to_string()]).status();
+        assert!(status.expect("kill runs").success());
+    }
+
     /// The process has ended, and its outputs are read.
     fn has_said_all(&mut self) -> bool {
         self.child.try_wait().expect("it is our child").is_some()

@@ -59,6 +59,11 @@ impl Wire {
         within("a packet or the end", self.read_packet()).await.ok()
     }
 
+    /// Closes only the direction to the server.
+    pub async fn shut_down(&mut self) {
+        self.0.shutdown().await.expect("it is open");
+    }
+
     /// Waits until the server closes; nothing may come before.
     pub async fn closed(&mut self) {
         assert_eq!(self.packet().await, None, "the server closes");

@@ -32,6 +32,8 @@ pub enum ToShard {
     Polled,
     /// The stream has failed at a limit on the size of its input.
     TooLarge(ConnId),
+    /// The next input is a CONNECT, and the stream ends behind it.
+    GivenUp(ConnId),
     /// The last record of a connection.
     Lost(ConnId),
     /// A handshake has failed.

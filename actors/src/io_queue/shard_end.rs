@@ -160,6 +160,11 @@ impl ShardEnd {
                         shard.input_too_large(entry.conn, now);
                     }
                 }
+                ToShard::GivenUp(id) => {
+                    if let Some(entry) = self.entry_of(worker, id) {
+                        shard.connect_given_up(entry.conn);
+                    }
+                }
                 ToShard::Lost(id) => self.handle_lost(worker, id, shard, now),
                 ToShard::Refused(incident) => shard.listener_refused(*incident, now),
             }
@@ -217,6 +222,9 @@ impl ShardEnd {
             return self.lose(conn, shard, now);
         }
         entry.stage = Stage::Lost { has_output: false };
+        if entry.unread.is_empty() {
+            shard.connect_given_up(conn);
+        }
         shard.discard_output(conn);
     }
 

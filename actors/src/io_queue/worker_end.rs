@@ -116,6 +116,10 @@ impl WorkerEnd {
         self.outgoing.push_urgent(ToShard::TooLarge(id));
     }
 
+    pub fn connect_given_up(&mut self, id: ConnId) {
+        self.outgoing.push_urgent(ToShard::GivenUp(id));
+    }
+
     pub fn connection_lost(&mut self, id: ConnId) {
         if self.slot(id).is_some() {
             self.slots.remove(id.index() as usize);

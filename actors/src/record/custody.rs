@@ -24,6 +24,9 @@ pub struct FormerRecord {
     /// No held message has a key of version 0.1.
     #[cbor(n(5), default)]
     pub is_migrated: bool,
+    /// The peer runs on a backup. It gets the events up to this number from the outbox, and copies of them are held.
+    #[n(6)]
+    pub restored_upto: Option<u64>,
 }
 
 /// The durable filters of a lost store (cluster state, key: `lost-filters/` and the id of the node).

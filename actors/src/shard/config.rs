@@ -48,6 +48,8 @@ pub struct ShardConfig {
     pub local_clients: Vec<String>,
     /// The node has no address that other nodes could dial. See [`outpost_membership::presence`].
     pub is_site: bool,
+    /// The node is set up for a cluster, so its first link may bring earlier retained messages.
+    pub expects_peers: bool,
     /// At an orderly stop, another node gets the persistent sessions.
     pub hands_sessions_over: bool,
     /// Topics with a channel at once; the longest unused goes first.
@@ -179,6 +181,7 @@ impl ShardConfig {
             directory_max: 100_000,
             local_clients: Vec::new(),
             is_site: false,
+            expects_peers: false,
             hands_sessions_over: true,
             channels_max: 65_536,
             outbox_messages_max: 1_000_000,

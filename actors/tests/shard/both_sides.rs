@@ -3,10 +3,11 @@
 use outpost_actors::shard::TAKEOVER_WAIT_MS_MAX;
 use outpost_membership::parking::PARKED_MS_MAX;
 use outpost_membership::{Lane, PeerFrame};
+use outpost_mqtt::packet::Publish;
 
 use crate::lost_nodes::{publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, numbers, rest, resume};
-use crate::world::{World, fleeting, v5};
+use crate::world::{World, fleeting, publish, v5};
 
 #[test]
 fn the_old_queue_comes_before_newer_messages_of_the_outbox() {
@@ -207,4 +208,20 @@ fn abandon_a_connect_at_node_1() -> World {
     world.sync();
     world.cut(abandoned);
     world
+}
+
+#[test]
+fn during_a_cut_an_open_packet_id_marks_a_repeat_only_with_dup() {
+    for (is_cut, dup, count) in [(true, false, 2), (true, true, 1), (false, false, 1)] {
+        let (mut world, reader) = cluster_with_client(2, "t", 2);
+        let (client, _) = resume(&mut world, 0, "meter");
+        world.publish(client, publish("t", "1", 2, 1));
+        world.sync();
+        if is_cut {
+            world.unlink(0, 1);
+        }
+        let (client, _) = resume(&mut world, 0, "meter");
+        world.publish(client, Publish { dup, ..publish("t", "1", 2, 1) });
+        assert_eq!(read(&mut world, reader), vec!["1"; count], "cut: {is_cut}, DUP: {dup}");
+    }
 }

@@ -5,7 +5,7 @@ use outpost_mqtt::packet::Connect;
 
 use crate::lost_nodes::{publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
-use crate::world::{Client, World, v4, v5};
+use crate::world::{World, v4, v5};
 
 #[test]
 fn a_clean_start_behind_a_cut_gets_only_later_messages_of_its_new_filters() {
@@ -25,7 +25,7 @@ fn a_clean_start_behind_a_cut_gets_only_later_messages_of_its_new_filters() {
 
         let (client, _) = resume(&mut world, then, "c");
         publish_at(&mut world, 0, "old", (92, 92));
-        assert_eq!(sorted(&mut world, client), numbers(11, 13), "at node {then}");
+        assert_eq!(read(&mut world, client), numbers(11, 13), "at node {then}");
     }
 }
 
@@ -137,12 +137,6 @@ fn clean_start(world: &mut World, connect: Connect) {
     let client = world.connect_to(1, Connect { clean_start: true, ..connect });
     world.disconnect(client);
     world.sync();
-}
-
-fn sorted(world: &mut World, client: Client) -> Vec<String> {
-    let mut got = read(world, client);
-    got.sort();
-    got
 }
 
 fn claims(world: &World) -> usize {

@@ -546,7 +546,7 @@ fn assert_nothing_is_left(world: &mut World, nodes: &[usize]) {
     }
 }
 
-fn marked_as_restored(store: MemoryStore) -> MemoryStore {
+pub fn marked_as_restored(store: MemoryStore) -> MemoryStore {
     let mark = Op::Put(Space::Meta, RESTORED_KEY.into(), bytes::Bytes::new());
     store.submit(vec![mark]).expect("taken");
     store.sync_all();

@@ -5,6 +5,7 @@ mod absent_interest;
 mod acknowledgements;
 mod acl_change;
 mod admission;
+mod after_the_backup;
 mod authentication;
 mod backlog;
 mod both_sides;

@@ -423,3 +423,20 @@ fn a_new_node_keeps_the_old_messages_of_a_peer_that_lost_its_disk() {
         }
     }
 }
+
+#[test]
+fn a_removal_at_a_new_node_holds_after_its_first_link() {
+    for payloads in [&[""][..], &["new", ""]] {
+        let mut world = World::with(2, |config| config.expects_peers = true);
+        crate::leaves::send(&mut world, 0, retained("t", "old", 1, 1));
+        world.pass(1_000);
+        for payload in payloads {
+            crate::leaves::send(&mut world, 1, retained("t", payload, 1, 1));
+        }
+        world.crash(1);
+        world.join();
+        for node in [0, 1] {
+            assert!(world.shard(node).retained_message("t", world.now()).is_none(), "{payloads:?}");
+        }
+    }
+}

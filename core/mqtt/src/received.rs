@@ -3,6 +3,9 @@
 //! A node can hold an id that its client has forgotten: the client got `session present = 0` from another node, or has
 //! restarted without a store of its own. The client's next message with that id would count as a repeat, and would be
 //! acknowledged and lost. Each id therefore has the checksum of its payload.
+//!
+//! An equal payload without DUP is new by MQTT-3.3.1-1, but some libraries repeat without that flag. So the flag decides only where
+//! the client may have had a session at another node meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +37,7 @@ struct Exchange {
     is_answered: bool,
     /// The message came on an earlier connection.
     is_earlier: bool,
+    may_be_forgotten: bool,
 }
 
 /// One word while empty.
@@ -48,7 +52,10 @@ impl Received {
     pub(crate) fn from_disk(ids: impl IntoIterator<Item = ReceivedId>) -> Self {
         let mut received = Self::default();
         for ReceivedId { id, checksum } in ids {
-            received.insert(id, Exchange { checksum, is_answered: true, is_earlier: true });
+            received.insert(
+                id,
+                Exchange { checksum, is_answered: true, is_earlier: true, may_be_forgotten: false },
+            );
         }
         received
     }
@@ -67,7 +74,7 @@ impl Received {
     }
 
     /// On one connection, an id in use always marks a repeat (MQTT-4.3.3-10).
-    pub(crate) fn novelty(&self, id: PacketId, payload: &[u8]) -> Novelty {
+    pub(crate) fn novelty(&self, id: PacketId, payload: &[u8], dup: bool) -> Novelty {
         match self.get(id) {
             None => Novelty::New,
             Some(Exchange { is_answered: false, .. }) => Novelty::Unanswered,
@@ -76,22 +83,38 @@ impl Received {
             {
                 Novelty::New
             }
+            Some(Exchange { may_be_forgotten: true, .. }) if !dup => Novelty::New,
             Some(_) => Novelty::Answered,
         }
     }
 
     pub(crate) fn begin(&mut self, id: PacketId, payload: &[u8]) {
         let checksum = Some(checksum_of(payload));
-        self.insert(id, Exchange { checksum, is_answered: false, is_earlier: false });
+        self.insert(
+            id,
+            Exchange { checksum, is_answered: false, is_earlier: false, may_be_forgotten: false },
+        );
     }
 
     pub(crate) fn answer(&mut self, id: PacketId) {
-        let unknown = Exchange { checksum: None, is_answered: true, is_earlier: true };
+        let unknown = Exchange {
+            checksum: None,
+            is_answered: true,
+            is_earlier: true,
+            may_be_forgotten: false,
+        };
         self.insert(id, Exchange { is_answered: true, ..self.get(id).unwrap_or(unknown) });
     }
 
     pub(crate) fn begin_connection(&mut self) {
         self.0.iter_mut().flat_map(|ids| ids.values_mut()).for_each(|it| it.is_earlier = true);
+    }
+
+    pub(crate) fn doubt(&mut self) {
+        self.0
+            .iter_mut()
+            .flat_map(|ids| ids.values_mut())
+            .for_each(|it| it.may_be_forgotten = true);
     }
 
     pub(crate) fn remove(&mut self, id: PacketId) -> bool {

@@ -158,6 +158,11 @@ impl Session {
         std::mem::take(&mut self.received).ids().collect()
     }
 
+    /// The client may have begun a session at another node, and may use these packet ids for new messages.
+    pub fn doubt_received(&mut self) {
+        self.received.doubt();
+    }
+
     pub fn is_connected(&self) -> bool {
         self.link.is_some()
     }
@@ -386,7 +391,7 @@ impl Session {
         if publish.qos == QoS::ExactlyOnce
             && let Some(id) = publish.packet_id
         {
-            match self.received.novelty(id, &publish.payload) {
+            match self.received.novelty(id, &publish.payload, publish.dup) {
                 Novelty::New => {}
                 Novelty::Unanswered => return, // its PUBREC is on its way
                 Novelty::Answered => {

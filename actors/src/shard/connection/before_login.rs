@@ -29,6 +29,27 @@ impl Shard {
         connection.is_some_and(|c| c.phase == Phase::Opening || c.extras.auth().is_some())
     }
 
+    /// The input of a connection ends behind its CONNECT, which the shard is about to get or is still checking.
+    pub fn connect_given_up(&mut self, conn: ConnId) {
+        if let Some(connection) =
+            self.connections.get_mut(conn).filter(|c| c.bytes_before_login().is_some())
+        {
+            connection.extras.give_up();
+        }
+    }
+
+    /// Whether a CONNECT was given up, and its client may have a later connection. Other such CONNECTs get their answer, because a
+    /// probe may close only its own direction.
+    pub(super) fn is_outrun(&self, conn: ConnId, client_id: &str) -> bool {
+        if !self.connections.get(conn).is_some_and(|it| it.extras.is_given_up()) {
+            return false;
+        }
+        // After a stall, the directory here may lack the later connection.
+        self.sessions.of_client(client_id).is_some_and(|it| self.sessions[it].conn.is_some())
+            || self.cluster_state.session_claim(client_id, &self.config).is_some()
+            || self.cluster_state.connection_entry(client_id).is_some()
+    }
+
     /// The transport has ended a connection for the size of its input.
     pub fn input_too_large(&mut self, conn: ConnId, now: Now) {
         self.set_now(now);

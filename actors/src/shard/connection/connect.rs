@@ -219,6 +219,10 @@ impl Shard {
         {
             return self.reject(conn, &connect, Cause::Login(why));
         }
+        if waited == Waited::NotYet && self.is_outrun(conn, &identity.client_id) {
+            let why = "the client has closed this connection before the CONNACK, and may have a later one";
+            return self.reject(conn, &connect, Cause::Other(ReasonCode::ServerUnavailable, why));
+        }
         let is_own = self.connections.is_own(conn);
         if let Some(connack) =
             self.departures.refusal_elsewhere(&identity.client_id, is_own, &self.sessions, self.now)
@@ -500,6 +504,12 @@ impl Shard {
         self.sessions[session].on_disk |= self.sessions[session].durable;
         self.connections.deadlines.cancel(conn.index);
         self.connections.touch(conn, self.now);
+        if connack.session_present
+            && self.presence.lacks_claims(&self.peers)
+            && let Some(body) = self.scheduler.session_mut(cell)
+        {
+            body.doubt_received();
+        }
         self.send(cell, SessionMsg::Connect(connect, connack));
     }
 }

@@ -56,6 +56,8 @@ struct Parts {
     admission_end_ms: Option<u64>,
     /// One of its packets waits for a login service.
     is_asking: bool,
+    /// The client has closed the connection right behind its CONNECT.
+    is_given_up: bool,
 }
 
 impl Extras {
@@ -95,6 +97,14 @@ impl Extras {
         if is_asking || self.0.is_some() {
             self.0.get_or_insert_default().is_asking = is_asking;
         }
+    }
+
+    pub(super) fn is_given_up(&self) -> bool {
+        self.0.as_ref().is_some_and(|parts| parts.is_given_up)
+    }
+
+    pub(super) fn give_up(&mut self) {
+        self.0.get_or_insert_default().is_given_up = true;
     }
 
     pub(super) fn held_mut(&mut self) -> &mut HeldPublishes {
@@ -167,6 +177,7 @@ impl Parts {
             && self.auth.is_none()
             && self.admission_end_ms.is_none()
             && !self.is_asking
+            && !self.is_given_up
     }
 }
 

@@ -330,7 +330,9 @@ impl Replica<'_> {
         self.retained.publishers.remove(&*message.topic);
         let kept = (!message.payload.is_empty()).then(|| Kept(self.clocks.in_wall_time(message)));
         // A peer may have a message on this topic that this node lacks, and must clear it too.
-        let alone = self.peers.is_empty() && !self.peers.has_leaf_links();
+        let alone = self.peers.is_empty()
+            && !self.peers.has_leaf_links()
+            && !self.peers.awaits_first_link(self.config);
         if kept.is_none() && alone && self.retained.map.entry(&*message.topic).is_none() {
             return; // clearing what was never set needs no tombstone
         }

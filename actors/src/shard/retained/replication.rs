@@ -129,7 +129,8 @@ impl Retained {
         journal: &mut ShardJournal,
         config: &ShardConfig,
     ) {
-        let confirmed = peers.retained_confirmed();
+        let confirmed =
+            if peers.awaits_first_link(config) { 0 } else { peers.retained_confirmed() };
         let gone = self.map.collect_some(confirmed, COLLECTED_AT_ONCE, config.retained_max);
         if gone.keys.is_empty() {
             return;

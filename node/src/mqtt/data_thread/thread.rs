@@ -503,6 +503,10 @@ impl ShardPort for DataThread {
         self.shard.borrow_mut().input_too_large(id, now());
     }
 
+    fn connect_given_up(&self, id: ConnId) {
+        self.shard.borrow_mut().connect_given_up(id);
+    }
+
     fn reads_before_login(&self, id: ConnId) -> bool {
         self.shard.borrow().reads_before_login(id)
     }

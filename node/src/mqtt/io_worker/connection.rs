@@ -12,12 +12,13 @@ use std::io::{self, IoSlice};
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use outpost_actors::out_buffer::{OutBuffer, SLICES_MAX};
 use outpost_actors::shard::{ConnId, Received};
 use outpost_flow::fair_share::{Quantum, is_heavy};
+use outpost_mqtt::codec::Decoder;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::ready_list::ConnWaker;
@@ -72,12 +73,21 @@ enum Stage {
     Served,
 }
 
+/// Until the CONNECT is answered, the shard needs to know whether the client has given up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Input {
+    Nothing,
+    OnlyConnect,
+    More,
+}
+
 pub struct Connection {
     id: ConnId,
     stream: RefCell<Stream>,
     /// Has the connection polled when the stream is readable or writable again.
     waker: ConnWaker,
     stage: Cell<Stage>,
+    input: Cell<Input>,
     paused: Cell<bool>,
     closing: Cell<bool>,
     /// The stream did not take all bytes of the last write.
@@ -105,6 +115,7 @@ impl Connection {
             stream: RefCell::new(stream),
             waker,
             stage: Cell::new(Stage::Open),
+            input: Cell::new(Input::Nothing),
             paused: Cell::new(false),
             closing: Cell::new(false),
             unwritten: Cell::new(false),
@@ -254,15 +265,12 @@ impl Connection {
             let result = self.stream.borrow_mut().pin().poll_read(cx, &mut read);
             match result {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Err(error)) => {
-                    if error.kind() == io::ErrorKind::QuotaExceeded {
-                        self.with_permit(|permit| permit.refused(Refusal::Bytes));
-                        worker.shard.input_too_large(self.id);
-                    }
-                    return Poll::Ready(());
-                }
+                Poll::Ready(Err(error)) => return self.fail(worker, &error),
                 Poll::Ready(Ok(())) if read.filled().is_empty() => return Poll::Ready(()),
                 Poll::Ready(Ok(())) => {}
+            }
+            if self.input.replace(Input::More) == Input::Nothing {
+                self.note_first_input(worker, read.filled());
             }
             if let Some(rest) = self.rest.take() {
                 self.receive_rest(worker, rest, read.filled(), quantum);
@@ -277,6 +285,46 @@ impl Connection {
         // The next poll handles a close that was requested during this read.
         if self.closing.get() {
             cx.waker().wake_by_ref();
+        } else if self.input.get() == Input::OnlyConnect {
+            return self.watch_for_end(cx, worker);
+        }
+        Poll::Pending
+    }
+
+    fn fail(&self, worker: &IoWorker<impl ShardPort>, error: &io::Error) -> Poll<()> {
+        if error.kind() == io::ErrorKind::QuotaExceeded {
+            self.with_permit(|permit| permit.refused(Refusal::Bytes));
+            worker.shard.input_too_large(self.id);
+        }
+        Poll::Ready(())
+    }
+
+    /// The kernel takes a CONNECT over plain TCP even while this process stands still. Other streams need a handshake first.
+    #[cold]
+    fn note_first_input(&self, worker: &IoWorker<impl ShardPort>, bytes: &[u8]) {
+        if Decoder::new(u32::MAX).need(bytes) == Some(bytes.len()) {
+            self.input.set(Input::OnlyConnect);
+            if matches!(&*self.stream.borrow(), Stream::Tcp(socket) if socket.has_ended()) {
+                worker.shard.connect_given_up(self.id);
+            }
+        }
+    }
+
+    /// Reads one byte ahead, while the shard has paused the connection for its login.
+    #[cold]
+    fn watch_for_end(&self, cx: &mut Context<'_>, worker: &IoWorker<impl ShardPort>) -> Poll<()> {
+        let mut byte = [0];
+        let mut read = ReadBuf::new(&mut byte);
+        let result = ready!(self.stream.borrow_mut().pin().poll_read(cx, &mut read));
+        self.input.set(Input::More);
+        match result {
+            Err(error) => return self.fail(worker, &error),
+            Ok(()) if read.filled().is_empty() => worker.shard.connect_given_up(self.id),
+            Ok(()) => {
+                let mut rest = self.rest.take().unwrap_or_default();
+                rest.extend_from_slice(read.filled());
+                self.rest.set(Some(rest));
+            }
         }
         Poll::Pending
     }

@@ -41,6 +41,9 @@ pub trait ShardPort: 'static {
     /// The stream has failed at a limit on the size of its input.
     fn input_too_large(&self, _id: ConnId) {}
 
+    /// The stream ends behind its CONNECT.
+    fn connect_given_up(&self, _id: ConnId) {}
+
     /// Whether a connection stays pending, because its login needs more packets.
     fn reads_before_login(&self, _id: ConnId) -> bool {
         false

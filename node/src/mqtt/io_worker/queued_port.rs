@@ -79,6 +79,10 @@ impl ShardPort for QueuedPort {
         self.end.borrow_mut().input_too_large(id);
     }
 
+    fn connect_given_up(&self, id: ConnId) {
+        self.end.borrow_mut().connect_given_up(id);
+    }
+
     fn reads_before_login(&self, id: ConnId) -> bool {
         self.end.borrow().is_pending(id)
     }

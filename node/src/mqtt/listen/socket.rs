@@ -41,6 +41,12 @@ impl Socket {
         self.left = self.left.min(u32::try_from(bytes_max).unwrap_or(NO_LIMIT));
     }
 
+    /// Whether the client has closed the connection, and all its bytes are read.
+    pub fn has_ended(&self) -> bool {
+        let result = self.stream.peek(&mut [0]);
+        !is_blocked(&result) && !matches!(result, Ok(1..))
+    }
+
     fn poll_take(&mut self, cx: &Context<'_>, part: &mut [u8]) -> Poll<io::Result<usize>> {
         loop {
             ready!(self.watch.poll_readable(cx));

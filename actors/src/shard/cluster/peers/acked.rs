@@ -10,6 +10,7 @@ use crate::shard::durability::disk_queue::DiskQueue;
 impl Outboxes<'_> {
     /// Removes the events up to `seq` from the window, and returns their number.
     pub(super) fn remove_acked(&mut self, id: NodeId, seq: u64) -> usize {
+        let (restored_upto, mut copied) = (self.peers.restored_upto(id), Vec::new());
         let Some(peer) = self.peers.all.get_mut(&id) else { return 0 };
         let (mut done, mut bytes) = (Vec::with_capacity(peer.sent.min(64)), 0);
         // A message that is not durable was never sent, so the peer cannot have acknowledged it.
@@ -20,12 +21,16 @@ impl Outboxes<'_> {
             self.budget.recharge(Class::Peers, cost as u64, 0);
             bytes += u64::from(owed.bytes);
             done.push((owed.seq, owed.bytes, owed.topic));
+            if Some(owed.seq) <= restored_upto {
+                copied.push(owed);
+            }
         }
         peer.overtaking.handle_backlog_ack(seq);
         if let Some((last, ..)) = done.last() {
             peer.record.acked = peer.record.acked.max(Some(*last));
             self.peers.identity.acked.insert(id);
         }
+        copied.iter().for_each(|owed| self.hold_acked(id, owed));
         self.release_outbox_quota(id, done.len() as u64, bytes);
         let is_to_hub = self.peers.hub() == Some(id);
         for &(seq, bytes, topic) in &done {

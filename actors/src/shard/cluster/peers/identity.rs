@@ -58,6 +58,8 @@ pub(crate) struct Identity {
     named: Option<u16>,
     /// The store was renewed since this start.
     is_renewed: bool,
+    /// The stores that this node had before this one. A restored peer names one of them again.
+    replaced: Vec<u64>,
 }
 
 fn holds((first, last): (u64, u64), number: u64) -> bool {
@@ -173,7 +175,8 @@ impl Peers {
         let store_id = Some(*store_id).filter(|id| *id != config.store_id);
         let (earlier, lives, node) = (earlier.clone(), lives.clone(), config.node.0);
         let (renewals, named) = (*renewals, *named);
-        let record = IdentityRecord { store_id, earlier, lives, node, renewals, named };
+        let replaced = Some(self.identity.replaced.clone()).filter(|ids| !ids.is_empty());
+        let record = IdentityRecord { store_id, earlier, lives, node, renewals, named, replaced };
         journal.put(Space::Meta, IDENTITY_KEY, record::encode(&record));
     }
 
@@ -285,7 +288,10 @@ impl Peers {
         let contact = self.all.get(&id).and_then(|peer| peer.record.contact);
         let renamed = earlier.iter().filter(|one| one.node != config.node.0);
         let renamed = renamed.map(|one| one.upto).max().unwrap_or(0);
-        your_store_id != 0 && !is_renewed && contact.is_some_and(|contact| contact > renamed)
+        your_store_id != 0
+            && !self.identity.replaced.contains(&your_store_id)
+            && !is_renewed
+            && contact.is_some_and(|contact| contact > renamed)
     }
 
     /// The last message up to `seen` that this store shares with the copy a peer has seen. `None` when the node has restarted
@@ -442,6 +448,13 @@ impl Shard {
             return Hello { your_store_id, events_seen, retained_seen: 0, ..*hello };
         }
         if is_first && (hello.your_store_id != 0 || !peer.our_former.is_empty()) {
+            let replaced =
+                peer.our_former.iter().map(|(id, _)| *id).chain([hello.your_store_id]).collect();
+            // A store that has had links may be a backup, and these may be its own later ids.
+            if self.peers.iter().all(|(_, peer)| peer.record.contact.is_none()) {
+                self.peers.identity.replaced = replaced;
+                self.peers.write_identity(&mut self.journal, &self.config);
+            }
             self.expect_held_messages(self.config.node);
         }
         hello.clone()
@@ -544,6 +557,7 @@ impl Shard {
         self.peers.identity.is_renewed = true;
         self.peers.write_identity(&mut self.journal, &self.config);
         self.peers.request_everything(&mut self.retained, &self.clocks, &mut self.journal);
+        self.takeover.note_restored(self.now.mono_ms);
         self.renew_sessions();
         self.restart_leaving(|_| true);
         let shown = by.map_or_else(

@@ -65,6 +65,11 @@ pub(super) fn interest_key(peer: NodeId, pattern: &str) -> Vec<u8> {
 }
 
 impl Peers {
+    /// Whether this node is set up for a cluster, and has never had a member as a peer.
+    pub(crate) fn awaits_first_link(&self, config: &ShardConfig) -> bool {
+        config.expects_peers && self.is_empty() && self.gone.is_empty()
+    }
+
     /// Divides the packet ids among all nodes of the cluster.
     pub(crate) fn assign_packet_ids(&self, takeover: &mut Takeover, config: &ShardConfig) {
         let packet_ids = PacketIdRange::of(config.node, self.ids());

@@ -26,7 +26,7 @@ pub(crate) const CONNECTION: &str = "connection/";
 const ANNOUNCE_AFTER_MS: u64 = 250;
 
 #[derive(Debug, Encode, Decode)]
-pub(super) struct ConnectionRecord {
+pub(crate) struct ConnectionRecord {
     #[n(0)]
     user: Option<String>,
     #[n(1)]
@@ -115,7 +115,7 @@ impl Presences {
 
 impl ClusterState {
     /// The latest connection of a client id, as far as known here.
-    pub(super) fn connection_entry(&self, client_id: &str) -> Option<(LwwStamp, ConnectionRecord)> {
+    pub(crate) fn connection_entry(&self, client_id: &str) -> Option<(LwwStamp, ConnectionRecord)> {
         let entry = self.entry(&key_of(client_id))?;
         let mut record: ConnectionRecord =
             record::decode("connection", entry.value.as_ref()?).ok()?;

@@ -3,6 +3,7 @@
 use outpost_model::NodeId;
 
 use crate::record::PartKind;
+use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState};
 use crate::shard::{Arrivals, Shard};
 
@@ -110,7 +111,10 @@ impl Shard {
         let had_some = migration.received_from.remove(&node);
         // An empty store gives the same answer, while messages of the session are held for the earlier store.
         let is_lost = !self.peers.contains(node)
-            || self.peers.loss_of(node, &self.cluster_state, &self.clocks, self.now).is_some();
+            || self
+                .peers
+                .loss_of(node, &self.cluster_state, &self.clocks, self.now)
+                .is_some_and(|it| it != Loss::Restored);
         if had_some && !is_lost {
             migration.finished.insert(node);
         }

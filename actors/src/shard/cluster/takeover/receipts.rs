@@ -42,6 +42,8 @@ pub(crate) struct Absences {
     pub(super) due: Option<(u64, u32)>,
     /// Until then, new sessions may be those of a store that this node has replaced.
     pub(super) replaced_until_ms: u64,
+    /// Until then, new sessions may be those that this node has lost in a restore.
+    pub(super) restored_until_ms: u64,
     /// The id of the part that came last, and the id under which its message was accepted.
     pub(super) last_part: Option<(MessageId, Option<(u64, u64)>)>,
     /// See `Takeover::note_single`.
@@ -220,6 +222,11 @@ impl Takeover {
 }
 
 impl Presences {
+    /// Whether a client may have been at another member without this node knowing of it.
+    pub(crate) fn lacks_claims(&self, peers: &Peers) -> bool {
+        peers.ids().any(|node| !self.has_claims_of(node, peers))
+    }
+
     /// Whether a peer has sent all its cluster state over the present link.
     pub(crate) fn has_claims_of(&self, node: NodeId, peers: &Peers) -> bool {
         peers.state_confirmed_by(node).is_some() && self.is_complete(node)
@@ -315,7 +322,10 @@ impl Arrivals<'_> {
         let local = || self.config.is_local_client(&slot.client_id).then(BTreeSet::new);
         let Some(from) = claim.map(|(_, claim)| claim.from).or_else(local) else { return };
         let mut lost: Vec<NodeId> = from.into_iter().chain([me]).collect();
-        let is_replacement = self.now.mono_ms < self.takeover.absences.replaced_until_ms;
+        let Absences { replaced_until_ms, restored_until_ms, .. } = self.takeover.absences;
+        // The mark of a restore comes from the peers.
+        let is_replacement = self.now.mono_ms < replaced_until_ms
+            || (self.now.mono_ms < restored_until_ms && self.presence.lacks_claims(self.peers));
         lost.retain(|node| {
             self.peers.loss_of(*node, self.cluster_state, self.clocks, self.now).is_some()
                 || (*node == me && is_replacement)

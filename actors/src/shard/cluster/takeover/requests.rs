@@ -12,7 +12,7 @@ use outpost_membership::SessionClaim;
 use outpost_model::{Message, NodeId};
 
 use crate::record::{self, PartKind, SessionPart};
-use crate::shard::cluster::peers::custody::Loss;
+use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
 use crate::shard::cluster::takeover::migrate_out::fit_into_frame;
@@ -50,6 +50,10 @@ struct Request {
 }
 
 impl Takeover {
+    pub(crate) fn note_restored(&mut self, now_ms: u64) {
+        self.absences.restored_until_ms = now_ms + HELD_MS_MAX;
+    }
+
     pub(crate) fn receipts_due_ms(&self) -> Option<u64> {
         self.absences.due.map(|(due_ms, _)| due_ms)
     }
@@ -132,6 +136,13 @@ impl Shard {
         let losses = absence.nodes.iter().filter_map(|node| {
             Some((*node, self.peers.loss_of(*node, &self.cluster_state, &self.clocks, self.now)?))
         });
+        // A backup that has the session passes its messages on.
+        let lacks_session = |node: &NodeId| {
+            let migration =
+                self.cluster_state.migration(self.config.node, &self.sessions[session].client_id);
+            migration.is_some_and(|it| it.gone.contains(node) && !it.finished.contains(node))
+        };
+        let losses = losses.filter(|(node, loss)| *loss != Loss::Restored || lacks_session(node));
         let losses: Vec<(NodeId, Loss)> = losses.collect();
         self.arrivals().keep_receipts(session, [], losses.iter().map(|(node, _)| *node));
         if self.takeover.is_arriving_or_leaving(session) {

@@ -188,6 +188,9 @@ impl Shard {
     /// Fails with the milliseconds after which the request goes on.
     fn serve_heir(&mut self, key: &Key, budget: &mut usize) -> Result<(), u64> {
         let (lost, client_id) = (key.0, &*key.1);
+        if self.peers.lacks_copies(lost) {
+            return Err(RETRY_MS);
+        }
         let custody = &mut self.peers.custody;
         let Some(heir) = custody.heirs.all.get_mut(key) else { return Ok(()) };
         let Some((to, _)) = heir.record.request else { return Ok(()) };

@@ -14,7 +14,7 @@ use crate::channel::Recipient;
 use crate::ledger::{DropReason, Ledger};
 use crate::record::{self, FormerRecord, PartKind, SessionPart, WantedRecord};
 use crate::shard::cluster::peers::custody::contents::{Contents, Search};
-use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES, address_of};
+use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, address_of};
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::{Page, Tail};
@@ -79,9 +79,17 @@ impl FormerStore {
         }
     }
 
-    /// A forgotten store gets new messages only while one of its clients has not come back.
-    fn collects(&self) -> bool {
-        !self.record.is_forgotten || !self.clients.is_empty()
+    pub(super) fn loss(&self) -> Loss {
+        match self.record {
+            FormerRecord { is_forgotten: true, .. } => Loss::Forgotten,
+            FormerRecord { restored_upto: Some(_), .. } => Loss::Restored,
+            _ => Loss::Replaced,
+        }
+    }
+
+    /// A store that is not expected back gets new messages only while one of its clients has not come back.
+    pub(super) fn collects(&self) -> bool {
+        self.loss() == Loss::Replaced || !self.clients.is_empty()
     }
 
     /// Whether a message is for ordinary subscribers, and not only for share groups or a moving session.
@@ -141,7 +149,7 @@ impl Peers {
         ledger.delivered += 1;
     }
 
-    fn note_contents(
+    pub(super) fn note_contents(
         &mut self,
         node: NodeId,
         owed: &Owed,

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  outbox ── the node is down ──▶ messages of share groups go to connected members                 (`share_groups`)
+//!     ├── the node comes with a backup ──▶ copies are held for the sessions that it lacks           (`restored`)
 //!     └── the node is forgotten, or comes with an empty store ──▶ held messages                    (`stores`, `held`, `adoption`)
 //!              ├─ a session of that node subscribes again and requests them ──▶ that session       (`heirs`)
 //!              ├─ the node is a leaf, and a device subscribes there again ──▶ the outbox            (`gateways`)
@@ -15,6 +16,7 @@ mod contents;
 mod gateways;
 mod heirs;
 mod held;
+mod restored;
 mod returning;
 mod share_groups;
 mod stores;
@@ -46,6 +48,8 @@ pub(crate) enum Loss {
     /// The node runs on another store. The earlier one may return.
     Replaced = 0,
     Forgotten = 1,
+    /// The node runs on a backup, and has lost only the later sessions.
+    Restored = 2,
 }
 
 #[derive(Debug, Default)]
@@ -141,8 +145,7 @@ impl Peers {
     pub(crate) fn awaited_held(&self) -> impl Iterator<Item = (&str, u64)> {
         let Custody { former, heirs, .. } = &self.custody;
         let awaited = former.iter().filter(|(node, former)| {
-            !former.record.is_forgotten
-                || !former.clients.is_empty()
+            former.collects()
                 || !former.contents.groups.is_empty()
                 || (former.queue.head.has_groups && !former.contents.is_read())
                 || heirs.requesting(**node).next().is_some()
@@ -182,15 +185,16 @@ impl Peers {
         clocks: &Clocks,
         now: Now,
     ) -> Option<Loss> {
-        let is_forgotten = if let Some(former) = self.custody.former.get(&node) {
-            former.record.is_forgotten
-        } else {
-            // The node that would have removed an old mark may be lost too.
-            let mark = cluster_state.entry(&lost_key(node))?;
-            let age_ms = clocks.wall_now(now).wall_ms.saturating_sub(mark.stamp.hlc.ms());
-            mark.value.as_ref().filter(|_| age_ms <= HELD_MS_MAX)?[..] == [Loss::Forgotten as u8]
-        };
-        Some(if is_forgotten { Loss::Forgotten } else { Loss::Replaced })
+        if let Some(former) = self.custody.former.get(&node) {
+            return Some(former.loss());
+        }
+        // The node that would have removed an old mark may be lost too.
+        let mark = cluster_state.entry(&lost_key(node))?;
+        let age_ms = clocks.wall_now(now).wall_ms.saturating_sub(mark.stamp.hlc.ms());
+        let value = mark.value.as_ref().filter(|_| age_ms <= HELD_MS_MAX)?;
+        let named =
+            [Loss::Forgotten, Loss::Restored].into_iter().find(|it| value[..] == [*it as u8]);
+        Some(named.unwrap_or(Loss::Replaced))
     }
 
     /// Whether a node is forgotten, and its sessions are still in the directory.

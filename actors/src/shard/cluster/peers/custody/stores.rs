@@ -42,6 +42,19 @@ fn durable(pattern: String) -> Interest {
 }
 
 impl FormerStore {
+    pub(super) fn add_clients(
+        &mut self,
+        id: NodeId,
+        clients: Vec<String>,
+        journal: &mut ShardJournal,
+    ) {
+        for client_id in clients {
+            let key = row_key(id, CLIENT, &client_id);
+            let after = *self.clients.entry(client_id).or_insert(self.record.after.unwrap_or(0));
+            journal.put(Space::Peers, key, after.to_be_bytes().to_vec().into());
+        }
+    }
+
     pub(super) fn write_record(&self, id: NodeId, journal: &mut ShardJournal) {
         journal.put(Space::Peers, row_key(id, RECORD, ""), record::encode(&self.record));
     }
@@ -106,6 +119,27 @@ impl Peers {
 }
 
 impl Outboxes<'_> {
+    /// Begins the former store of a peer with the peer's filters, or begins its time again after a further loss.
+    pub(super) fn begin_former(&mut self, id: NodeId) {
+        let Some(peer) = self.peers.get(id) else { return };
+        let filters = peer.interest.all().into_iter().filter(|interest| interest.durable);
+        let filters: Vec<String> = filters.map(|interest| interest.pattern).collect();
+        let first = peer.first_owed().unwrap_or_else(|| self.message_ids.next(self.journal).seq);
+        let (after, name) = (first.saturating_sub(1), self.peers.peer_name(id));
+        let former = self.peers.former_mut(id, self.now);
+        former.served = PeerInterest::default();
+        if !former.record.stores.is_empty() || former.record.restored_upto.is_some() {
+            former.record.after = Some(after);
+        }
+        (former.record.name, former.record.since_ms) = (name, self.now.wall_ms);
+        former.until_ms = self.now.mono_ms + HELD_MS_MAX;
+        self.peers.reopen_heirs(id, after, self.journal);
+        for filter in filters {
+            self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
+            self.peers.add_former_filter(id, &filter, self.journal, self.events, self.now);
+        }
+    }
+
     /// Moves an outbox to the former store of its peer. [`Outboxes::continue_holding`] moves the rows of a long one.
     pub(super) fn hold_all_owed(&mut self, id: NodeId, loss: Loss) {
         let rows = self.config.paging.outbox_linked;
@@ -229,63 +263,46 @@ impl Shard {
             && former.is_some()
         {
             self.mark_lost(id, Loss::Replaced);
+        } else {
+            let clients = self.directory().clients_after_backup(id);
+            if !clients.is_empty() {
+                self.outboxes().hold_for_later_sessions(id, clients);
+                self.directory()
+                    .write_state(&lost_key(id), Some(vec![Loss::Restored as u8].into()));
+                self.takeover.repeat_requests();
+                self.router.receivers_changed();
+            }
         }
         None
     }
 
     /// Moves the outbox and the filters of a peer to its former store.
     pub(crate) fn hold_outbox(&mut self, id: NodeId, loss: Loss) {
-        let Some(peer) = self.peers.get(id) else { return };
-        let filters = peer.interest.all().into_iter().filter(|interest| interest.durable);
-        let filters: Vec<String> = filters.map(|interest| interest.pattern).collect();
-        let first = peer.first_owed();
-        let first = first.unwrap_or_else(|| self.message_ids.next(&mut self.journal).seq);
-        self.peers.former_mut(id, self.now).served = PeerInterest::default();
-        let after = first.saturating_sub(1);
-        if !self.peers.former_mut(id, self.now).record.stores.is_empty() {
-            self.peers.former_mut(id, self.now).record.after = Some(after);
+        if self.peers.get(id).is_none() {
+            return;
         }
-        self.peers.reopen_heirs(id, after, &mut self.journal);
+        self.outboxes().begin_former(id);
         self.takeover.repeat_requests();
-        for filter in filters {
-            self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
-            self.peers.add_former_filter(
-                id,
-                &filter,
-                &mut self.journal,
-                &mut self.events,
-                self.now,
-            );
-        }
         self.outboxes().hold_all_owed(id, loss);
         self.spans().span_queue_ended(Step::Forward(id), 0, DropReason::Drained);
         self.peers.custody.stranded.remove(&id);
-        let (name, now) = (self.peers.peer_name(id), self.now);
         let record = self.peers.get(id).map(Peer::full_record).filter(|it| it.store_id != 0);
         let former = self.peers.former_mut(id, self.now);
         former.record.stores.extend(record);
         if former.record.stores.len() > FORMER_IDS_MAX {
             former.record.stores.remove(1);
         }
-        (former.record.name, former.record.since_ms) = (name, now.wall_ms);
-        former.until_ms = now.mono_ms + HELD_MS_MAX;
         self.mark_lost(id, loss);
         self.directory().share_lost_filters(id);
     }
 
     /// Writes the clients and the record of a former store, and the mark for the other nodes.
     pub(super) fn mark_lost(&mut self, id: NodeId, loss: Loss) {
-        let latest = self.peers.former_mut(id, self.now).record.after.unwrap_or(0);
-        for client_id in
-            self.cluster_state.clients_with_sessions_at(id, loss == Loss::Replaced, &self.config)
-        {
-            let key = row_key(id, CLIENT, &client_id);
-            let after =
-                *self.peers.former_mut(id, self.now).clients.entry(client_id).or_insert(latest);
-            self.journal.put(Space::Peers, key, after.to_be_bytes().to_vec().into());
-        }
+        let clients =
+            self.cluster_state.clients_with_sessions_at(id, loss == Loss::Replaced, &self.config);
         let former = self.peers.former_mut(id, self.now);
-        former.record.is_forgotten = loss == Loss::Forgotten;
+        former.add_clients(id, clients, &mut self.journal);
+        (former.record.is_forgotten, former.record.restored_upto) = (loss == Loss::Forgotten, None);
         former.write_record(id, &mut self.journal);
         self.directory().write_state(&lost_key(id), Some(vec![loss as u8].into()));
         self.router.receivers_changed();

@@ -42,11 +42,18 @@ impl Shard {
             self.events.log(LogLevel::Warn, error.to_string());
             None
         });
-        let IdentityRecord { store_id, earlier, lives, node, renewals, named } =
+        let IdentityRecord { store_id, earlier, lives, node, renewals, named, replaced } =
             record.unwrap_or_default();
         let store_id = store_id.unwrap_or(self.config.store_id);
-        let mut identity =
-            Identity { store_id, earlier, lives, renewals, named, ..Identity::default() };
+        let mut identity = Identity {
+            store_id,
+            earlier,
+            lives,
+            renewals,
+            named,
+            replaced: replaced.unwrap_or_default(),
+            ..Identity::default()
+        };
         let begin = self.end_life(&mut identity.lives);
         if node != 0 && node != self.config.node.0 {
             let (upto, stamp) = (self.message_ids.last(), self.clocks.last_stamp().0);

@@ -1,0 +1,87 @@
+//! Sessions and disks that are newer than the backup which a node is restored from.
+
+use crate::lost_nodes::{marked_as_restored, publish_at, read, subscriber};
+use crate::takeover::{cluster, numbers, rest, resume};
+use crate::world::World;
+
+#[test]
+fn a_session_that_the_backup_lacks_gets_the_messages_of_the_outage_once() {
+    for (node, is_early, old_filter) in [
+        (0, false, "t"),
+        (0, false, "x"),
+        (0, true, "t"),
+        (1, false, "t"),
+        (1, true, "t"),
+        (1, true, "x"),
+    ] {
+        let mut world = restored_after_an_outage(old_filter, 10);
+        let early = is_early.then(|| subscriber(&mut world, node, "new", "t"));
+        publish_at(&mut world, 2, "t", (11, 12));
+        world.relink(0, &[1, 2]);
+        publish_at(&mut world, 2, "t", (13, 14));
+        let client = early.unwrap_or_else(|| subscriber(&mut world, node, "new", "t"));
+        publish_at(&mut world, 2, "t", (15, 16));
+        rest(&mut world);
+
+        let got = read(&mut world, client);
+        assert_eq!(got, numbers(1, 16), "at node {node}, early: {is_early}, {old_filter}");
+        assert_eq!(world.shard(2).stats().custody.held, 0);
+        world.check_ledgers();
+    }
+}
+
+#[test]
+fn the_copies_of_a_long_outbox_outlast_a_crash() {
+    let mut world = restored_after_an_outage("x", 200);
+    world.hold_events(2, 0);
+    world.relink(0, &[1, 2]);
+    world.take_down(2);
+    world.release_events();
+    world.relink(2, &[0, 1]);
+    world.take_down(2);
+    world.relink(2, &[0, 1]);
+    let client = subscriber(&mut world, 0, "new", "t");
+    assert_eq!(read(&mut world, client), numbers(1, 200));
+}
+
+#[test]
+fn other_sessions_get_no_copies() {
+    let mut world = restored_after_an_outage("t", 10);
+    world.relink(0, &[1, 2]);
+    let old = subscriber(&mut world, 0, "old", "t");
+    assert_eq!(read(&mut world, old), numbers(1, 10));
+
+    let (moved, _) = resume(&mut world, 1, "old");
+    let stranger = subscriber(&mut world, 0, "stranger", "t");
+    publish_at(&mut world, 2, "t", (11, 11));
+    assert_eq!([read(&mut world, moved), read(&mut world, stranger)], [["11"], ["11"]]);
+}
+
+#[test]
+fn a_member_with_a_newer_disk_is_not_taken_for_a_backup() {
+    let mut world = cluster(3);
+    let backup = marked_as_restored(world.back_up(0));
+    world.restart_alone(1, |world| world.wipe(1));
+    world.relink(1, &[0, 2]);
+    world.take_down(1);
+    world.relink(1, &[0, 2]);
+    let (client, store_id) = (subscriber(&mut world, 1, "c", "t"), world.shard(1).store_id());
+
+    world.restart_alone(0, |world| world.restore(0, backup));
+    world.relink(0, &[1, 2]);
+    assert_eq!(world.shard(1).store_id(), store_id);
+    publish_at(&mut world, 0, "t", (1, 2));
+    assert_eq!(read(&mut world, client), numbers(1, 2));
+}
+
+/// The backup of node 0 has the session `old`, and lacks `new` with the filter `t`. Node 2 has messages for `t`, and no link to node 0 yet.
+fn restored_after_an_outage(old_filter: &str, messages: u16) -> World {
+    let mut world = cluster(3);
+    subscriber(&mut world, 0, "old", old_filter);
+    let backup = marked_as_restored(world.back_up(0));
+    world.pass(1_000);
+    subscriber(&mut world, 0, "new", "t");
+    world.restart_alone(0, |world| world.restore(0, backup));
+    publish_at(&mut world, 2, "t", (1, messages));
+    world
+}
