@@ -82,6 +82,26 @@ fn a_client_that_turns_back_waits_for_the_session_that_is_still_on_the_link() {
 }
 
 #[test]
+fn a_client_that_turns_back_in_the_middle_of_a_move_keeps_its_open_packet_ids() {
+    let mut world = cluster(2);
+    let reader = subscriber(&mut world, 0, "reader", "t");
+    let client = subscriber(&mut world, 0, "c", "queued");
+    world.publish(client, publish("t", "1", 2, 7));
+    world.sync();
+    world.cut(client);
+    world.hold_events(0, 1);
+    world.start_connect(1, v5("c"));
+    // The claim, and then the first part. The last part follows the next sync.
+    world.sync_one(1);
+    world.sync_one(0);
+    let client = world.start_connect(0, v5("c"));
+    world.release_events();
+    assert!(world.connack(client).unwrap().session_present);
+    world.publish(client, Publish { dup: true, ..publish("t", "1", 2, 7) });
+    assert_eq!(read(&mut world, reader), ["1"]);
+}
+
+#[test]
 fn late_subscriptions_do_not_undo_an_unsubscribe() {
     let (mut world, client) = unsubscribe_during_a_cut();
     world.relink(0, &[1]);

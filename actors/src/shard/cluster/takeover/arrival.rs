@@ -27,6 +27,7 @@ impl Arrivals<'_> {
         }
         self.takeover.last_connects.set(session, self.now.wall_ms);
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+            arrived.lacks_ids = false;
             arrived.unsubscribed.clear(); // the client may have subscribed again at another node
         }
         self.keep_receipts_if_lost(session);

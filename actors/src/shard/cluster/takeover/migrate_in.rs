@@ -41,7 +41,7 @@ impl Takeover {
         let is_here = sessions[session].conn.is_some();
         let step = self.migrations.next_step();
         let Some(arrived) = self.migrations.arrived_mut(session) else { return };
-        if is_here || arrived.back.is_none() {
+        if is_here || !arrived.lacks_ids {
             return; // the client has begun a new session since
         }
         arrived.step = Some(step);

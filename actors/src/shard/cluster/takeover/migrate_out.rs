@@ -467,11 +467,9 @@ impl Shard {
     /// other nodes come back as well.
     pub(crate) fn keep_session(&mut self, session: u32, is_returning: bool) {
         self.takeover.forget_notified(session, &self.sessions);
-        let has_gone = self
-            .takeover
-            .migrations
-            .leaving_mut(session)
-            .is_some_and(|leaving| leaving.phase.has_sent_all());
+        let phase = self.takeover.migrations.leaving_mut(session).map(|leaving| leaving.phase);
+        let has_gone = phase.is_some_and(MovePhase::has_sent_all);
+        let lacks_ids = is_returning && phase.is_some_and(|it| it != MovePhase::Claimed);
         let slot = &mut self.sessions[session];
         let is_empty = is_returning && has_gone && slot.queued == 0;
         if is_empty {
@@ -481,7 +479,8 @@ impl Shard {
         slot.expires_ms = Deadline::at(self.now.mono_ms + u64::from(slot.expiry_s) * 1000);
         let step = self.takeover.migrations.next_step();
         let given = if has_gone { Given::new() } else { self.takeover.migrations.given(session) };
-        let arrived = Arrived { stay: step, step: Some(step), back, given, ..Arrived::default() };
+        let arrived =
+            Arrived { stay: step, step: Some(step), back, lacks_ids, given, ..Arrived::default() };
         self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
         self.takeover.begin_parking(
             session,

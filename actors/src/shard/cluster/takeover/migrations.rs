@@ -91,6 +91,8 @@ pub(super) struct Arrived {
     /// The session comes back. Its deliveries keep their sequence numbers if these are below the first value and not among
     /// the taken ones.
     pub(super) back: Option<(u64, Taken)>,
+    /// The packet ids of open QoS 2 publishes have left with the session, and the client has not been here since.
+    pub(super) lacks_ids: bool,
     /// Barriers of the nodes that must learn of the session's subscriptions.
     pub(super) asked: Asked,
     /// Deliveries at the earlier node. Empty when the session was at several nodes, which delivered different messages.
