@@ -381,3 +381,23 @@ fn a_persistent_session_gets_an_entry_without_an_event_also_after_a_restart() {
     }
     assert!(!world.has_on_disk(1, "unsettled/"));
 }
+
+#[test]
+fn the_wait_for_the_outbox_begins_when_a_third_node_brings_a_later_entry() {
+    let mut world = World::with(3, |_| {});
+    world.mesh();
+    let sender = world.connect_to(0, fleeting("sender"));
+    let persistent = watch(&mut world, 1, v5("persistent"), 1);
+    world.unlink(1, 2);
+    world.hold_lane(0, 1, outpost_membership::Lane::Sync);
+    put(&mut world, sender, "t", "1");
+    world.unlink(0, 1);
+    world.release_events();
+    assert_eq!(within(&mut world, persistent, 15), ["1"]);
+
+    ["2", "3"].iter().for_each(|payload| put(&mut world, sender, "t", payload));
+    world.link(1, 2);
+    assert_eq!(within(&mut world, persistent, 3), NOTHING);
+    world.join();
+    assert_eq!(within(&mut world, persistent, 20), ["2", "3"]);
+}

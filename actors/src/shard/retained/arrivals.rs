@@ -13,6 +13,11 @@ use crate::shard::{Events, Peers, Replica, Retained, Sessions, ShardConfig};
 /// Unsettled topics that a node has room for, however low `limits.retained_max` is.
 const UNSETTLED_MIN: usize = 1_024;
 
+/// Whether a retained message is from the same node as an event, and later.
+pub(super) fn is_next(entry: Value, event: Value) -> bool {
+    entry.zip(event).is_some_and(|(entry, event)| entry.node == event.node && entry.seq > event.seq)
+}
+
 impl Retained {
     pub(super) fn value(&self, topic: &str) -> Value {
         self.get(topic).map(Message::origin)
@@ -258,6 +263,14 @@ impl Replica<'_> {
             return;
         }
         let (key, mut state) = self.retained.take_unsettled(topic, before);
+        let was_entry_next = is_next(before.value, state.shown.value);
+        // Until now the topic has waited for the entry of its last event. The wait for the event of this entry is a new one.
+        if state.shown.event_ms.is_some()
+            && !was_entry_next
+            && is_next(self.retained.value(topic), state.shown.value)
+        {
+            state.unasked_since_ms = None;
+        }
         state.stamp = Some(stamp);
         state.is_owed |=
             recipients.iter().any(|it| self.sessions.is_owed_all(it, QoS::AtLeastOnce));

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outpost_model::{Message, NodeId, Now, QoS};
 
+use super::arrivals::is_next;
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::shard::cluster::peers::peer::Peer;
@@ -50,12 +51,6 @@ impl Retained {
     /// When unsettled topics are reviewed next, milliseconds of the monotonic clock.
     pub(super) fn healing_due_ms(&self) -> Option<u64> {
         self.unsettled.due_ms().map(|due_ms| due_ms.max(self.next_review_ms))
-    }
-
-    /// Whether the retained message is from the same node as the last event, and later.
-    fn is_entry_next(&self, topic: &str, state: &Unsettled) -> bool {
-        let both = self.value(topic).zip(state.shown.value);
-        both.is_some_and(|(entry, event)| entry.node == event.node && entry.seq > event.seq)
     }
 
     /// Publishers are not stored, so each session may have published a message from before this start.
@@ -146,7 +141,7 @@ impl Shard {
         }
         // The nodes that are left are away, or run an earlier release.
         let is_unordered =
-            is_event && rival.is_some() && !self.retained.is_entry_next(&topic, &state);
+            is_event && rival.is_some() && !is_next(self.retained.value(&topic), state.shown.value);
         let is_linked = writer.and_then(|id| self.peers.all.get(&id)).is_some_and(Peer::is_up);
         let mut wait_ends_ms = None;
         if writer.is_some() || is_unordered {
