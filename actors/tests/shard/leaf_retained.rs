@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_membership::Lane;
+use outpost_membership::{Lane, PeerFrame};
 use outpost_mqtt::packet::Packet;
 
 use crate::leaves::{A, B, HUB, MEMBER, fleet, send, share, shares, subscriber};
@@ -259,4 +259,64 @@ fn a_leaf_replaces_an_earlier_message_of_its_hub_whose_stamps_are_ahead() {
     for node in [HUB, MEMBER, A] {
         assert_eq!(kept(&mut world, node, "a/t"), ["a/t=later"], "node {node}");
     }
+}
+
+#[test]
+fn the_lead_of_a_leaf_counts_from_the_stamps_of_its_hub() {
+    let mut world = fleet(|_| {});
+    subscriber(&mut world, HUB, "a/other", 1);
+    world.unlink(HUB, A);
+    with_fast_clock(&mut world, |world| {
+        retain(world, HUB, "a/t", "earlier");
+        world.skip(1_000);
+        send(world, A, retained("a/t", "later", 0, 0));
+        retain(world, A, "a/other", "1");
+    });
+    link_for_events_only(&mut world);
+    let leaf_ms = world.now().wall_ms + 16_000;
+    link_with_clock(&mut world, leaf_ms);
+    assert_eq!(kept(&mut world, MEMBER, "a/t"), ["a/t=later"]);
+}
+
+#[test]
+fn a_leaf_that_has_lost_its_clock_brings_no_removed_message_back() {
+    let mut world = fleet(|_| {});
+    subscriber(&mut world, HUB, "a/t", 1);
+    world.unlink(HUB, A);
+    with_fast_clock(&mut world, |world| retain(world, A, "a/t", "old"));
+    link_for_events_only(&mut world);
+    assert_eq!(kept(&mut world, HUB, "a/t"), ["a/t=old"]);
+    retain(&mut world, HUB, "a/t", "");
+    world.crash_now(&[HUB]);
+    world.tell_hub(HUB, &shares());
+    link_with_clock(&mut world, 0);
+    assert!([HUB, A].iter().all(|node| kept(&mut world, *node, "a/t").is_empty()));
+}
+
+/// The nodes that write meanwhile keep stamps that are 15 s ahead.
+fn with_fast_clock(world: &mut World, write: impl FnOnce(&mut World)) {
+    let right_ms = world.now().wall_ms;
+    world.set_clock(right_ms + 15_000);
+    write(world);
+    world.set_clock(right_ms);
+}
+
+fn link_for_events_only(world: &mut World) {
+    world.hold_lane(A, HUB, Lane::Sync);
+    world.relink(A, &[HUB]);
+    world.unlink(HUB, A);
+    world.release_events();
+}
+
+fn link_with_clock(world: &mut World, leaf_ms: u64) {
+    world.hold_lane(A, HUB, Lane::Control);
+    world.relink(A, &[HUB]);
+    world.release_some(|frame| {
+        if let PeerFrame::Clock { ms, .. } = frame {
+            *ms = leaf_ms;
+        }
+        true
+    });
+    world.release_events();
+    settle(world);
 }

@@ -127,6 +127,11 @@ impl HlcClock {
         Ok(())
     }
 
+    /// The time that a stamp would have now. It follows the fastest clock of the cluster.
+    pub fn stamp_ms(&self, now: Now) -> u64 {
+        self.clone().tick(now).ms()
+    }
+
     /// The disciplined time, for ages.
     pub fn disciplined_ms(&self, now: Now) -> u64 {
         let begun = || ClockDiscipline::begin(self.last.ms(), now);

@@ -70,7 +70,12 @@ impl Peers {
     fn leaf_clock(&mut self, id: NodeId, ms: u64, clocks: &Clocks, events: &mut Events, now: Now) {
         let own_ms = clocks.stamps().announced_ms(clocks.wall_now(now));
         if let Some(link) = self.leaf_link_mut(id) {
-            link.ahead_ms = if own_ms == 0 { 0 } else { ms.saturating_sub(own_ms) };
+            link.ahead_ms = match (own_ms, ms) {
+                (0, _) => 0,
+                // The leaf has lost its clock, which may have been this far ahead.
+                (_, 0) => SKEW_LIMIT_MS,
+                _ => ms.saturating_sub(clocks.stamps().stamp_ms(clocks.wall_now(now))),
+            };
         }
         if ms == 0 || own_ms == 0 || ms.abs_diff(own_ms) <= SKEW_LIMIT_MS {
             return;

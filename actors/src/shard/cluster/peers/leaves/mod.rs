@@ -109,7 +109,7 @@ pub(crate) struct LeafLink {
     pub(super) restarts: u64,
     /// The leaf may lack removals of retained messages, and gets a complete list on its next link.
     needs_list: bool,
-    /// How far the leaf's clock was ahead of the hub's when the link began.
+    /// How far the leaf's clock was ahead of the hub's stamps when the link began.
     ahead_ms: u64,
     /// The leaf's filters for shadow topics, which the hub announces to members. `true`: durable.
     shadow_filters: Vec<(String, bool)>,
