@@ -214,7 +214,7 @@ impl Shard {
         let of_absent = sessions.saturating_sub(connections) * SESSION_BYTES;
         let idle = retained + of_absent + self.router.subscription_bytes + of_topics;
         self.budget.idle.set(idle, limit_bytes);
-        self.shorten_in_memory();
+        self.queues().shorten_in_memory();
         let Some(level) = self.budget.poll() else { return };
         self.ledger.pressure_changes += 1;
         if level < Pressure::Refuse {

@@ -148,7 +148,9 @@ use retained::Retained;
 use routing::Router;
 use scheduler::Scheduler;
 use scopes::{
-    Announcer, Arrivals, Directory, Offers, Outboxes, Releases, Replica, Spans, Subscriptions,
+    Announcer, Answers, Arrivals, Claims, Directory, History, LeafCustody, Lives, Losses, Notes,
+    Offers, Outboxes, Queues, Raising, Refusing, Releases, Replica, Room, SessionRows, Spans,
+    Subscribing, Subscriptions, Unfinished, Why,
 };
 use session::Sessions;
 
@@ -328,7 +330,7 @@ impl Shard {
             properties: local.properties,
         };
         self.route_within(publish, None, ack_to, audience).map_err(|(publish, reason)| {
-            self.span_refused(None, &publish, reason);
+            self.refusing().span_refused(None, &publish, reason);
             self.ledger.refused += 1;
             self.settle_ack(ack_to, reason);
             reason

@@ -4,348 +4,288 @@
 //! methods stand in the folder of that job. A scope cannot reach [`Shard`], so it never routes a message, runs a cell or closes a connection.
 //! Its results leave as rows in the journal and as events for the driver.
 
-use outpost_flow::Budget;
-use outpost_model::Now;
+use crate::shard::Shard;
 
-use crate::ledger::Ledger;
-use crate::ports::Gate;
-use crate::shard::{
-    Access, Clocks, ClusterState, Connections, Departures, Diagnostics, Events, Feeds, MessageIds,
-    Peers, Presences, Retained, Router, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
-    Stopping, Takeover,
-};
-
-/// Records the spans of sampled messages.
-pub(crate) struct Spans<'a> {
-    pub(super) peers: &'a Peers,
-    pub(super) diagnostics: &'a mut Diagnostics,
-    pub(super) sessions: &'a Sessions,
-    pub(super) clocks: &'a Clocks,
-    pub(super) ledger: &'a Ledger,
-    pub(super) config: &'a ShardConfig,
-    pub(super) now: Now,
+/// The type of a field of [`Shard`].
+#[rustfmt::skip]
+macro_rules! part {
+    (access) => { super::Access };
+    (budget) => { outpost_flow::Budget };
+    (clocks) => { super::Clocks };
+    (cluster_state) => { super::ClusterState };
+    (config) => { super::ShardConfig };
+    (connections) => { super::Connections };
+    (departures) => { super::Departures };
+    (diagnostics) => { super::Diagnostics };
+    (events) => { super::Events };
+    (feeds) => { super::Feeds };
+    (gate) => { dyn crate::ports::Gate };
+    (journal) => { super::ShardJournal };
+    (ledger) => { crate::ledger::Ledger };
+    (message_ids) => { super::MessageIds };
+    (now) => { outpost_model::Now };
+    (peers) => { super::Peers };
+    (presence) => { super::Presences };
+    (retained) => { super::Retained };
+    (router) => { super::Router };
+    (scheduler) => { super::Scheduler };
+    (sessions) => { super::Sessions };
+    (signs) => { super::signs::Collector };
+    (stopping) => { Option<super::Stopping> };
+    (takeover) => { super::Takeover };
 }
 
-/// Finds the recipients of a topic.
-pub(crate) struct Subscriptions<'a> {
-    pub(super) peers: &'a Peers,
-    pub(super) router: &'a Router,
-    pub(super) sessions: &'a Sessions,
-    pub(super) scheduler: &'a Scheduler,
-    pub(super) feeds: &'a Feeds,
-    pub(super) access: &'a Access,
-    pub(super) gate: &'a dyn Gate,
-}
-
-/// Writes this node's entries of the cluster state, such as claims and arrivals.
-pub(crate) struct Directory<'a> {
-    pub(super) peers: &'a Peers,
-    pub(super) cluster_state: &'a mut ClusterState,
-    pub(super) sessions: &'a Sessions,
-    pub(super) clocks: &'a mut Clocks,
-    pub(super) journal: &'a mut ShardJournal,
-    pub(super) events: &'a mut Events,
-    pub(super) config: &'a ShardConfig,
-    pub(super) now: Now,
-}
-
-/// Announces connections to the other nodes, and skips the wills that a later connection has outdated.
-pub(crate) struct Announcer<'a> {
-    pub(super) retained: &'a Retained,
-    pub(super) peers: &'a Peers,
-    pub(super) cluster_state: &'a mut ClusterState,
-    pub(super) presence: &'a mut Presences,
-    pub(super) sessions: &'a mut Sessions,
-    pub(super) clocks: &'a mut Clocks,
-    pub(super) journal: &'a mut ShardJournal,
-    pub(super) events: &'a mut Events,
-    pub(super) config: &'a ShardConfig,
-    pub(super) now: Now,
-}
-
-impl Announcer<'_> {
-    #[inline]
-    pub(super) fn directory(&mut self) -> Directory<'_> {
-        Directory {
-            peers: self.peers,
-            cluster_state: self.cluster_state,
-            sessions: self.sessions,
-            clocks: self.clocks,
-            journal: self.journal,
-            events: self.events,
-            config: self.config,
-            now: self.now,
+/// Declares a scope as a struct with one field for each part. The shard and the listed scopes get a method that lends it.
+macro_rules! scope {
+    ($(#[$doc:meta])* $name:ident = $method:ident() of [Shard $(, $outer:ident)*] $parts:tt) => {
+        scope!(@declare $(#[$doc])* $name $parts);
+        scope!(@lend $name $method Shard, $parts);
+        $(scope!(@lend $name $method $outer<'_>, $parts);)*
+    };
+    (@declare $(#[$doc:meta])* $name:ident {
+        $(changes $($changed:ident),+;)? reads $($read:ident),+; $(copies $($copied:ident),+;)?
+    }) => {
+        $(#[$doc])*
+        pub(crate) struct $name<'a> {
+            $($(pub(super) $changed: &'a mut part!($changed),)+)?
+            $(pub(super) $read: &'a part!($read),)+
+            $($(pub(super) $copied: part!($copied),)+)?
         }
+    };
+    (@lend $name:ident $method:ident $owner:ty, { changes $($parts:tt)+ }) => {
+        impl $owner {
+            #[inline]
+            pub(super) fn $method(&mut self) -> $name<'_> {
+                scope!(@borrow self $name changes $($parts)+)
+            }
+        }
+    };
+    (@lend $name:ident $method:ident $owner:ty, { $($parts:tt)+ }) => {
+        impl $owner {
+            #[inline]
+            pub(super) fn $method(&self) -> $name<'_> {
+                scope!(@borrow self $name $($parts)+)
+            }
+        }
+    };
+    (@borrow $owner:ident $name:ident
+        $(changes $($changed:ident),+;)? reads $($read:ident),+; $(copies $($copied:ident),+;)?
+    ) => {
+        $name {
+            $($($changed: &mut $owner.$changed,)+)?
+            $($read: scope!(@read $owner $read),)+
+            $($($copied: $owner.$copied,)+)?
+        }
+    };
+    (@read $owner:ident gate) => { &*$owner.gate };
+    (@read $owner:ident $part:ident) => { &$owner.$part };
+}
+
+scope! {
+    /// Records the spans of sampled messages.
+    Spans = spans() of [Shard, Outboxes, Notes, Refusing, Queues, Losses] {
+        changes diagnostics;
+        reads peers, sessions, clocks, ledger, config;
+        copies now;
     }
 }
 
-/// Writes and follows the offers of nodes that leave, and the orders to forget a node.
-pub(crate) struct Offers<'a> {
-    pub(super) peers: &'a Peers,
-    pub(super) cluster_state: &'a mut ClusterState,
-    pub(super) departures: &'a mut Departures,
-    pub(super) sessions: &'a Sessions,
-    pub(super) clocks: &'a mut Clocks,
-    pub(super) journal: &'a mut ShardJournal,
-    pub(super) events: &'a mut Events,
-    pub(super) config: &'a ShardConfig,
-    pub(super) now: Now,
-}
-
-impl Offers<'_> {
-    #[inline]
-    pub(super) fn directory(&mut self) -> Directory<'_> {
-        Directory {
-            peers: self.peers,
-            cluster_state: self.cluster_state,
-            sessions: self.sessions,
-            clocks: self.clocks,
-            journal: self.journal,
-            events: self.events,
-            config: self.config,
-            now: self.now,
-        }
+scope! {
+    /// Finds the recipients of a topic.
+    Subscriptions = subscriptions() of [Shard, Replica, Raising, Why] {
+        reads peers, router, sessions, scheduler, feeds, access, gate;
     }
 }
 
-/// Keeps the receipts of sessions that have moved here, and recognizes repeats.
-pub(crate) struct Arrivals<'a> {
-    pub(super) peers: &'a Peers,
-    pub(super) takeover: &'a mut Takeover,
-    pub(super) cluster_state: &'a ClusterState,
-    pub(super) presence: &'a Presences,
-    pub(super) sessions: &'a Sessions,
-    pub(super) scheduler: &'a Scheduler,
-    pub(super) clocks: &'a Clocks,
-    pub(super) journal: &'a mut ShardJournal,
-    pub(super) events: &'a mut Events,
-    pub(super) config: &'a ShardConfig,
-    pub(super) now: Now,
-}
-
-/// Fills, sends and empties the outboxes for peers and leaves, and holds the messages for lost stores.
-/// A full outbox holds publishers up, so this scope changes sessions and connections too.
-pub(crate) struct Outboxes<'a> {
-    pub(super) retained: &'a Retained,
-    pub(super) peers: &'a mut Peers,
-    pub(super) diagnostics: &'a mut Diagnostics,
-    pub(super) sessions: &'a mut Sessions,
-    pub(super) connections: &'a mut Connections,
-    pub(super) budget: &'a mut Budget,
-    pub(super) clocks: &'a Clocks,
-    pub(super) message_ids: &'a mut MessageIds,
-    pub(super) ledger: &'a mut Ledger,
-    pub(super) journal: &'a mut ShardJournal,
-    pub(super) events: &'a mut Events,
-    pub(super) stopping: Option<Stopping>,
-    pub(super) config: &'a ShardConfig,
-    pub(super) now: Now,
-}
-
-impl Outboxes<'_> {
-    #[inline]
-    pub(super) fn spans(&mut self) -> Spans<'_> {
-        Spans {
-            peers: self.peers,
-            diagnostics: self.diagnostics,
-            sessions: self.sessions,
-            clocks: self.clocks,
-            ledger: self.ledger,
-            config: self.config,
-            now: self.now,
-        }
+scope! {
+    /// Writes this node's entries of the cluster state, such as claims and arrivals.
+    Directory = directory() of [Shard, Announcer, Offers, Claims, Losses] {
+        changes cluster_state, clocks, journal, events;
+        reads peers, sessions, config;
+        copies now;
     }
 }
 
-/// Decides when a leaf may delete its copies: once the members, rules and sinks have those messages.
-pub(crate) struct Releases<'a> {
-    pub(super) peers: &'a mut Peers,
-    pub(super) sessions: &'a Sessions,
-    pub(super) scheduler: &'a Scheduler,
-    pub(super) feeds: &'a Feeds,
-    pub(super) message_ids: &'a MessageIds,
-    pub(super) journal: &'a mut ShardJournal,
-    pub(super) now: Now,
-}
-
-/// Writes retained messages, and exchanges them with members, leaves and the hub. It delivers nothing to clients.
-pub(crate) struct Replica<'a> {
-    pub(super) retained: &'a mut Retained,
-    pub(super) peers: &'a mut Peers,
-    pub(super) presence: &'a Presences,
-    pub(super) router: &'a Router,
-    pub(super) sessions: &'a Sessions,
-    pub(super) scheduler: &'a Scheduler,
-    pub(super) feeds: &'a Feeds,
-    pub(super) access: &'a Access,
-    pub(super) gate: &'a dyn Gate,
-    pub(super) budget: &'a Budget,
-    pub(super) clocks: &'a mut Clocks,
-    pub(super) message_ids: &'a mut MessageIds,
-    pub(super) journal: &'a mut ShardJournal,
-    pub(super) events: &'a mut Events,
-    pub(super) stopping: Option<Stopping>,
-    pub(super) config: &'a ShardConfig,
-    pub(super) now: Now,
-}
-
-impl Replica<'_> {
-    #[inline]
-    pub(super) fn subscriptions(&self) -> Subscriptions<'_> {
-        Subscriptions {
-            peers: self.peers,
-            router: self.router,
-            sessions: self.sessions,
-            scheduler: self.scheduler,
-            feeds: self.feeds,
-            access: self.access,
-            gate: self.gate,
-        }
+scope! {
+    /// Announces connections to the other nodes, and skips the wills that a later connection has outdated.
+    Announcer = announcer() of [Shard] {
+        changes cluster_state, presence, sessions, clocks, journal, events;
+        reads retained, peers, config;
+        copies now;
     }
 }
 
-impl Shard {
-    #[inline]
-    pub(super) fn spans(&mut self) -> Spans<'_> {
-        Spans {
-            peers: &self.peers,
-            diagnostics: &mut self.diagnostics,
-            sessions: &self.sessions,
-            clocks: &self.clocks,
-            ledger: &self.ledger,
-            config: &self.config,
-            now: self.now,
-        }
+scope! {
+    /// Writes and follows the offers of nodes that leave, and the orders to forget a node.
+    Offers = offers() of [Shard] {
+        changes cluster_state, departures, clocks, journal, events;
+        reads peers, takeover, sessions, config;
+        copies now;
     }
+}
 
-    #[inline]
-    pub(super) fn subscriptions(&self) -> Subscriptions<'_> {
-        Subscriptions {
-            peers: &self.peers,
-            router: &self.router,
-            sessions: &self.sessions,
-            scheduler: &self.scheduler,
-            feeds: &self.feeds,
-            access: &self.access,
-            gate: &*self.gate,
-        }
+scope! {
+    /// Keeps the receipts of sessions that have moved here, and recognizes repeats.
+    Arrivals = arrivals() of [Shard, Claims] {
+        changes takeover, journal, events;
+        reads peers, cluster_state, presence, sessions, scheduler, clocks, config;
+        copies now;
     }
+}
 
-    #[inline]
-    pub(super) fn directory(&mut self) -> Directory<'_> {
-        Directory {
-            peers: &self.peers,
-            cluster_state: &mut self.cluster_state,
-            sessions: &self.sessions,
-            clocks: &mut self.clocks,
-            journal: &mut self.journal,
-            events: &mut self.events,
-            config: &self.config,
-            now: self.now,
-        }
+scope! {
+    /// Fills, sends and empties the outboxes for peers and leaves, and holds the messages for lost stores.
+    /// A full outbox holds publishers up, so this scope changes sessions and connections too.
+    Outboxes = outboxes() of [Shard, Answers, Losses, LeafCustody] {
+        changes peers, diagnostics, sessions, connections, budget, message_ids, ledger, journal, events;
+        reads retained, clocks, config;
+        copies stopping, now;
     }
+}
 
-    #[inline]
-    pub(super) fn announcer(&mut self) -> Announcer<'_> {
-        Announcer {
-            retained: &self.retained,
-            peers: &self.peers,
-            cluster_state: &mut self.cluster_state,
-            presence: &mut self.presence,
-            sessions: &mut self.sessions,
-            clocks: &mut self.clocks,
-            journal: &mut self.journal,
-            events: &mut self.events,
-            config: &self.config,
-            now: self.now,
-        }
+scope! {
+    /// Decides when a leaf may delete its copies: once the members, rules and sinks have those messages.
+    Releases = releases() of [Shard, LeafCustody] {
+        changes peers, journal;
+        reads sessions, scheduler, feeds, message_ids;
+        copies now;
     }
+}
 
-    #[inline]
-    pub(super) fn offers(&mut self) -> Offers<'_> {
-        Offers {
-            peers: &self.peers,
-            cluster_state: &mut self.cluster_state,
-            departures: &mut self.departures,
-            sessions: &self.sessions,
-            clocks: &mut self.clocks,
-            journal: &mut self.journal,
-            events: &mut self.events,
-            config: &self.config,
-            now: self.now,
-        }
+scope! {
+    /// Writes retained messages, and exchanges them with members, leaves and the hub. It delivers nothing to clients.
+    Replica = replica() of [Shard] {
+        changes retained, peers, clocks, message_ids, journal, events;
+        reads presence, router, sessions, scheduler, feeds, access, gate, budget, config;
+        copies stopping, now;
     }
+}
 
-    #[inline]
-    pub(super) fn arrivals(&mut self) -> Arrivals<'_> {
-        Arrivals {
-            peers: &self.peers,
-            takeover: &mut self.takeover,
-            cluster_state: &self.cluster_state,
-            presence: &self.presence,
-            sessions: &self.sessions,
-            scheduler: &self.scheduler,
-            clocks: &self.clocks,
-            journal: &mut self.journal,
-            events: &mut self.events,
-            config: &self.config,
-            now: self.now,
-        }
+scope! {
+    /// Counts and logs what clients lose: messages, subscriptions and sessions.
+    Notes = notes() of [Shard, Refusing, Queues, Subscribing] {
+        changes diagnostics, sessions, feeds, ledger, events;
+        reads peers, connections, clocks, config;
+        copies now;
     }
+}
 
-    #[inline]
-    pub(super) fn outboxes(&mut self) -> Outboxes<'_> {
-        Outboxes {
-            retained: &self.retained,
-            peers: &mut self.peers,
-            diagnostics: &mut self.diagnostics,
-            sessions: &mut self.sessions,
-            connections: &mut self.connections,
-            budget: &mut self.budget,
-            clocks: &self.clocks,
-            message_ids: &mut self.message_ids,
-            ledger: &mut self.ledger,
-            journal: &mut self.journal,
-            events: &mut self.events,
-            stopping: self.stopping,
-            config: &self.config,
-            now: self.now,
-        }
+scope! {
+    /// Counts, logs and explains refused packets and closed connections.
+    Refusing = refusing() of [Shard] {
+        changes diagnostics, sessions, feeds, signs, ledger, events;
+        reads peers, connections, access, gate, clocks, config;
+        copies now;
     }
+}
 
-    #[inline]
-    pub(super) fn releases(&mut self) -> Releases<'_> {
-        Releases {
-            peers: &mut self.peers,
-            sessions: &self.sessions,
-            scheduler: &self.scheduler,
-            feeds: &self.feeds,
-            message_ids: &self.message_ids,
-            journal: &mut self.journal,
-            now: self.now,
-        }
+scope! {
+    /// Copies messages for the history.
+    History = history() of [Shard] {
+        changes diagnostics, router, budget, events;
+        reads sessions, clocks;
+        copies now;
     }
+}
 
-    #[inline]
-    pub(super) fn replica(&mut self) -> Replica<'_> {
-        Replica {
-            retained: &mut self.retained,
-            peers: &mut self.peers,
-            presence: &self.presence,
-            router: &self.router,
-            sessions: &self.sessions,
-            scheduler: &self.scheduler,
-            feeds: &self.feeds,
-            access: &self.access,
-            gate: &*self.gate,
-            budget: &self.budget,
-            clocks: &mut self.clocks,
-            message_ids: &mut self.message_ids,
-            journal: &mut self.journal,
-            events: &mut self.events,
-            stopping: self.stopping,
-            config: &self.config,
-            now: self.now,
-        }
+scope! {
+    /// Writes the row of a session.
+    SessionRows = session_rows() of [Shard] {
+        changes peers, sessions, journal, events;
+        reads takeover, scheduler, feeds;
+        copies now;
+    }
+}
+
+scope! {
+    /// Fills and reads the queues of feeds, and keeps all queues within their limits and their expiry.
+    Queues = queues() of [Shard, Raising] {
+        changes retained, diagnostics, sessions, connections, scheduler, feeds, budget, message_ids, ledger, journal, events;
+        reads peers, takeover, clocks, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Answers the other nodes of a moving session.
+    Answers = answers() of [Shard] {
+        changes peers, takeover, diagnostics, sessions, connections, budget, message_ids, ledger, journal, events;
+        reads retained, cluster_state, clocks, config;
+        copies stopping, now;
+    }
+}
+
+scope! {
+    /// Claims a session again, after a late claim or the loss of its owner.
+    Claims = claims() of [Shard] {
+        changes takeover, cluster_state, clocks, journal, events;
+        reads peers, presence, sessions, connections, scheduler, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Adds and removes the subscriptions of a session.
+    Subscribing = subscribing() of [Shard] {
+        changes retained, peers, diagnostics, router, sessions, connections, scheduler, feeds, access, budget, ledger, journal, events;
+        reads gate, clocks, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Raises the events that rules read, such as a client's connect.
+    Raising = raising() of [Shard] {
+        changes retained, diagnostics, sessions, connections, scheduler, feeds, signs, budget, message_ids, ledger, journal, events;
+        reads peers, takeover, router, access, gate, clocks, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Finds out whether the recipients of a message have room.
+    Room = room() of [Shard, Why] {
+        reads peers, takeover, router, sessions, access, config;
+    }
+}
+
+scope! {
+    /// Explains where a message would go.
+    Why = why() of [Shard] {
+        reads retained, peers, takeover, diagnostics, router, sessions, connections, scheduler, feeds, access, gate, config;
+    }
+}
+
+scope! {
+    /// Finds what a leaving node still waits for.
+    Unfinished = unfinished() of [Shard] {
+        reads retained, peers, takeover, cluster_state, presence, departures, sessions, connections, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Begins the numbers of a start.
+    Lives = lives() of [Shard] {
+        changes retained, peers, cluster_state, clocks, message_ids, journal, events;
+        reads config;
+    }
+}
+
+scope! {
+    /// Begins to hold the messages for a lost store.
+    Losses = losses() of [Shard] {
+        changes peers, takeover, cluster_state, diagnostics, router, sessions, connections, budget, clocks, message_ids, ledger, journal, events;
+        reads retained, config;
+        copies stopping, now;
+    }
+}
+
+scope! {
+    /// Exchanges cursors and second copies for leaves.
+    LeafCustody = leaf_custody() of [Shard] {
+        changes peers, diagnostics, router, sessions, connections, budget, message_ids, ledger, journal, events;
+        reads retained, departures, scheduler, feeds, clocks, config;
+        copies stopping, now;
     }
 }

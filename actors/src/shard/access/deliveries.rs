@@ -6,8 +6,7 @@ use outpost_mqtt::window::Delivery;
 
 use crate::cell::Turn;
 use crate::ledger::DropReason;
-use crate::ports::Action;
-use crate::ports::Gate;
+use crate::ports::{Action, Gate};
 use crate::session::SessionMsg;
 use crate::shard::{Access, Sessions, Shard};
 
@@ -66,7 +65,7 @@ impl Shard {
                 self.send_when_durable(session, Packet::Pubrel(Ack::new(id, ReasonCode::Success)));
             }
             Turn::Done if has_ended => self.drop_revoked(session, delivery),
-            Turn::Panicked(verdict) => self.cell_failed(cell, &verdict),
+            Turn::Panicked(verdict) => self.raising().cell_failed(cell, &verdict),
             Turn::Done | Turn::Gone | Turn::Unavailable => {}
         }
         // Otherwise the next acknowledgement refills the window.
@@ -76,9 +75,20 @@ impl Shard {
     }
 
     fn drop_revoked(&mut self, session: u32, delivery: &Delivery) {
-        self.drop_message(session, DropReason::Revoked, &delivery.message);
+        self.notes().drop_message(session, DropReason::Revoked, &delivery.message);
         self.reroute(delivery, false);
         let cost_bytes = delivery.message.cost_bytes() as u64;
-        self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
+        self.sessions.forget_delivery(
+            session,
+            delivery.seq,
+            delivery.message.id,
+            cost_bytes,
+            &mut self.retained,
+            &mut self.connections,
+            &mut self.budget,
+            &mut self.journal,
+            &mut self.events,
+            &self.config,
+        );
     }
 }

@@ -87,14 +87,14 @@ impl Shard {
             let new = moved_filter(&filter, from.as_ref(), to);
             let new = TopicFilter::new(new).ok().filter(|new| new.as_str().len() <= NAME_BYTES_MAX);
             if new.is_none() {
-                self.note_revoked(
+                self.notes().note_revoked(
                     session,
                     &filter,
                     "it is too long for the new mount point".into(),
                 );
             }
             moved.extend(new.zip(self.scheduler.subscription_of(cell)));
-            self.remove_subscription(session, &filter);
+            self.subscribing().remove_subscription(session, &filter);
         }
         self.sessions[session].set_mount(to.cloned());
         self.sessions.move_will(
@@ -107,7 +107,7 @@ impl Shard {
         );
         for (filter, (options, id)) in moved {
             if self.sessions[session].subscriptions.get(filter.as_str()).is_none() {
-                self.insert_subscription(session, &filter, options, id);
+                self.subscribing().insert_subscription(session, &filter, options, id);
                 self.sessions.write_subscription(
                     session,
                     filter.as_str(),
@@ -117,7 +117,7 @@ impl Shard {
                 );
             }
         }
-        self.rewrite_session_row(session);
+        self.session_rows().rewrite_session_row(session);
     }
 }
 

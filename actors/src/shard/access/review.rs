@@ -4,10 +4,9 @@ use outpost_model::{Now, TopicFilter};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::ledger::DropReason;
-use crate::ports::Gate;
-use crate::ports::{Action, Identity, Standing};
+use crate::ports::{Action, Gate, Identity, Standing};
 use crate::shard::access::{Access, Coverage};
-use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard};
+use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard, Subscribing};
 
 /// Sessions and subscriptions that one turn checks against changed access rules. Lower: a change takes longer to reach
 /// the last session; higher: messages wait for the review.
@@ -71,6 +70,27 @@ impl Access {
         if self.review.findings <= LOGGED {
             events.log(LogLevel::Warn, text);
         }
+    }
+}
+
+impl Subscribing<'_> {
+    pub(crate) fn report_narrowed(&mut self, session: u32, filter: &str, coverage: Coverage) {
+        let identity = self.sessions[session].identity();
+        let (action, outcome) = match coverage {
+            Coverage::Nothing => (Action::Subscribe, "delivers nothing"),
+            _ => (Action::Receive, "delivers only the allowed topics"),
+        };
+        let denial = self.gate.share_denial(&identity, Action::Subscribe, filter);
+        let rule = denial.unwrap_or_else(|| {
+            self.gate.explain(&identity, action, TopicFilter::pattern_of(filter))
+        });
+        let detail = format!("the access rules have changed; it stays and {outcome} ({rule})");
+        let id = &identity.client_id;
+        self.access.log_finding(
+            format!("subscription of client {id:?} to {filter:?}: {detail}"),
+            self.events,
+        );
+        self.notes().note_revoked(session, filter, detail);
     }
 }
 
@@ -169,27 +189,8 @@ impl Shard {
                 }
             }
             if coverage < earlier {
-                self.report_narrowed(session, &filter, coverage);
+                self.subscribing().report_narrowed(session, &filter, coverage);
             }
         }
-    }
-
-    pub(crate) fn report_narrowed(&mut self, session: u32, filter: &str, coverage: Coverage) {
-        let identity = self.sessions[session].identity();
-        let (action, outcome) = match coverage {
-            Coverage::Nothing => (Action::Subscribe, "delivers nothing"),
-            _ => (Action::Receive, "delivers only the allowed topics"),
-        };
-        let denial = self.gate.share_denial(&identity, Action::Subscribe, filter);
-        let rule = denial.unwrap_or_else(|| {
-            self.gate.explain(&identity, action, TopicFilter::pattern_of(filter))
-        });
-        let detail = format!("the access rules have changed; it stays and {outcome} ({rule})");
-        let id = &identity.client_id;
-        self.access.log_finding(
-            format!("subscription of client {id:?} to {filter:?}: {detail}"),
-            &mut self.events,
-        );
-        self.note_revoked(session, filter, detail);
     }
 }

@@ -182,7 +182,7 @@ impl Shard {
                 &mut self.events,
             );
             self.review_rights(session);
-            self.rewrite_session_row(session);
+            self.session_rows().rewrite_session_row(session);
         }
     }
 

@@ -82,7 +82,7 @@ impl Shard {
             self.send_packet(conn, &disconnect(reason, text));
         }
         if let Phase::Open(session) = phase {
-            self.note_disconnected(session, refusals::name(reason), text);
+            self.refusing().note_disconnected(session, refusals::name(reason), text);
         }
         self.end(conn);
     }
@@ -127,7 +127,11 @@ impl Shard {
         self.connections.cut_off.remove(&conn);
         match phase {
             Phase::Open(session) => {
-                self.note_disconnected(session, "ConnectionLost".into(), "without a DISCONNECT");
+                self.refusing().note_disconnected(
+                    session,
+                    "ConnectionLost".into(),
+                    "without a DISCONNECT",
+                );
                 self.session_left(session, conn);
             }
             Phase::Fetching => self.takeover.forget_pending_connect(conn),

@@ -6,9 +6,8 @@ use outpost_mqtt::alias::SentAliases;
 use outpost_mqtt::packet::{Connack, Connect, ReasonCode, Version};
 use outpost_mqtt::session::keep_alive_override;
 
-use crate::ports::Gate;
 use crate::ports::{
-    Action, Admission, BRIDGE_CLIENTS, Credentials, FEED_CLIENTS, Identity, Standing,
+    Action, Admission, BRIDGE_CLIENTS, Credentials, FEED_CLIENTS, Gate, Identity, Standing,
 };
 use crate::session::SessionMsg;
 use crate::shard::access::mount::mounted_name;
@@ -428,7 +427,7 @@ impl Shard {
         self.connections.count_connected();
         self.diagnostics.send_connection_change(session, true, &self.sessions);
         self.signs.sign_opened(session, conn, &self.sessions, &self.connections, &mut self.events);
-        self.raise_connected((session, conn), &connect, kind, expiry_s);
+        self.raising().raise_connected((session, conn), &connect, kind, expiry_s);
         let slot = &mut self.sessions[session];
         // A QoS 2 id may be used again only when the end of its last use is durable. QoS 2 messages that are sent from now on
         // must not count as unsent after a crash.
@@ -451,11 +450,11 @@ impl Shard {
             &mut self.events,
             self.now,
         );
-        self.announce_live(session, true);
+        self.subscribing().announce_live(session, true);
         self.arrivals().expect_after_connect(session);
         self.sessions.cancel_wake(session);
-        self.set_expiry(session, expiry_s);
-        self.write_connected(session, in_flight_max);
+        self.session_rows().set_expiry(session, expiry_s);
+        self.session_rows().write_connected(session, in_flight_max);
         self.announcer().begin_presence(session);
         let keeps_will = self.set_will(session, connect.will.as_deref());
         // A node that has passed the session on has closed its connection before.

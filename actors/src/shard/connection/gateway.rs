@@ -36,7 +36,7 @@ impl Shard {
     pub fn drop_in_gateway(&mut self, conn: ConnId, topic: &str) {
         self.ledger.drop_unqueued(DropReason::Gateway, 1);
         if let Some(session) = self.connections.get(conn).and_then(Connection::session) {
-            self.note_drop(session, DropReason::Gateway, 1, topic);
+            self.notes().note_drop(session, DropReason::Gateway, 1, topic);
         }
     }
 
@@ -106,8 +106,8 @@ impl Shard {
             self.start_clean(&slot.identity(), None, true);
         }
         self.sessions[session].expiry_kept = false;
-        self.set_expiry(session, expiry_s);
-        self.rewrite_session_row(session);
+        self.session_rows().set_expiry(session, expiry_s);
+        self.session_rows().rewrite_session_row(session);
         self.router.receivers_changed();
     }
 
@@ -154,7 +154,7 @@ impl Shard {
             || !self.access.may_receive(session, &whole, &self.sessions, &*self.gate)
             || !self.service_lets_read(session, &whole).ok_or(ReasonCode::ServerBusy)?
         {
-            self.note_subscribe_refused(session, &whole, ReasonCode::NotAuthorized);
+            self.refusing().note_subscribe_refused(session, &whole, ReasonCode::NotAuthorized);
             return Err(ReasonCode::NotAuthorized);
         }
         Ok(self

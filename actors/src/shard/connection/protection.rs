@@ -196,7 +196,7 @@ impl Shard {
                 self.now,
             );
             if let Some(session) = self.connections.get(conn).and_then(Connection::session) {
-                self.raise_quarantined(session, &text);
+                self.raising().raise_quarantined(session, &text);
             }
         }
     }

@@ -250,7 +250,7 @@ impl Shard {
             self.send_packet(conn, &Packet::Disconnect(Box::new(disconnect)));
         }
         let reason = crate::shard::diagnostics::refusals::name(reason);
-        self.note_disconnected(session, reason, "sent to another server");
+        self.refusing().note_disconnected(session, reason, "sent to another server");
         self.end(conn);
     }
 }

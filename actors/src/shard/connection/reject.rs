@@ -4,6 +4,7 @@ use outpost_flow::{Budget, Pressure};
 use outpost_mqtt::error::DecodeError;
 use outpost_mqtt::packet::{Connack, Connect, Packet, ReasonCode};
 
+use crate::ports::Identity;
 use crate::shard::diagnostics::refusals::{cut, name};
 use crate::shard::{ConnId, Connections, Incident, IncidentKind, Sessions, Shard};
 
@@ -94,7 +95,7 @@ impl Shard {
             &mut self.events,
             self.now,
         );
-        self.raise_rejected(conn, connect, cause.explained().0);
+        self.raising().raise_rejected(conn, connect, cause.explained().0);
         self.refuse(conn, cause.explained().0);
     }
 
@@ -154,6 +155,22 @@ impl Shard {
         self.ledger.refused_connects += 1;
         self.send_packet(conn, &Packet::Connack(Box::new(connack)));
         self.end(conn);
+    }
+
+    /// Refuses a client whose id belongs to the session of another user. The log says how to give the id away.
+    pub(crate) fn refuse_takeover(&mut self, conn: ConnId, connect: &Connect, identity: &Identity) {
+        let id = &identity.client_id;
+        let way = if identity.user.is_some() {
+            "add it to client_ids of this user in [[security.user]], or for a name that changes with each login set \
+             security.login_service.client_id_as_user, or "
+        } else {
+            ""
+        };
+        let text = format!(
+            "the client id has a kept session of another user; {way}end the old session: outpost client kick --end-session {:?}",
+            &**id
+        );
+        self.reject(conn, connect, Cause::Other(ReasonCode::NotAuthorized, &text));
     }
 }
 

@@ -116,7 +116,7 @@ impl Shard {
         self.stopping =
             Some(Stopping { end_ms, last_seq, due_ms: has_more.then_some(now_ms + STEP_MS) });
         if !has_more {
-            self.begin_handover();
+            self.offers().begin_handover();
         }
     }
 }

@@ -3,7 +3,7 @@
 use outpost_flow::Health;
 
 use crate::shard::scheduler::Cell;
-use crate::shard::{ActorInfo, Shard};
+use crate::shard::{ActorInfo, Scheduler, Sessions};
 
 /// Failed cells that are listed beside their groups, stopped ones first. Higher: a larger answer every second.
 pub const FAILED_CELLS_MAX: usize = 100;
@@ -22,9 +22,12 @@ pub struct ActorGroup {
     pub restarts: u64,
 }
 
-impl Shard {
-    /// The groups below the actor `shard`, and the cells that have failed.
-    pub fn actor_groups(&self, shard: &str) -> (Vec<ActorGroup>, Vec<ActorInfo>) {
+impl Scheduler {
+    pub(crate) fn actor_groups(
+        &self,
+        shard: &str,
+        sessions: &Sessions,
+    ) -> (Vec<ActorGroup>, Vec<ActorInfo>) {
         let roles = [("session", ""), ("channel", ""), ("subscriber", "/session")];
         let mut groups = roles.map(|(role, below)| ActorGroup {
             id: format!("{shard}/{role}"),
@@ -33,21 +36,19 @@ impl Shard {
             ..ActorGroup::default()
         });
         let (mut stopped, mut restarted) = (Vec::new(), Vec::new());
-        for id in self.scheduler.iter() {
-            let group = match self.scheduler.cell(id) {
+        for id in self.iter() {
+            let group = match self.cell(id) {
                 Some(Cell::Session(_)) => &mut groups[0],
                 Some(Cell::Channel(_)) => &mut groups[1],
                 Some(Cell::Subscriber(_)) => &mut groups[2],
                 None => continue,
             };
-            let (health, restarts, waiting) = self.scheduler.inspect(id);
+            let (health, restarts, waiting) = self.inspect(id);
             group.count += 1;
             group.mailbox += u64::from(waiting);
             group.restarts += restarts;
             match health {
-                Health::Running if self.sessions.is_hibernated(id, &self.scheduler) => {
-                    group.hibernated += 1
-                }
+                Health::Running if sessions.is_hibernated(id, self) => group.hibernated += 1,
                 Health::Running => group.running += 1,
                 Health::Restarting { .. } => group.restarting += 1,
                 Health::Quarantined { .. } => group.quarantined += 1,
@@ -59,7 +60,7 @@ impl Shard {
             }
         }
         let failed = stopped.into_iter().chain(restarted).take(FAILED_CELLS_MAX).map(|id| {
-            let actor = self.actor(shard, id);
+            let actor = self.actor(shard, id, sessions);
             ActorInfo { parent: Some(format!("{shard}/{}", actor.role)), ..actor }
         });
         (groups.into(), failed.collect())

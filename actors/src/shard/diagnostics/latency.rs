@@ -6,8 +6,6 @@
 use outpost_flow::Histogram;
 use outpost_model::{Message, Now};
 
-use crate::shard::Shard;
-
 #[derive(Default)]
 pub(crate) struct Latency {
     pub(super) histogram: Histogram,
@@ -33,17 +31,9 @@ impl Latency {
         }
     }
 
-    fn end_turn(&mut self, length_us: u64) {
+    pub(super) fn end_turn(&mut self, length_us: u64) {
         if self.in_this_turn > 0 {
             self.histogram.record(length_us, std::mem::take(&mut self.in_this_turn));
         }
-    }
-}
-
-impl Shard {
-    /// Reports the length of a turn whose output has been written.
-    pub fn turn_took(&mut self, length_us: u64) {
-        self.ack_latency.end_turn(length_us);
-        self.delivery_latency.end_turn(length_us);
     }
 }

@@ -3,7 +3,7 @@
 use outpost_flow::{QuotaLimits, Trend};
 use outpost_model::{Meter, Now, Observe};
 
-use crate::shard::Shard;
+use crate::shard::{Diagnostics, Peers, Sessions, ShardConfig, ShardJournal};
 
 /// The labels of the parts, in pairs: the longest queue and all queues, the longest outbox and the outboxes of all leaves.
 const PARTS: [&str; 4] = ["queue", "node_queue", "outbox", "leaf_outboxes"];
@@ -32,14 +32,19 @@ impl Observe for Outlook {
     }
 }
 
-impl Shard {
-    /// Brings [`Shard::outlook`] up to date. The driver calls this every few seconds.
-    pub fn sample_backlogs(&mut self, now: Now) {
-        let (config, all) = (&self.config, &self.sessions.watermarks().all);
-        let queues = self.sessions.iter().map(|(_, it)| (it.queued.into(), it.queued_bytes));
-        let outboxes =
-            self.peers.every().map(|(_, it)| (it.quota().messages(), it.quota().bytes()));
-        let leaves = self.peers.leaf_totals();
+impl Diagnostics {
+    pub(crate) fn sample_backlogs(
+        &mut self,
+        now: Now,
+        peers: &Peers,
+        sessions: &Sessions,
+        journal: &ShardJournal,
+        config: &ShardConfig,
+    ) {
+        let all = &sessions.watermarks().all;
+        let queues = sessions.iter().map(|(_, it)| (it.queued.into(), it.queued_bytes));
+        let outboxes = peers.every().map(|(_, it)| (it.quota().messages(), it.quota().bytes()));
+        let leaves = peers.leaf_totals();
         let leaf_limits = QuotaLimits {
             messages: config.leaf_outboxes_messages_max,
             bytes: config.leaf_outboxes_bytes_max,
@@ -53,12 +58,12 @@ impl Shard {
         // At its limit a queue may shrink as well, because it drops messages, or because the limit follows the disk. Neither
         // that queue nor the sum of its kind is draining then.
         let are_full = parts.each_ref().map(Load::is_full);
-        let disk_left = config.disk_left(&self.sessions, &self.peers);
-        let largest = self.sessions.iter().map(|(_, it)| it).max_by_key(|it| it.queued_bytes);
+        let disk_left = config.disk_left(sessions, peers);
+        let largest = sessions.iter().map(|(_, it)| it).max_by_key(|it| it.queued_bytes);
         let largest = largest.filter(|it| it.queued > 0);
         let largest_queue = largest.map(|it| (it.client_id.to_string(), it.queued_bytes));
         let mut outlook = Outlook { largest_queue, ..Outlook::default() };
-        let trends = PARTS.into_iter().zip(&mut self.diagnostics.trends.0);
+        let trends = PARTS.into_iter().zip(&mut self.trends.0);
         for (at, ((part, (fill, length)), load)) in trends.zip(parts).enumerate() {
             let Load { messages, bytes, limits } = load;
             fill.push(now.mono_ms, bytes);
@@ -66,7 +71,7 @@ impl Shard {
             if messages >= MESSAGES_MIN {
                 let is_dropping = are_full[at / 2 * 2..][..2].contains(&true);
                 let drained_in_s = length.seconds_until(0).filter(|_| !is_dropping);
-                let has_no_room = are_full[at] || self.journal.stalled().is_some();
+                let has_no_room = are_full[at] || journal.stalled().is_some();
                 let bytes_max = limits.bytes.min(bytes.saturating_add(disk_left));
                 let ends = [fill.seconds_until(bytes_max), length.seconds_until(limits.messages)];
                 let full_in_s =
@@ -77,11 +82,7 @@ impl Shard {
                 outlook.drained_in_s.extend(drained_in_s.map(|seconds| (part, seconds)));
             }
         }
-        self.diagnostics.outlook = outlook;
-    }
-
-    pub fn outlook(&self) -> &Outlook {
-        &self.diagnostics.outlook
+        self.outlook = outlook;
     }
 }
 

@@ -6,8 +6,14 @@ use outpost_flow::shedding::Steps;
 use outpost_model::{Message, Now, TopicFilter};
 use tokio::sync::mpsc;
 
+use crate::shard::diagnostics::actor_groups::ActorGroup;
+use crate::shard::diagnostics::incident::Incident;
+use crate::shard::diagnostics::outlook::Outlook;
+use crate::shard::diagnostics::trace::{TraceInfo, TraceTarget};
+use crate::shard::diagnostics::why::{Source, SourceWhy, TopicWhy};
+use crate::shard::routing::recording::Recording;
 use crate::shard::{
-    ClientDetail, ClientFilter, ClientOrder, ClientPage, ConnectionChange, DrainPhase,
+    ActorInfo, ClientDetail, ClientFilter, ClientOrder, ClientPage, ConnectionChange, DrainPhase,
     ListenerStats, Login, Present, Refusal, RetainedInfo, RetainedPage, Shard, Throughput,
     TopClients,
 };
@@ -106,5 +112,70 @@ impl Shard {
             &self.connections,
             &self.scheduler,
         )
+    }
+
+    /// Reports the length of a turn whose output has been written.
+    pub fn turn_took(&mut self, length_us: u64) {
+        self.ack_latency.end_turn(length_us);
+        self.delivery_latency.end_turn(length_us);
+    }
+
+    pub fn outlook(&self) -> &Outlook {
+        &self.diagnostics.outlook
+    }
+
+    /// A listener has refused a connection before its first MQTT byte.
+    pub fn listener_refused(&mut self, incident: Incident, now: Now) {
+        self.set_now(now);
+        self.diagnostics.report(incident, &self.clocks, &mut self.events, self.now);
+    }
+
+    pub fn trace_list(&self, now: Now) -> Vec<TraceInfo> {
+        self.diagnostics.trace_list(now)
+    }
+
+    /// `false` when no trace of this number runs.
+    pub fn trace_stop(&mut self, id: u64) -> bool {
+        self.diagnostics.trace_stop(id, &mut self.events)
+    }
+
+    /// `false` when [`TRACES_MAX`] run already.
+    pub fn trace_start(
+        &mut self,
+        id: u64,
+        target: TraceTarget,
+        for_ms: u64,
+        payload: bool,
+        now: Now,
+    ) -> bool {
+        self.diagnostics.trace_start(id, target, for_ms, payload, now)
+    }
+
+    pub fn take_recording(&mut self) -> Recording {
+        self.router.take_recording()
+    }
+
+    /// Brings [`Shard::outlook`] up to date. The driver calls this every few seconds.
+    pub fn sample_backlogs(&mut self, now: Now) {
+        self.diagnostics.sample_backlogs(
+            now,
+            &self.peers,
+            &self.sessions,
+            &self.journal,
+            &self.config,
+        );
+    }
+
+    pub fn why_source(&self, source: Source<'_>, now: Now) -> SourceWhy {
+        self.why().why_source(source, now)
+    }
+
+    pub fn why_topic(&self, topic: &str, now: Now) -> TopicWhy {
+        self.why().why_topic(topic, now)
+    }
+
+    /// The groups below the actor `shard`, and the cells that have failed.
+    pub fn actor_groups(&self, shard: &str) -> (Vec<ActorGroup>, Vec<ActorInfo>) {
+        self.scheduler.actor_groups(shard, &self.sessions)
     }
 }

@@ -183,7 +183,18 @@ impl Shard {
                     Ok((delivery, _)) => gone.push(delivery),
                     Err(ReadFailure::Damaged(message, cost_bytes)) => {
                         self.ledger.drop(DropReason::Damaged, 1);
-                        self.forget_delivery(session, seq, message, cost_bytes);
+                        self.sessions.forget_delivery(
+                            session,
+                            seq,
+                            message,
+                            cost_bytes,
+                            &mut self.retained,
+                            &mut self.connections,
+                            &mut self.budget,
+                            &mut self.journal,
+                            &mut self.events,
+                            &self.config,
+                        );
                     }
                     Err(ReadFailure::Later) => {
                         next = seq; // the disk did not answer: it stays, and what is behind it
@@ -201,9 +212,20 @@ impl Shard {
             self.sessions.note_deletion(self.journal.mark());
         }
         for delivery in gone {
-            self.drop_message(session, DropReason::Drained, &delivery.message);
+            self.notes().drop_message(session, DropReason::Drained, &delivery.message);
             let cost_bytes = delivery.message.cost_bytes() as u64;
-            self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
+            self.sessions.forget_delivery(
+                session,
+                delivery.seq,
+                delivery.message.id,
+                cost_bytes,
+                &mut self.retained,
+                &mut self.connections,
+                &mut self.budget,
+                &mut self.journal,
+                &mut self.events,
+                &self.config,
+            );
         }
         self.settle();
         Some(Drained { drained, again_upto: again.then_some(upto) })

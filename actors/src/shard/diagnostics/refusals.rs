@@ -17,7 +17,7 @@ use crate::reserved::refusal;
 use crate::shard::diagnostics::incident::{Incident, IncidentKind, canonical};
 use crate::shard::feed::Fate;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Clocks, Diagnostics, Events, LogLevel, Sessions, Shard};
+use crate::shard::{Clocks, Diagnostics, Events, LogLevel, Notes, Refusing, Sessions};
 
 /// Refusals kept in memory of each sort; a new one replaces the oldest. Lower: a storm hides earlier ones; higher: memory and
 /// longer answers.
@@ -194,7 +194,7 @@ impl Diagnostics {
         self.refusals.note(refusal);
     }
 
-    /// Notes a refused connection. [`Shard::note_disconnected`] notes closed ones.
+    /// Notes a refused connection. [`Refusing::note_disconnected`] notes closed ones.
     pub(super) fn note_incident(
         &mut self,
         incident: &Incident,
@@ -244,7 +244,7 @@ impl Sessions {
     }
 }
 
-impl Shard {
+impl Notes<'_> {
     fn note(
         &mut self,
         kind: RefusalKind,
@@ -264,8 +264,8 @@ impl Shard {
         let topic = cut(topic);
         self.diagnostics.keep_refusal(
             Refusal { wall_ms, kind, client_id, user, address, topic, reason, detail, count },
-            &self.clocks,
-            &mut self.events,
+            self.clocks,
+            self.events,
             self.now,
         );
     }
@@ -277,15 +277,15 @@ impl Shard {
             session,
             message,
             message.qos,
-            &self.sessions,
-            &self.connections,
+            self.sessions,
+            self.connections,
         );
         self.count_drop(session, why, Subject::of(message));
     }
 
-    /// Like [`Shard::drop_message`], for a message that may be on disk only.
+    /// Like [`Notes::drop_message`], for a message that may be on disk only.
     pub(crate) fn drop_for(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
-        self.feeds.note_lost(session, why, &subject, &self.sessions, &self.connections);
+        self.feeds.note_lost(session, why, &subject, self.sessions, self.connections);
         self.count_drop(session, why, subject);
     }
 
@@ -322,20 +322,14 @@ impl Shard {
         self.note(RefusalKind::Dropped, subject, why, "what was queued for it".into(), count);
     }
 
-    pub(crate) fn note_disconnected(
-        &mut self,
-        session: u32,
-        reason: Cow<'static, str>,
-        detail: &'static str,
-    ) {
-        self.feeds.expect_disconnect(&reason);
-        self.signs.expect_parting(&reason);
-        let subject = (self.sessions.client_id_of(session), "");
-        let closing = self.diagnostics.refusals.closing.take().filter(|(id, _)| *id == subject.0);
-        let detail = closing.map_or(detail.into(), |(_, detail)| detail.into());
-        self.note(RefusalKind::Disconnected, subject, reason, detail, 1);
+    pub(crate) fn note_revoked(&mut self, session: u32, filter: &str, detail: String) {
+        let subject = (self.sessions.client_id_of(session), filter);
+        let why = name(ReasonCode::NotAuthorized);
+        self.note(RefusalKind::SubscriptionRevoked, subject, why, detail.into(), 1);
     }
+}
 
+impl Refusing<'_> {
     pub(crate) fn note_publish_refused(
         &mut self,
         session: u32,
@@ -347,7 +341,7 @@ impl Shard {
         let subject = (self.sessions.client_id_of(session), topic);
         let detail = self.refusal_detail(session, Action::Publish, topic, reason);
         self.log_refused("a PUBLISH to", &subject, reason, &detail);
-        self.note(RefusalKind::PublishRefused, subject, name(reason), detail.into(), 1);
+        self.notes().note(RefusalKind::PublishRefused, subject, name(reason), detail.into(), 1);
     }
 
     pub(crate) fn note_subscribe_refused(
@@ -367,7 +361,7 @@ impl Shard {
         let detail =
             denial.unwrap_or_else(|| self.refusal_detail(session, action, pattern, reason));
         self.log_refused("a subscription to", &subject, reason, &detail);
-        self.note(RefusalKind::SubscribeRefused, subject, name(reason), detail.into(), 1);
+        self.notes().note(RefusalKind::SubscribeRefused, subject, name(reason), detail.into(), 1);
     }
 
     /// Names the deciding access rule, where there is one.
@@ -381,7 +375,7 @@ impl Shard {
         let slot = self.sessions.get(session).filter(|_| reason == ReasonCode::NotAuthorized);
         if slot.is_some()
             && action == Action::Publish
-            && let Some(why) = self.sessions.owner_refusal_for(session, topic, &self.config)
+            && let Some(why) = self.sessions.owner_refusal_for(session, topic, self.config)
         {
             return why.to_owned();
         }
@@ -414,16 +408,18 @@ impl Shard {
         self.events.log(LogLevel::Info, text);
     }
 
-    pub(crate) fn note_revoked(&mut self, session: u32, filter: &str, detail: String) {
-        let subject = (self.sessions.client_id_of(session), filter);
-        let why = name(ReasonCode::NotAuthorized);
-        self.note(RefusalKind::SubscriptionRevoked, subject, why, detail.into(), 1);
-    }
-
-    /// A listener has refused a connection before its first MQTT byte.
-    pub fn listener_refused(&mut self, incident: Incident, now: Now) {
-        self.set_now(now);
-        self.diagnostics.report(incident, &self.clocks, &mut self.events, self.now);
+    pub(crate) fn note_disconnected(
+        &mut self,
+        session: u32,
+        reason: Cow<'static, str>,
+        detail: &'static str,
+    ) {
+        self.feeds.expect_disconnect(&reason);
+        self.signs.expect_parting(&reason);
+        let subject = (self.sessions.client_id_of(session), "");
+        let closing = self.diagnostics.refusals.closing.take().filter(|(id, _)| *id == subject.0);
+        let detail = closing.map_or(detail.into(), |(_, detail)| detail.into());
+        self.notes().note(RefusalKind::Disconnected, subject, reason, detail, 1);
     }
 }
 

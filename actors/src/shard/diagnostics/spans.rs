@@ -5,13 +5,12 @@ use outpost_mqtt::packet::{Publish, ReasonCode};
 use outpost_telemetry::context::is_sampled;
 use outpost_telemetry::{Ending, Outcome, Recorder, Span, Step, Subject};
 
-use crate::ledger::DropReason;
-use crate::ledger::Ledger;
+use crate::ledger::{DropReason, Ledger};
 use crate::ports::Action;
 use crate::shard::diagnostics::refusals::name;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{Clocks, Diagnostics, Shard, ShardConfig, Spans};
+use crate::shard::{Clocks, Diagnostics, Notes, Refusing, Shard, ShardConfig, Spans};
 
 /// An older message has waited in a queue, or is a retained one for a new subscription.
 const FRESH_MS: u64 = 1_000;
@@ -184,6 +183,41 @@ impl Spans<'_> {
     }
 }
 
+impl Notes<'_> {
+    /// Counts a message that is dropped before it has a receiver.
+    pub(crate) fn drop_unrouted(&mut self, message: &Message, why: DropReason, count: u64) {
+        self.ledger.drop_unqueued(why, count);
+        self.spans().span_dropped(Step::Deliver(None), Subject::of(message), why);
+    }
+}
+
+impl Refusing<'_> {
+    #[cold]
+    pub(crate) fn span_refused(
+        &mut self,
+        from: Option<u32>,
+        publish: &Publish,
+        reason: ReasonCode,
+    ) {
+        let subject = Subject {
+            id: None,
+            topic: &publish.topic,
+            qos: Some(publish.qos),
+            payload_bytes: Some(publish.payload.len()),
+            properties: publish.properties.as_deref(),
+        };
+        if self.diagnostics.sampler.admit_watched(subject.topic, self.now.mono_ms)
+            || self.diagnostics.admit_failure(subject, Outcome::Refused, self.now)
+        {
+            let rule =
+                from.map(|from| self.refusal_detail(from, Action::Publish, subject.topic, reason));
+            let ending = Ending::refused(name(reason), &rule.unwrap_or_default());
+            let span = self.spans().new_span(Step::Accept, subject, from);
+            self.diagnostics.recorder.finish(span, ending);
+        }
+    }
+}
+
 impl Shard {
     pub fn recorder(&mut self) -> &mut Recorder {
         &mut self.diagnostics.recorder
@@ -218,37 +252,6 @@ impl Shard {
                 &self.config,
                 self.now,
             );
-        }
-    }
-
-    /// Counts a message that is dropped before it has a receiver.
-    pub(crate) fn drop_unrouted(&mut self, message: &Message, why: DropReason, count: u64) {
-        self.ledger.drop_unqueued(why, count);
-        self.spans().span_dropped(Step::Deliver(None), Subject::of(message), why);
-    }
-
-    #[cold]
-    pub(crate) fn span_refused(
-        &mut self,
-        from: Option<u32>,
-        publish: &Publish,
-        reason: ReasonCode,
-    ) {
-        let subject = Subject {
-            id: None,
-            topic: &publish.topic,
-            qos: Some(publish.qos),
-            payload_bytes: Some(publish.payload.len()),
-            properties: publish.properties.as_deref(),
-        };
-        if self.diagnostics.sampler.admit_watched(subject.topic, self.now.mono_ms)
-            || self.diagnostics.admit_failure(subject, Outcome::Refused, self.now)
-        {
-            let rule =
-                from.map(|from| self.refusal_detail(from, Action::Publish, subject.topic, reason));
-            let ending = Ending::refused(name(reason), &rule.unwrap_or_default());
-            let span = self.spans().new_span(Step::Accept, subject, from);
-            self.diagnostics.recorder.finish(span, ending);
         }
     }
 }

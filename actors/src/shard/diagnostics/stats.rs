@@ -170,30 +170,29 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// At most `limit` cells, failed ones first. `parent` is the id of the shard's own entry.
-    pub fn actors(&self, parent: &str, limit: usize) -> Vec<ActorInfo> {
-        let mut all: Vec<ActorInfo> =
-            self.scheduler.iter().map(|id| self.actor(parent, id)).collect();
-        all.sort_by_key(|actor| {
-            (actor.state != "quarantined", actor.state != "restarting", actor.restarts == 0)
-        });
-        all.truncate(limit);
-        all
+impl Scheduler {
+    fn parent_of(&self, shard: &str, id: CellId, sessions: &Sessions) -> String {
+        match self.subscriber(id) {
+            Some(subscriber) => match sessions.get(subscriber.session()) {
+                Some(slot) => format!("{shard}/session/{}", slot.cell.index()),
+                None => shard.to_owned(),
+            },
+            _ => shard.to_owned(),
+        }
     }
 
-    pub(super) fn actor(&self, parent: &str, id: CellId) -> ActorInfo {
-        let (role, name) = self.scheduler.name_of(id, &self.sessions);
-        let (health, restarts, waiting) = self.scheduler.inspect(id);
+    pub(super) fn actor(&self, parent: &str, id: CellId, sessions: &Sessions) -> ActorInfo {
+        let (role, name) = self.name_of(id, sessions);
+        let (health, restarts, waiting) = self.inspect(id);
         let state = match health {
-            Health::Running if self.sessions.is_hibernated(id, &self.scheduler) => "hibernated",
+            Health::Running if sessions.is_hibernated(id, self) => "hibernated",
             Health::Running => "running",
             Health::Restarting { .. } => "restarting",
             Health::Quarantined { .. } => "quarantined",
         };
         ActorInfo {
             id: format!("{parent}/{role}/{}", id.index()),
-            parent: Some(self.parent_of(parent, id)),
+            parent: Some(self.parent_of(parent, id, sessions)),
             weight: "cell",
             role,
             name,
@@ -201,19 +200,25 @@ impl Shard {
             mailbox: usize::from(waiting),
             mailbox_max: usize::from(MAILBOX_MAX),
             restarts,
-            cause: self.scheduler.last_cause(id).map(ToOwned::to_owned),
-            detail: self.sessions.detail(id, &self.scheduler),
+            cause: self.last_cause(id).map(ToOwned::to_owned),
+            detail: sessions.detail(id, self),
         }
     }
+}
 
-    fn parent_of(&self, shard: &str, id: CellId) -> String {
-        match self.scheduler.subscriber(id) {
-            Some(subscriber) => match self.sessions.get(subscriber.session()) {
-                Some(slot) => format!("{shard}/session/{}", slot.cell.index()),
-                None => shard.to_owned(),
-            },
-            _ => shard.to_owned(),
-        }
+impl Shard {
+    /// At most `limit` cells, failed ones first. `parent` is the id of the shard's own entry.
+    pub fn actors(&self, parent: &str, limit: usize) -> Vec<ActorInfo> {
+        let mut all: Vec<ActorInfo> = self
+            .scheduler
+            .iter()
+            .map(|id| self.scheduler.actor(parent, id, &self.sessions))
+            .collect();
+        all.sort_by_key(|actor| {
+            (actor.state != "quarantined", actor.state != "restarting", actor.restarts == 0)
+        });
+        all.truncate(limit);
+        all
     }
 
     pub fn stats(&self) -> ShardStats {

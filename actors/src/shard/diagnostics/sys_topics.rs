@@ -306,7 +306,7 @@ impl Shard {
                         id: self.message_ids.next(&mut self.journal),
                         ..Message::clone(message)
                     };
-                    self.enqueue_feed(session, &Arc::new(message), None);
+                    self.queues().enqueue_feed(session, &Arc::new(message), None);
                 }
                 Recipient::Group(group) => self.enqueue_group(group, message, false),
                 Recipient::ClusterGroup(shared) => {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::reserved::is_control;
 use crate::shard::diagnostics::refusals::{Refusal, name};
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{Clocks, ConnId, Diagnostics, Event, Events, Sessions, Shard};
+use crate::shard::{Clocks, ConnId, Connections, Diagnostics, Event, Events, Sessions};
 
 /// Running traces. Higher: every packet is compared with each of them.
 pub const TRACES_MAX: usize = 8;
@@ -255,35 +255,22 @@ impl Diagnostics {
         }
         self.end_traces(|t| t.records >= TRACE_RECORDS_MAX || t.bytes >= TRACE_BYTES_MAX, events);
     }
-}
-
-impl Shard {
-    pub fn trace_list(&self, now: Now) -> Vec<TraceInfo> {
-        self.diagnostics.trace_list(now)
-    }
-
-    /// `false` when no trace of this number runs.
-    pub fn trace_stop(&mut self, id: u64) -> bool {
-        self.diagnostics.trace_stop(id, &mut self.events)
-    }
-
-    /// `false` when [`TRACES_MAX`] run already.
-    pub fn trace_start(
-        &mut self,
-        id: u64,
-        target: TraceTarget,
-        for_ms: u64,
-        payload: bool,
-        now: Now,
-    ) -> bool {
-        self.diagnostics.trace_start(id, target, for_ms, payload, now)
-    }
 
     /// Records a packet from a client (`received`) or to a client (`sent`).
     #[cold]
-    pub(crate) fn trace_packet(&mut self, conn: ConnId, what: &'static str, packet: &Packet) {
-        let Some(connection) = self.connections.get(conn) else { return };
-        let slot = connection.session().and_then(|id| self.sessions.get(id));
+    pub(crate) fn trace_packet(
+        &mut self,
+        conn: ConnId,
+        what: &'static str,
+        packet: &Packet,
+        sessions: &Sessions,
+        connections: &Connections,
+        clocks: &Clocks,
+        events: &mut Events,
+        now: Now,
+    ) {
+        let Some(connection) = connections.get(conn) else { return };
+        let slot = connection.session().and_then(|id| sessions.get(id));
         let of_session = slot.map(crate::shard::session::slot::SessionSlot::client_id);
         let waiting = connection.pending_connect().map(|connect| connect.client_id.clone());
         let client_id = of_session.or(waiting).unwrap_or_else(|| match packet {
@@ -296,7 +283,7 @@ impl Shard {
         if fact.topic.is_empty() {
             fact.topic = &topics;
         }
-        self.diagnostics.trace(&fact, &self.clocks, &mut self.events, self.now);
+        self.trace(&fact, clocks, events, now);
     }
 
     #[cold]
@@ -306,10 +293,14 @@ impl Shard {
         outgoing: Outgoing<'_>,
         packet_id: Option<PacketId>,
         dup: bool,
+        sessions: &Sessions,
+        clocks: &Clocks,
+        events: &mut Events,
+        now: Now,
     ) {
-        let Some(slot) = self.sessions.get(session) else { return };
+        let Some(slot) = sessions.get(session) else { return };
         let client_id = slot.client_id.clone();
-        self.diagnostics.trace(
+        self.trace(
             &Fact {
                 what: "sent",
                 client_id: &client_id,
@@ -322,9 +313,9 @@ impl Shard {
                 payload: Some(&outgoing.message.payload),
                 ..Fact::default()
             },
-            &self.clocks,
-            &mut self.events,
-            self.now,
+            clocks,
+            events,
+            now,
         );
     }
 }

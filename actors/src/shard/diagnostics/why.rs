@@ -8,7 +8,7 @@ use outpost_shadow::{RequestKind, parse_topic};
 
 use crate::channel::Recipient;
 use crate::shard::diagnostics::refusals::{Refusal, RefusalKind};
-use crate::shard::{ClientInfo, REFUSALS_SHOWN_MAX, RetainedInfo, Shard};
+use crate::shard::{ClientInfo, REFUSALS_SHOWN_MAX, RetainedInfo, Why};
 
 /// Recipients shown of a topic; their number is always shown.
 pub const RECEIVERS_SHOWN_MAX: usize = 200;
@@ -54,8 +54,8 @@ pub struct SourceWhy {
     pub recent: Vec<Refusal>,
 }
 
-impl Shard {
-    pub fn why_source(&self, source: Source<'_>, now: Now) -> SourceWhy {
+impl Why<'_> {
+    pub(crate) fn why_source(&self, source: Source<'_>, now: Now) -> SourceWhy {
         let mut slots = self.sessions.iter().map(|(_, slot)| slot).filter(|slot| match source {
             Source::User(name) => slot.user.as_deref() == Some(name),
             Source::Address(ip) => slot
@@ -66,7 +66,7 @@ impl Shard {
         let clients: Vec<_> = slots
             .by_ref()
             .take(RECEIVERS_SHOWN_MAX)
-            .map(|slot| self.scheduler.client_info(slot, now, &self.connections))
+            .map(|slot| self.scheduler.client_info(slot, now, self.connections))
             .collect();
         let recent = self.diagnostics.refusals.find(REFUSALS_SHOWN_MAX, |refusal| match source {
             // SDKs of AWS IoT append a query to the name.
@@ -78,7 +78,7 @@ impl Shard {
         SourceWhy { clients_count: clients.len() + slots.count(), clients, recent }
     }
 
-    pub fn why_topic(&self, topic: &str, now: Now) -> TopicWhy {
+    pub(crate) fn why_topic(&self, topic: &str, now: Now) -> TopicWhy {
         let found = self.subscriptions().find_recipients(topic);
         let shown = found.iter().take(RECEIVERS_SHOWN_MAX);
         let service = shadow_service(topic);
@@ -125,7 +125,7 @@ impl Shard {
                 kind: "group",
                 name: self.router.group_name(*group),
                 qos: None,
-                fate: if self.router.is_group_full(*group, &self.access, &self.sessions) {
+                fate: if self.router.is_group_full(*group, self.access, self.sessions) {
                     "no member has room: one loses its oldest message"
                 } else {
                     "one member gets it"
@@ -135,7 +135,7 @@ impl Shard {
                 kind: "group",
                 name: shared.name.to_string(),
                 qos: None,
-                fate: if self.is_full(recipient) {
+                fate: if self.room().is_full(recipient) {
                     "no member has room, here or on another node: one loses its oldest message"
                 } else {
                     "one member gets it, here or on another node"
@@ -156,7 +156,7 @@ impl Shard {
                         peer.to_string()
                     },
                     qos: None,
-                    fate: match self.is_full(recipient) {
+                    fate: match self.room().is_full(recipient) {
                         true => {
                             "its outbox is full: it loses its oldest message, or what limits.queue_full says"
                         }
@@ -169,7 +169,7 @@ impl Shard {
                 kind: "node",
                 name: self.sessions[*session].client_id.to_string(),
                 qos: None,
-                fate: if self.is_full(recipient) {
+                fate: if self.room().is_full(recipient) {
                     "its queue is full: see limits.queue_full"
                 } else {
                     "queued"

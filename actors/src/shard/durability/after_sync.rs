@@ -258,7 +258,9 @@ impl Shard {
             }
             AfterSync::Shorten { session, number } => self.shorten_read(session, number),
             AfterSync::Sweep(ended) => self.sweep(ended),
-            AfterSync::Expire { session, number, from } => self.expire_rows(session, number, from),
+            AfterSync::Expire { session, number, from } => {
+                self.queues().expire_rows(session, number, from)
+            }
         }
     }
 }

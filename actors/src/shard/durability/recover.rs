@@ -66,7 +66,7 @@ impl Shard {
         let newest = self.cluster_state.recover_state(&self.journal, &mut self.events)?;
         self.recover_ages(newest.ms())?;
         self.recover_retained(newest)?;
-        self.begin_life()?;
+        self.lives().begin_life()?;
         let [before, by] = self.peers.last_two_starts(&self.config);
         let trust = self.journal.recover_bodies(before, by)?;
         self.peers.recover_leaf_links(
@@ -123,7 +123,7 @@ impl Shard {
         // Before the wills, which must not reach a client without the right to them.
         self.review_at_start();
         self.recover_wills()?;
-        self.answer_owners();
+        self.answers().answer_owners();
         self.detect_copy()
     }
 
@@ -239,7 +239,12 @@ impl Shard {
         if self.sessions[session].subscriptions.len() < self.config.subscriptions_max
             || self.feeds.contains(session)
         {
-            self.insert_subscription(session, &filter, options_of(record.options), record.id);
+            self.subscribing().insert_subscription(
+                session,
+                &filter,
+                options_of(record.options),
+                record.id,
+            );
         }
         Some(())
     }

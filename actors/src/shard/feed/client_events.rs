@@ -13,7 +13,7 @@ use super::events::{
 };
 use crate::shard::bridge::Kind;
 use crate::shard::diagnostics::refusals::name;
-use crate::shard::{ConnId, Connections, Feeds, NAME_BYTES_MAX, Sessions, Shard};
+use crate::shard::{ConnId, Connections, Feeds, NAME_BYTES_MAX, Raising, Sessions};
 
 /// The reason of a disconnect, in the words of EMQX and of AWS IoT.
 pub(super) type Departure = [&'static str; 2];
@@ -55,7 +55,7 @@ impl Sessions {
     }
 }
 
-impl Shard {
+impl Raising<'_> {
     pub(crate) fn raise_connected(
         &mut self,
         (session, conn): (u32, ConnId),
@@ -63,23 +63,23 @@ impl Shard {
         kind: Kind,
         expiry_s: u32,
     ) {
-        let Some(found) = self.feeds.connected(conn, &self.connections) else { return };
+        let Some(found) = self.feeds.connected(conn, self.connections) else { return };
         let found = Connected { wall_ms: Some(self.clocks.wall_ms(self.now)), ..found };
         if self.feeds.watched.disconnects {
             self.feeds.connects.insert(session, found);
         }
-        self.raise(AUTHENTICATED, Some(session), |shard| {
-            authentication(found, "success", shard.sessions[session].user.is_none())
+        self.raise(AUTHENTICATED, Some(session), |parts| {
+            authentication(found, "success", parts.sessions[session].user.is_none())
         });
-        self.raise(CONNECTED, Some(session), |shard| {
+        self.raise(CONNECTED, Some(session), |parts| {
             let mut event = connection("client.connected", found, connect, expiry_s);
             event["is_bridge"] = (kind != Kind::Client).into();
             event["mountpoint"] =
-                json!(shard.sessions[session].mount().map(|mount| &*mount.prefix));
+                json!(parts.sessions[session].mount().map(|mount| &*mount.prefix));
             event["receive_maximum"] = connect
                 .receive_max
                 .unwrap_or(u16::MAX)
-                .min(shard.config.session.in_flight_max)
+                .min(parts.config.session.in_flight_max)
                 .into();
             event["client_attrs"] = json!({});
             event
@@ -99,7 +99,7 @@ impl Shard {
 
     /// A CONNECT is refused. The names in the events are those that the client has claimed.
     pub(crate) fn raise_rejected(&mut self, conn: ConnId, connect: &Connect, reason: ReasonCode) {
-        let Some(found) = self.feeds.connected(conn, &self.connections) else { return };
+        let Some(found) = self.feeds.connected(conn, self.connections) else { return };
         let code = reason_code(reason);
         let claimed = |mut event: Value| {
             let cut = |text: &str| text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
@@ -123,15 +123,15 @@ impl Shard {
             .feeds
             .connects
             .remove(&session)
-            .or_else(|| self.feeds.connected(conn, &self.connections));
+            .or_else(|| self.feeds.connected(conn, self.connections));
         if self.feeds.by_session.is_empty() {
             return;
         }
-        self.raise(DISCONNECTED, Some(session), |shard| {
+        self.raise(DISCONNECTED, Some(session), |parts| {
             json!({
                 "event": "client.disconnected",
                 "reason": emqx,
-                "disconnected_at": shard.clocks.wall_ms(shard.now),
+                "disconnected_at": parts.clocks.wall_ms(parts.now),
                 "connected_at": found.and_then(|found| found.wall_ms),
                 "peername": found.map(|found| found.remote),
                 "proto_name": found.map(|found| protocol_name(found.version)),
@@ -160,11 +160,11 @@ impl Shard {
         let (topic, what) =
             if is_subscribed { (SUBSCRIBED, "subscribed") } else { (UNSUBSCRIBED, "unsubscribed") };
         for (filter, qos) in filters {
-            self.raise(topic, Some(session), |shard| {
+            self.raise(topic, Some(session), |parts| {
                 let event = json!({
                     "event": format!("session.{what}"), "topic": &**filter, "qos": *qos as u8, "client_attrs": {},
                 });
-                with_peer(event, shard.sessions.remote_of(session, &shard.connections))
+                with_peer(event, parts.sessions.remote_of(session, &parts.connections))
             });
         }
         self.raise_for_aws(
@@ -187,16 +187,16 @@ impl Shard {
         if !self.feeds.watches_messages() || self.sessions.get(session).is_none() {
             return;
         }
-        self.raise(AUTHORIZED, Some(session), |shard| {
+        self.raise(AUTHORIZED, Some(session), |parts| {
             let event = json!({
                 "event": "client.check_authz_complete",
                 "action": action,
                 "topic": topic,
                 "result": if is_allowed { "allow" } else { "deny" },
-                "authz_source": if shard.access.is_open() { "default" } else { "access_rules" },
+                "authz_source": if parts.access.is_open() { "default" } else { "access_rules" },
                 "client_attrs": {},
             });
-            with_peer(event, shard.sessions.remote_of(session, &shard.connections))
+            with_peer(event, parts.sessions.remote_of(session, &parts.connections))
         });
     }
 
@@ -208,13 +208,13 @@ impl Shard {
         fields: impl FnOnce() -> Value,
     ) {
         let topic = format!("{AWS_EVENTS}{kind}/{what}/{}", self.sessions[session].client_id);
-        self.raise(&topic, Some(session), |shard| {
-            let (mut event, slot) = (fields(), &shard.sessions[session]);
+        self.raise(&topic, Some(session), |parts| {
+            let (mut event, slot) = (fields(), &parts.sessions[session]);
             event["clientId"] = (&*slot.client_id).into();
             event["eventType"] = what.into();
             event["principalIdentifier"] = slot.user.as_deref().into();
             event["sessionIdentifier"] =
-                format!("{:x}-{:x}", shard.config.node.0, slot.number).into();
+                format!("{:x}-{:x}", parts.config.node.0, slot.number).into();
             event
         });
     }

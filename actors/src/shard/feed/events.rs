@@ -6,7 +6,7 @@ use outpost_model::{Now, QoS};
 use serde_json::{Value, json};
 
 use crate::channel::Recipient;
-use crate::shard::{Clocks, Feeds, LocalPublish, Sessions, Shard};
+use crate::shard::{Clocks, Feeds, LocalPublish, Queues, Raising, Sessions, Shard};
 
 pub(super) const CONNECTED: &str = "$events/client_connected";
 pub(super) const DISCONNECTED: &str = "$events/client_disconnected";
@@ -111,31 +111,28 @@ impl Clocks {
     }
 }
 
-impl Shard {
-    /// A hardware device is paused or quarantined.
-    pub fn hardware_quarantined(&mut self, device: &str, cause: &str, now: Now) {
-        self.set_now(now);
-        self.raise(QUARANTINED, None, |_| quarantine(device, "hardware", cause));
-    }
-
-    /// An event of AWS IoT Jobs. `name` is its topic without `$aws/events/`.
-    pub fn raise_job(&mut self, name: &str, fields: Value, now: Now) {
-        self.set_now(now);
-        self.raise(&format!("{AWS_EVENTS}{name}"), None, |_| fields);
-    }
-
-    /// Writes rows in `Space::Meta` and raises events about the health of devices, all in the batch of this turn.
-    pub fn write_health(
+impl Queues<'_> {
+    pub(super) fn add_event(
         &mut self,
-        rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-        events: Vec<Value>,
-        now: Now,
+        feeds: &[u32],
+        (topic, json): (&str, Bytes),
+        qos: QoS,
+        from: Option<u32>,
     ) {
-        self.set_now(now);
-        rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
-        events.into_iter().for_each(|event| self.raise_health(event));
+        let message = self.message_ids.unrouted(
+            LocalPublish { qos, ..LocalPublish::new(topic, json) },
+            self.journal,
+            self.ledger,
+            self.now,
+        );
+        for feed in feeds {
+            let entry = self.new_entry(*feed, &message, from);
+            self.add_entry(*feed, entry, false);
+        }
     }
+}
 
+impl Raising<'_> {
     pub(super) fn raise_health(&mut self, event: Value) {
         if is_alarm(&event) {
             self.raise(ALARM, None, |_| event.clone());
@@ -144,17 +141,10 @@ impl Shard {
     }
 
     pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
-        self.signs.sign_quarantined(session, cause, &self.sessions, &mut self.events);
-        self.raise(QUARANTINED, Some(session), |shard| {
-            quarantine(&shard.sessions[session].client_id, "client", cause)
+        self.signs.sign_quarantined(session, cause, self.sessions, self.events);
+        self.raise(QUARANTINED, Some(session), |parts| {
+            quarantine(&parts.sessions[session].client_id, "client", cause)
         });
-    }
-
-    /// Another node is now `up`, `down` or `forgotten`. Subscribers get the state below `$SYS`.
-    pub(crate) fn raise_node(&mut self, name: &str, state: &'static str) {
-        let event = |_: &Self| json!({ "event": format!("node.{state}"), "name": name });
-        self.raise(&format!("{NODE_EVENTS}{state}"), None, event);
-        self.publish_node_state(name, state);
     }
 
     /// `fields` is called only if a feed has a filter for the topic.
@@ -177,7 +167,7 @@ impl Shard {
             event["clientid"] = (&*slot.client_id).into();
             event["username"] = slot.user.as_deref().into();
         }
-        self.add_event(&feeds, (topic, event.to_string().into()), QoS::AtLeastOnce, from);
+        self.queues().add_event(&feeds, (topic, event.to_string().into()), QoS::AtLeastOnce, from);
     }
 
     pub(super) fn readers_of(&self, topic: &str) -> Vec<u32> {
@@ -197,24 +187,38 @@ impl Shard {
             .filter(reads)
             .collect()
     }
+}
 
-    pub(super) fn add_event(
+impl Shard {
+    /// A hardware device is paused or quarantined.
+    pub fn hardware_quarantined(&mut self, device: &str, cause: &str, now: Now) {
+        self.set_now(now);
+        self.raising().raise(QUARANTINED, None, |_| quarantine(device, "hardware", cause));
+    }
+
+    /// An event of AWS IoT Jobs. `name` is its topic without `$aws/events/`.
+    pub fn raise_job(&mut self, name: &str, fields: Value, now: Now) {
+        self.set_now(now);
+        self.raising().raise(&format!("{AWS_EVENTS}{name}"), None, |_| fields);
+    }
+
+    /// Writes rows in `Space::Meta` and raises events about the health of devices, all in the batch of this turn.
+    pub fn write_health(
         &mut self,
-        feeds: &[u32],
-        (topic, json): (&str, Bytes),
-        qos: QoS,
-        from: Option<u32>,
+        rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+        events: Vec<Value>,
+        now: Now,
     ) {
-        let message = self.message_ids.unrouted(
-            LocalPublish { qos, ..LocalPublish::new(topic, json) },
-            &mut self.journal,
-            &mut self.ledger,
-            self.now,
-        );
-        for feed in feeds {
-            let entry = self.new_entry(*feed, &message, from);
-            self.add_entry(*feed, entry, false);
-        }
+        self.set_now(now);
+        rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
+        events.into_iter().for_each(|event| self.raising().raise_health(event));
+    }
+
+    /// Another node is now `up`, `down` or `forgotten`. Subscribers get the state below `$SYS`.
+    pub(crate) fn raise_node(&mut self, name: &str, state: &'static str) {
+        let event = |_: &Raising<'_>| json!({ "event": format!("node.{state}"), "name": name });
+        self.raising().raise(&format!("{NODE_EVENTS}{state}"), None, event);
+        self.publish_node_state(name, state);
     }
 }
 

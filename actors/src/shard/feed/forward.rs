@@ -23,7 +23,7 @@ use crate::ledger::DropReason;
 use crate::record;
 use crate::reserved::is_job_notification;
 use crate::shard::diagnostics::sys_topics::is_sys;
-use crate::shard::{Clocks, Shard};
+use crate::shard::{Clocks, Feeds, Outboxes, Queues, Sessions, Shard, ShardConfig};
 
 /// The name of the feed follows.
 const TOPICS: &str = "$CONTROL/";
@@ -74,6 +74,66 @@ impl Clocks {
     }
 }
 
+impl Feeds {
+    /// Whether an event has an entry that `limits.queue_full` holds back now.
+    pub(crate) fn refuses_entry(
+        &self,
+        parcel: &Message,
+        sessions: &Sessions,
+        clocks: &Clocks,
+        config: &ShardConfig,
+    ) -> bool {
+        feed_of(parcel).is_some_and(|feed| {
+            clocks.unpack(parcel).is_some_and(|entry| {
+                self.feed_refuses(feed, &entry.message.topic, sessions, config)
+            })
+        })
+    }
+}
+
+impl Queues<'_> {
+    /// Adds the entry in an event to its feed. `false`: the event is an ordinary message.
+    pub(crate) fn receive_entry(&mut self, parcel: &Message) -> bool {
+        let Some(feed) = feed_of(parcel) else { return false };
+        self.ledger.accept_wanted(1);
+        match (self.feeds.find(feed), self.clocks.unpack(parcel)) {
+            (Some(session), Some(sent)) => {
+                let message = Message {
+                    id: self.message_ids.next(self.journal),
+                    ..Message::clone(&sent.message)
+                };
+                let seq = self.new_entry(session, &sent.message, None).seq;
+                let arrived_ms = Some(self.clocks.wall_ms(self.now));
+                let entry = FeedEntry { seq, arrived_ms, message: Arc::new(message), ..sent };
+                self.add_entry(session, entry, true);
+            }
+            (None, _) => self.ledger.drop_unqueued(DropReason::SessionEnded, 1),
+            (_, None) => self.ledger.drop_unqueued(DropReason::Damaged, 1),
+        }
+        true
+    }
+}
+
+impl Outboxes<'_> {
+    pub(crate) fn stranded_entries(
+        &mut self,
+        feed: &str,
+        count_max: usize,
+    ) -> Result<Option<(NodeId, Vec<FeedEntry>)>, FeedError> {
+        let absent = self.peers.iter().filter(|(_, peer)| !peer.is_up()).map(|(id, _)| id);
+        for id in absent.collect::<Vec<_>>() {
+            let parcels = self.owed_on(id, TopicId::of(&topic_of(feed)), count_max);
+            let parcels = parcels.map_err(|_| FeedError::Unreadable)?;
+            let entries: Vec<_> =
+                parcels.iter().filter_map(|parcel| self.clocks.unpack(parcel)).collect();
+            if !entries.is_empty() {
+                return Ok(Some((id, entries)));
+            }
+        }
+        Ok(None)
+    }
+}
+
 impl Shard {
     /// Whether a peer is reachable, and its outbox is short and far from its limit.
     pub fn may_forward(&self, to: NodeId) -> bool {
@@ -113,28 +173,8 @@ impl Shard {
         if self.peers.contains(to) {
             self.outboxes().enqueue_peer(to, true, None, false, Arc::new(parcel));
         } else {
-            self.receive_entry(&parcel); // the peer was forgotten after the entry was read
+            self.queues().receive_entry(&parcel); // the peer was forgotten after the entry was read
         }
-    }
-
-    /// Up to `count_max` entries of a feed that wait in the outbox of one absent peer, in order. They are older than the entries
-    /// that are still in the feed.
-    pub fn stranded_entries(
-        &mut self,
-        feed: &str,
-        count_max: usize,
-    ) -> Result<Option<(NodeId, Vec<FeedEntry>)>, FeedError> {
-        let absent = self.peers.iter().filter(|(_, peer)| !peer.is_up()).map(|(id, _)| id);
-        for id in absent.collect::<Vec<_>>() {
-            let parcels = self.outboxes().owed_on(id, TopicId::of(&topic_of(feed)), count_max);
-            let parcels = parcels.map_err(|_| FeedError::Unreadable)?;
-            let entries: Vec<_> =
-                parcels.iter().filter_map(|parcel| self.clocks.unpack(parcel)).collect();
-            if !entries.is_empty() {
-                return Ok(Some((id, entries)));
-            }
-        }
-        Ok(None)
     }
 
     /// Deletes the stranded entries up to and including `seq`, in the batch of this turn.
@@ -148,40 +188,10 @@ impl Shard {
             let topic = TopicId::of(&topic_of(&feed));
             // Unreadable entries stay in the outbox, and are counted when it is dropped.
             for parcel in self.outboxes().owed_on(peer, topic, usize::MAX).unwrap_or_default() {
-                self.receive_entry(&parcel);
+                self.queues().receive_entry(&parcel);
                 self.outboxes().settle_owed_on(peer, topic, parcel.id.seq);
             }
         }
-    }
-
-    /// Adds the entry in an event to its feed. `false`: the event is an ordinary message.
-    pub(crate) fn receive_entry(&mut self, parcel: &Message) -> bool {
-        let Some(feed) = feed_of(parcel) else { return false };
-        self.ledger.accept_wanted(1);
-        match (self.feeds.find(feed), self.clocks.unpack(parcel)) {
-            (Some(session), Some(sent)) => {
-                let message = Message {
-                    id: self.message_ids.next(&mut self.journal),
-                    ..Message::clone(&sent.message)
-                };
-                let seq = self.new_entry(session, &sent.message, None).seq;
-                let arrived_ms = Some(self.clocks.wall_ms(self.now));
-                let entry = FeedEntry { seq, arrived_ms, message: Arc::new(message), ..sent };
-                self.add_entry(session, entry, true);
-            }
-            (None, _) => self.ledger.drop_unqueued(DropReason::SessionEnded, 1),
-            (_, None) => self.ledger.drop_unqueued(DropReason::Damaged, 1),
-        }
-        true
-    }
-
-    /// Whether an event has an entry that `limits.queue_full` holds back now.
-    pub(crate) fn refuses_entry(&self, parcel: &Message) -> bool {
-        feed_of(parcel).is_some_and(|feed| {
-            self.clocks
-                .unpack(parcel)
-                .is_some_and(|entry| self.feed_refuses(feed, &entry.message.topic))
-        })
     }
 }
 

@@ -1,19 +1,17 @@
 //! The events about the health of a leaf's devices go up like messages, so that the rules and sinks of the hub get them too.
 
-use outpost_model::{Message, NodeId, Now, Share};
+use outpost_model::{Message, NodeId, Share};
 use serde_json::Value;
 
 use super::events::{ALARM, HEALTH, is_alarm};
 use crate::channel::Recipient;
-use crate::shard::{LocalPublish, Shard};
+use crate::shard::{LocalPublish, Outboxes, Shard};
 
 /// A real event has under 2 KB.
 const EVENT_BYTES: usize = 32 << 10;
 
-impl Shard {
-    /// At a leaf: queues the events about the devices of the share, in the batch of this turn.
-    pub fn send_health_to_hub(&mut self, events: &[Value], now: Now) {
-        self.set_now(now);
+impl Outboxes<'_> {
+    pub(crate) fn send_health_to_hub(&mut self, events: &[Value]) {
         let Some(hub) = self.peers.hub() else { return };
         let Some(share) = self.peers.share_of(hub).cloned() else { return };
         // A repeat asks for a remedy, which would come too late after a cut.
@@ -24,15 +22,17 @@ impl Shard {
                 event["timestamp"] = self.clocks.wall_ms(self.now).into();
                 let message = self.message_ids.unrouted(
                     LocalPublish::new(HEALTH, event.to_string()),
-                    &mut self.journal,
-                    &mut self.ledger,
+                    self.journal,
+                    self.ledger,
                     self.now,
                 );
-                self.outboxes().enqueue_peer(hub, true, None, false, message);
+                self.enqueue_peer(hub, true, None, false, message);
             }
         }
     }
+}
 
+impl Shard {
     /// At a hub: raises the event in a message of a leaf. `false`: the message is no event about a device of the share.
     pub(crate) fn raise_for_leaf(&mut self, leaf: NodeId, sent: &Message, numbered: bool) -> bool {
         if *sent.topic != *HEALTH || sent.id.node != leaf || sent.payload.len() > EVENT_BYTES {
@@ -56,9 +56,9 @@ impl Shard {
         }
         event["leaf"] = site.into();
         if !self.peers.is_repeat(sent.id) && self.peers.routed_before(leaf, sent).is_none() {
-            let feeds = [HEALTH, ALARM].map(|topic| self.readers_of(topic)).concat();
+            let feeds = [HEALTH, ALARM].map(|topic| self.raising().readers_of(topic)).concat();
             let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
-            self.raise_health(event);
+            self.raising().raise_health(event);
             self.releases().note_receivers(leaf, 0, &feeds);
             self.peers.note_origin(sent.id, numbered);
         }

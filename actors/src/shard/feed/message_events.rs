@@ -18,7 +18,7 @@ use super::events::{ACKED, DELIVERED, DELIVERY_DROPPED, DROPPED};
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::rules::INGEST_TOPICS;
-use crate::shard::{Clocks, Connections, Sessions, Shard, ShardConfig};
+use crate::shard::{Clocks, Connections, Raising, Sessions, ShardConfig};
 
 /// Messages whose publisher is kept for `from_clientid` and `from_username`. The events of an older message have null there.
 const PUBLISHERS_KEPT: usize = 16_384;
@@ -199,7 +199,7 @@ impl Feeds {
     }
 }
 
-impl Shard {
+impl Raising<'_> {
     /// `false`: no event was noted.
     #[inline]
     pub(crate) fn raise_noted(&mut self) -> bool {
@@ -220,7 +220,7 @@ impl Shard {
         if feeds.is_empty() {
             return;
         }
-        let mut columns = self.feeds.columns(noted, &self.clocks, &self.config, self.now);
+        let mut columns = self.feeds.columns(noted, self.clocks, self.config, self.now);
         columns["event"] = event.into();
         if let Some(reason) = reason {
             columns["reason"] = reason.into();
@@ -234,7 +234,7 @@ impl Shard {
         serde_json::to_writer(&mut json, &WithPayload { columns, payload: bytes.map(text) })
             .expect("the columns are an object");
         let qos = noted.message.as_ref().map_or(QoS::AtLeastOnce, |message| message.qos);
-        self.add_event(&feeds, (topic, json.into()), qos.min(QoS::AtLeastOnce), None);
+        self.queues().add_event(&feeds, (topic, json.into()), qos.min(QoS::AtLeastOnce), None);
     }
 }
 

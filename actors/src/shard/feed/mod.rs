@@ -6,6 +6,7 @@
 //! A feed is a durable session that never has a connection, with the queue, quota and ledger of any other. Access rules and
 //! message expiry do not apply to it.
 
+mod calls;
 mod client_events;
 mod events;
 mod forward;
@@ -23,20 +24,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use outpost_model::{Message, NodeId, Now, QoS, TopicFilter};
+use outpost_model::{Message, NodeId, QoS, TopicFilter};
 
 pub use events::{ALARM, EVENT_TOPICS, is_event_topic};
 pub use forward::is_of_each_node;
 pub(crate) use message_events::Fate;
 
-use crate::ledger::DropReason;
-use crate::ports::{FEED_CLIENTS, Identity};
+use crate::ports::FEED_CLIENTS;
 use crate::record::FeedRecord;
 use crate::rules::ResultOrigin;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::slot::Deadline;
-use crate::shard::{Event, Events, NAME_BYTES_MAX, Sessions, Shard, ShardJournal};
+use crate::shard::{Event, Events, NAME_BYTES_MAX, Sessions, ShardJournal, Subscribing};
 
 /// The prefix of the feeds of rules.
 pub const RULE_FEEDS: &str = "rule/";
@@ -222,90 +222,7 @@ impl Feeds {
     }
 }
 
-impl Shard {
-    /// Creates a feed, or changes it and keeps its entries. The feed exists until [`Shard::close_feed`], also over restarts.
-    pub fn open_feed(&mut self, name: &str, spec: &FeedSpec, now: Now) {
-        self.set_now(now);
-        let FeedSpec { cluster, stores_qos0, overtakes, .. } = *spec;
-        let record = FeedRecord { cluster, stores_qos0, overtakes };
-        let session = self.feeds.find(name).unwrap_or_else(|| self.new_feed(name, record));
-        if self.feeds.record(session) != Some(record) {
-            self.set_feed_filters(session, &[]); // withdraws the interest as it was announced
-            self.feeds.of(session).record = record;
-            self.sessions.overtaking.forget(session, &mut self.journal);
-            self.write_session(session, None);
-        }
-        self.set_feed_filters(session, &spec.filters);
-        self.feeds.review_watched(&self.sessions);
-        self.expect_held_for_feed(session);
-        self.announce_shadow_reader(name);
-    }
-
-    /// Deletes a feed. Its entries count as dropped.
-    pub fn close_feed(&mut self, name: &str, now: Now) {
-        self.set_now(now);
-        let Some(session) = self.feeds.find(name) else { return };
-        self.ledger.drop(DropReason::SessionEnded, self.feeds.of(session).buffer.len() as u64);
-        self.end_session(session);
-        self.feeds.by_session.remove(&session);
-        self.feeds.by_name.remove(name);
-        self.feeds.unannounced.remove(&session);
-        self.feeds.ready.remove(name);
-        self.feeds.review_watched(&self.sessions);
-        self.announce_shadow_reader(name);
-    }
-
-    /// The feeds with this prefix that have got readable entries since the last call.
-    pub fn take_ready_feeds(&mut self, prefix: &str) -> Vec<Arc<str>> {
-        self.feeds.ready.extract_if(.., |name| name.starts_with(prefix)).collect()
-    }
-
-    /// Whether the store refuses batches for now. The deletions of further entries would pile up in memory.
-    pub fn is_disk_behind(&self) -> bool {
-        self.journal.is_busy()
-    }
-
-    /// Whether all entries of a feed can be read.
-    pub fn is_feed_synced(&self, name: &str) -> bool {
-        self.feeds.find(name).is_some_and(|session| {
-            self.feeds.by_session[&session].readable_below >= self.sessions[session].next_seq
-        })
-    }
-
-    /// The feeds whose name begins with `prefix`.
-    pub fn feeds(&self, prefix: &str) -> Vec<FeedView> {
-        let view = |(session, feed): (&u32, &Feed)| {
-            let slot = &self.sessions[*session];
-            let dropped = |why: &DropReason| slot.drops().map_or(0, |drops| drops.count_of(*why));
-            FeedView {
-                name: Arc::clone(&feed.name),
-                queued: u64::from(slot.queued) + feed.buffer.len() as u64,
-                queued_bytes: slot.queued_bytes + feed.buffer_bytes as u64,
-                dropped: DropReason::ALL.iter().map(dropped).sum(),
-                next_seq: slot.next_seq,
-            }
-        };
-        let all = self.feeds.by_session.iter();
-        all.filter(|(_, feed)| feed.name.starts_with(prefix)).map(view).collect()
-    }
-
-    fn new_feed(&mut self, name: &str, record: FeedRecord) -> u32 {
-        let client_id = ByteString::from(format!("{FEED_CLIENTS}{name}"));
-        // Earlier releases allow clients this id.
-        if let Some(session) = self.sessions.of_client(&client_id) {
-            self.end_session(session);
-        }
-        let session = self.sessions.new_session(
-            &Identity { client_id, user: None, roles: Vec::new() },
-            &self.peers,
-            &mut self.scheduler,
-        );
-        self.set_expiry(session, self.config.session.session_expiry_s_max.max(1));
-        self.feeds.make_feed(session, record, &mut self.sessions);
-        self.write_session(session, None);
-        session
-    }
-
+impl Subscribing<'_> {
     fn set_feed_filters(&mut self, session: u32, filters: &[TopicFilter]) {
         let fits =
             |f: &&TopicFilter| f.share_group().is_none() && f.as_str().len() <= NAME_BYTES_MAX;
@@ -314,7 +231,7 @@ impl Shard {
         for (text, filter) in &wanted {
             if self.sessions[session].subscriptions.get(text).is_none() {
                 self.insert_subscription(session, filter, options, None);
-                self.sessions.write_subscription(session, text, options, None, &mut self.journal);
+                self.sessions.write_subscription(session, text, options, None, self.journal);
             }
         }
         // After the new filters, so that peers see no gap in the interest.

@@ -12,7 +12,7 @@ use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::journal::has_reached;
 use crate::shard::session::queue::ReadFailure;
-use crate::shard::{Clocks, Events, Feeds, Scheduler, Sessions, Shard, ShardJournal};
+use crate::shard::{Clocks, Events, Feeds, Queues, Scheduler, Sessions, ShardJournal};
 
 /// Rows of one scan.
 const PAGE_ROWS: usize = 128;
@@ -101,9 +101,8 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// The synced, unacknowledged entries above `after`, in order. The last one may exceed `bytes_max`.
-    pub fn read_feed(
+impl Queues<'_> {
+    pub(crate) fn read_feed(
         &mut self,
         name: &str,
         after: u64,
@@ -128,17 +127,7 @@ impl Shard {
         Ok(entries)
     }
 
-    /// Deletes the entries up to and including `seq`, in the batch of this turn.
-    ///
-    /// # Errors
-    /// No entry was deleted.
-    pub fn ack_feed(&mut self, name: &str, seq: u64, now: Now) -> Result<(), FeedError> {
-        self.ack_feeds(&[(name.into(), seq)], now)
-    }
-
-    /// Like [`Shard::ack_feed`], for all of these feeds or for none.
-    pub fn ack_feeds(&mut self, cursors: &[(Arc<str>, u64)], now: Now) -> Result<(), FeedError> {
-        self.set_now(now);
+    pub(crate) fn ack_feeds(&mut self, cursors: &[(Arc<str>, u64)]) -> Result<(), FeedError> {
         let mut read = Vec::new();
         for (name, seq) in cursors {
             let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
@@ -150,9 +139,9 @@ impl Shard {
                 self.sessions.rows_below(
                     session,
                     end,
-                    &self.scheduler,
-                    &self.journal,
-                    &mut self.events,
+                    self.scheduler,
+                    self.journal,
+                    self.events,
                 )?,
             ));
         }
@@ -160,9 +149,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Some entries of quiet topics that wait behind a backlog, each topic oldest first. The reader must have acknowledged all that
-    /// it has read. An entry without [`Shard::ack_feed_ahead`] comes again in its turn, or with the next entry of its topic.
-    pub fn read_feed_ahead(
+    pub(crate) fn read_feed_ahead(
         &mut self,
         name: &str,
         bytes_max: usize,
@@ -181,14 +168,7 @@ impl Shard {
             let entry = if let Ok(at) = buffer.binary_search_by_key(&seq, |entry| entry.seq) {
                 Some(buffer[at].clone())
             } else if let Some(row) = self.feed_row(session, seq)? {
-                self.feeds.read_entry(
-                    session,
-                    seq,
-                    &row,
-                    &self.clocks,
-                    &self.journal,
-                    &mut self.events,
-                )?
+                self.feeds.read_entry(session, seq, &row, self.clocks, self.journal, self.events)?
             } else {
                 None
             };
@@ -201,14 +181,11 @@ impl Shard {
         Ok(entries)
     }
 
-    /// Deletes one entry of [`Shard::read_feed_ahead`].
-    pub fn ack_feed_ahead(
+    pub(crate) fn ack_feed_ahead(
         &mut self,
         name: &str,
         (seq, topic): (u64, &str),
-        now: Now,
     ) -> Result<(), FeedError> {
-        self.set_now(now);
         let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
         let feed = self.feeds.of(session);
         let at = feed.buffer.binary_search_by_key(&seq, |entry| entry.seq);
@@ -264,9 +241,9 @@ impl Shard {
                 session,
                 after,
                 end,
-                &self.scheduler,
-                &self.journal,
-                &mut self.events,
+                self.scheduler,
+                self.journal,
+                self.events,
             )?;
             if page.is_empty() {
                 return Ok(entries);
@@ -277,9 +254,9 @@ impl Shard {
                     session,
                     seq,
                     &row,
-                    &self.clocks,
-                    &self.journal,
-                    &mut self.events,
+                    self.clocks,
+                    self.journal,
+                    self.events,
                 )?
                 else {
                     continue;
@@ -297,16 +274,27 @@ impl Shard {
         let record = decode(row);
         let id = MessageId { node: NodeId(record.node), seq: record.seq };
         if self.feeds.of(session).damaged.contains(&seq) {
-            self.drop_for(session, DropReason::Damaged, Subject::stored(id));
+            self.notes().drop_for(session, DropReason::Damaged, Subject::stored(id));
         } else {
             self.entry_delivered(session, id);
         }
-        self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
+        self.sessions.forget_delivery(
+            session,
+            seq,
+            id,
+            record.bytes.unwrap_or(0).into(),
+            self.retained,
+            self.connections,
+            self.budget,
+            self.journal,
+            self.events,
+            self.config,
+        );
     }
 
     fn entry_delivered(&mut self, session: u32, id: MessageId) {
         self.ledger.delivered += 1;
-        self.sessions.note_reading(session, &mut self.connections, self.now);
+        self.sessions.note_reading(session, self.connections, self.now);
         self.spans().span_end(Step::Deliver(Some(session)), id);
     }
 }

@@ -16,7 +16,7 @@ use crate::reserved::OF_DEVICE;
 use crate::rules::ResultOrigin;
 use crate::shard::clocks::CLOCK_AHEAD_MS_MAX;
 use crate::shard::routing::publish::Audience;
-use crate::shard::{Clocks, Feeds, LocalPublish, Shard, ShardConfig};
+use crate::shard::{Clocks, Feeds, LocalPublish, Queues, Sessions, Shard, ShardConfig};
 
 impl LocalPublish {
     /// Gives a rule's result the age that its cause had on arrival, for example from a wait in Kafka or behind a bridge.
@@ -36,11 +36,39 @@ impl Feeds {
         let age_ms = result.map_or(0, |result| clocks.wall_ms(now).saturating_sub(result.wall_ms));
         now.wall_ms.saturating_sub(age_ms)
     }
+
+    pub(crate) fn feed_refuses(
+        &self,
+        feed: &str,
+        topic: &str,
+        sessions: &Sessions,
+        config: &ShardConfig,
+    ) -> bool {
+        config.refuses_when_full(topic)
+            && self.find(feed).is_some_and(|session| sessions.lacks_room(&sessions[session]))
+    }
 }
 
 impl ShardConfig {
     fn refuses_when_full(&self, topic: &str) -> bool {
         self.when_full(topic) == outpost_flow::QueueFull::Refuse
+    }
+}
+
+impl Queues<'_> {
+    pub(crate) fn append_result(
+        &mut self,
+        feed: &str,
+        local: LocalPublish,
+        origin: impl FnOnce(&mut FeedEntry),
+    ) -> bool {
+        let Some(session) = self.feeds.find(feed) else { return false };
+        let message = self.message_ids.unrouted(local, self.journal, self.ledger, self.now);
+        let mut entry = self.new_entry(session, &message, None);
+        (entry.arrived_ms, entry.source) = (Some(entry.wall_ms), Some(self.config.node));
+        origin(&mut entry);
+        self.add_entry(session, entry, true);
+        true
     }
 }
 
@@ -110,7 +138,7 @@ impl Shard {
             return None;
         }
         let lacks_room = |r: &&Recipient| {
-            self.is_full(r) || (is_short && self.router.would_pile_up(r, &self.sessions))
+            self.room().is_full(r) || (is_short && self.router.would_pile_up(r, &self.sessions))
         };
         Some(match self.subscriptions().find_recipients(topic).iter().find(lacks_room)? {
             Recipient::Session { session, .. } | Recipient::Feed(session) => {
@@ -135,25 +163,6 @@ impl Shard {
         })
     }
 
-    /// Adds a result to one feed. `false`: there is no such feed.
-    pub fn append_result(
-        &mut self,
-        feed: &str,
-        local: LocalPublish,
-        origin: impl FnOnce(&mut FeedEntry),
-        now: Now,
-    ) -> bool {
-        self.set_now(now);
-        let Some(session) = self.feeds.find(feed) else { return false };
-        let message =
-            self.message_ids.unrouted(local, &mut self.journal, &mut self.ledger, self.now);
-        let mut entry = self.new_entry(session, &message, None);
-        (entry.arrived_ms, entry.source) = (Some(entry.wall_ms), Some(self.config.node));
-        origin(&mut entry);
-        self.add_entry(session, entry, true);
-        true
-    }
-
     /// Whether a publisher on this topic would be refused now. The queue of the feed `reader` does not count.
     pub fn refuses_topic(&self, topic: &str, reader: &str) -> bool {
         let own = self.feeds.find(reader);
@@ -165,16 +174,7 @@ impl Shard {
                 .find_recipients(topic)
                 .iter()
                 .filter(is_other)
-                .any(|r| self.is_full(r))
-    }
-
-    /// Whether `limits.queue_full` holds back messages on this topic for a feed now.
-    pub fn feed_refuses(&self, feed: &str, topic: &str) -> bool {
-        self.config.refuses_when_full(topic)
-            && self
-                .feeds
-                .find(feed)
-                .is_some_and(|session| self.sessions.lacks_room(&self.sessions[session]))
+                .any(|r| self.room().is_full(r))
     }
 
     /// Writes or deletes a row of a reader in `Space::Meta`, in the batch of this turn.

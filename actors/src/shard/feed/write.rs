@@ -8,13 +8,12 @@ use outpost_mqtt::window::Outbound;
 use outpost_telemetry::Step;
 
 use super::{FeedEntry, is_event_topic};
-use crate::ledger::DropReason;
-use crate::ledger::Ledger;
+use crate::ledger::{DropReason, Ledger};
 use crate::record::{DeliveryRecord, EntryRecord};
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::session::overtaking::SHORT_QUEUE;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LocalPublish, MessageIds, Scheduler, Sessions, Shard, ShardJournal};
+use crate::shard::{LocalPublish, MessageIds, Queues, Scheduler, Sessions, ShardJournal};
 
 /// Bytes of QoS 0 entries that a feed keeps in memory. Further entries go to disk.
 const BUFFER_BYTES: usize = 4 << 20;
@@ -83,7 +82,7 @@ impl MessageIds {
     }
 }
 
-impl Shard {
+impl Queues<'_> {
     /// Adds a routed message. `from` is the publishing session.
     pub(crate) fn enqueue_feed(&mut self, session: u32, message: &Arc<Message>, from: Option<u32>) {
         if is_event_topic(&message.topic) {
@@ -100,7 +99,7 @@ impl Shard {
         from: Option<u32>,
     ) -> FeedEntry {
         // Message numbers are reserved on disk, and each start begins at a random distance from the last one.
-        let seq = self.message_ids.next(&mut self.journal).seq.max(self.sessions[session].next_seq);
+        let seq = self.message_ids.next(self.journal).seq.max(self.sessions[session].next_seq);
         self.sessions[session].next_seq = seq + 1;
         self.feeds.unannounced.insert(session);
         let from = from.and_then(|from| self.sessions.get(from));
@@ -132,14 +131,14 @@ impl Shard {
         }
         let message = &entry.message;
         if self.sessions[session].queued > SHORT_QUEUE && self.feeds.of(session).record.overtakes {
-            let outputs = (&mut self.journal, &mut self.events);
+            let outputs = (&mut *self.journal, &mut *self.events);
             let delivery = (entry.seq, &*message.topic);
             self.sessions.index_delivery(
                 session,
                 delivery,
-                &self.takeover,
+                self.takeover,
                 outputs,
-                &self.config,
+                self.config,
                 self.now,
             );
         }
@@ -153,22 +152,22 @@ impl Shard {
                 return feed.buffer.push_back(entry);
             }
             if self.journal.stalled().or(self.journal.failed()).is_some() {
-                return self.drop_message(session, DropReason::SlowDevice, message);
+                return self.notes().drop_message(session, DropReason::SlowDevice, message);
             }
         }
         let is_refused = !is_admitted
             && self.sessions.lacks_room(&self.sessions[session])
             && self.config.when_full(&message.topic) == QueueFull::Refuse;
         if is_refused || !self.make_room(session, &message.topic) {
-            return self.drop_message(session, DropReason::QueueFull, message);
+            return self.notes().drop_message(session, DropReason::QueueFull, message);
         }
-        self.sessions.write_feed_row(session, &entry, &mut self.scheduler, &mut self.journal);
+        self.sessions.write_feed_row(session, &entry, self.scheduler, self.journal);
         self.sessions.count_queued(
             session,
             message.cost_bytes() as u64,
-            &mut self.events,
-            &mut self.budget,
-            &self.config,
+            self.events,
+            self.budget,
+            self.config,
         );
         self.shorten_longest();
     }

@@ -187,7 +187,7 @@ impl Shard {
             let message = self.message_of_entry(&topic, &state, may_follow);
             for (watcher, session) in full {
                 self.ledger.owed += 1;
-                self.drop_message(session, DropReason::QueueFull, &message);
+                self.notes().drop_message(session, DropReason::QueueFull, &message);
                 state.seen.insert(watcher, Seen { replaces_event: false, ..seen });
             }
             state.seen.extend(ready.iter().map(|(watcher, _)| (*watcher, seen)));

@@ -92,7 +92,7 @@ impl Receivers for Shard {
     }
 
     fn choose_node(&self, group: &ClusterGroup, message: &Message) -> Option<Destination> {
-        self.choose(group, message.qos, message.id.seq)
+        self.room().choose(group, message.qos, message.id.seq)
     }
 }
 

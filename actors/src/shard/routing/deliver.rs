@@ -122,13 +122,14 @@ impl Shard {
                 }
                 // The publishing client gets an error, and may publish again.
                 Err(why) => {
-                    self.drop_unrouted(message, why, to.recipients.len() as u64);
+                    self.notes().drop_unrouted(message, why, to.recipients.len() as u64);
                     return self.acks.note_crashed(message.id);
                 }
             };
         let mut recipients = &*to.recipients;
         if let Some(chosen) = &chosen {
-            (0..chosen.unserved).for_each(|_| self.drop_unrouted(message, DropReason::Offline, 1));
+            (0..chosen.unserved)
+                .for_each(|_| self.notes().drop_unrouted(message, DropReason::Offline, 1));
             for (peer, groups) in &chosen.further {
                 self.pass_on(*peer, groups.clone(), 1, message);
             }
@@ -168,7 +169,7 @@ impl Shard {
                     if message.qos == QoS::AtMostOnce
                         || self.arrivals().is_new_directly(*session, message)
                     {
-                        self.enqueue_feed(*session, message, from);
+                        self.queues().enqueue_feed(*session, message, from);
                     }
                 }
                 Recipient::Group(group) => self.enqueue_group(*group, message, waits),
@@ -272,13 +273,13 @@ impl Shard {
     pub(crate) fn deliver_at_once(&mut self, session: u32, outgoing: Outgoing<'_>) {
         let conn = self.sessions.get(session).and_then(|s| s.conn);
         match conn.filter(|conn| self.connections.get(*conn).is_some_and(Connection::is_welcomed)) {
-            None => self.drop_message(session, DropReason::Offline, outgoing.message),
+            None => self.notes().drop_message(session, DropReason::Offline, outgoing.message),
             // It has waited in the outbox of another node. An interval of 0 allows a delivery at once.
             Some(_)
                 if outgoing.message.expiry_s > Some(0)
                     && outgoing.message.expiry_left_s(self.now.wall_ms) == Some(0) =>
             {
-                self.drop_message(session, DropReason::Expired, outgoing.message);
+                self.notes().drop_message(session, DropReason::Expired, outgoing.message);
             }
             Some(_) if self.access.is_asked(session, &self.sessions) => {
                 self.judge_delivery(session, outgoing.to_delivery(0, None), None, false);
@@ -294,7 +295,7 @@ impl Shard {
             self.ledger.delivered += 1;
             self.delivery_latency.record_delivery(outgoing.message, outgoing.retain, self.now);
         } else {
-            self.drop_message(session, DropReason::TooLarge, outgoing.message);
+            self.notes().drop_message(session, DropReason::TooLarge, outgoing.message);
         }
     }
 
@@ -351,7 +352,15 @@ impl Shard {
         let with_path =
             self.sessions.with_path(session, message, &self.clocks, &self.config, self.now);
         if with_path.is_some() && !dup {
-            self.note_sent(session, &message.topic, &message.payload);
+            self.bridges.note_sent(
+                session,
+                &message.topic,
+                &message.payload,
+                &self.sessions,
+                &self.access,
+                &*self.gate,
+                self.now,
+            );
         }
         let Some(writer) = self.connections.writer(conn) else { return false };
         let mount = self.sessions.get(session).and_then(|slot| slot.mount());
@@ -384,7 +393,16 @@ impl Shard {
             is_written = writer.publish(head, &message.payload);
         }
         if is_written && self.diagnostics.is_tracing() {
-            self.trace_delivery(session, outgoing, id, dup);
+            self.diagnostics.trace_delivery(
+                session,
+                outgoing,
+                id,
+                dup,
+                &self.sessions,
+                &self.clocks,
+                &mut self.events,
+                self.now,
+            );
         }
         if is_written {
             self.feeds.note_fate(

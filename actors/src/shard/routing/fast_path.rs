@@ -161,7 +161,17 @@ impl Shard {
             FIRST_BYTE_OF_ACK => return Some((self.puback_fast(conn, input)?, Portion::default())),
             _ => return None,
         };
-        self.pace(conn, bytes as u64, mark);
+        self.connections.pace(
+            conn,
+            bytes as u64,
+            mark,
+            &self.sessions,
+            &mut self.budget,
+            &mut self.ledger,
+            &mut self.events,
+            &self.config,
+            self.now,
+        );
         Some((bytes, portion))
     }
 
@@ -208,8 +218,8 @@ impl Shard {
         self.count_run(channel, count as u64).then_some(())?;
         self.count_publish(conn, run.topic, (QoS::AtMostOnce, count as u64, payload_bytes));
         self.ledger.accept_wanted(count as u64);
-        if self.is_recording(channel) {
-            self.record_run(incoming.run, version, from);
+        if self.scheduler.is_recording(channel, &self.config) {
+            self.history().record_run(incoming.run, version, from);
         }
         self.pass_run(&recipients, incoming);
         Some((frames.len(), count))

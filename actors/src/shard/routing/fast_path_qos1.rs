@@ -180,8 +180,8 @@ impl Shard {
         )?;
         self.count_publish(conn, plain.topic, (QoS::AtLeastOnce, 1, plain.payload.len()));
         self.ledger.accept_wanted(1);
-        if self.is_recording(channel) {
-            self.record(&message, Some(from));
+        if self.scheduler.is_recording(channel, &self.config) {
+            self.history().record(&message, Some(from));
         }
         self.deliver_qos1(&recipients, &message, incoming);
         self.connections.send_plain_ack(conn, plain.id);
@@ -207,7 +207,7 @@ impl Shard {
             });
             if let Turn::Panicked(verdict) = turn {
                 self.scheduler.lost(cell, true, &self.sessions, &mut self.connections);
-                self.cell_failed(cell, &verdict);
+                self.raising().cell_failed(cell, &verdict);
                 self.settle();
                 self.connections.count_packets(conn, count as u64 + 1, self.now);
                 return Some((count + 1) * PLAIN_ACK_BYTES);
@@ -302,7 +302,7 @@ impl Shard {
         let push = |session: &mut Session| session.outbound.push_sent(delivery);
         match self.scheduler.session_turn(cell, self.now.mono_ms, push) {
             Turn::Panicked(verdict) => {
-                self.cell_failed(cell, &verdict);
+                self.raising().cell_failed(cell, &verdict);
                 false
             }
             turn => turn == Turn::Done,

@@ -180,8 +180,8 @@ impl Shard {
                 | Recipient::Local(_) => !is_here,
             };
             to.recipients = to.recipients.iter().filter(is_left).cloned().collect();
-        } else if self.is_recording(to.channel) {
-            self.record(&message, None);
+        } else if self.scheduler.is_recording(to.channel, &self.config) {
+            self.history().record(&message, None);
         }
         let has_receivers = !to.recipients.is_empty();
         self.spans().span_accept_from_peer(&message);

@@ -229,13 +229,13 @@ impl Shard {
         let chosen = group
             .and_then(|group| self.access.next_member(group, message, &self.sessions, &*self.gate));
         let (Some(index), Some(group)) = (chosen, self.router.groups.all.get_mut(&id)) else {
-            return self.drop_unrouted(message, DropReason::Offline, 1);
+            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
         };
         group.next = (index + 1) % group.members.len();
         let (member, share) = (group.members[index].clone(), group.filter());
         let offer = Offer { qos: message.qos, retain: message.retain, is_own: false, count: 1 };
         let Some(Grant { qos, retain, id }) = self.subscriber_turn(member.subscriber, offer) else {
-            return self.drop_unrouted(message, DropReason::Offline, 1);
+            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
         };
         let id = id.map(u32::from);
         let outgoing = Outgoing { message, qos, retain, ids: id.as_slice(), waits };

@@ -11,8 +11,7 @@ use outpost_shadow::ChangeOrigin;
 
 use crate::channel::{Recipient, Source};
 use crate::ledger::DropReason;
-use crate::ports::Gate;
-use crate::ports::{Action, Identity};
+use crate::ports::{Action, Gate, Identity};
 use crate::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
 use crate::rules::INGEST_TOPICS;
 use crate::shard::access::mount::mounted_name;
@@ -24,7 +23,8 @@ use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::service::{SERVICE_REQUESTS_MAX, Service};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
-    Access, Acks, ConnId, Event, Events, Peers, Retained, Router, Sessions, Shard, ShardConfig,
+    Access, Acks, ConnId, Event, Events, Peers, Retained, Room, Router, Sessions, Shard,
+    ShardConfig,
 };
 
 /// The receivers a message may reach.
@@ -177,6 +177,28 @@ impl ShardConfig {
     }
 }
 
+impl Room<'_> {
+    pub(crate) fn is_full(&self, recipient: &Recipient) -> bool {
+        match recipient {
+            Recipient::Session { session, qos, .. } => {
+                *qos > QoS::AtMostOnce
+                    && (self.sessions.get(*session).is_some_and(|s| self.sessions.lacks_room(s))
+                        || self.takeover.is_forwarding_full(*session, self.peers))
+            }
+            Recipient::Peer { peer, durable, .. } => self.peers.is_peer_full(*peer, *durable),
+            Recipient::LeafLink { peer, durable } => {
+                self.peers.is_leaf_link_full(*peer, *durable, self.config)
+            }
+            Recipient::Group(group) => {
+                self.router.is_group_full(*group, self.access, self.sessions)
+            }
+            Recipient::ClusterGroup(shared) => self.is_shared_full(shared),
+            Recipient::Feed(session) => self.sessions.lacks_room(&self.sessions[*session]),
+            Recipient::Local(_) => false,
+        }
+    }
+}
+
 impl Shard {
     /// Handles a PUBLISH as its client has sent it.
     pub(crate) fn take_publish(&mut self, session: u32, mut publish: Publish) {
@@ -226,18 +248,26 @@ impl Shard {
         }
         if publish.topic.is_empty() {
             self.ledger.refused += 1;
-            self.note_publish_refused(session, &publish, ReasonCode::TopicNameInvalid);
+            self.refusing().note_publish_refused(session, &publish, ReasonCode::TopicNameInvalid);
             return self.answer(ack_to, ReasonCode::TopicNameInvalid);
         }
         if publish.topic == DYNSEC_REQUESTS && self.take_control(session, &publish.payload, ack_to)
         {
             return;
         }
-        let is_allowed = self.may_publish_now(session, conn, &publish.topic);
-        self.raise_authorized(session, "publish", &publish.topic, is_allowed);
+        let is_allowed = self.router.may_publish_now(
+            session,
+            conn,
+            &publish.topic,
+            &self.sessions,
+            &self.access,
+            &*self.gate,
+            &self.config,
+        );
+        self.raising().raise_authorized(session, "publish", &publish.topic, is_allowed);
         if !is_allowed {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
-            self.note_publish_refused(session, &publish, ReasonCode::NotAuthorized);
+            self.refusing().note_publish_refused(session, &publish, ReasonCode::NotAuthorized);
             return self.answer(ack_to, ReasonCode::NotAuthorized);
         }
         if !self.config.fits_format(publish.properties.as_deref(), &publish.payload) {
@@ -247,7 +277,11 @@ impl Shard {
             && self.subscriptions().find_recipients(&publish.topic).is_empty()
         {
             // As in AWS, the message is acknowledged, and the log names it.
-            self.note_publish_refused(session, &publish, ReasonCode::NoMatchingSubscribers);
+            self.refusing().note_publish_refused(
+                session,
+                &publish,
+                ReasonCode::NoMatchingSubscribers,
+            );
         }
         let taken = self.bridges.judge_path(
             session,
@@ -296,7 +330,7 @@ impl Shard {
                     reason = ReasonCode::QuotaExceeded;
                 }
                 self.ledger.refused += 1;
-                self.note_publish_refused(session, &publish, reason);
+                self.refusing().note_publish_refused(session, &publish, reason);
                 self.answer(ack_to, reason);
             }
         }
@@ -306,7 +340,7 @@ impl Shard {
     fn refuse_format(&mut self, session: u32, conn: ConnId, publish: &Publish, ack_to: AckTo) {
         let reason = ReasonCode::PayloadFormatInvalid;
         self.ledger.refused += 1;
-        self.note_publish_refused(session, publish, reason);
+        self.refusing().note_publish_refused(session, publish, reason);
         match ack_to {
             AckTo::None => {
                 let text = "a payload that is said to be UTF-8 and is not";
@@ -398,8 +432,8 @@ impl Shard {
         }
         self.spans().span_accept(&mut message, from);
         let message = Arc::new(message);
-        if self.is_recording(to.channel) {
-            self.record(&message, from);
+        if self.scheduler.is_recording(to.channel, &self.config) {
+            self.history().record(&message, from);
         }
         if self.signs.wants_messages() && (audience == Audience::All || (is_will && from.is_some()))
         {
@@ -505,31 +539,11 @@ impl Shard {
         }
         let is_short = self.budget.pressure() >= Pressure::Refuse;
         let lacks_room = |r: &Recipient| {
-            self.is_full(r) || (is_short && self.router.would_pile_up(r, &self.sessions))
+            self.room().is_full(r) || (is_short && self.router.would_pile_up(r, &self.sessions))
         };
         ((is_short || self.sessions.has_full_receiver(&self.peers, &self.config))
             && self.config.when_full(&publish.topic) == QueueFull::Refuse
             && recipients.iter().any(lacks_room))
         .then_some(ReasonCode::QuotaExceeded)
-    }
-
-    pub(crate) fn is_full(&self, recipient: &Recipient) -> bool {
-        match recipient {
-            Recipient::Session { session, qos, .. } => {
-                *qos > QoS::AtMostOnce
-                    && (self.sessions.get(*session).is_some_and(|s| self.sessions.lacks_room(s))
-                        || self.takeover.is_forwarding_full(*session, &self.peers))
-            }
-            Recipient::Peer { peer, durable, .. } => self.peers.is_peer_full(*peer, *durable),
-            Recipient::LeafLink { peer, durable } => {
-                self.peers.is_leaf_link_full(*peer, *durable, &self.config)
-            }
-            Recipient::Group(group) => {
-                self.router.is_group_full(*group, &self.access, &self.sessions)
-            }
-            Recipient::ClusterGroup(shared) => self.is_shared_full(shared),
-            Recipient::Feed(session) => self.sessions.lacks_room(&self.sessions[*session]),
-            Recipient::Local(_) => false,
-        }
     }
 }

@@ -12,7 +12,7 @@ use outpost_mqtt::packet::Version;
 use outpost_mqtt::plain::PlainRun;
 
 use crate::cell::CellId;
-use crate::shard::{Event, Router, Shard};
+use crate::shard::{Event, History, Router, Scheduler, ShardConfig};
 
 /// The name in the [`Event::Feed`] that announces the first message of a batch.
 pub const RECORDING: &str = "recording";
@@ -108,18 +108,7 @@ impl Router {
     }
 }
 
-impl Shard {
-    pub fn take_recording(&mut self) -> Recording {
-        self.router.take_recording()
-    }
-
-    /// Whether the history keeps the messages of a channel that has just named its recipients.
-    #[inline]
-    pub(super) fn is_recording(&self, channel: CellId) -> bool {
-        !self.config.recorded.is_empty()
-            && self.scheduler.channel(channel).is_some_and(|channel| channel.is_recorded)
-    }
-
+impl History<'_> {
     /// `from` is the publishing session.
     pub(super) fn record(&mut self, message: &Message, from: Option<u32>) {
         let is_of_leaf = message.origin() != message.id;
@@ -169,6 +158,15 @@ impl Shard {
         batch.heads.push(Head { lengths: lengths.map(|length| length as u32), ..head });
         batch.texts.extend([topic, client_id, user]);
         batch.payloads.extend_from_slice(payload);
+    }
+}
+
+impl Scheduler {
+    /// Whether the history keeps the messages of a channel that has just named its recipients.
+    #[inline]
+    pub(super) fn is_recording(&self, channel: CellId, config: &ShardConfig) -> bool {
+        !config.recorded.is_empty()
+            && self.channel(channel).is_some_and(|channel| channel.is_recorded)
     }
 }
 

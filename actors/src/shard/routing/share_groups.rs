@@ -21,7 +21,7 @@ use crate::ports::Gate;
 use crate::shard::cluster::peers::links::PEER_WINDOW_BYTES;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::channels::Addressed;
-use crate::shard::{Access, Peers, Router, Sessions, Shard, ShardConfig};
+use crate::shard::{Access, Peers, Room, Router, Sessions, Shard, ShardConfig};
 
 /// Times a message is passed on because the node chosen for a share group has no member left. Lower: messages are dropped
 /// although another node has a member; higher: messages of groups with changing members travel longer.
@@ -94,61 +94,20 @@ impl Peers {
     }
 }
 
-impl Shard {
-    /// Chooses the node for a message of a group: one with room, if possible.
-    pub(crate) fn choose(
-        &self,
-        shared: &ClusterGroup,
-        qos: QoS,
-        number: u64,
-    ) -> Option<Destination> {
-        let mut found = self.destinations(shared, qos, true);
-        if found.is_empty() {
-            found = self.destinations(shared, qos, false);
-        }
-        let count = found.len() as u64;
-        (count > 0).then(|| found[(spread(number) % count) as usize])
-    }
-
-    /// Like [`Shard::choose`], for a message that can wait: only a linked node with room is chosen.
-    pub(crate) fn choose_with_room(
-        &self,
-        shared: &ClusterGroup,
-        message: &Message,
-        must_be_connected: bool,
-    ) -> Option<Destination> {
-        let mut found = self.destinations(shared, message.qos, true);
-        found.retain(|destination| match *destination {
-            Destination::Here(group) => self.router.has_member(
-                group,
-                message.qos,
-                must_be_connected,
-                true,
-                &self.access,
-                &self.sessions,
-            ),
-            Destination::Peer(id) => self.peers.get(id).is_some_and(|peer| {
-                let is_live = peer.interest().share(&shared.name).is_some_and(|share| share.live);
-                peer.has_sent_interest() && (is_live || !must_be_connected)
-            }),
-        });
-        let count = found.len() as u64;
-        (count > 0).then(|| found[(spread(message.id.seq) % count) as usize])
-    }
-
+impl Room<'_> {
     /// Whether every member on every node is full for a QoS 1 or 2 message.
     pub(super) fn is_shared_full(&self, shared: &ClusterGroup) -> bool {
         self.destinations(shared, QoS::AtLeastOnce, true).is_empty()
             && !self.destinations(shared, QoS::AtLeastOnce, false).is_empty()
     }
 
-    /// Like [`Shard::is_shared_full`], for a message that one peer sent and another gets. These have more room, see
+    /// Like [`Room::is_shared_full`], for a message that one peer sent and another gets. These have more room, see
     /// [`PASSING_MAX`]: in a circle of full outboxes every node would wait for the next. A message leaves one outbox as it enters
     /// another, so with the extra room not all of them can be full.
     pub(crate) fn is_passing_full(&self, shared: &ClusterGroup, message: &Message) -> bool {
         self.is_shared_full(shared)
             && match self.choose(shared, message.qos, message.id.seq) {
-                Some(Destination::Peer(peer)) => !self.peers.has_passing_room(peer, &self.config),
+                Some(Destination::Peer(peer)) => !self.peers.has_passing_room(peer, self.config),
                 _ => true,
             }
     }
@@ -172,8 +131,8 @@ impl Shard {
                 qos,
                 connected,
                 room && keeps,
-                &self.access,
-                &self.sessions,
+                self.access,
+                self.sessions,
             );
             fits.then_some((self.config.node, Destination::Here(group)))
         };
@@ -189,6 +148,49 @@ impl Shard {
         found.into_values().collect()
     }
 
+    /// Chooses the node for a message of a group: one with room, if possible.
+    pub(crate) fn choose(
+        &self,
+        shared: &ClusterGroup,
+        qos: QoS,
+        number: u64,
+    ) -> Option<Destination> {
+        let mut found = self.destinations(shared, qos, true);
+        if found.is_empty() {
+            found = self.destinations(shared, qos, false);
+        }
+        let count = found.len() as u64;
+        (count > 0).then(|| found[(spread(number) % count) as usize])
+    }
+
+    /// Like [`Room::choose`], for a message that can wait: only a linked node with room is chosen.
+    pub(crate) fn choose_with_room(
+        &self,
+        shared: &ClusterGroup,
+        message: &Message,
+        must_be_connected: bool,
+    ) -> Option<Destination> {
+        let mut found = self.destinations(shared, message.qos, true);
+        found.retain(|destination| match *destination {
+            Destination::Here(group) => self.router.has_member(
+                group,
+                message.qos,
+                must_be_connected,
+                true,
+                self.access,
+                self.sessions,
+            ),
+            Destination::Peer(id) => self.peers.get(id).is_some_and(|peer| {
+                let is_live = peer.interest().share(&shared.name).is_some_and(|share| share.live);
+                peer.has_sent_interest() && (is_live || !must_be_connected)
+            }),
+        });
+        let count = found.len() as u64;
+        (count > 0).then(|| found[(spread(message.id.seq) % count) as usize])
+    }
+}
+
+impl Shard {
     /// Sends a copy of a message to a peer, for share groups only.
     pub(crate) fn pass_on(
         &mut self,
@@ -271,7 +273,7 @@ impl Shard {
         self.ledger.accept(has_receivers, false, false);
         let hops = target.map_or(0, |target| target.hops) + 1;
         for shared in away {
-            let to = match self.choose(&shared, message.qos, message.id.seq) {
+            let to = match self.room().choose(&shared, message.qos, message.id.seq) {
                 Some(Destination::Peer(peer)) => Some(peer),
                 // No known node has a member. The sender may know more nodes.
                 None if message.qos > QoS::AtMostOnce => Some(from),
@@ -279,7 +281,7 @@ impl Shard {
             };
             match to.filter(|_| hops <= SHARE_HOPS_MAX) {
                 Some(peer) => self.pass_on(peer, vec![shared.name.to_string()], hops, message),
-                None => self.drop_unrouted(message, DropReason::Offline, 1),
+                None => self.notes().drop_unrouted(message, DropReason::Offline, 1),
             }
         }
         if !here.recipients.is_empty() {

@@ -10,8 +10,7 @@ use outpost_mqtt::packet::{ReasonCode, RetainHandling, Subscribe, SubscribeOptio
 use outpost_store::Space;
 
 use crate::cell::CellId;
-use crate::ports::Action;
-use crate::ports::Gate;
+use crate::ports::{Action, Gate};
 use crate::record::{self, SubscriptionRecord};
 use crate::session::SessionMsg;
 use crate::shard::access::Coverage;
@@ -23,7 +22,9 @@ use crate::shard::retained::replay::Replay;
 use crate::shard::routing::Route;
 use crate::shard::routing::local_groups::Member;
 use crate::shard::scheduler::Cell;
-use crate::shard::{Events, Peers, Retained, Scheduler, Sessions, Shard, ShardJournal};
+use crate::shard::{
+    Events, Peers, Retained, Scheduler, Sessions, Shard, ShardJournal, Subscribing,
+};
 use crate::subscriber::{Change, Subscriber};
 
 impl Peers {
@@ -96,79 +97,7 @@ impl Scheduler {
     }
 }
 
-impl Shard {
-    pub(crate) fn subscribe(&mut self, session: u32, request: Subscribe) {
-        if self.access.is_asked(session, &self.sessions) {
-            return self.judge_packet(session, WaitingPacket::Subscribe(request, Vec::new()));
-        }
-        self.subscribe_except(session, request, &[]);
-    }
-
-    /// `refusals` has, for each filter, the reason why a login service has refused it.
-    pub(crate) fn subscribe_except(
-        &mut self,
-        session: u32,
-        request: Subscribe,
-        refusals: &[Option<Arc<str>>],
-    ) {
-        let (mut retained, mut announcement) = (Vec::new(), 0);
-        let mut reasons = Vec::with_capacity(request.filters.len());
-        let mut added = Vec::new();
-        for (filter, options) in request.filters {
-            let filter = self.sessions.mounted_filter(session, filter);
-            let options = self.sessions.options_of_bridge(session, options, &self.connections);
-            let refusal = refusals.get(reasons.len());
-            if let Some(why) = refusal {
-                self.access.set_service_refusal(session, why.as_ref());
-            }
-            let outcome = match refusal {
-                Some(Some(_)) => Err(ReasonCode::NotAuthorized),
-                _ => self.add_subscription(session, &filter, options, request.subscription_id),
-            };
-            let is_denied = matches!(outcome, Err(ReasonCode::NotAuthorized));
-            self.raise_authorized(session, "subscribe", &filter, !is_denied);
-            added.extend(
-                (outcome.is_ok() && self.feeds.has_any()).then(|| (filter.clone(), options.qos)),
-            );
-            reasons.push(match outcome {
-                Ok((filter, is_new)) => {
-                    announcement = announcement.max(self.peers.announcement_of(filter.as_str()));
-                    if filter.share_group().is_none()
-                        && wants_retained(options.retain_handling, is_new)
-                    {
-                        if is_new {
-                            self.retained.note_subscribed(session, &filter, &self.sessions);
-                        }
-                        if self.retained.may_be_retained(&filter) {
-                            retained.push((filter, options, is_new));
-                        }
-                    }
-                    granted(options.qos)
-                }
-                Err(reason) => {
-                    self.note_subscribe_refused(session, &filter, reason);
-                    reason
-                }
-            });
-        }
-        self.raise_subscriptions(session, &added, true);
-        if reasons.contains(&ReasonCode::GrantedQoS2) {
-            self.arrivals().keep_receipts_if_cut(session);
-        }
-        let Some(slot) = self.sessions.get(session) else { return };
-        let unanswered = slot.conn.map(|_| request.packet_id);
-        let suback = SessionMsg::Subscribed(request.packet_id, reasons, false);
-        self.answer_when_confirmed(session, suback, announcement);
-        if retained.iter().any(|(filter, ..)| is_sys(filter.pattern())) {
-            self.refresh_sys_for_subscriber();
-        }
-        for (filter, options, is_new) in retained {
-            let (qos, id) = (options.qos, request.subscription_id);
-            let due = Replay::new(filter, qos, id, unanswered);
-            self.retained.queue_replay(session, due, is_new);
-        }
-    }
-
+impl Subscribing<'_> {
     fn add_subscription(
         &mut self,
         session: u32,
@@ -186,12 +115,12 @@ impl Shard {
         // Other nodes choose among the nodes of a share group without the rights of its members.
         let needs_whole = filter.share_group().is_some() && !self.gate.grants_partial_shares();
         let needed = if needs_whole { Coverage::Whole } else { Coverage::Part };
-        if self.access.coverage(&slot.identity(), filter.as_str(), &*self.gate) < needed {
+        if self.access.coverage(&slot.identity(), filter.as_str(), self.gate) < needed {
             return Err(ReasonCode::NotAuthorized);
         }
         let is_new = slot.subscriptions.get(filter.as_str()).is_none();
         let closed = self.budget.pressure() >= Pressure::Closed
-            || (is_new && !self.connections.may_subscribe((session, slot), text, &mut self.budget));
+            || (is_new && !self.connections.may_subscribe((session, slot), text, self.budget));
         if is_new && (closed || slot.subscriptions.len() >= self.config.subscriptions_max) {
             let key = if closed { "limits.memory_bytes_max" } else { "limits.subscriptions_max" };
             self.events.log_limit(
@@ -226,7 +155,7 @@ impl Shard {
         } else {
             self.change_subscription(session, &filter, options, id);
         }
-        self.sessions.write_subscription(session, filter.as_str(), options, id, &mut self.journal);
+        self.sessions.write_subscription(session, filter.as_str(), options, id, self.journal);
         Ok((filter, is_new))
     }
 
@@ -238,7 +167,7 @@ impl Shard {
         options: SubscribeOptions,
         id: Option<u32>,
     ) {
-        self.diagnostics.send_subscription_change(session, filter.as_str(), true, &self.sessions);
+        self.diagnostics.send_subscription_change(session, filter.as_str(), true, self.sessions);
         let name: Arc<str> = filter.as_str().into();
         self.router.subscription_bytes += subscription_bytes(&name);
         let subscriber = Subscriber::new(session, Arc::clone(&name), Change { options, id });
@@ -247,7 +176,7 @@ impl Shard {
             let coverage = self.access.coverage(
                 &self.sessions[session].identity(),
                 filter.as_str(),
-                &*self.gate,
+                self.gate,
             );
             self.access.set_coverage(cell, coverage);
             if coverage == Coverage::Nothing {
@@ -272,17 +201,10 @@ impl Shard {
             self.connections.retry_held_publishes();
         } // a new member of a group may have room
         if !self.feeds.is_local(session) {
-            self.peers.announce_interest(
-                &name,
-                options.qos,
-                durable,
-                true,
-                &mut self.events,
-                self.now,
-            );
+            self.peers.announce_interest(&name, options.qos, durable, true, self.events, self.now);
         }
         if self.sessions[session].conn.is_some() && !self.access.is_revoked(cell) {
-            self.peers.announce_live_filter(&name, true, &mut self.events, self.now);
+            self.peers.announce_live_filter(&name, true, self.events, self.now);
         }
     }
 
@@ -305,35 +227,8 @@ impl Shard {
             self.router.groups.change(share, filter.pattern(), &member);
         }
         self.router.receivers_changed();
-        self.peers.announce_interest(name, options.qos, durable, true, &mut self.events, self.now);
-        self.peers.announce_interest(name, old_qos, durable, false, &mut self.events, self.now);
-    }
-
-    pub(crate) fn unsubscribe(&mut self, session: u32, request: Unsubscribe) {
-        let mut reasons = Vec::with_capacity(request.filters.len());
-        let mut removed = Vec::new();
-        for filter in request.filters {
-            let filter = self.sessions.mounted_filter(session, filter);
-            if !self.sessions.may_unsubscribe(session, &filter, &*self.gate) {
-                reasons.push(ReasonCode::NotAuthorized);
-                continue;
-            }
-            if self.takeover.has_migrations() {
-                self.send_unsubscribed(session, &filter);
-            }
-            let slot = self.sessions.get(session).filter(|_| self.feeds.has_any());
-            let found = slot
-                .and_then(|slot| self.scheduler.subscription_of(slot.subscriptions.get(&filter)?));
-            removed.extend(found.map(|(options, _)| (filter.clone(), options.qos)));
-            reasons.push(if self.remove_subscription(session, &filter) {
-                ReasonCode::Success
-            } else {
-                ReasonCode::NoSubscriptionExisted
-            });
-        }
-        self.raise_subscriptions(session, &removed, false);
-        let unsuback = SessionMsg::Subscribed(request.packet_id, reasons, true);
-        self.answer_when_confirmed(session, unsuback, 0);
+        self.peers.announce_interest(name, options.qos, durable, true, self.events, self.now);
+        self.peers.announce_interest(name, old_qos, durable, false, self.events, self.now);
     }
 
     pub(crate) fn remove_subscription(&mut self, session: u32, filter: &str) -> bool {
@@ -341,7 +236,7 @@ impl Shard {
         let Some((_, cell)) = slot.subscriptions.remove(filter) else { return false };
         let durable = slot.durable;
         self.router.subscription_bytes -= subscription_bytes(filter);
-        self.diagnostics.send_subscription_change(session, filter, false, &self.sessions);
+        self.diagnostics.send_subscription_change(session, filter, false, self.sessions);
         let qos = self
             .scheduler
             .subscription_of(cell)
@@ -363,11 +258,11 @@ impl Shard {
             self.connections.retry_held_publishes();
         } // publishers may have waited for this session's full queue
         if !self.feeds.is_local(session) {
-            self.peers.announce_interest(filter, qos, durable, false, &mut self.events, self.now);
+            self.peers.announce_interest(filter, qos, durable, false, self.events, self.now);
         }
         let was_revoked = self.access.set_coverage(cell, Coverage::Whole) == Coverage::Nothing;
         if self.sessions[session].conn.is_some() && !was_revoked {
-            self.peers.announce_live_filter(filter, false, &mut self.events, self.now);
+            self.peers.announce_live_filter(filter, false, self.events, self.now);
         }
         if durable {
             let key = subscription_key(self.sessions[session].number, filter);
@@ -387,8 +282,114 @@ impl Shard {
             .map(|(f, _)| Arc::clone(f))
             .collect();
         shared.iter().for_each(|filter| {
-            self.peers.announce_live_filter(filter, more, &mut self.events, self.now)
+            self.peers.announce_live_filter(filter, more, self.events, self.now)
         });
+    }
+}
+
+impl Shard {
+    pub(crate) fn subscribe(&mut self, session: u32, request: Subscribe) {
+        if self.access.is_asked(session, &self.sessions) {
+            return self.judge_packet(session, WaitingPacket::Subscribe(request, Vec::new()));
+        }
+        self.subscribe_except(session, request, &[]);
+    }
+
+    /// `refusals` has, for each filter, the reason why a login service has refused it.
+    pub(crate) fn subscribe_except(
+        &mut self,
+        session: u32,
+        request: Subscribe,
+        refusals: &[Option<Arc<str>>],
+    ) {
+        let (mut retained, mut announcement) = (Vec::new(), 0);
+        let mut reasons = Vec::with_capacity(request.filters.len());
+        let mut added = Vec::new();
+        for (filter, options) in request.filters {
+            let filter = self.sessions.mounted_filter(session, filter);
+            let options = self.sessions.options_of_bridge(session, options, &self.connections);
+            let refusal = refusals.get(reasons.len());
+            if let Some(why) = refusal {
+                self.access.set_service_refusal(session, why.as_ref());
+            }
+            let outcome = match refusal {
+                Some(Some(_)) => Err(ReasonCode::NotAuthorized),
+                _ => self.subscribing().add_subscription(
+                    session,
+                    &filter,
+                    options,
+                    request.subscription_id,
+                ),
+            };
+            let is_denied = matches!(outcome, Err(ReasonCode::NotAuthorized));
+            self.raising().raise_authorized(session, "subscribe", &filter, !is_denied);
+            added.extend(
+                (outcome.is_ok() && self.feeds.has_any()).then(|| (filter.clone(), options.qos)),
+            );
+            reasons.push(match outcome {
+                Ok((filter, is_new)) => {
+                    announcement = announcement.max(self.peers.announcement_of(filter.as_str()));
+                    if filter.share_group().is_none()
+                        && wants_retained(options.retain_handling, is_new)
+                    {
+                        if is_new {
+                            self.retained.note_subscribed(session, &filter, &self.sessions);
+                        }
+                        if self.retained.may_be_retained(&filter) {
+                            retained.push((filter, options, is_new));
+                        }
+                    }
+                    granted(options.qos)
+                }
+                Err(reason) => {
+                    self.refusing().note_subscribe_refused(session, &filter, reason);
+                    reason
+                }
+            });
+        }
+        self.raising().raise_subscriptions(session, &added, true);
+        if reasons.contains(&ReasonCode::GrantedQoS2) {
+            self.arrivals().keep_receipts_if_cut(session);
+        }
+        let Some(slot) = self.sessions.get(session) else { return };
+        let unanswered = slot.conn.map(|_| request.packet_id);
+        let suback = SessionMsg::Subscribed(request.packet_id, reasons, false);
+        self.answer_when_confirmed(session, suback, announcement);
+        if retained.iter().any(|(filter, ..)| is_sys(filter.pattern())) {
+            self.refresh_sys_for_subscriber();
+        }
+        for (filter, options, is_new) in retained {
+            let (qos, id) = (options.qos, request.subscription_id);
+            let due = Replay::new(filter, qos, id, unanswered);
+            self.retained.queue_replay(session, due, is_new);
+        }
+    }
+
+    pub(crate) fn unsubscribe(&mut self, session: u32, request: Unsubscribe) {
+        let mut reasons = Vec::with_capacity(request.filters.len());
+        let mut removed = Vec::new();
+        for filter in request.filters {
+            let filter = self.sessions.mounted_filter(session, filter);
+            if !self.sessions.may_unsubscribe(session, &filter, &*self.gate) {
+                reasons.push(ReasonCode::NotAuthorized);
+                continue;
+            }
+            if self.takeover.has_migrations() {
+                self.answers().send_unsubscribed(session, &filter);
+            }
+            let slot = self.sessions.get(session).filter(|_| self.feeds.has_any());
+            let found = slot
+                .and_then(|slot| self.scheduler.subscription_of(slot.subscriptions.get(&filter)?));
+            removed.extend(found.map(|(options, _)| (filter.clone(), options.qos)));
+            reasons.push(if self.subscribing().remove_subscription(session, &filter) {
+                ReasonCode::Success
+            } else {
+                ReasonCode::NoSubscriptionExisted
+            });
+        }
+        self.raising().raise_subscriptions(session, &removed, false);
+        let unsuback = SessionMsg::Subscribed(request.packet_id, reasons, true);
+        self.answer_when_confirmed(session, unsuback, 0);
     }
 
     /// A subscription of the node itself: matching messages come as [`crate::shard::Event::Local`] with this number.

@@ -33,7 +33,7 @@ impl Shard {
             DropReason::SessionEnded,
         );
         for (filter, _) in filters {
-            self.remove_subscription(session, &filter);
+            self.subscribing().remove_subscription(session, &filter);
         }
         self.takeover.drop_parked(session, &self.sessions, &mut self.journal, &mut self.ledger);
         self.sessions.wheel.cancel(session);
@@ -57,7 +57,7 @@ impl Shard {
             &self.config,
         );
         if slot.queued > 0 {
-            self.note_session_ended(&slot);
+            self.notes().note_session_ended(&slot);
         }
         let body = self.scheduler.stop_session(slot.cell);
         self.sessions.watermarks.high -= u32::from(slot.mark > 0);
@@ -99,7 +99,7 @@ impl Shard {
             &self.sessions,
             &*self.gate,
         );
-        let node = self.choose(&shared, delivery.message.qos, delivery.message.id.seq);
+        let node = self.room().choose(&shared, delivery.message.qos, delivery.message.id.seq);
         let Some(node) = node.or(shared.here.map(Destination::Here)) else { return };
         if counted {
             self.ledger.take_back(DropReason::SessionEnded);

@@ -20,7 +20,7 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
-    Clocks, Connections, Events, LogLevel, Peers, Retained, Sessions, Shard, ShardConfig,
+    Clocks, Connections, Events, LogLevel, Peers, Queues, Retained, Sessions, Shard, ShardConfig,
     ShardJournal,
 };
 
@@ -272,7 +272,7 @@ impl ShardConfig {
     }
 }
 
-impl Shard {
+impl Queues<'_> {
     /// Makes room for one more message in the queue of a session. Returns `false` when the new message is to be dropped
     /// instead.
     pub(crate) fn make_room(&mut self, session: u32, topic: &str) -> bool {
@@ -281,7 +281,7 @@ impl Shard {
         if u64::from(slot.queued) <= limits.messages && slot.queued_bytes <= limits.bytes {
             self.sessions.full_queues.raised.sessions.remove(&number);
         }
-        let is_full = self.sessions.is_over_quota(slot, 1, &self.config);
+        let is_full = self.sessions.is_over_quota(slot, 1, self.config);
         // While memory is short, the queue of a client that is behind does not grow.
         let is_short =
             self.budget.pressure() >= Pressure::Refuse && self.sessions.is_behind(session);
@@ -307,7 +307,7 @@ impl Shard {
         while self
             .sessions
             .get(session)
-            .is_some_and(|slot| self.sessions.is_over_quota(slot, more, &self.config))
+            .is_some_and(|slot| self.sessions.is_over_quota(slot, more, self.config))
         {
             match self.evict_oldest(session) {
                 Eviction::One => {}
@@ -324,22 +324,10 @@ impl Shard {
         true
     }
 
-    /// Shortens a queue whose rows can be read now.
-    pub(crate) fn shorten_read(&mut self, session: u32, number: u64) {
-        if self.sessions.slot_of(session, number).is_some()
-            && !self.takeover.is_migrating(session)
-            && self.load_possibly_sent(session)
-        {
-            self.shorten(session, 0);
-        }
-        // The next message for this session retries rows that cannot be read now.
-        self.sessions.full_queues.unread.remove(&session);
-    }
-
     fn evict_oldest(&mut self, session: u32) -> Eviction {
         let Some(slot) = self.sessions.get(session) else { return Eviction::Nothing };
         let (cell, sent) = (slot.cell, slot.sent());
-        let config = &self.config;
+        let config = &*self.config;
         let may_go = |d: &Delivery| config.when_full(&d.message.topic) != QueueFull::Refuse;
         let Some(body) = self.scheduler.session_mut(cell) else {
             return Eviction::Later;
@@ -351,8 +339,19 @@ impl Shard {
             return self.evict_from_disk(session);
         };
         let (message, cost_bytes) = (&delivery.message, delivery.message.cost_bytes() as u64);
-        self.drop_message(session, DropReason::QueueFull, message);
-        self.forget_delivery(session, delivery.seq, message.id, cost_bytes);
+        self.notes().drop_message(session, DropReason::QueueFull, message);
+        self.sessions.forget_delivery(
+            session,
+            delivery.seq,
+            message.id,
+            cost_bytes,
+            self.retained,
+            self.connections,
+            self.budget,
+            self.journal,
+            self.events,
+            self.config,
+        );
         Eviction::One
     }
 
@@ -369,11 +368,11 @@ impl Shard {
         let found = if is_loading {
             None
         } else {
-            self.sessions.oldest_row(session, body.outbound.cold(), &self.journal, &mut self.events)
+            self.sessions.oldest_row(session, body.outbound.cold(), self.journal, self.events)
         };
         let Some((seq, row)) = found else { return Eviction::Later };
         let (topic, message, cost_bytes) =
-            match self.clocks.oldest_of(seq, &row, &self.journal, &mut self.events, &self.config) {
+            match self.clocks.oldest_of(seq, &row, self.journal, self.events, self.config) {
                 Ok(found) => found,
                 Err(ReadFailure::Later) => return Eviction::Later,
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
@@ -387,18 +386,29 @@ impl Shard {
         if let Some(body) = self.scheduler.session_mut(cell) {
             body.outbound.skip_cold(seq + 1);
         }
-        self.drop_for(
+        self.notes().drop_for(
             session,
             DropReason::QueueFull,
             Subject { topic: &topic, ..Subject::stored(message) },
         );
-        self.forget_delivery(session, seq, message, cost_bytes);
+        self.sessions.forget_delivery(
+            session,
+            seq,
+            message,
+            cost_bytes,
+            self.retained,
+            self.connections,
+            self.budget,
+            self.journal,
+            self.events,
+            self.config,
+        );
         Eviction::One
     }
 
     /// Shortens the longest queues while the node's queue is above its quota.
     pub(crate) fn shorten_longest(&mut self) {
-        let limits = self.sessions.node_queue_room(&self.config);
+        let limits = self.sessions.node_queue_room(self.config);
         let share = |slot: &SessionSlot| {
             let messages = u64::from(slot.queued).saturating_mul(1_000) / limits.messages.max(1);
             messages.max(slot.queued_bytes.saturating_mul(1_000) / limits.bytes.max(1))
@@ -448,6 +458,20 @@ impl Shard {
             self.sessions.full_queues.compare_ms = self.now.mono_ms + COMPARE_EVERY_MS;
         }
         given > 0
+    }
+}
+
+impl Shard {
+    /// Shortens a queue whose rows can be read now.
+    pub(crate) fn shorten_read(&mut self, session: u32, number: u64) {
+        if self.sessions.slot_of(session, number).is_some()
+            && !self.takeover.is_migrating(session)
+            && self.load_possibly_sent(session)
+        {
+            self.queues().shorten(session, 0);
+        }
+        // The next message for this session retries rows that cannot be read now.
+        self.sessions.full_queues.unread.remove(&session);
     }
 
     /// Ends one session whose full queue has that policy. Returns `false` when there is none.

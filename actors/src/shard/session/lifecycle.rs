@@ -11,7 +11,7 @@ use crate::session::{SessionActor, SessionMsg};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::scheduler::Cell;
 use crate::shard::session::slot::{Deadline, SessionSlot};
-use crate::shard::{ConnId, Peers, Scheduler, Sessions, Shard};
+use crate::shard::{ConnId, Peers, Scheduler, SessionRows, Sessions, Shard};
 
 impl Sessions {
     pub(crate) fn new_session(
@@ -43,7 +43,7 @@ impl Sessions {
     }
 }
 
-impl Shard {
+impl SessionRows<'_> {
     /// Sets how long the session outlives its connection. A session that was durable once stays on disk until its end.
     pub(crate) fn set_expiry(&mut self, session: u32, expiry_s: u32) {
         let slot = &mut self.sessions[session];
@@ -55,7 +55,7 @@ impl Shard {
     }
 
     pub(crate) fn write_session(&mut self, session: u32, left_wall_ms: Option<u64>) {
-        let unsure = self.sessions.sent_mark(session, &self.takeover, &self.scheduler).unsure();
+        let unsure = self.sessions.sent_mark(session, self.takeover, self.scheduler).unsure();
         self.write_session_row(session, left_wall_ms, unsure);
     }
 
@@ -83,7 +83,7 @@ impl Shard {
             return;
         }
         let (leaves_to, all_parts_sent) = self.takeover.leaving_record(session);
-        let sent = self.sessions.sent_mark(session, &self.takeover, &self.scheduler);
+        let sent = self.sessions.sent_mark(session, self.takeover, self.scheduler);
         let record = SessionRecord {
             number: slot.number,
             expiry_s: slot.expiry_s,
@@ -109,26 +109,14 @@ impl Shard {
         let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
         for (filter, cell) in subscriptions {
             let Some((options, id)) = self.scheduler.subscription_of(cell) else { continue };
-            self.peers.announce_interest(
-                &filter,
-                options.qos,
-                false,
-                false,
-                &mut self.events,
-                self.now,
-            );
-            self.peers.announce_interest(
-                &filter,
-                options.qos,
-                true,
-                true,
-                &mut self.events,
-                self.now,
-            );
-            self.sessions.write_subscription(session, &filter, options, id, &mut self.journal);
+            self.peers.announce_interest(&filter, options.qos, false, false, self.events, self.now);
+            self.peers.announce_interest(&filter, options.qos, true, true, self.events, self.now);
+            self.sessions.write_subscription(session, &filter, options, id, self.journal);
         }
     }
+}
 
+impl Shard {
     /// Sends a packet once all rows of this session are durable.
     pub(crate) fn send_when_durable(&mut self, session: u32, packet: Packet) {
         // After the store has failed, held packets never leave: later ones must not wait for them.
@@ -171,13 +159,13 @@ impl Shard {
                 let text = "a session expiry in DISCONNECT where CONNECT had none";
                 return self.close(conn, ReasonCode::ProtocolError, text);
             }
-            self.set_expiry(session, expiry_s.min(expiry_max));
+            self.session_rows().set_expiry(session, expiry_s.min(expiry_max));
             self.sessions[session].expiry_kept = false;
         }
         if !will {
             self.announcer().forget_will(session);
         }
-        self.note_disconnected(session, "Success".into(), "the client said DISCONNECT");
+        self.refusing().note_disconnected(session, "Success".into(), "the client said DISCONNECT");
         self.connections.count_success(conn, &self.sessions);
         self.end(conn);
     }
@@ -191,11 +179,11 @@ impl Shard {
         }
         slot.conn = None;
         self.forget_asked(session);
-        self.announce_live(session, false);
+        self.subscribing().announce_live(session, false);
         self.connections.count_disconnected();
         self.diagnostics.send_connection_change(session, false, &self.sessions);
         self.sign_closed(session, conn);
-        self.raise_disconnected(session, conn);
+        self.raising().raise_disconnected(session, conn);
         self.bridge_left(session);
         let slot = &mut self.sessions[session];
         let cell = slot.cell;
@@ -226,7 +214,7 @@ impl Shard {
             ),
             None => self.announcer().settle_presence(session),
         }
-        self.write_session(session, Some(wall_ms));
+        self.session_rows().write_session(session, Some(wall_ms));
         self.sessions.arm_session(session);
     }
 

@@ -1,11 +1,8 @@
 //! Decides who may use the session of a client id. The session goes on for its own user, and for the first login of a
 //! client that had none. Another user replaces the session when the client id is listed with that user.
 
-use outpost_mqtt::packet::{Connect, ReasonCode};
-
 use crate::ports::Identity;
-use crate::shard::connection::reject::Cause;
-use crate::shard::{ConnId, Events, LogLevel, Router, Sessions, Shard};
+use crate::shard::{Events, LogLevel, Router, Sessions, Shard};
 
 /// Access of a client to the session of its client id, on this node or another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,21 +72,5 @@ impl Shard {
         } else {
             SessionAccess::Refuse
         }
-    }
-
-    /// Refuses a client whose id belongs to the session of another user. The log says how to give the id away.
-    pub(crate) fn refuse_takeover(&mut self, conn: ConnId, connect: &Connect, identity: &Identity) {
-        let id = &identity.client_id;
-        let way = if identity.user.is_some() {
-            "add it to client_ids of this user in [[security.user]], or for a name that changes with each login set \
-             security.login_service.client_id_as_user, or "
-        } else {
-            ""
-        };
-        let text = format!(
-            "the client id has a kept session of another user; {way}end the old session: outpost client kick --end-session {:?}",
-            &**id
-        );
-        self.reject(conn, connect, Cause::Other(ReasonCode::NotAuthorized, &text));
     }
 }

@@ -26,7 +26,7 @@ impl Shard {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let waiting = slot.qos0_buffer.as_ref().map_or(0, |ring| ring.len());
         if short && (out > limit / SHED_DIVISOR || waiting > 0) {
-            return self.drop_message(session, DropReason::Memory, outgoing.message);
+            return self.notes().drop_message(session, DropReason::Memory, outgoing.message);
         }
         if out <= limit && waiting == 0 {
             return self.write_qos0(session, conn, outgoing);
@@ -38,10 +38,10 @@ impl Shard {
                 self.write_qos0(session, conn, outgoing);
             }
             Overload::DropNew => {
-                self.drop_message(session, DropReason::SlowClient, outgoing.message);
+                self.notes().drop_message(session, DropReason::SlowClient, outgoing.message);
             }
             Overload::Disconnect => {
-                self.drop_message(session, DropReason::SlowClient, outgoing.message);
+                self.notes().drop_message(session, DropReason::SlowClient, outgoing.message);
                 let text = "it does not read what it asked for";
                 self.connections.cut_off(conn, ReasonCode::QuotaExceeded, text);
             }
@@ -65,9 +65,9 @@ impl Shard {
             ring.push_back(outgoing.to_delivery(0, None));
         } else if let Some(oldest) = ring.pop_front_if(|_| policy == Overload::DropOld) {
             ring.push_back(outgoing.to_delivery(0, None));
-            self.drop_message(session, DropReason::SlowClient, &oldest.message);
+            self.notes().drop_message(session, DropReason::SlowClient, &oldest.message);
         } else {
-            self.drop_message(session, DropReason::SlowClient, outgoing.message);
+            self.notes().drop_message(session, DropReason::SlowClient, outgoing.message);
         }
         self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
     }
@@ -95,7 +95,7 @@ impl Shard {
             ) {
                 self.write_qos0(session, conn, Outgoing::of(&delivery));
             } else {
-                self.drop_message(session, DropReason::Revoked, &delivery.message);
+                self.notes().drop_message(session, DropReason::Revoked, &delivery.message);
             }
         }
     }

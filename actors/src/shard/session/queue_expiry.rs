@@ -9,7 +9,7 @@ use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Clocks, Events, Sessions, Shard, ShardJournal};
+use crate::shard::{Clocks, Events, Queues, Sessions, ShardJournal};
 
 /// Pause between two searches of all full queues. Shorter: more reads from disk; longer: expired messages hold
 /// publishers back for longer.
@@ -95,7 +95,7 @@ impl Clocks {
     }
 }
 
-impl Shard {
+impl Queues<'_> {
     /// Rows that were deleted by the previous step are gone from disk: reads the next ones.
     pub(crate) fn expire_rows(&mut self, session: u32, number: u64, from: u64) {
         self.sessions.queue_expiry.reading = false;
@@ -131,12 +131,23 @@ impl Shard {
             let progress = sent.progress_at(seq, qos, record.progress());
             if record.expires_wall_ms.is_some_and(|due_ms| due_ms <= self.now.wall_ms)
                 && progress == SendProgress::Unsent
-                && self.clocks.has_expired(seq, &value, &self.journal, &mut self.events, self.now)
+                && self.clocks.has_expired(seq, &value, self.journal, self.events, self.now)
             {
                 let id = MessageId { node: NodeId(record.node), seq: record.seq };
-                self.drop_for(session, DropReason::Expired, Subject::stored(id));
+                self.notes().drop_for(session, DropReason::Expired, Subject::stored(id));
                 self.sessions.queue_expiry.gone = self.journal.mark();
-                self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
+                self.sessions.forget_delivery(
+                    session,
+                    seq,
+                    id,
+                    record.bytes.unwrap_or(0).into(),
+                    self.retained,
+                    self.connections,
+                    self.budget,
+                    self.journal,
+                    self.events,
+                    self.config,
+                );
             }
         }
         page.next

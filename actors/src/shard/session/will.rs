@@ -7,8 +7,7 @@ use outpost_model::{Hlc, MessageProperties, Now, Role, topic};
 use outpost_mqtt::packet::{Publish, ReasonCode, Will};
 use outpost_store::{ReadError, Space};
 
-use crate::ledger::DropReason;
-use crate::ledger::Ledger;
+use crate::ledger::{DropReason, Ledger};
 use crate::ports::{Credential, Identity, Proof};
 use crate::record;
 use crate::shard::durability::after_sync::AckTo;
@@ -275,7 +274,11 @@ impl Shard {
             || self.gate.has_withdrawn(&identity, pending.credential)
         {
             self.sessions.unwrite_will(session, &mut self.journal);
-            self.note_publish_refused(session, &publish_of(will), ReasonCode::NotAuthorized);
+            self.refusing().note_publish_refused(
+                session,
+                &publish_of(will),
+                ReasonCode::NotAuthorized,
+            );
             return self.ledger.drop_unqueued(DropReason::Denied, 1);
         }
         // Before the first link of a node, a CONNECT gets no stamp. The status that the will replaces stands in for that stamp.
@@ -296,7 +299,7 @@ impl Shard {
             return;
         }
         self.sessions.unwrite_will(session, &mut self.journal);
-        self.span_refused(Some(session), &publish_of(will), ReasonCode::QuotaExceeded);
+        self.refusing().span_refused(Some(session), &publish_of(will), ReasonCode::QuotaExceeded);
         self.events.count_refused_will(&identity.client_id, &mut self.ledger);
     }
 

@@ -89,7 +89,11 @@ impl Shard {
                 effect,
                 self.now,
             );
-            return self.drop_message(session, DropReason::SlowClient, &one.delivery.message);
+            return self.notes().drop_message(
+                session,
+                DropReason::SlowClient,
+                &one.delivery.message,
+            );
         }
         held.bytes += one.bytes();
         held.all.push_back(one);
@@ -132,7 +136,7 @@ impl Shard {
     pub(super) fn drop_held_deliveries(&mut self, session: u32, held: HeldDeliveries) {
         for one in held.all.into_iter().filter(|one| one.id.is_none()) {
             self.ledger.owed += 1;
-            self.drop_message(session, DropReason::Offline, &one.delivery.message);
+            self.notes().drop_message(session, DropReason::Offline, &one.delivery.message);
         }
     }
 
@@ -181,7 +185,9 @@ impl Shard {
                 ),
         ) {
             (None, true) => self.enqueue_qos0(session, conn, Outgoing::of(delivery)),
-            (None, false) => self.drop_message(session, DropReason::Revoked, &delivery.message),
+            (None, false) => {
+                self.notes().drop_message(session, DropReason::Revoked, &delivery.message)
+            }
             (Some(_), true) => self.write_delivery_to(session, conn, delivery, *id, *dup),
             // It goes to no other member of a share group, which could pass it back without end.
             (Some(id), false) => {

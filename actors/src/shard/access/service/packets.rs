@@ -102,7 +102,7 @@ impl Shard {
         let WaitingPacket::Publish(publish) = packet else { return };
         let (qos, reason) = (publish.qos, ReasonCode::ServerBusy);
         self.ledger.refused += 1;
-        self.note_publish_refused(session, publish, reason);
+        self.refusing().note_publish_refused(session, publish, reason);
         if let Some(id) = publish.packet_id {
             let cell = self.sessions[session].cell;
             self.send(cell, SessionMsg::Accepted { id, qos, reason, same_link: false });
@@ -140,9 +140,9 @@ impl Shard {
         let (number, received_ms) = (self.sessions[session].number, self.now.mono_ms);
         let to_client =
             |id| AckTo::Client { session, number, conn, id, qos: publish.qos, received_ms };
-        self.raise_authorized(session, "publish", &publish.topic, false);
+        self.raising().raise_authorized(session, "publish", &publish.topic, false);
         self.ledger.drop_unqueued(DropReason::Denied, 1);
-        self.note_publish_refused(session, publish, ReasonCode::NotAuthorized);
+        self.refusing().note_publish_refused(session, publish, ReasonCode::NotAuthorized);
         self.answer(publish.packet_id.map_or(AckTo::None, to_client), ReasonCode::NotAuthorized);
     }
 }

@@ -252,7 +252,7 @@ impl Shard {
     pub(crate) fn departure_timeout(&mut self) {
         self.redirect_timeout();
         self.leave_timeout();
-        self.handover_timeout();
+        self.offers().handover_timeout();
     }
 
     fn resume_leave(&mut self, record: LeaveRecord) {
@@ -266,5 +266,15 @@ impl Shard {
     /// Whether a node, this one or another, offers its sessions, because it leaves the cluster or stops.
     pub fn is_leaving_cluster(&self, node: NodeId) -> bool {
         self.cluster_state.is_leaving_cluster(node)
+    }
+
+    /// Whether a stopping node is still handing its sessions over.
+    pub fn hands_over(&self) -> bool {
+        self.departures.hands_over()
+    }
+
+    /// The progress of a drain. Looks at every session, unless the node serves.
+    pub fn remaining(&self) -> Remaining {
+        self.unfinished().remaining()
     }
 }

@@ -9,7 +9,7 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::connection::redirect::RedirectInfo;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
-    ClusterState, Departures, Peers, Presences, Sessions, Shard, ShardConfig, Takeover,
+    ClusterState, Departures, Peers, Presences, Sessions, ShardConfig, Takeover, Unfinished,
 };
 
 /// Client ids in the text about sessions that cannot move. Fewer: an operator has to search; more: a long line.
@@ -167,12 +167,11 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// The progress of a drain. Looks at every session, unless the node serves.
-    pub fn remaining(&self) -> Remaining {
+impl Unfinished<'_> {
+    pub(crate) fn remaining(&self) -> Remaining {
         let phase = self.departures.drain_phase();
         let mut remaining = Remaining {
-            clients: self.redirection(),
+            clients: self.connections.redirection(self.departures),
             phase,
             leave: self.departures.leaves_cluster(),
             heir: self.departures.heir().map(|heir| self.peers.name(heir)),
@@ -184,13 +183,13 @@ impl Shard {
         };
         if phase != DrainPhase::Serving {
             let tally = Tally::of(self.sessions.sessions_to_move(
-                &self.takeover,
-                &self.cluster_state,
-                &self.config,
+                self.takeover,
+                self.cluster_state,
+                self.config,
             ));
             (remaining.sessions, remaining.messages) = (tally.sessions, tally.messages);
             remaining.holds.extend(tally.wait("sessions", ""));
-            remaining.holds.extend(self.peers.queue_waits(|_| true, &self.sessions));
+            remaining.holds.extend(self.peers.queue_waits(|_| true, self.sessions));
             let outside = self.departures.leaving.iter().flat_map(|it| &it.outside.waits);
             remaining.holds.extend(outside.cloned());
             remaining.waits = self.leave_waits();
@@ -199,7 +198,7 @@ impl Shard {
             let silent = self
                 .peers
                 .ids()
-                .filter(|id| self.cluster_state.answer_of(*id, &self.config).is_none());
+                .filter(|id| self.cluster_state.answer_of(*id, self.config).is_none());
             remaining.unanswered = silent.map(|id| self.peers.name(id)).collect();
         }
         remaining
@@ -208,16 +207,16 @@ impl Shard {
     /// The reasons why the present phase does not end.
     pub(super) fn leave_waits(&self) -> Vec<Wait> {
         let Some(leaving) = &self.departures.leaving else {
-            return self.departures.client_waits(&self.sessions, self.now);
+            return self.departures.client_waits(self.sessions, self.now);
         };
         let mut waits = match leaving.phase {
             DrainPhase::Serving | DrainPhase::Left => return Vec::new(),
             DrainPhase::Draining => {
                 return self
                     .departures
-                    .client_waits(&self.sessions, self.now)
+                    .client_waits(self.sessions, self.now)
                     .into_iter()
-                    .chain(self.departures.will_wait(&self.presence, &self.sessions, self.now))
+                    .chain(self.departures.will_wait(self.presence, self.sessions, self.now))
                     .collect();
             }
             DrainPhase::Moving => self.moving_waits(leaving),
@@ -241,7 +240,7 @@ impl Shard {
                 movable.extend((!self.may_abandon(session)).then_some(slot));
             } else if self
                 .cluster_state
-                .session_claim(&slot.client_id, &self.config)
+                .session_claim(&slot.client_id, self.config)
                 .is_some_and(|(owner, _)| owner == me)
             {
                 movable.push(slot);
@@ -264,7 +263,7 @@ impl Shard {
     fn moving_waits(&self, leaving: &Leaving) -> Vec<Wait> {
         let mut waits = self.session_waits();
         let has_room = |heir| {
-            self.cluster_state.answer_of(heir, &self.config).is_some_and(|answer| answer.has_room)
+            self.cluster_state.answer_of(heir, self.config).is_some_and(|answer| answer.has_room)
         };
         if !leaving.heir.is_some_and(|heir| waits.is_empty() || has_room(heir)) {
             let text = "an heir: a linked node of this release that stays and has room \
@@ -293,7 +292,7 @@ impl Shard {
         let is_open = |id| !self.cluster_state.offer_of(id).is_some_and(|offer| offer.is_closed);
         let is_awaited = |id| self.awaited_peers().any(|(other, _)| other == id);
         let behind = self.peers.linked_peers().filter(|(id, _)| {
-            !self.peers.has_stored(*id, leaving.marks, &self.retained, &self.cluster_state)
+            !self.peers.has_stored(*id, leaving.marks, self.retained, self.cluster_state)
         });
         let named = behind.map(|(id, _)| {
             let name = self.peers.name(id);
@@ -303,7 +302,7 @@ impl Shard {
         if leaving.leave.force && leaving.phase == DrainPhase::Parting {
             return waits; // the other data was given up in the phase before
         }
-        waits.extend(self.peers.queue_waits(|id| is_awaited(id) && is_open(id), &self.sessions));
+        waits.extend(self.peers.queue_waits(|id| is_awaited(id) && is_open(id), self.sessions));
         waits.extend(leaving.outside.waits.iter().cloned());
         if !leaving.outside.is_done && leaving.outside.waits.is_empty() {
             waits.push(Wait::reason("shadows", "the last changes of shadows and registry"));
@@ -317,9 +316,9 @@ impl Shard {
             && self.takeover.is_known_at(
                 session,
                 self.peers.linked_peers().map(|(id, _)| id),
-                &self.cluster_state,
-                &self.sessions,
-                &self.config,
+                self.cluster_state,
+                self.sessions,
+                self.config,
             )
     }
 

@@ -14,7 +14,7 @@ use crate::shard::cluster::leave::offers::{Offer, digest_of};
 use crate::shard::cluster::leave::remaining::is_of_client;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{
-    ClusterState, Departures, Events, LogLevel, Peers, Sessions, Shard, ShardConfig,
+    ClusterState, Departures, Events, LogLevel, Offers, Peers, Sessions, ShardConfig,
 };
 
 /// Time that a stopping node hands its sessions over. Shorter: the clients of a large node miss their sessions until it is
@@ -98,12 +98,7 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// Whether a stopping node is still handing its sessions over.
-    pub fn hands_over(&self) -> bool {
-        self.departures.hands_over()
-    }
-
+impl Offers<'_> {
     /// The clients of a stopping node are gone.
     pub(crate) fn begin_handover(&mut self) {
         let can_write = self.journal.failed().is_none() && self.journal.stalled().is_none();
@@ -112,12 +107,11 @@ impl Shard {
             || self.peers.is_listed_as_leaf(self.config.node)
             || self.departures.leaves_cluster()
             || !can_write
-            || self.peers.possible_heirs(&self.cluster_state, &self.config).is_empty()
+            || self.peers.possible_heirs(self.cluster_state, self.config).is_empty()
         {
             return;
         }
-        let Some(kept) = self.sessions.longest_queues(&mut self.events, &self.config, self.now)
-        else {
+        let Some(kept) = self.sessions.longest_queues(self.events, self.config, self.now) else {
             let effect = "the sessions stay at this node while it is down";
             return self.events.log_limit("HANDOVER_BYTES_MAX", None, effect, self.now);
         };
@@ -138,14 +132,14 @@ impl Shard {
             it.least = (remaining, now_ms);
         }
         let (paused_ms, mut candidates) =
-            (now_ms - it.least.1, self.peers.possible_heirs(&self.cluster_state, &self.config));
+            (now_ms - it.least.1, self.peers.possible_heirs(self.cluster_state, self.config));
         if remaining == 0 || paused_ms >= HANDOVER_PAUSE_MS_MAX || now_ms >= it.end_ms {
             return self.end_handover(sessions);
         }
         if candidates.is_empty() && it.offer.heir.is_none() {
             return self.end_handover(0);
         }
-        candidates.retain(|node| self.cluster_state.answer_of(*node, &self.config).is_some());
+        candidates.retain(|node| self.cluster_state.answer_of(*node, self.config).is_some());
         let present = it.offer.heir.map(NodeId).filter(|heir| candidates.contains(heir));
         // The next node in a circle, so that the sessions of several stopping nodes do not all go to one.
         let next = candidates.iter().find(|node| **node > self.config.node).or(candidates.first());
@@ -153,7 +147,7 @@ impl Shard {
         if heir != it.offer.heir || (paused_ms >= ROUND_MS && now_ms >= it.offer.round + ROUND_MS) {
             (it.offer.heir, it.offer.round) = (heir, now_ms);
         }
-        self.offers().write_offer(&it.offer);
+        self.write_offer(&it.offer);
         it.due_ms = now_ms + STEP_MS + self.sessions.len() as u64 / 100;
         self.departures.handover = Some(it);
     }
@@ -167,7 +161,7 @@ impl Shard {
                 remaining += u64::from(self.takeover.forwards_for(session, is_linked))
                     * (1 + u64::from(slot.queued));
             } else if !offer.kept.iter().flatten().any(|kept| *kept == digest_of(&slot.client_id))
-                && self.cluster_state.session_claim(&slot.client_id, &self.config).is_some_and(
+                && self.cluster_state.session_claim(&slot.client_id, self.config).is_some_and(
                     |(owner, _)| {
                         owner == self.config.node
                             || self.cluster_state.is_handed_over(&slot.client_id)
@@ -182,8 +176,8 @@ impl Shard {
     }
 
     fn end_handover(&mut self, staying: u64) {
-        self.offers().withdraw_offer();
-        if staying > 0 && !self.peers.possible_heirs(&self.cluster_state, &self.config).is_empty() {
+        self.withdraw_offer();
+        if staying > 0 && !self.peers.possible_heirs(self.cluster_state, self.config).is_empty() {
             let text = format!(
                 "{staying} sessions were not handed over in time (HANDOVER_MS_MAX, HANDOVER_PAUSE_MS_MAX); their clients \
                  find them when this node is back"

@@ -8,8 +8,8 @@ use crate::shard::cluster::leave::offers::Offer;
 use crate::shard::cluster::leave::{DrainPhase, Leave, Wait};
 use crate::shard::cluster::peers::backlog::ChangeMarks;
 use crate::shard::{
-    ClusterState, Connections, Departures, Event, LogLevel, Peers, Sessions, Shard, ShardConfig,
-    Takeover,
+    ClusterState, Connections, Departures, Event, LogLevel, Offers, Peers, Sessions, Shard,
+    ShardConfig, Takeover,
 };
 
 /// Interval of the steps. A step looks at each session, so a large node adds a millisecond for each hundred of them.
@@ -160,6 +160,19 @@ impl Departures {
     }
 }
 
+impl Offers<'_> {
+    fn offer_sessions(&mut self) {
+        let heir =
+            self.departures.choose_heir(self.peers, self.cluster_state, self.config, self.now);
+        let is_closed = self.departures.is_closed_to_peers();
+        let Some(leaving) = &mut self.departures.leaving else { return };
+        leaving.heir = heir;
+        let offer =
+            Offer { heir: heir.map(|heir| heir.0), round: leaving.round_ms, is_closed, kept: None };
+        self.write_offer(&offer);
+    }
+}
+
 impl Shard {
     pub(super) fn leave_timeout(&mut self) {
         let (now_ms, pause_ms) = (self.now.mono_ms, STEP_MS + self.sessions.len() as u64 / 100);
@@ -170,7 +183,7 @@ impl Shard {
         leaving.due_ms = now_ms + pause_ms;
         let phase = leaving.phase;
         if phase >= DrainPhase::Moving {
-            self.offer_sessions();
+            self.offers().offer_sessions();
         }
         if phase >= DrainPhase::Closing {
             self.close_idle_bridges();
@@ -185,7 +198,7 @@ impl Shard {
             self.now,
         );
         self.ask_last_barriers();
-        let waits = self.leave_waits();
+        let waits = self.unfinished().leave_waits();
         let Some(leaving) = &mut self.departures.leaving else { return };
         let stalled_ms = leaving.measure(waits.iter().map(|wait| wait.count).sum(), now_ms);
         if phase == DrainPhase::Moving && stalled_ms.min(now_ms - leaving.round_ms) >= ROUND_MS {
@@ -222,22 +235,11 @@ impl Shard {
         if phase == DrainPhase::Left {
             self.departures.write_leave(&mut self.journal, &self.config);
             self.events.log(LogLevel::Info, "this node has left the cluster".to_owned());
-            for lost in self.remaining().holds {
+            for lost in self.unfinished().remaining().holds {
                 self.events
                     .log(LogLevel::Warn, format!("lost with the disk of this node: {}", lost.text));
             }
         }
-    }
-
-    fn offer_sessions(&mut self) {
-        let heir =
-            self.departures.choose_heir(&self.peers, &self.cluster_state, &self.config, self.now);
-        let is_closed = self.departures.is_closed_to_peers();
-        let Some(leaving) = &mut self.departures.leaving else { return };
-        leaving.heir = heir;
-        let offer =
-            Offer { heir: heir.map(|heir| heir.0), round: leaving.round_ms, is_closed, kept: None };
-        self.offers().write_offer(&offer);
     }
 
     /// After the last session has gone: asks each peer for the events that it had for this node until then.
@@ -245,7 +247,7 @@ impl Shard {
         if self.departures.drain_phase() != DrainPhase::Moving {
             return;
         }
-        let has_sessions = !self.session_waits().is_empty();
+        let has_sessions = !self.unfinished().session_waits().is_empty();
         let Some(leaving) = &mut self.departures.leaving else { return };
         let mut barriers = std::mem::take(&mut leaving.barriers);
         if has_sessions {

@@ -225,7 +225,7 @@ impl Shard {
         self.peers.write_peer(node, &mut self.journal);
         self.peers.assign_packet_ids(&mut self.takeover, &self.config);
         self.takeover.wait_for_peer(node);
-        self.answer_owners(); // its claims may have come before its filters
+        self.answers().answer_owners(); // its claims may have come before its filters
         true
     }
 }

@@ -7,7 +7,7 @@ use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Events, MessageIds, Peers, Shard, ShardJournal};
+use crate::shard::{Answers, Events, MessageIds, Peers, ShardJournal};
 
 /// Barriers of one peer that wait for the peer's outbox. Fewer: under load a barrier replaces the one before it, and both wait
 /// longer; more: a peer that keeps asking takes more memory.
@@ -102,7 +102,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Answers<'_> {
     /// A peer answers a barrier.
     pub(crate) fn barrier_passed(&mut self, id: NodeId, number: u64) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_membership::{PeerFrame, StateEntry};
-use outpost_model::Now;
 use outpost_model::lww::was_removed;
-use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, NodeId};
+use outpost_model::{Hlc, LwwEntry, LwwMap, LwwStamp, NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, RetainedFloor, StateRecord};
@@ -432,7 +431,7 @@ impl Shard {
         }
         self.directory().defend_user(&key, &entry);
         // The stamp of a handover is older than other writes of its node.
-        let is_handover = self.defend_connection(&key, &entry);
+        let is_handover = self.claims().defend_connection(&key, &entry);
         let writer = self.peers.get(node).filter(|_| node != id && !is_handover);
         let is_late = writer.is_some_and(|writer| {
             was_removed(&self.cluster_state.map, &key, &entry, writer.state.seen_own())

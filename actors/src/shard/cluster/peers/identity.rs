@@ -12,9 +12,8 @@ mod lives;
 use std::collections::BTreeSet;
 
 use outpost_membership::{Hello, PeerFrame, PreviousStore};
-use outpost_model::Now;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
-use outpost_model::{Hlc, LwwEntry, LwwPeer, MessageId, NodeId};
+use outpost_model::{Hlc, LwwEntry, LwwPeer, MessageId, NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, EarlierRecord, IdentityRecord, LifeRecord, PeerRecord};
@@ -497,7 +496,7 @@ impl Shard {
             // The peer's disk has lost events that the peer had acknowledged.
             self.restart_leaving(|to| to == id);
             self.takeover.forget_open_requests(id);
-            self.answer_owners();
+            self.answers().answer_owners();
         }
         if is_present {
             self.event_acked(id, events_seen);

@@ -276,7 +276,7 @@ impl Shard {
         match event.target.as_deref().and_then(|target| target.session.as_deref()) {
             _ if is_leaf => self.route_from_leaf(id, &event.message, event.target.as_deref(), true),
             Some(part) => self.receive_part(id, part, &event.message),
-            None if self.receive_entry(&event.message) => {}
+            None if self.queues().receive_entry(&event.message) => {}
             None => self.route_once(id, &event.message, event.target.as_deref(), true),
         }
         if event.is_ahead {
@@ -309,19 +309,20 @@ impl Shard {
         }
         if self.peers.is_leaf(id) {
             return self.config.when_full(&message.topic) != QueueFull::Refuse
-                || !self.recipients_of(id, event).iter().flatten().any(|r| self.is_full(r));
+                || !self.recipients_of(id, event).iter().flatten().any(|r| self.room().is_full(r));
         }
-        if self.refuses_entry(message) {
+        if self.feeds.refuses_entry(message, &self.sessions, &self.clocks, &self.config) {
             return false;
         }
         if self.config.when_full(&message.topic) != QueueFull::Refuse {
             return true;
         }
         let (here, away) = self.receivers_of_event(message, event.target.as_deref());
-        let is_full =
-            |it| self.is_full(it) && !self.takeover.may_pass_on(it, &self.peers, &self.config);
+        let is_full = |it| {
+            self.room().is_full(it) && !self.takeover.may_pass_on(it, &self.peers, &self.config)
+        };
         let lacks_room = here.recipients.iter().any(is_full)
-            || away.iter().any(|share| self.is_passing_full(share, message));
+            || away.iter().any(|share| self.room().is_passing_full(share, message));
         let Self { takeover, sessions, events, now, .. } = self;
         !lacks_room || takeover.admit_overfill((id, message.cost_bytes()), sessions, events, *now)
     }

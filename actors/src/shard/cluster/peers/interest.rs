@@ -10,7 +10,7 @@ use outpost_store::Space;
 
 use crate::shard::cluster::peers::links::interest_key;
 use crate::shard::diagnostics::interest::InterestStats;
-use crate::shard::{Connections, Events, LogLevel, Peers, Router, Shard, ShardJournal};
+use crate::shard::{Connections, Events, LogLevel, Peers, Router, ShardJournal, Subscribing};
 
 /// Name of the limit for filters that cannot be widened, for the log.
 pub(crate) const UNWIDENED_LIMIT: &str =
@@ -157,7 +157,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Subscribing<'_> {
     /// Counts the subscriptions there are, with the first peer.
     pub(super) fn begin_counting_interest(&mut self) {
         if self.peers.interest.is_some() {
@@ -184,6 +184,6 @@ impl Shard {
         self.peers.count_leaf_interest(&mut interest);
         self.peers.interest = Some(interest);
         self.peers.own.is_version_due = true;
-        self.peers.log_filter_limit(0, 0, &mut self.events, self.now);
+        self.peers.log_filter_limit(0, 0, self.events, self.now);
     }
 }

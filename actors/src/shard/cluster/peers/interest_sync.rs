@@ -155,7 +155,7 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.exchange = Exchange { is_relayed, ..Exchange::default() };
         self.peers.apply_fixed_interest(id, &self.config);
-        self.begin_counting_interest();
+        self.subscribing().begin_counting_interest();
     }
 
     pub(super) fn peer_interest_sync(

@@ -7,8 +7,7 @@ use outpost_model::{Hlc, LwwPeer, NodeId, Now};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 use outpost_store::Space;
 
-use crate::ledger::DropReason;
-use crate::ledger::Ledger;
+use crate::ledger::{DropReason, Ledger};
 use crate::record::{self, PeerRecord};
 use crate::shard::cluster::peers::custody::{FORMER_IDS_MAX, Loss};
 use crate::shard::cluster::peers::identity::EARLIER_IDS_MAX;
@@ -171,7 +170,7 @@ impl Shard {
         if is_new {
             self.peers.assign_packet_ids(&mut self.takeover, &self.config);
             self.arrivals().keep_receipts_if_alone();
-            self.answer_owners(); // its claims may have come through another node
+            self.answers().answer_owners(); // its claims may have come through another node
         }
     }
 
@@ -234,7 +233,7 @@ impl Shard {
         }
         self.peers.report_version(id, &mut self.events);
         self.peers.node_lost(id, &self.feeds, &mut self.journal, &mut self.events, self.now);
-        self.stop_waiting_for(id);
+        self.answers().stop_waiting_for(id);
         self.settle();
     }
 
@@ -253,7 +252,7 @@ impl Shard {
         if id == self.config.node {
             self.outboxes().drop_outbox(id); // in a copy of another node's store; that node sends these messages
         } else {
-            self.hold_outbox(id, Loss::Forgotten);
+            self.losses().hold_outbox(id, Loss::Forgotten);
         }
         let dropped = (self.ledger.dropped_all() - before) as usize;
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
@@ -390,8 +389,8 @@ impl Shard {
             PeerFrame::Barrier { number } => {
                 self.peers.peer_barrier(id, number, &self.message_ids, &mut self.journal)
             }
-            PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
-            PeerFrame::Custody(note) => self.handle_custody(id, note)?,
+            PeerFrame::BarrierPassed { number } => self.answers().barrier_passed(id, number),
+            PeerFrame::Custody(note) => self.leaf_custody().handle_custody(id, note)?,
             PeerFrame::Shadow(_)
             | PeerFrame::Registry(_)
             | PeerFrame::Query(_)

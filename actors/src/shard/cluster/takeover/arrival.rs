@@ -5,7 +5,7 @@ use outpost_model::NodeId;
 use crate::record::PartKind;
 use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState};
-use crate::shard::{Arrivals, Shard};
+use crate::shard::{Answers, Arrivals, Shard};
 
 /// Bytes of the filters that a client removes before its session has arrived. Lower: more of these subscriptions return; higher: memory
 /// for each such client. `outpost_mqtt_receipts_refused_total`
@@ -34,6 +34,44 @@ impl Arrivals<'_> {
         self.keep_receipts_if_cut(session);
         if self.cluster_state.expects_more(&self.sessions[session].client_id, self.config) {
             self.expect_more(session);
+        }
+    }
+}
+
+impl Answers<'_> {
+    /// Whether the connected client has removed a subscription that arrives from a node. That node then stops forwarding for it.
+    pub(super) fn reject_unsubscribed(&mut self, session: u32, from: NodeId, filter: &str) -> bool {
+        let (slot, arrived) =
+            (&self.sessions[session], self.takeover.migrations.arrived_mut(session));
+        let is_removed = slot.conn.is_some()
+            && slot.subscriptions.get(filter).is_none()
+            && arrived.is_some_and(|it| it.unsubscribed.contains(filter));
+        if is_removed {
+            let (client_id, user) = (slot.client_id(), slot.user.clone());
+            let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
+            self.outboxes().send_part(from, &client_id, user.as_deref(), kind, None);
+        }
+        is_removed
+    }
+
+    /// Sends an unsubscription to nodes that still forward messages to an arrived session.
+    pub(crate) fn send_unsubscribed(&mut self, session: u32, filter: &str) {
+        self.takeover.close_receipts(session);
+        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
+        let slot = &self.sessions[session];
+        let (client_id, user) = (slot.client_id(), slot.user.clone());
+        let bytes = arrived.unsubscribed.iter().map(|it| it.len() + size_of::<String>());
+        if bytes.sum::<usize>() + filter.len() <= UNSUBSCRIBED_BYTES_MAX {
+            arrived.unsubscribed.insert(filter.to_owned());
+        } else {
+            self.takeover.absences.refused += 1;
+            let effect = "a removed subscription may return with the rest of its session";
+            self.events.log_limit("UNSUBSCRIBED_BYTES_MAX", Some(&client_id), effect, self.now);
+        }
+        let migration = self.cluster_state.migration(self.config.node, &client_id);
+        for node in migration.into_iter().flat_map(|migration| migration.received_from) {
+            let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
+            self.outboxes().send_part(node, &client_id, user.as_deref(), kind, None);
         }
     }
 }
@@ -170,42 +208,6 @@ impl Shard {
                 self.arrivals().keep_receipts_if_delayed(session);
             }
             self.handle_absent(&client_id, node);
-        }
-    }
-
-    /// Whether the connected client has removed a subscription that arrives from a node. That node then stops forwarding for it.
-    pub(super) fn reject_unsubscribed(&mut self, session: u32, from: NodeId, filter: &str) -> bool {
-        let (slot, arrived) =
-            (&self.sessions[session], self.takeover.migrations.arrived_mut(session));
-        let is_removed = slot.conn.is_some()
-            && slot.subscriptions.get(filter).is_none()
-            && arrived.is_some_and(|it| it.unsubscribed.contains(filter));
-        if is_removed {
-            let (client_id, user) = (slot.client_id(), slot.user.clone());
-            let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
-            self.send_part(from, &client_id, user.as_deref(), kind, None);
-        }
-        is_removed
-    }
-
-    /// Sends an unsubscription to nodes that still forward messages to an arrived session.
-    pub(crate) fn send_unsubscribed(&mut self, session: u32, filter: &str) {
-        self.takeover.close_receipts(session);
-        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
-        let slot = &self.sessions[session];
-        let (client_id, user) = (slot.client_id(), slot.user.clone());
-        let bytes = arrived.unsubscribed.iter().map(|it| it.len() + size_of::<String>());
-        if bytes.sum::<usize>() + filter.len() <= UNSUBSCRIBED_BYTES_MAX {
-            arrived.unsubscribed.insert(filter.to_owned());
-        } else {
-            self.takeover.absences.refused += 1;
-            let effect = "a removed subscription may return with the rest of its session";
-            self.events.log_limit("UNSUBSCRIBED_BYTES_MAX", Some(&client_id), effect, self.now);
-        }
-        let migration = self.cluster_state.migration(self.config.node, &client_id);
-        for node in migration.into_iter().flat_map(|migration| migration.received_from) {
-            let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
-            self.send_part(node, &client_id, user.as_deref(), kind, None);
         }
     }
 }

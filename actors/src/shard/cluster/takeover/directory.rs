@@ -7,9 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outpost_membership::takeover::Discarded;
 use outpost_membership::{Migration, SessionClaim, TakeoverAction, takeover};
-use outpost_model::Now;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
-use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId};
+use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId, Now};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::record::{self, MigrationRecord, PartKind, SessionClaimRecord};
@@ -18,7 +17,7 @@ use crate::shard::cluster::peers::custody::LOST;
 use crate::shard::cluster::presence::directory::CONNECTION;
 use crate::shard::feed::shadow_readers::SHADOW_READER;
 use crate::shard::{
-    Clocks, ClusterState, Directory, LogLevel, Sessions, Shard, ShardConfig, Takeover,
+    Answers, Clocks, ClusterState, Directory, LogLevel, Sessions, Shard, ShardConfig, Takeover,
 };
 
 /// Sessions compared with the directory in one turn. More: a turn takes longer; fewer: the comparison takes longer after a
@@ -267,6 +266,43 @@ impl Directory<'_> {
     }
 }
 
+impl Answers<'_> {
+    /// Checks a migration to another node, and answers an owner that expects parts which this node
+    /// lacks.
+    fn check_arrival(&mut self, key: &str) {
+        let Some((owner, client_id)) = key.split_once('/') else { return };
+        let Ok(owner) = owner.parse().map(NodeId) else { return };
+        let migration = self.cluster_state.migration(owner, client_id).unwrap_or_default();
+        if owner == self.config.node || !migration.received_from.contains(&self.config.node) {
+            return;
+        }
+        let session = self.sessions.of_client(client_id);
+        let leaving = session.and_then(|session| self.takeover.migrations.leaving_mut(session));
+        if leaving.is_none_or(|leaving| leaving.to != owner) {
+            self.outboxes().send_part(owner, client_id, None, PartKind::Gone, None);
+        }
+    }
+
+    /// Answers owners that expect a session this node does not have. An answer may have been lost with the process, or its
+    /// owner was no peer yet.
+    pub(crate) fn answer_owners(&mut self) {
+        let me = self.config.node;
+        let all = self.cluster_state.entries(SESSION);
+        let waits = |client_id: &str| {
+            let (owner, claim) = self.cluster_state.session_claim(client_id, self.config)?;
+            let migration = self.cluster_state.migration(owner, client_id);
+            let is_expected = takeover::expected_from(&claim, migration.as_ref()).contains(&me)
+                || claim.discarded.unanswered(owner, migration.as_ref()).contains(&me);
+            let is_here = self.sessions.of_client(client_id).is_some();
+            (is_expected && !is_here).then(|| (owner, client_id.to_owned()))
+        };
+        let client_ids = all.filter_map(|(key, _)| key.strip_prefix(SESSION));
+        for (owner, client_id) in client_ids.filter_map(waits).collect::<Vec<_>>() {
+            self.outboxes().send_part(owner, &client_id, None, PartKind::Absent, None);
+        }
+    }
+}
+
 impl Shard {
     /// The first kept sessions of another node whose client ids begin with `prefix`, with their users.
     pub fn sessions_at(
@@ -304,7 +340,7 @@ impl Shard {
         self.directory().repeat_entry(key);
         if let Some(key) = key.strip_prefix(MIGRATION) {
             self.takeover.recheck();
-            return self.check_arrival(key);
+            return self.answers().check_arrival(key);
         }
         let Some(client_id) = key.strip_prefix(SESSION) else { return };
         self.forget_lost_owner(client_id);
@@ -314,11 +350,11 @@ impl Shard {
         let Some((owner, claim)) = elsewhere else { return self.review(client_id) };
         if self.config.is_local_client(client_id) {
             if claim.from.contains(&me) || claim.discarded.nodes.contains(&me) {
-                self.answer_absent(client_id, owner, BTreeSet::new());
+                self.answers().answer_absent(client_id, owner, BTreeSet::new());
             }
             return;
         }
-        if self.overrule_late_claim(client_id, owner, &claim) {
+        if self.claims().overrule_late_claim(client_id, owner, &claim) {
             return;
         }
         let waited_for = self.cancel_connect(client_id);
@@ -328,42 +364,7 @@ impl Shard {
         }
         let is_expected = !claim.discards && (claim.from.contains(&me) || before == Some(me));
         if is_expected || claim.discarded.nodes.contains(&me) {
-            self.answer_absent(client_id, owner, waited_for);
-        }
-    }
-
-    /// Checks a migration to another node, and answers an owner that expects parts which this node
-    /// lacks.
-    fn check_arrival(&mut self, key: &str) {
-        let Some((owner, client_id)) = key.split_once('/') else { return };
-        let Ok(owner) = owner.parse().map(NodeId) else { return };
-        let migration = self.cluster_state.migration(owner, client_id).unwrap_or_default();
-        if owner == self.config.node || !migration.received_from.contains(&self.config.node) {
-            return;
-        }
-        let session = self.sessions.of_client(client_id);
-        let leaving = session.and_then(|session| self.takeover.migrations.leaving_mut(session));
-        if leaving.is_none_or(|leaving| leaving.to != owner) {
-            self.send_part(owner, client_id, None, PartKind::Gone, None);
-        }
-    }
-
-    /// Answers owners that expect a session this node does not have. An answer may have been lost with the process, or its
-    /// owner was no peer yet.
-    pub(crate) fn answer_owners(&mut self) {
-        let me = self.config.node;
-        let all = self.cluster_state.entries(SESSION);
-        let waits = |client_id: &str| {
-            let (owner, claim) = self.cluster_state.session_claim(client_id, &self.config)?;
-            let migration = self.cluster_state.migration(owner, client_id);
-            let is_expected = takeover::expected_from(&claim, migration.as_ref()).contains(&me)
-                || claim.discarded.unanswered(owner, migration.as_ref()).contains(&me);
-            let is_here = self.sessions.of_client(client_id).is_some();
-            (is_expected && !is_here).then(|| (owner, client_id.to_owned()))
-        };
-        let client_ids = all.filter_map(|(key, _)| key.strip_prefix(SESSION));
-        for (owner, client_id) in client_ids.filter_map(waits).collect::<Vec<_>>() {
-            self.send_part(owner, &client_id, None, PartKind::Absent, None);
+            self.answers().answer_absent(client_id, owner, waited_for);
         }
     }
 
@@ -402,7 +403,7 @@ impl Shard {
         };
         if let (TakeoverAction::MoveTo(_) | TakeoverAction::End(_), Some((owner, claim))) =
             (action, entry)
-            && self.overrule_late_claim(client_id, owner, claim)
+            && self.claims().overrule_late_claim(client_id, owner, claim)
         {
             return;
         }
@@ -441,7 +442,7 @@ impl Shard {
                     && !self.takeover.is_leaving(session) =>
             {
                 self.arrivals().keep_receipts(session, [lost], [lost]);
-                self.adopt(session, lost);
+                self.claims().adopt(session, lost);
             }
             TakeoverAction::MoveTo(to)
                 if self.takeover.awaits_other_claims(
@@ -465,7 +466,7 @@ impl Shard {
                 if migration.is_some_and(|it| it.received_from.contains(&me))
                     || entry.is_some_and(|(_, claim)| claim.discarded.nodes.contains(&me))
                 {
-                    self.send_part(owner, client_id, None, PartKind::Gone, None);
+                    self.outboxes().send_part(owner, client_id, None, PartKind::Gone, None);
                 }
                 self.close_session(session, text);
                 if let Some(session) = self.sessions.of_client(client_id) {

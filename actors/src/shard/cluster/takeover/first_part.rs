@@ -27,7 +27,7 @@ impl Shard {
             (_, PartKind::Unsubscribed { .. }) => {}
             (Some(owner), kind) if owner != self.config.node => {
                 let of = matches!(kind, PartKind::Delivery { .. }).then_some(&**message);
-                self.send_whole_part(owner, &part, of);
+                self.pass_part_on(owner, &part, of);
             }
             (Some(_), PartKind::Begin { .. }) => self.begin_arrival(part),
             // The claim was lost with this node's earlier store, and the peer's copy of the claim may come after the parts.
@@ -65,7 +65,8 @@ impl Shard {
             &self.peers,
             &mut self.scheduler,
         );
-        self.set_expiry(session, self.config.session.session_expiry_s_max.max(1));
+        let expiry_s = self.config.session.session_expiry_s_max;
+        self.session_rows().set_expiry(session, expiry_s.max(1));
         self.sessions[session].next_seq = claim.seq_below.clamp(1, SEQ_MAX);
         // The subscriptions that follow lie below the mount point already.
         let mount = self.gate.mount_point(&self.sessions[session].identity());
@@ -99,7 +100,13 @@ impl Shard {
                 for (filter, _) in std::mem::take(subscriptions) {
                     if self.sessions[session].subscriptions.get(&filter).is_none() {
                         let kind = PartKind::Unsubscribed { filter };
-                        self.send_part(node, &part.client_id, part.user.as_deref(), kind, None);
+                        self.outboxes().send_part(
+                            node,
+                            &part.client_id,
+                            part.user.as_deref(),
+                            kind,
+                            None,
+                        );
                     }
                 }
             }
@@ -128,12 +135,13 @@ impl Shard {
         let stay = self.takeover.migrations.next_step();
         let arriving = Arriving { from: NodeId(node), taken: Taken::default(), stay };
         self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));
-        self.set_expiry(session, expiry_s.max(1));
+        self.session_rows().set_expiry(session, expiry_s.max(1));
         let expires_ms = self.now.mono_ms + u64::from(expiry_s) * 1000;
         let slot = &mut self.sessions[session];
         slot.next_seq = next_seq.clamp(1, SEQ_MAX);
         slot.expires_ms = Deadline::at(expires_ms);
-        self.write_session(session, Some(self.now.wall_ms));
+        let left_ms = self.now.wall_ms;
+        self.session_rows().write_session(session, Some(left_ms));
         self.sessions.arm_session(session);
         self.sessions.write_all_received(
             session,

@@ -13,7 +13,9 @@ use crate::record::{self, SessionClaimRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::{SESSION, record_of, session_key};
 use crate::shard::cluster::takeover::migrations::MigrationState;
-use crate::shard::{ClusterState, Directory, Peers, Sessions, Shard, ShardConfig, Takeover};
+use crate::shard::{
+    Claims, ClusterState, Directory, Peers, Sessions, Shard, ShardConfig, Takeover,
+};
 
 pub(super) fn decode(entry: &LwwEntry<Bytes>) -> Option<SessionClaimRecord> {
     record::decode("session claim", entry.value.as_ref()?).ok()
@@ -182,6 +184,33 @@ impl Directory<'_> {
     }
 }
 
+impl Claims<'_> {
+    /// Looks at an entry of a peer before it is merged. If it is a handover for a client that is connected here, the
+    /// claim of this node gets a later stamp. Returns whether the entry is a handover.
+    pub(crate) fn defend_connection(&mut self, key: &Arc<str>, entry: &LwwEntry<Bytes>) -> bool {
+        let Some(client_id) = key.strip_prefix(SESSION).filter(|_| is_handover(entry)) else {
+            return false;
+        };
+        if self.peers.get(entry.stamp.node).is_some_and(Peer::shares_state) {
+            let from = decode(entry).and_then(|claim| claim.from).unwrap_or_default();
+            self.takeover.wait_for_heir(client_id, entry.stamp.node, &from);
+        }
+        let is_connected = self.takeover.is_waiting(client_id)
+            || self.sessions.of_client(client_id).is_some_and(|s| self.sessions[s].conn.is_some());
+        let ours = self.cluster_state.entry(key).filter(|it| it.stamp.node == self.config.node);
+        let would_lose = ours.is_some_and(|ours| {
+            // A clean start before the last CONNECT at the leaving node must not discard the later session.
+            let is_outdated = ours.stamp.hlc.0.saturating_add(1) < entry.stamp.hlc.0;
+            ours.stamp < entry.stamp && decode(ours).is_some_and(|it| !(it.discards && is_outdated))
+        });
+        if is_connected && would_lose {
+            let hlc = self.clocks.new_stamp(self.journal, self.now);
+            self.cluster_state.restamp_state(key, hlc, self.peers, self.journal);
+        }
+        true
+    }
+}
+
 impl Shard {
     /// Claims a session of a node that leaves, or that stops and `will_return`. False when that node is not the owner any more,
     /// or when another user has the client id here.
@@ -231,7 +260,8 @@ impl Shard {
         }
         if let Some(expires_ms) = slot.expires_ms.get() {
             let left_s = expires_ms.saturating_sub(self.now.mono_ms).div_ceil(1_000);
-            self.set_expiry(session, u32::try_from(left_s).unwrap_or(u32::MAX).max(1));
+            self.session_rows()
+                .set_expiry(session, u32::try_from(left_s).unwrap_or(u32::MAX).max(1));
         }
         let takes_wills = self.cluster_state.serves_clients(heir, &self.config).is_some()
             || self.cluster_state.is_taken_back(&self.sessions[session].client_id);
@@ -239,30 +269,5 @@ impl Shard {
             self.publish_will(session);
         }
         takes_wills
-    }
-
-    /// Looks at an entry of a peer before it is merged. If it is a handover for a client that is connected here, the
-    /// claim of this node gets a later stamp. Returns whether the entry is a handover.
-    pub(crate) fn defend_connection(&mut self, key: &Arc<str>, entry: &LwwEntry<Bytes>) -> bool {
-        let Some(client_id) = key.strip_prefix(SESSION).filter(|_| is_handover(entry)) else {
-            return false;
-        };
-        if self.peers.get(entry.stamp.node).is_some_and(Peer::shares_state) {
-            let from = decode(entry).and_then(|claim| claim.from).unwrap_or_default();
-            self.takeover.wait_for_heir(client_id, entry.stamp.node, &from);
-        }
-        let is_connected = self.takeover.is_waiting(client_id)
-            || self.sessions.of_client(client_id).is_some_and(|s| self.sessions[s].conn.is_some());
-        let ours = self.cluster_state.entry(key).filter(|it| it.stamp.node == self.config.node);
-        let would_lose = ours.is_some_and(|ours| {
-            // A clean start before the last CONNECT at the leaving node must not discard the later session.
-            let is_outdated = ours.stamp.hlc.0.saturating_add(1) < entry.stamp.hlc.0;
-            ours.stamp < entry.stamp && decode(ours).is_some_and(|it| !(it.discards && is_outdated))
-        });
-        if is_connected && would_lose {
-            let hlc = self.clocks.new_stamp(&mut self.journal, self.now);
-            self.cluster_state.restamp_state(key, hlc, &self.peers, &mut self.journal);
-        }
-        true
     }
 }

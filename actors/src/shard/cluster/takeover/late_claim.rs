@@ -14,9 +14,9 @@
 use outpost_membership::SessionClaim;
 use outpost_model::NodeId;
 
-use crate::shard::Shard;
+use crate::shard::Claims;
 
-impl Shard {
+impl Claims<'_> {
     /// Claims a session again whose client has connected here after the CONNECT of `claim`, or puts that decision off. False: the claim holds.
     pub(super) fn overrule_late_claim(
         &mut self,

@@ -21,8 +21,8 @@ use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::{
-    ClusterState, LogLevel, NAME_BYTES_MAX, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
-    Takeover,
+    Answers, ClusterState, LogLevel, NAME_BYTES_MAX, Scheduler, Sessions, Shard, ShardConfig,
+    ShardJournal, Subscribing, Takeover,
 };
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
@@ -122,6 +122,61 @@ impl Sessions {
         journal: &mut ShardJournal,
     ) {
         received.iter().for_each(|one| self.write_received_row(session, *one, true, journal));
+    }
+}
+
+impl Answers<'_> {
+    /// Forwards a delivery to the new node of a session that has left.
+    fn forward_delivery(
+        &mut self,
+        session: u32,
+        seq: u64,
+        record: DeliveryRecord,
+        message: &Arc<Message>,
+    ) {
+        let Some(to) = self.takeover.migrations.leaving_mut(session).map(|leaving| leaving.to)
+        else {
+            return;
+        };
+        let slot = &self.sessions[session];
+        let (client_id, user) = (slot.client_id(), slot.user.clone());
+        let kind = PartKind::Delivery { seq, record };
+        self.outboxes().send_part(to, &client_id, user.as_deref(), kind, Some(message));
+    }
+}
+
+impl Subscribing<'_> {
+    /// Restores a subscription. True when the session gets more messages than before.
+    fn subscribe_again(&mut self, session: u32, filter: &str, record: SubscriptionRecord) -> bool {
+        let slot = &self.sessions[session];
+        let Ok(parsed) = TopicFilter::new(filter.to_owned()) else { return false };
+        if filter.len() > NAME_BYTES_MAX {
+            return false; // too long for any client
+        }
+        let options = options_of(record.options);
+        if let Some(cell) = slot.subscriptions.get(filter) {
+            // It is unknown which subscription is newer. With the higher QoS no message is lost.
+            let is_higher = self
+                .scheduler
+                .subscription_of(cell)
+                .is_some_and(|(here, _)| here.qos < options.qos);
+            if is_higher {
+                self.change_subscription(session, &parsed, options, record.id);
+                self.sessions.write_subscription(session, filter, options, record.id, self.journal);
+            }
+            return is_higher;
+        }
+        if slot.subscriptions.len() >= self.config.subscriptions_max {
+            self.notes().note_revoked(
+                session,
+                filter,
+                "this node allows fewer (limits.subscriptions_max)".into(),
+            );
+            return false;
+        }
+        self.insert_subscription(session, &parsed, options, record.id);
+        self.sessions.write_subscription(session, filter, options, record.id, self.journal);
+        true
     }
 }
 
@@ -270,7 +325,7 @@ impl Shard {
             }
             PartKind::Unsubscribed { filter } => {
                 if self.takeover.is_leaving(session) {
-                    self.remove_subscription(session, &filter);
+                    self.subscribing().remove_subscription(session, &filter);
                 }
             }
         }
@@ -302,9 +357,14 @@ impl Shard {
         }
         self.note_moved_delivery(session);
         if self.feeds.contains(session) {
-            self.enqueue_feed(session, message, None);
+            self.queues().enqueue_feed(session, message, None);
         } else if self.takeover.has_left(session) {
-            self.forward_delivery(session, if holds_id { seq } else { 0 }, record, message);
+            self.answers().forward_delivery(
+                session,
+                if holds_id { seq } else { 0 },
+                record,
+                message,
+            );
         } else if record.share.is_none()
             && self.takeover.is_second_copy(
                 session,
@@ -377,24 +437,6 @@ impl Shard {
         }
     }
 
-    /// Forwards a delivery to the new node of a session that has left.
-    fn forward_delivery(
-        &mut self,
-        session: u32,
-        seq: u64,
-        record: DeliveryRecord,
-        message: &Arc<Message>,
-    ) {
-        let Some(to) = self.takeover.migrations.leaving_mut(session).map(|leaving| leaving.to)
-        else {
-            return;
-        };
-        let slot = &self.sessions[session];
-        let (client_id, user) = (slot.client_id(), slot.user.clone());
-        let kind = PartKind::Delivery { seq, record };
-        self.send_part(to, &client_id, user.as_deref(), kind, Some(message));
-    }
-
     /// Appends a delivery to a session that has later ones already. `part` says whether the delivery was queued.
     fn append_delivery(
         &mut self,
@@ -411,7 +453,7 @@ impl Shard {
         };
         if !self.access.may_receive(session, &message.topic, &self.sessions, &*self.gate) {
             self.ledger.owed += 1; // this node has other access rules
-            return self.drop_message(session, DropReason::Revoked, message);
+            return self.notes().drop_message(session, DropReason::Revoked, message);
         }
         if !self.replica().admit_late_retained(session, part, message) {
             self.takeover.absences.repeats += 1;
@@ -434,8 +476,8 @@ impl Shard {
         self.takeover.migrations.arrived_total += 1;
         let mut is_more = false;
         for (filter, record) in subscriptions {
-            is_more |= !self.reject_unsubscribed(session, from, &filter)
-                && self.subscribe_again(session, &filter, record);
+            is_more |= !self.answers().reject_unsubscribed(session, from, &filter)
+                && self.subscribing().subscribe_again(session, &filter, record);
         }
         let (is_last, was_arriving) = match self.takeover.migrations.all.get(&session) {
             Some(MigrationState::Arriving(arriving)) => {
@@ -481,45 +523,6 @@ impl Shard {
         }
         self.admit_waiting(&client_id);
         self.review(&client_id);
-    }
-
-    /// Restores a subscription. True when the session gets more messages than before.
-    fn subscribe_again(&mut self, session: u32, filter: &str, record: SubscriptionRecord) -> bool {
-        let slot = &self.sessions[session];
-        let Ok(parsed) = TopicFilter::new(filter.to_owned()) else { return false };
-        if filter.len() > NAME_BYTES_MAX {
-            return false; // too long for any client
-        }
-        let options = options_of(record.options);
-        if let Some(cell) = slot.subscriptions.get(filter) {
-            // It is unknown which subscription is newer. With the higher QoS no message is lost.
-            let is_higher = self
-                .scheduler
-                .subscription_of(cell)
-                .is_some_and(|(here, _)| here.qos < options.qos);
-            if is_higher {
-                self.change_subscription(session, &parsed, options, record.id);
-                self.sessions.write_subscription(
-                    session,
-                    filter,
-                    options,
-                    record.id,
-                    &mut self.journal,
-                );
-            }
-            return is_higher;
-        }
-        if slot.subscriptions.len() >= self.config.subscriptions_max {
-            self.note_revoked(
-                session,
-                filter,
-                "this node allows fewer (limits.subscriptions_max)".into(),
-            );
-            return false;
-        }
-        self.insert_subscription(session, &parsed, options, record.id);
-        self.sessions.write_subscription(session, filter, options, record.id, &mut self.journal);
-        true
     }
 
     /// The deliveries of an arrived session can be read, so its client may connect.

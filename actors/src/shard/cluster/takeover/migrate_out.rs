@@ -46,7 +46,7 @@ impl Takeover {
     }
 
     /// Whether an event of a peer may be forwarded to a session that has left. Forwarded events have some extra room, see
-    /// [`Shard::is_passing_full`].
+    /// [`Room::is_passing_full`].
     pub(crate) fn may_pass_on(
         &self,
         recipient: &Recipient,
@@ -132,11 +132,11 @@ impl Shard {
         );
         self.close_session(session, "the client has connected to another node");
         let Some(session) = self.sessions.of_client(&client_id) else {
-            return self.send_part(to, &client_id, None, PartKind::Absent, None); // the session ended with the connection
+            return self.outboxes().send_part(to, &client_id, None, PartKind::Absent, None); // the session ended with the connection
         };
         self.end_parking(session);
         if !self.sessions.contains(session) {
-            return self.send_part(to, &client_id, None, PartKind::Absent, None); // its queue was full
+            return self.outboxes().send_part(to, &client_id, None, PartKind::Absent, None); // its queue was full
         }
         self.directory().remove_arrival(&client_id);
         if !self.prepare_handover(session, to) {
@@ -173,7 +173,7 @@ impl Shard {
         self.takeover.migrations.all.insert(session, MigrationState::Leaving(leaving));
         self.takeover.close_receipts(session);
         self.takeover.forget_requests(session);
-        self.write_session(session, None);
+        self.session_rows().write_session(session, None);
         self.journal.hold_for_reading(AfterSync::Leave { session, step });
     }
 
@@ -264,7 +264,7 @@ impl Shard {
                 rights: slot.rights_record(),
                 absence: self.takeover.absence_to_send(session),
             };
-            self.send_part(to, &client_id, user.as_deref(), begin, None);
+            self.outboxes().send_part(to, &client_id, user.as_deref(), begin, None);
             self.takeover.migrations.advance(session, MoveEvent::FirstPartSent);
         }
         if rows.is_empty() {
@@ -318,7 +318,18 @@ impl Shard {
                 Err(ReadFailure::Later) => return false,
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
                     self.ledger.drop(DropReason::Damaged, 1);
-                    self.forget_delivery(session, seq, message, cost_bytes);
+                    self.sessions.forget_delivery(
+                        session,
+                        seq,
+                        message,
+                        cost_bytes,
+                        &mut self.retained,
+                        &mut self.connections,
+                        &mut self.budget,
+                        &mut self.journal,
+                        &mut self.events,
+                        &self.config,
+                    );
                     return true;
                 }
             };
@@ -327,7 +338,7 @@ impl Shard {
         let progress = sent.progress(&delivery, progress, self.now.wall_ms);
         slot.set_sent(sent);
         if progress == SendProgress::Unsure {
-            self.write_session(session, None); // or a start would leave as many further deliveries in doubt
+            self.session_rows().write_session(session, None); // or a start would leave as many further deliveries in doubt
         }
         let slot = &self.sessions[session];
         let record = record::decode::<DeliveryRecord>("delivery", row).expect("just read");
@@ -345,9 +356,20 @@ impl Shard {
         self.takeover.take_receipt_back(session, &record, &message.topic, &mut self.journal);
         let kind = PartKind::Delivery { seq, record };
         self.ledger.owed -= 1; // counted for the peer from now on
-        self.send_part(to, &client_id, user.as_deref(), kind, Some(message));
+        self.outboxes().send_part(to, &client_id, user.as_deref(), kind, Some(message));
         self.takeover.count_moved(to, message.cost_bytes() as u64, &self.message_ids);
-        self.forget_delivery(session, seq, message.id, message.cost_bytes() as u64);
+        self.sessions.forget_delivery(
+            session,
+            seq,
+            message.id,
+            message.cost_bytes() as u64,
+            &mut self.retained,
+            &mut self.connections,
+            &mut self.budget,
+            &mut self.journal,
+            &mut self.events,
+            &self.config,
+        );
         true
     }
 
@@ -374,13 +396,13 @@ impl Shard {
             runs: self.takeover.receipts_to_send(session),
             reports: Some(true),
         };
-        self.send_part(to, &client_id, user.as_deref(), end, None);
+        self.outboxes().send_part(to, &client_id, user.as_deref(), end, None);
         self.takeover.migrations.advance(session, MoveEvent::LastPartSent);
         if let Some(body) = self.scheduler.session_mut(cell) {
             *body = Session::default(); // its deliveries were sent
             self.sessions[session].set_loading(None);
         }
-        self.write_session(session, None);
+        self.session_rows().write_session(session, None);
     }
 
     pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {
@@ -439,11 +461,11 @@ impl Shard {
         }
         if is_over {
             let user = self.sessions[session].user.clone();
-            self.send_part(to, &client_id, user.as_deref(), PartKind::Gone, None);
+            self.outboxes().send_part(to, &client_id, user.as_deref(), PartKind::Gone, None);
             self.takeover.migrations.left_total += 1;
             self.end_session(session);
         } else {
-            self.report_senders(session);
+            self.answers().report_senders(session);
         }
     }
 
@@ -457,7 +479,7 @@ impl Shard {
             self.keep_session(session, false);
             if self.peers.holds_for(node) {
                 self.arrivals().keep_receipts(session, [node], [node]);
-                self.adopt(session, node);
+                self.claims().adopt(session, node);
                 self.review(&self.sessions[session].client_id());
             }
         }
@@ -490,7 +512,8 @@ impl Shard {
             &self.config,
         );
         self.takeover.write_absence(session, &self.sessions, &mut self.journal);
-        self.write_session(session, Some(self.now.wall_ms));
+        let left_ms = self.now.wall_ms;
+        self.session_rows().write_session(session, Some(left_ms));
         self.sessions.arm_session(session);
         self.journal.hold_for_reading(AfterSync::Arrive { session, step });
     }

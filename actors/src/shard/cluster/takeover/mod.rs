@@ -42,7 +42,8 @@ use crate::shard::cluster::takeover::pending_connects::PendingConnects;
 use crate::shard::cluster::takeover::receipts::Absences;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{
-    Events, MessageIds, Peers, Retained, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
+    Events, MessageIds, Outboxes, Peers, Retained, Scheduler, Sessions, Shard, ShardConfig,
+    ShardJournal,
 };
 
 /// Deliveries sent, or sessions looked at, in one turn. Lower: more batches until a session has migrated; higher: a turn takes
@@ -268,6 +269,42 @@ impl MessageIds {
     }
 }
 
+impl Outboxes<'_> {
+    pub(crate) fn send_part(
+        &mut self,
+        to: NodeId,
+        client_id: &str,
+        user: Option<&str>,
+        kind: PartKind,
+        message: Option<&Message>,
+    ) {
+        let session = self.sessions.of_client(client_id);
+        let copied =
+            session.map(|session| self.sessions.is_copied(session, self.peers)).filter(|is| *is);
+        let (client_id, user) = (client_id.to_owned(), user.map(Into::into));
+        let node = self.config.node.0;
+        let part = SessionPart { client_id, user, node, kind, copied };
+        self.send_whole_part(to, &part, message);
+    }
+
+    /// A delivery must be for a peer, or for a lost store.
+    pub(crate) fn send_whole_part(
+        &mut self,
+        to: NodeId,
+        part: &SessionPart,
+        message: Option<&Message>,
+    ) {
+        let message = self.message_ids.message_of_part(message, self.journal, self.now);
+        let target = EventTarget { session: Some(record::encode(part)), ..EventTarget::default() };
+        let target = Some(Arc::new(target));
+        if self.peers.contains(to) {
+            self.enqueue_peer(to, true, target, false, message);
+        } else if matches!(part.kind, PartKind::Delivery { .. }) {
+            self.hold_new(to, target, &message);
+        }
+    }
+}
+
 impl Shard {
     /// Handles a message for a migrating session. False when the message is to be queued here like any other.
     pub(crate) fn handle_migrating(
@@ -311,13 +348,19 @@ impl Shard {
         let refuses = self.config.when_full(&outgoing.message.topic) == QueueFull::Refuse;
         if forwards && !refuses && self.peers.is_peer_full(to, true) {
             self.ledger.owed += 1; // parts already in the outbox are never dropped
-            self.drop_message(session, DropReason::QueueFull, outgoing.message);
+            self.notes().drop_message(session, DropReason::QueueFull, outgoing.message);
         } else if forwards {
             let slot = &self.sessions[session];
             let (client_id, user) = (slot.client_id(), slot.user.clone());
             let record = self.retained.record_to_forward(outgoing, share, &self.config);
             let kind = PartKind::Delivery { seq: 0, record };
-            self.send_part(to, &client_id, user.as_deref(), kind, Some(outgoing.message));
+            self.outboxes().send_part(
+                to,
+                &client_id,
+                user.as_deref(),
+                kind,
+                Some(outgoing.message),
+            );
             if source.node == self.config.node {
                 self.takeover.migrations.forwarded.insert(source);
             }
@@ -332,7 +375,7 @@ impl Shard {
             && self.sessions[session].conn.is_none()
             && !self.takeover.is_migrating(session)
         {
-            self.rewrite_session_row(session);
+            self.session_rows().rewrite_session_row(session);
         }
     }
 
@@ -358,40 +401,17 @@ impl Shard {
         }
     }
 
-    pub(crate) fn send_part(
-        &mut self,
-        to: NodeId,
-        client_id: &str,
-        user: Option<&str>,
-        kind: PartKind,
-        message: Option<&Message>,
-    ) {
-        let session = self.sessions.of_client(client_id);
-        let copied =
-            session.map(|session| self.sessions.is_copied(session, &self.peers)).filter(|is| *is);
-        let (client_id, user) = (client_id.to_owned(), user.map(Into::into));
-        let node = self.config.node.0;
-        let part = SessionPart { client_id, user, node, kind, copied };
-        self.send_whole_part(to, &part, message);
-    }
-
-    pub(crate) fn send_whole_part(
+    /// Like [`Outboxes::send_whole_part`], for a node that may be unknown here.
+    pub(crate) fn pass_part_on(
         &mut self,
         to: NodeId,
         part: &SessionPart,
         message: Option<&Message>,
     ) {
-        let message = self.message_ids.message_of_part(message, &mut self.journal, self.now);
-        let target = EventTarget { session: Some(record::encode(part)), ..EventTarget::default() };
-        let target = Some(Arc::new(target));
-        if self.peers.contains(to) {
-            self.outboxes().enqueue_peer(to, true, target, false, message);
-        } else if matches!(part.kind, PartKind::Delivery { .. }) {
-            if self.peers.holds_for(to) {
-                self.outboxes().hold_new(to, target, &message);
-            } else {
-                self.reject_part(&part.kind, &message);
-            }
+        if self.peers.contains(to) || self.peers.holds_for(to) {
+            return self.outboxes().send_whole_part(to, part, message);
         }
+        let message = self.message_ids.message_of_part(message, &mut self.journal, self.now);
+        self.reject_part(&part.kind, &message);
     }
 }

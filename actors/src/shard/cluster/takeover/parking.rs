@@ -11,15 +11,14 @@ use outpost_model::{Message, MessageId, NodeId};
 use outpost_shadow::is_notification;
 use outpost_store::{ReadError, Space};
 
-use crate::ledger::DropReason;
-use crate::ledger::Ledger;
+use crate::ledger::{DropReason, Ledger};
 use crate::record::{self, DeliveryRecord, ParkedRecord, PartKind};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrate_in::delivery_of;
 use crate::shard::cluster::takeover::repeats::forwarded;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{
-    ClusterState, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
+    Answers, ClusterState, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
 };
 
 /// Bytes of the parked messages of all sessions. Lower: busy sessions lose their order in a move; higher: memory.
@@ -177,6 +176,19 @@ impl Takeover {
     }
 }
 
+impl Answers<'_> {
+    /// Sends the new owner the nodes whose messages are still forwarded, if it has asked and they have changed.
+    pub(super) fn report_senders(&mut self, session: u32) {
+        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
+        if leaving.reported.is_some_and(|count| count != leaving.senders.len()) {
+            leaving.reported = Some(leaving.senders.len());
+            let (to, nodes) = (leaving.to, leaving.senders.keys().map(|node| node.0).collect());
+            let client_id = self.sessions[session].client_id();
+            self.outboxes().send_part(to, &client_id, None, PartKind::Senders { nodes }, None);
+        }
+    }
+}
+
 impl Shard {
     /// Parks a message from the node that accepted it, if older ones may still be on their way. False: it is not parked.
     pub(super) fn park_direct(&mut self, session: u32, outgoing: &Outgoing<'_>) -> bool {
@@ -281,7 +293,7 @@ impl Shard {
             }
             let client_id = self.sessions[session].client_id();
             for node in unasked {
-                self.send_part(node, &client_id, None, PartKind::Parked, None);
+                self.outboxes().send_part(node, &client_id, None, PartKind::Parked, None);
             }
             self.unpark(session, released);
         }
@@ -316,22 +328,6 @@ impl Shard {
             self.takeover.reserve_next_seq(session, &mut self.sessions);
             self.enqueue_here(session, Outgoing { waits: true, ..Outgoing::of(&delivery) }, None);
             self.run_cells();
-        }
-    }
-
-    /// Sends the new owner the nodes whose messages are still forwarded, if it has asked and they have changed.
-    pub(super) fn report_senders(&mut self, session: u32) {
-        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
-        if leaving.reported.is_some_and(|count| count != leaving.senders.len()) {
-            leaving.reported = Some(leaving.senders.len());
-            let (to, nodes) = (leaving.to, leaving.senders.keys().map(|node| node.0).collect());
-            self.send_part(
-                to,
-                &self.sessions[session].client_id(),
-                None,
-                PartKind::Senders { nodes },
-                None,
-            );
         }
     }
 

@@ -15,8 +15,8 @@ use crate::shard::cluster::takeover::migrations::Asked;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{
-    ClusterState, ConnId, Connections, LogLevel, Peers, Presences, Scheduler, Sessions, Shard,
-    ShardConfig, ShardJournal, Takeover,
+    Answers, ClusterState, ConnId, Connections, LogLevel, Peers, Presences, Scheduler, Sessions,
+    Shard, ShardConfig, ShardJournal, Takeover,
 };
 
 /// Time that a CONNECT waits for parts of the session at other linked nodes, milliseconds. Shorter: older messages come after
@@ -263,6 +263,60 @@ impl ClusterState {
     }
 }
 
+impl Answers<'_> {
+    /// Answers an owner that this node does not have the session. If a CONNECT waited for the session here, other nodes may
+    /// have sent parts of it; the answer follows once these have been forwarded.
+    pub(crate) fn answer_absent(
+        &mut self,
+        client_id: &str,
+        owner: NodeId,
+        waited_for: BTreeSet<NodeId>,
+    ) {
+        let earlier = self.takeover.pending.answers.remove(client_id);
+        let mut asked = earlier.map(|answer| answer.asked).unwrap_or_default();
+        if self.takeover.pending.answers.len() < TAKEOVER_ANSWERS_MAX {
+            // The owner is one of them if its client has turned back.
+            for node in waited_for {
+                // Sent after the directory change: a node that has received the change sends nothing more here.
+                let number = self.peers.next_barrier(node);
+                self.journal.hold(AfterSync::Peer(node, PeerFrame::Barrier { number }));
+                asked.insert(node, number);
+            }
+        }
+        self.takeover.pending.answers.insert(client_id.to_owned(), Answer { to: owner, asked });
+        self.send_due_answers();
+    }
+
+    /// Sends the answers for which nothing is in transit to this node any more.
+    pub(crate) fn send_due_answers(&mut self) {
+        let peers = &*self.peers;
+        let is_due = |answer: &Answer| {
+            answer.asked.iter().all(|(node, number)| {
+                peers.get(*node).is_none_or(|peer| !peer.is_up() || peer.has_passed(*number))
+            })
+        };
+        let due = self.takeover.pending.answers.extract_if(.., |_, answer| is_due(answer));
+        for (client_id, Answer { to, .. }) in due.collect::<Vec<_>>() {
+            // A session that has come here meanwhile answers with its own parts.
+            if !self
+                .sessions
+                .of_client(&client_id)
+                .is_some_and(|session| self.takeover.is_leaving(session))
+            {
+                self.outboxes().send_part(to, &client_id, None, PartKind::Absent, None);
+            }
+        }
+    }
+
+    /// The link to a node is down, so no answer waits for that node. A CONNECT waits on, because a new link may follow at once.
+    pub(crate) fn stop_waiting_for(&mut self, node: NodeId) {
+        for answer in self.takeover.pending.answers.values_mut() {
+            answer.asked.remove(&node);
+        }
+        self.send_due_answers();
+    }
+}
+
 impl Shard {
     /// Whether a CONNECT has to wait before it claims its session. An earlier such CONNECT is closed.
     pub(crate) fn must_defer(&mut self, conn: ConnId, client_id: &str, clean: bool) -> bool {
@@ -446,57 +500,5 @@ impl Shard {
             self.events.log(LogLevel::Warn, text);
         }
         self.complete_connect(&client_id);
-    }
-
-    /// The link to a node is down, so no answer waits for that node. A CONNECT waits on, because a new link may follow at once.
-    pub(crate) fn stop_waiting_for(&mut self, node: NodeId) {
-        for answer in self.takeover.pending.answers.values_mut() {
-            answer.asked.remove(&node);
-        }
-        self.send_due_answers();
-    }
-
-    /// Answers an owner that this node does not have the session. If a CONNECT waited for the session here, other nodes may
-    /// have sent parts of it; the answer follows once these have been forwarded.
-    pub(crate) fn answer_absent(
-        &mut self,
-        client_id: &str,
-        owner: NodeId,
-        waited_for: BTreeSet<NodeId>,
-    ) {
-        let earlier = self.takeover.pending.answers.remove(client_id);
-        let mut asked = earlier.map(|answer| answer.asked).unwrap_or_default();
-        if self.takeover.pending.answers.len() < TAKEOVER_ANSWERS_MAX {
-            // The owner is one of them if its client has turned back.
-            for node in waited_for {
-                // Sent after the directory change: a node that has received the change sends nothing more here.
-                let number = self.peers.next_barrier(node);
-                self.journal.hold(AfterSync::Peer(node, PeerFrame::Barrier { number }));
-                asked.insert(node, number);
-            }
-        }
-        self.takeover.pending.answers.insert(client_id.to_owned(), Answer { to: owner, asked });
-        self.send_due_answers();
-    }
-
-    /// Sends the answers for which nothing is in transit to this node any more.
-    pub(crate) fn send_due_answers(&mut self) {
-        let peers = &self.peers;
-        let is_due = |answer: &Answer| {
-            answer.asked.iter().all(|(node, number)| {
-                peers.get(*node).is_none_or(|peer| !peer.is_up() || peer.has_passed(*number))
-            })
-        };
-        let due = self.takeover.pending.answers.extract_if(.., |_, answer| is_due(answer));
-        for (client_id, Answer { to, .. }) in due.collect::<Vec<_>>() {
-            // A session that has come here meanwhile answers with its own parts.
-            if !self
-                .sessions
-                .of_client(&client_id)
-                .is_some_and(|session| self.takeover.is_leaving(session))
-            {
-                self.send_part(to, &client_id, None, PartKind::Absent, None);
-            }
-        }
     }
 }

@@ -18,7 +18,7 @@ use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
 use crate::shard::cluster::takeover::migrate_out::fit_into_frame;
 use crate::shard::cluster::takeover::migrations::MigrationState;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Sessions, Shard, Takeover};
+use crate::shard::{Claims, Sessions, Shard, Takeover};
 
 /// Interval at which sessions with receipts are looked at. Shorter: more work while a node is away; longer: held messages
 /// come later.
@@ -110,6 +110,28 @@ impl Takeover {
     }
 }
 
+impl Claims<'_> {
+    /// Claims a session that is here, if the directory has it at a forgotten node.
+    pub(super) fn adopt(&mut self, session: u32, forgotten: NodeId) {
+        let slot = &self.sessions[session];
+        let (client_id, next_seq, is_away) = (slot.client_id(), slot.next_seq, slot.conn.is_none());
+        let user = slot.user.as_deref().map(ToOwned::to_owned);
+        let before = self
+            .cluster_state
+            .session_claim(&client_id, self.config)
+            .filter(|(owner, _)| *owner == forgotten);
+        let Some(next) = before.and(self.directory().next_claim(&client_id)) else { return };
+        let claimed_at = self.cluster_state.claimed_at(&client_id);
+        if is_away && self.cluster_state.is_name_in_use_again(forgotten, claimed_at) {
+            return; // the session follows with the first link to the new machine
+        }
+        let claim = SessionClaim { user, seq_below: next.seq_below.max(next_seq), ..next };
+        if self.directory().write_session_claim(&client_id, &claim) {
+            self.arrivals().expect_more(session);
+        }
+    }
+}
+
 impl Shard {
     /// Looks at some sessions with receipts: sends their requests, and ends receipts that are not needed any more.
     pub(crate) fn receipts_timeout(&mut self) {
@@ -157,7 +179,7 @@ impl Shard {
                 &self.config,
                 self.now,
             ) {
-                self.adopt(session, *node);
+                self.claims().adopt(session, *node);
                 self.handle_absent(&client_id, *node);
             }
         }
@@ -184,26 +206,6 @@ impl Shard {
             && let Some(absence) = self.takeover.absences.all.remove(&session)
         {
             self.takeover.delete_receipts(&absence, &mut self.journal);
-        }
-    }
-
-    /// Claims a session that is here, if the directory has it at a forgotten node.
-    pub(super) fn adopt(&mut self, session: u32, forgotten: NodeId) {
-        let slot = &self.sessions[session];
-        let (client_id, next_seq, is_away) = (slot.client_id(), slot.next_seq, slot.conn.is_none());
-        let user = slot.user.as_deref().map(ToOwned::to_owned);
-        let before = self
-            .cluster_state
-            .session_claim(&client_id, &self.config)
-            .filter(|(owner, _)| *owner == forgotten);
-        let Some(next) = before.and(self.directory().next_claim(&client_id)) else { return };
-        let claimed_at = self.cluster_state.claimed_at(&client_id);
-        if is_away && self.cluster_state.is_name_in_use_again(forgotten, claimed_at) {
-            return; // the session follows with the first link to the new machine
-        }
-        let claim = SessionClaim { user, seq_below: next.seq_below.max(next_seq), ..next };
-        if self.directory().write_session_claim(&client_id, &claim) {
-            self.arrivals().expect_more(session);
         }
     }
 
@@ -277,7 +279,7 @@ impl Shard {
             let message = self.message_ids.message_of_part(message, &mut self.journal, self.now);
             self.receive_part(to, &record::encode(part), &message);
         } else {
-            self.send_whole_part(to, part, message);
+            self.pass_part_on(to, part, message);
         }
     }
 

@@ -11,7 +11,7 @@ use crate::record::{self, LostFilters};
 use crate::shard::cluster::peers::cluster_state::STATE_BYTES_MAX;
 use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, lost_key};
-use crate::shard::{ClusterState, Directory, Events, LogLevel, Peers, Shard};
+use crate::shard::{ClusterState, Directory, Events, LogLevel, Losses, Peers};
 
 /// Prefix of the key in the cluster state; the node id follows.
 const LOST_FILTERS: &str = "lost-filters/";
@@ -87,13 +87,13 @@ impl Directory<'_> {
     }
 }
 
-impl Shard {
+impl Losses<'_> {
     /// A leaf links, and is about to send its backlog.
     pub(in crate::shard::cluster::peers) fn adopt_lost_stores(&mut self) {
         let now = self.now;
         for (id, lost) in self.cluster_state.lost_filters(self.clocks.wall_now(now).wall_ms) {
             let is_wanted = !self.peers.keeps_for(id, lost.store_id) && !self.peers.is_leaf(id);
-            let loss = self.peers.loss_of(id, &self.cluster_state, &self.clocks, now);
+            let loss = self.peers.loss_of(id, self.cluster_state, self.clocks, now);
             let Some(loss) = loss.filter(|_| is_wanted) else { continue };
             let text = format!(
                 "node {} has lost a store; messages for the subscriptions in that store are held here for {} hours",
@@ -105,7 +105,7 @@ impl Shard {
             (record.name, record.since_ms) = (lost.name, now.wall_ms);
             for filter in lost.filters {
                 self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
-                self.peers.add_former_filter(id, &filter, &mut self.journal, &mut self.events, now);
+                self.peers.add_former_filter(id, &filter, self.journal, self.events, now);
             }
             self.mark_lost(id, loss);
             self.takeover.repeat_requests();

@@ -12,7 +12,7 @@ use crate::shard::cluster::peers::custody::held::FormerStore;
 use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::tail::Page;
-use crate::shard::{LogLevel, Outboxes, Peers, Shard, ShardJournal};
+use crate::shard::{LeafCustody, LogLevel, Outboxes, Peers, Shard, ShardJournal};
 
 /// Pause between two looks at whether the fetch for a leaf has ended.
 const FETCH_RETRY_MS: u64 = 100;
@@ -166,7 +166,7 @@ impl Outboxes<'_> {
     }
 }
 
-impl Shard {
+impl LeafCustody<'_> {
     /// A leaf has come with a new store.
     pub(in crate::shard::cluster::peers) fn hold_for_gateway(&mut self, id: NodeId) {
         let filters = self.peers.all.get(&id).map(|peer| peer.interest.durable_filters());
@@ -174,10 +174,10 @@ impl Shard {
         let former = self.peers.former_mut(id, now);
         (former.record.name, former.record.since_ms) = (name.clone(), now.wall_ms);
         (former.record.is_forgotten, former.until_ms) = (false, now.mono_ms + HELD_MS_MAX);
-        former.write_record(id, &mut self.journal);
+        former.write_record(id, self.journal);
         for filter in filters.into_iter().flatten() {
             self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
-            self.peers.add_former_filter(id, &filter, &mut self.journal, &mut self.events, now);
+            self.peers.add_former_filter(id, &filter, self.journal, self.events, now);
         }
         self.outboxes().hold_all_owed(id, Loss::Replaced);
         self.router.receivers_changed();
@@ -188,7 +188,9 @@ impl Shard {
         );
         self.events.log(LogLevel::Info, text);
     }
+}
 
+impl Shard {
     /// The leaf is removed.
     pub(in crate::shard::cluster::peers) fn end_former_gateway(&mut self, leaf: NodeId) {
         if self.peers.former_gateway(leaf).is_some() {

@@ -211,7 +211,7 @@ impl Shard {
             &self.sessions,
             &*self.gate,
         );
-        match self.choose_with_room(&shared, message, must_be_connected) {
+        match self.room().choose_with_room(&shared, message, must_be_connected) {
             Some(Destination::Here(group)) => {
                 // With an id of its own, as the stored body may be under an earlier name of this node.
                 let copy = Arc::new(Message {

@@ -14,7 +14,7 @@ use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, addre
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
-use crate::shard::{Events, LogLevel, Outboxes, Peers, Shard, ShardJournal};
+use crate::shard::{Events, LogLevel, Losses, Outboxes, Peers, Shard, ShardJournal};
 
 /// Time that messages are held for a lost store, unless a cut keeps them from their receivers. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
@@ -230,52 +230,7 @@ impl Outboxes<'_> {
     }
 }
 
-impl Shard {
-    /// The hello of a peer names another store than the last one. Returns the record of that store, if it was lost and is
-    /// back.
-    pub(crate) fn follow_store(&mut self, id: NodeId, hello: &Hello) -> Option<PeerRecord> {
-        let peer = self.peers.get(id)?;
-        let is_it = |store_id: u64| {
-            store_id == hello.store_id || peer.earlier.iter().any(|one| one.store_id == store_id)
-        };
-        let former = self.peers.custody.former.get(&id);
-        let stores = former.map_or(&[][..], |former| &former.record.stores);
-        if let Some(record) = stores.iter().find(|record| is_it(record.store_id)).cloned() {
-            self.return_to_outbox(id, &record);
-            return Some(record);
-        }
-        // A backup knows this node, and has the sessions that the outbox is for.
-        let known = peer.record.store_id;
-        let is_replaced = known != 0 && !is_it(known) && hello.your_store_id == 0;
-        if is_replaced {
-            self.take_back_entries(id);
-            self.hold_outbox(id, Loss::Replaced);
-            let text = format!(
-                "peer {} has an empty store now; {} messages for its earlier store are held for {} hours, for that store and \
-                 for clients that subscribe again",
-                self.peers.peer_name(id),
-                self.peers.held_for(id),
-                HELD_MS_MAX / 3_600_000
-            );
-            self.events.log(LogLevel::Warn, text);
-        } else if self.peers.loss_of(id, &self.cluster_state, &self.clocks, self.now)
-            == Some(Loss::Forgotten)
-            && former.is_some()
-        {
-            self.mark_lost(id, Loss::Replaced);
-        } else {
-            let clients = self.directory().clients_after_backup(id);
-            if !clients.is_empty() {
-                self.outboxes().hold_for_later_sessions(id, clients);
-                self.directory()
-                    .write_state(&lost_key(id), Some(vec![Loss::Restored as u8].into()));
-                self.takeover.repeat_requests();
-                self.router.receivers_changed();
-            }
-        }
-        None
-    }
-
+impl Losses<'_> {
     /// Moves the outbox and the filters of a peer to its former store.
     pub(crate) fn hold_outbox(&mut self, id: NodeId, loss: Loss) {
         if self.peers.get(id).is_none() {
@@ -299,14 +254,61 @@ impl Shard {
     /// Writes the clients and the record of a former store, and the mark for the other nodes.
     pub(super) fn mark_lost(&mut self, id: NodeId, loss: Loss) {
         let clients =
-            self.cluster_state.clients_with_sessions_at(id, loss == Loss::Replaced, &self.config);
+            self.cluster_state.clients_with_sessions_at(id, loss == Loss::Replaced, self.config);
         let former = self.peers.former_mut(id, self.now);
-        former.add_clients(id, clients, &mut self.journal);
+        former.add_clients(id, clients, self.journal);
         (former.record.is_forgotten, former.record.restored_upto) = (loss == Loss::Forgotten, None);
-        former.write_record(id, &mut self.journal);
+        former.write_record(id, self.journal);
         self.directory().write_state(&lost_key(id), Some(vec![loss as u8].into()));
         self.router.receivers_changed();
         self.peers.wake_custody(0, self.now);
+    }
+}
+
+impl Shard {
+    /// The hello of a peer names another store than the last one. Returns the record of that store, if it was lost and is
+    /// back.
+    pub(crate) fn follow_store(&mut self, id: NodeId, hello: &Hello) -> Option<PeerRecord> {
+        let peer = self.peers.get(id)?;
+        let is_it = |store_id: u64| {
+            store_id == hello.store_id || peer.earlier.iter().any(|one| one.store_id == store_id)
+        };
+        let former = self.peers.custody.former.get(&id);
+        let stores = former.map_or(&[][..], |former| &former.record.stores);
+        if let Some(record) = stores.iter().find(|record| is_it(record.store_id)).cloned() {
+            self.return_to_outbox(id, &record);
+            return Some(record);
+        }
+        // A backup knows this node, and has the sessions that the outbox is for.
+        let known = peer.record.store_id;
+        let is_replaced = known != 0 && !is_it(known) && hello.your_store_id == 0;
+        if is_replaced {
+            self.take_back_entries(id);
+            self.losses().hold_outbox(id, Loss::Replaced);
+            let text = format!(
+                "peer {} has an empty store now; {} messages for its earlier store are held for {} hours, for that store and \
+                 for clients that subscribe again",
+                self.peers.peer_name(id),
+                self.peers.held_for(id),
+                HELD_MS_MAX / 3_600_000
+            );
+            self.events.log(LogLevel::Warn, text);
+        } else if self.peers.loss_of(id, &self.cluster_state, &self.clocks, self.now)
+            == Some(Loss::Forgotten)
+            && former.is_some()
+        {
+            self.losses().mark_lost(id, Loss::Replaced);
+        } else {
+            let clients = self.directory().clients_after_backup(id);
+            if !clients.is_empty() {
+                self.outboxes().hold_for_later_sessions(id, clients);
+                self.directory()
+                    .write_state(&lost_key(id), Some(vec![Loss::Restored as u8].into()));
+                self.takeover.repeat_requests();
+                self.router.receivers_changed();
+            }
+        }
+        None
     }
 
     /// Drops the held messages of all stores now.

@@ -5,7 +5,7 @@ use outpost_store::{ReadError, Space};
 
 use super::{IDENTITY_KEY, Identity, LIVES_MAX};
 use crate::record::{self, EarlierRecord, IdentityRecord, LifeRecord, WrittenBy};
-use crate::shard::{LogLevel, Peers, Shard, ShardConfig};
+use crate::shard::{Lives, LogLevel, Peers, ShardConfig};
 
 /// Bits of a start's random number that its first sequence numbers do not use: 2^40 numbers to begin at, and room for 2^24
 /// starts.
@@ -33,7 +33,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl Lives<'_> {
     /// Begins a life, once the last numbers on disk are known.
     pub(crate) fn begin_life(&mut self) -> Result<(), ReadError> {
         let row = self.journal.store().get(Space::Meta, IDENTITY_KEY)?;
@@ -75,7 +75,7 @@ impl Shard {
                 (first.messages.0, first.retained.0, first.state.0);
         }
         self.peers.identity = identity;
-        self.peers.write_identity(&mut self.journal, &self.config);
+        self.peers.write_identity(self.journal, self.config);
         Ok(())
     }
 

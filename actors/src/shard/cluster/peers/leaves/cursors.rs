@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use outpost_membership::leaf::{CustodyNote, LeafCursors};
 use outpost_membership::{PeerFrame, TopicCursors, TopicId};
-use outpost_model::{Message, NodeId, Now};
+use outpost_model::{Message, NodeId};
 
 use super::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Peers, Shard};
+use crate::shard::{LeafCustody, Peers};
 
 /// The question of a new hub, until the leaf's link begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,23 +65,7 @@ impl Peers {
     }
 }
 
-impl Shard {
-    /// Asks the last hub of a leaf for its cursors. Repeat the call until it returns true, and begin the leaf's link then.
-    ///
-    /// Call this only for a hub that lives and has its store, because this node will not route those events again.
-    #[must_use]
-    pub fn fetch_leaf_cursors(&mut self, leaf: NodeId, last_hub: NodeId, now: Now) -> bool {
-        self.set_now(now);
-        let Some(link) = self.peers.leaf_link_mut(leaf) else { return false };
-        if link.fetch == Some(Fetch::Answered(last_hub)) {
-            return true;
-        }
-        link.fetch = Some(Fetch::Asked(last_hub));
-        let ask = PeerFrame::Custody(CustodyNote::AskCursors(leaf));
-        self.peers.send_to_peer(last_hub, ask, &mut self.events);
-        false
-    }
-
+impl LeafCustody<'_> {
     /// A hub that still has the leaf's link could route further events, so it does not answer. The new hub asks again.
     pub(super) fn send_cursors(&mut self, to: NodeId, leaf: NodeId) {
         let owed = self.releases().members_owed(leaf);
@@ -125,8 +109,8 @@ impl Shard {
         if let Some(link) = &mut peer.leaf {
             link.routed = Some(Box::new(Routed { store, events, topics, owed }));
         }
-        self.peers.remove_topic_cursors(&mut self.journal, leaf, seen);
-        self.peers.write_peer(leaf, &mut self.journal);
-        self.peers.write_leaf_link(leaf, &mut self.journal);
+        self.peers.remove_topic_cursors(self.journal, leaf, seen);
+        self.peers.write_peer(leaf, self.journal);
+        self.peers.write_leaf_link(leaf, self.journal);
     }
 }

@@ -17,7 +17,7 @@ use super::{FORMER_GATEWAY, Peer};
 use crate::record;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{LogLevel, Outboxes, Peers, Shard};
+use crate::shard::{LeafCustody, LogLevel, Outboxes, Peers};
 
 /// Messages and bytes of one answer. One answer is on its way between two members at a time.
 pub(super) const PAGE: (usize, usize) = (256, 256 << 10);
@@ -270,7 +270,7 @@ impl Outboxes<'_> {
     }
 }
 
-impl Shard {
+impl LeafCustody<'_> {
     /// A frame of a member.
     pub(in crate::shard::cluster::peers) fn handle_custody(
         &mut self,
@@ -293,7 +293,7 @@ impl Shard {
                         link.is_confirmed = true;
                         if gateway != 0 && std::mem::replace(&mut link.gateway, gateway) != gateway
                         {
-                            self.peers.write_leaf_link(leaf, &mut self.journal);
+                            self.peers.write_leaf_link(leaf, self.journal);
                         }
                         self.peers.leaves.fills.unconfirmed.remove(&leaf);
                     }
@@ -306,7 +306,7 @@ impl Shard {
 
     /// A hub that has no living source fetches from the standby that asks.
     fn confirm(&mut self, standby: NodeId, mut leaves: Vec<NodeId>) {
-        let forgotten = self.departures.forgotten_nodes(&self.peers, &self.config);
+        let forgotten = self.departures.forgotten_nodes(self.peers, self.config);
         leaves.retain(|leaf| self.peers.is_leaf(*leaf) && self.peers.standby_for(*leaf).is_none());
         for leaf in &leaves {
             let lack = self.peers.lack_of(*leaf);

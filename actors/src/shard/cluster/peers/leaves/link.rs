@@ -14,10 +14,11 @@ use outpost_model::{LwwPeer, NodeId, Now};
 use crate::shard::cluster::peers::identity::EARLIER_IDS_MAX;
 use crate::shard::cluster::peers::inbox::{Arrived, Inbox};
 use crate::shard::cluster::peers::interest_sync::Exchange;
+use crate::shard::cluster::peers::leaves::cursors::Fetch;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{
-    Clocks, Event, Events, Incident, IncidentKind, LogLevel, Peers, Shard, ShardConfig,
+    Clocks, Event, Events, Incident, IncidentKind, LeafCustody, LogLevel, Peers, Shard, ShardConfig,
 };
 
 impl Peers {
@@ -95,6 +96,44 @@ impl Peers {
     }
 }
 
+impl LeafCustody<'_> {
+    /// Learns which store the other end has. Returns whether that is the known store.
+    pub(super) fn meet_store(&mut self, id: NodeId, store_id: u64) -> bool {
+        let is_leaf = self.peers.is_leaf(id);
+        let Some(peer) = self.peers.all.get(&id) else { return true };
+        let is_same_store = peer.record.store_id == store_id;
+        let told = peer.leaf.as_ref().map_or(0, |link| link.gateway);
+        let is_replaced = if told != 0 {
+            told != store_id && peer.owed() > 0
+        } else if peer.record.store_id == 0 {
+            // A rebuilt hub cannot tell. For the same gateway, held messages only wait for its filters.
+            let is_filling = self.peers.lack_of(id).is_some_and(|lack| lack.source.is_some());
+            peer.leaf.as_ref().is_some_and(|link| link.can_move) && (peer.owed() > 0 || is_filling)
+        } else {
+            // A restored store still has its sessions.
+            !is_same_store && self.peers.predecessor(peer).is_none()
+        };
+        if is_leaf && is_replaced {
+            self.outboxes().note_waiting(id); // newly held messages cannot be read until the next sync
+            self.hold_for_gateway(id);
+        }
+        if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| told != 0) {
+            link.gateway = 0;
+            self.peers.write_leaf_link(id, self.journal);
+        }
+        if !is_same_store {
+            let record =
+                self.peers.record_of(id, store_id, self.message_ids, self.clocks, self.now);
+            self.peers.inherit_topic_cursors(self.journal, id, &record);
+            let Some(peer) = self.peers.all.get_mut(&id) else { return true };
+            (peer.record, peer.retained.progress) = (record, LwwPeer::default());
+            self.peers.write_peer(id, self.journal);
+            self.peers.set_needs_list(id, is_leaf, self.journal);
+        }
+        is_same_store
+    }
+}
+
 impl Shard {
     /// A link to a leaf of this node is up, or to this node's hub. False: the peer is neither, so close the link.
     #[must_use]
@@ -120,7 +159,7 @@ impl Shard {
         };
         self.journal.hold(AfterSync::Hello { peer: id, link, hello, state_seen: 0 });
         if self.peers.hub().is_some() {
-            self.begin_counting_interest();
+            self.subscribing().begin_counting_interest();
         }
         true
     }
@@ -215,7 +254,15 @@ impl Shard {
             PeerFrame::InterestAll(_)
             | PeerFrame::InterestAdd(_)
             | PeerFrame::InterestRemove(_) => {
-                self.leaf_interest(id, frame)?;
+                self.peers.leaf_interest(
+                    id,
+                    frame,
+                    &mut self.router,
+                    &mut self.connections,
+                    &mut self.journal,
+                    &mut self.events,
+                    self.now,
+                )?;
             }
             PeerFrame::InterestSync(InterestSync::Check { number, sent_ms, .. }) => {
                 self.peers.answer_check(
@@ -279,51 +326,15 @@ impl Shard {
         Ok(())
     }
 
-    /// Learns which store the other end has. Returns whether that is the known store.
-    pub(super) fn meet_store(&mut self, id: NodeId, store_id: u64) -> bool {
-        let is_leaf = self.peers.is_leaf(id);
-        let Some(peer) = self.peers.all.get(&id) else { return true };
-        let is_same_store = peer.record.store_id == store_id;
-        let told = peer.leaf.as_ref().map_or(0, |link| link.gateway);
-        let is_replaced = if told != 0 {
-            told != store_id && peer.owed() > 0
-        } else if peer.record.store_id == 0 {
-            // A rebuilt hub cannot tell. For the same gateway, held messages only wait for its filters.
-            let is_filling = self.peers.lack_of(id).is_some_and(|lack| lack.source.is_some());
-            peer.leaf.as_ref().is_some_and(|link| link.can_move) && (peer.owed() > 0 || is_filling)
-        } else {
-            // A restored store still has its sessions.
-            !is_same_store && self.peers.predecessor(peer).is_none()
-        };
-        if is_leaf && is_replaced {
-            self.outboxes().note_waiting(id); // newly held messages cannot be read until the next sync
-            self.hold_for_gateway(id);
-        }
-        if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| told != 0) {
-            link.gateway = 0;
-            self.peers.write_leaf_link(id, &mut self.journal);
-        }
-        if !is_same_store {
-            let record =
-                self.peers.record_of(id, store_id, &self.message_ids, &self.clocks, self.now);
-            self.peers.inherit_topic_cursors(&mut self.journal, id, &record);
-            let Some(peer) = self.peers.all.get_mut(&id) else { return true };
-            (peer.record, peer.retained.progress) = (record, LwwPeer::default());
-            self.peers.write_peer(id, &mut self.journal);
-            self.peers.set_needs_list(id, is_leaf, &mut self.journal);
-        }
-        is_same_store
-    }
-
     fn leaf_link_hello(&mut self, id: NodeId, hello: &Hello) -> Result<(), String> {
         let is_leaf = self.peers.is_leaf(id);
-        let is_same_store = self.meet_store(id, hello.store_id);
+        let is_same_store = self.leaf_custody().meet_store(id, hello.store_id);
         let is_ours = hello.your_store_id == self.peers.store_id_for(id);
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| is_leaf) {
             link.has_linked = true;
             link.release.begin_link(is_same_store);
             self.peers.leaves.look_at(id, self.now);
-            self.adopt_lost_stores();
+            self.losses().adopt_lost_stores();
             if self.peers.lack_of(id).is_some_and(|lack| lack.source.is_none()) {
                 self.outboxes().set_lack(id, None);
             }
@@ -351,5 +362,21 @@ impl Shard {
             self.connections.retry_held_publishes(); // events that came before the hello
         }
         Ok(())
+    }
+
+    /// Asks the last hub of a leaf for its cursors. Repeat the call until it returns true, and begin the leaf's link then.
+    ///
+    /// Call this only for a hub that lives and has its store, because this node will not route those events again.
+    #[must_use]
+    pub fn fetch_leaf_cursors(&mut self, leaf: NodeId, last_hub: NodeId, now: Now) -> bool {
+        self.set_now(now);
+        let Some(link) = self.peers.leaf_link_mut(leaf) else { return false };
+        if link.fetch == Some(Fetch::Answered(last_hub)) {
+            return true;
+        }
+        link.fetch = Some(Fetch::Asked(last_hub));
+        let ask = PeerFrame::Custody(CustodyNote::AskCursors(leaf));
+        self.peers.send_to_peer(last_hub, ask, &mut self.events);
+        false
     }
 }
