@@ -78,17 +78,6 @@ impl Shard {
         self.notes().drop_message(session, DropReason::Revoked, &delivery.message);
         self.reroute(delivery, false);
         let cost_bytes = delivery.message.cost_bytes() as u64;
-        self.sessions.forget_delivery(
-            session,
-            delivery.seq,
-            delivery.message.id,
-            cost_bytes,
-            &mut self.retained,
-            &mut self.connections,
-            &mut self.budget,
-            &mut self.journal,
-            &mut self.events,
-            &self.config,
-        );
+        self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
     }
 }

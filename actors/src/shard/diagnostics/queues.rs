@@ -183,18 +183,7 @@ impl Shard {
                     Ok((delivery, _)) => gone.push(delivery),
                     Err(ReadFailure::Damaged(message, cost_bytes)) => {
                         self.ledger.drop(DropReason::Damaged, 1);
-                        self.sessions.forget_delivery(
-                            session,
-                            seq,
-                            message,
-                            cost_bytes,
-                            &mut self.retained,
-                            &mut self.connections,
-                            &mut self.budget,
-                            &mut self.journal,
-                            &mut self.events,
-                            &self.config,
-                        );
+                        self.queues().forget_delivery(session, seq, message, cost_bytes);
                     }
                     Err(ReadFailure::Later) => {
                         next = seq; // the disk did not answer: it stays, and what is behind it
@@ -214,18 +203,7 @@ impl Shard {
         for delivery in gone {
             self.notes().drop_message(session, DropReason::Drained, &delivery.message);
             let cost_bytes = delivery.message.cost_bytes() as u64;
-            self.sessions.forget_delivery(
-                session,
-                delivery.seq,
-                delivery.message.id,
-                cost_bytes,
-                &mut self.retained,
-                &mut self.connections,
-                &mut self.budget,
-                &mut self.journal,
-                &mut self.events,
-                &self.config,
-            );
+            self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
         }
         self.settle();
         Some(Drained { drained, again_upto: again.then_some(upto) })

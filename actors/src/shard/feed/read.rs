@@ -278,18 +278,7 @@ impl Queues<'_> {
         } else {
             self.entry_delivered(session, id);
         }
-        self.sessions.forget_delivery(
-            session,
-            seq,
-            id,
-            record.bytes.unwrap_or(0).into(),
-            self.retained,
-            self.connections,
-            self.budget,
-            self.journal,
-            self.events,
-            self.config,
-        );
+        self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
     }
 
     fn entry_delivered(&mut self, session: u32, id: MessageId) {

@@ -340,18 +340,7 @@ impl Queues<'_> {
         };
         let (message, cost_bytes) = (&delivery.message, delivery.message.cost_bytes() as u64);
         self.notes().drop_message(session, DropReason::QueueFull, message);
-        self.sessions.forget_delivery(
-            session,
-            delivery.seq,
-            message.id,
-            cost_bytes,
-            self.retained,
-            self.connections,
-            self.budget,
-            self.journal,
-            self.events,
-            self.config,
-        );
+        self.forget_delivery(session, delivery.seq, message.id, cost_bytes);
         Eviction::One
     }
 
@@ -391,18 +380,7 @@ impl Queues<'_> {
             DropReason::QueueFull,
             Subject { topic: &topic, ..Subject::stored(message) },
         );
-        self.sessions.forget_delivery(
-            session,
-            seq,
-            message,
-            cost_bytes,
-            self.retained,
-            self.connections,
-            self.budget,
-            self.journal,
-            self.events,
-            self.config,
-        );
+        self.forget_delivery(session, seq, message, cost_bytes);
         Eviction::One
     }
 

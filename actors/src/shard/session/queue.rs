@@ -24,8 +24,8 @@ use crate::shard::session::hot_share::{SMALL_MESSAGE_BYTES, share_bytes};
 use crate::shard::session::overtaking::SHORT_QUEUE;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
-    Clocks, Connections, Events, LogLevel, Retained, Scheduler, Sessions, Shard, ShardConfig,
-    ShardJournal, Takeover,
+    Clocks, Events, LogLevel, Queues, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
+    Takeover,
 };
 
 pub(crate) enum ReadFailure {
@@ -135,54 +135,6 @@ impl Sessions {
             journal.delete(Space::Queues, key);
         }
     }
-
-    pub(crate) fn forget_delivery(
-        &mut self,
-        session: u32,
-        seq: u64,
-        message: MessageId,
-        cost_bytes: u64,
-        retained: &mut Retained,
-        connections: &mut Connections,
-        budget: &mut Budget,
-        journal: &mut ShardJournal,
-        events: &mut Events,
-        config: &ShardConfig,
-    ) {
-        let (messages_max, bytes_max) = (config.queue_messages_max, config.queue_bytes_max);
-        let Some(slot) = self.slots.get_mut(session as usize) else { return };
-        slot.queued = slot.queued.saturating_sub(1);
-        slot.queued_bytes = slot.queued_bytes.saturating_sub(cost_bytes);
-        if slot.queued == 0 {
-            slot.set_unloaded(false);
-        } else if slot.queued == SHORT_QUEUE {
-            self.overtaking.forget(session, journal);
-        }
-        // An eighth must be free first, so that publishers are not woken for each message.
-        if slot.full
-            && slot.queued <= messages_max.saturating_sub((messages_max / 8).max(1))
-            && slot.queued_bytes <= bytes_max - bytes_max / 8
-        {
-            slot.full = false;
-            self.full -= 1;
-            connections.retry_held_publishes();
-            retained.wake_replays(session);
-        }
-        // Publishers that wait for this client while memory is short have no other signal.
-        if slot.queued == BEHIND_MESSAGES && connections.holds_publishes() {
-            connections.retry_held_publishes();
-        }
-        self.take_from_node_queue(1, cost_bytes, connections, events, config);
-        self.charge_queue(session, budget);
-        self.mark_queue(session, events, config);
-        let slot = &mut self[session];
-        if slot.durable {
-            slot.rows_mark = journal.mark();
-            DiskQueue::Session(slot.number).delete(seq, journal);
-            journal.release_body(message);
-            self.note_queue_changed(session);
-        }
-    }
 }
 
 impl Clocks {
@@ -236,6 +188,57 @@ impl Clocks {
             share: record.share.map(Into::into),
         };
         Ok((delivery, progress))
+    }
+}
+
+impl Queues<'_> {
+    pub(crate) fn forget_delivery(
+        &mut self,
+        session: u32,
+        seq: u64,
+        message: MessageId,
+        cost_bytes: u64,
+    ) {
+        let (messages_max, bytes_max) =
+            (self.config.queue_messages_max, self.config.queue_bytes_max);
+        let Some(slot) = self.sessions.slots.get_mut(session as usize) else { return };
+        slot.queued = slot.queued.saturating_sub(1);
+        slot.queued_bytes = slot.queued_bytes.saturating_sub(cost_bytes);
+        if slot.queued == 0 {
+            slot.set_unloaded(false);
+        } else if slot.queued == SHORT_QUEUE {
+            self.sessions.overtaking.forget(session, self.journal);
+        }
+        // An eighth must be free first, so that publishers are not woken for each message.
+        if slot.full
+            && slot.queued <= messages_max.saturating_sub((messages_max / 8).max(1))
+            && slot.queued_bytes <= bytes_max - bytes_max / 8
+        {
+            slot.full = false;
+            self.sessions.full -= 1;
+            self.connections.retry_held_publishes();
+            self.retained.wake_replays(session);
+        }
+        // Publishers that wait for this client while memory is short have no other signal.
+        if slot.queued == BEHIND_MESSAGES && self.connections.holds_publishes() {
+            self.connections.retry_held_publishes();
+        }
+        self.sessions.take_from_node_queue(
+            1,
+            cost_bytes,
+            self.connections,
+            self.events,
+            self.config,
+        );
+        self.sessions.charge_queue(session, self.budget);
+        self.sessions.mark_queue(session, self.events, self.config);
+        let slot = &mut self.sessions[session];
+        if slot.durable {
+            slot.rows_mark = self.journal.mark();
+            DiskQueue::Session(slot.number).delete(seq, self.journal);
+            self.journal.release_body(message);
+            self.sessions.note_queue_changed(session);
+        }
     }
 }
 
@@ -391,18 +394,7 @@ impl Shard {
         self.sessions.note_reading(session, &mut self.connections, self.now);
         self.sessions.overtaking.note_done(session, delivery.seq);
         let cost_bytes = delivery.message.cost_bytes() as u64;
-        self.sessions.forget_delivery(
-            session,
-            delivery.seq,
-            delivery.message.id,
-            cost_bytes,
-            &mut self.retained,
-            &mut self.connections,
-            &mut self.budget,
-            &mut self.journal,
-            &mut self.events,
-            &self.config,
-        );
+        self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
     }
 
     /// Loads deliveries from disk, for which the session's cell has room.
@@ -495,18 +487,7 @@ impl Shard {
                 }
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
                     self.notes().drop_for(session, DropReason::Damaged, Subject::stored(message));
-                    self.sessions.forget_delivery(
-                        session,
-                        seq,
-                        message,
-                        cost_bytes,
-                        &mut self.retained,
-                        &mut self.connections,
-                        &mut self.budget,
-                        &mut self.journal,
-                        &mut self.events,
-                        &self.config,
-                    );
+                    self.queues().forget_delivery(session, seq, message, cost_bytes);
                 }
                 Err(ReadFailure::Later) => {
                     self.sessions.reread_later(session, self.now);

@@ -136,18 +136,7 @@ impl Queues<'_> {
                 let id = MessageId { node: NodeId(record.node), seq: record.seq };
                 self.notes().drop_for(session, DropReason::Expired, Subject::stored(id));
                 self.sessions.queue_expiry.gone = self.journal.mark();
-                self.sessions.forget_delivery(
-                    session,
-                    seq,
-                    id,
-                    record.bytes.unwrap_or(0).into(),
-                    self.retained,
-                    self.connections,
-                    self.budget,
-                    self.journal,
-                    self.events,
-                    self.config,
-                );
+                self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
             }
         }
         page.next

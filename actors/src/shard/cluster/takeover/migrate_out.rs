@@ -318,18 +318,7 @@ impl Shard {
                 Err(ReadFailure::Later) => return false,
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
                     self.ledger.drop(DropReason::Damaged, 1);
-                    self.sessions.forget_delivery(
-                        session,
-                        seq,
-                        message,
-                        cost_bytes,
-                        &mut self.retained,
-                        &mut self.connections,
-                        &mut self.budget,
-                        &mut self.journal,
-                        &mut self.events,
-                        &self.config,
-                    );
+                    self.queues().forget_delivery(session, seq, message, cost_bytes);
                     return true;
                 }
             };
@@ -358,18 +347,7 @@ impl Shard {
         self.ledger.owed -= 1; // counted for the peer from now on
         self.outboxes().send_part(to, &client_id, user.as_deref(), kind, Some(message));
         self.takeover.count_moved(to, message.cost_bytes() as u64, &self.message_ids);
-        self.sessions.forget_delivery(
-            session,
-            seq,
-            message.id,
-            message.cost_bytes() as u64,
-            &mut self.retained,
-            &mut self.connections,
-            &mut self.budget,
-            &mut self.journal,
-            &mut self.events,
-            &self.config,
-        );
+        self.queues().forget_delivery(session, seq, message.id, message.cost_bytes() as u64);
         true
     }
 
