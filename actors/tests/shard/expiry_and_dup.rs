@@ -278,3 +278,23 @@ fn a_qos_2_delivery_behind_many_acknowledged_ones_is_repeated_with_dup() {
     world.crash(0);
     assert!(dup_of_qos_2(&mut world));
 }
+
+#[test]
+fn a_qos_2_delivery_that_is_read_after_the_others_still_carries_dup() {
+    let (mut world, receiver, sender) = two(v5("r"));
+    for qos in [1, 2] {
+        world.publish(sender, publish("t", &qos.to_string(), qos, qos.into()));
+    }
+    world.sync();
+    assert_eq!(world.peek(receiver), ["1", "2"]);
+    world.crash(0);
+
+    let sender = world.connect(v5("other"));
+    let receiver = world.start_connect(0, v5("r"));
+    let (lsn, now) = (world.store(0).sync_all(), world.now());
+    // This row is not on disk yet when the CONNACK leaves.
+    world.publish(sender, publish("t", "3", 1, 3));
+    world.shard_mut(0).synced(lsn, now);
+    world.sync();
+    assert_eq!(first(&mut world, receiver), of(&[("1", true), ("2", true), ("3", false)]));
+}

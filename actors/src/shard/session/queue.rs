@@ -457,6 +457,7 @@ impl Shard {
                 return true;
             }
         };
+        let page_rows = rows.len();
         let can_sync = self.journal.stalled().is_none() && self.journal.failed().is_none();
         if owes_qos2 && upto.is_none() && can_sync {
             // A start looks for sent deliveries only among the first rows. So a QoS 2 row waits until the acknowledged rows are deleted.
@@ -470,7 +471,7 @@ impl Shard {
         }
         let mut complete = upto.is_some() && !has_more;
         let (mut loaded, mut next) = (Vec::with_capacity(rows.len()), from);
-        let (mut open, mut bytes, mut is_cut) = (Vec::new(), 0, false);
+        let (mut open, mut bytes, mut is_cut) = (Vec::new(), 0, rows.len() < page_rows);
         for (seq, value) in rows {
             if bytes as u64 >= share {
                 (complete, is_cut) = (false, true);
