@@ -139,7 +139,11 @@ impl Drain {
     fn run(self) -> Result<(), Failure> {
         let queued = fetch(&self.api, &self.id)?.read()?.queued;
         if !self.yes {
-            let question = format!("Drop {queued} messages queued for {:?}?", self.id);
+            let question = format!(
+                "Drop {} queued for {:?}?",
+                outpost_model::counted(queued, "message"),
+                self.id
+            );
             if !output::confirmed(&question, "--yes")? {
                 return Err(Failure::new("nothing was dropped"));
             }

@@ -118,7 +118,8 @@ impl Rm {
         if self.filter.contains(['+', '#']) {
             let (found, _) = list(&self.api, &self.filter, usize::MAX)?;
             topics = found.into_iter().map(|(entry, _)| entry.topic).collect();
-            let question = format!("Clear {} retained messages?", topics.len());
+            let question =
+                format!("Clear {}?", outpost_model::counted(topics.len(), "retained message"));
             if !self.yes && !output::confirmed(&question, "--yes")? {
                 return Err(Failure::new("nothing was cleared"));
             }
