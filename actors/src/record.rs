@@ -74,9 +74,12 @@ pub struct SessionRecord {
     /// `unsure` for QoS 1 and for QoS 2, after some of these deliveries have left for another node.
     #[n(12)]
     pub unsure_by_qos: Option<[u8; 2]>,
-    /// When the client last connected to this node. Only a member of a cluster writes that time.
+    /// When the client last connected. Only a member of a cluster writes that time.
     #[n(13)]
     pub connected_ms: Option<u64>,
+    /// The session has come from the backup of another node, and its client has not connected since.
+    #[n(14)]
+    pub is_from_backup: Option<bool>,
 }
 
 /// The roles from a client's token, and the mount point within its stored filters.

@@ -81,4 +81,7 @@ pub struct AbsenceRecord {
     /// As in [`PartKind::End`](super::PartKind::End).
     #[n(2)]
     pub given: Option<Vec<(u64, u64, u64)>>,
+    /// The hashes of the filters that the session had in a backup. Their messages have come from the outboxes.
+    #[n(3)]
+    pub in_backup: Option<Vec<u64>>,
 }

@@ -57,4 +57,7 @@ pub struct MigrationRecord {
     /// Nodes that have brought the move to its end.
     #[n(4)]
     pub finished: Option<Vec<u64>>,
+    /// Further nodes with a session from before the last clean start.
+    #[n(5)]
+    pub discarded: Option<Vec<u64>>,
 }

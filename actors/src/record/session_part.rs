@@ -46,6 +46,12 @@ pub enum PartKind {
         /// In a handover: the row of a delayed will, and the milliseconds until it is due.
         #[n(6)]
         will: Option<(ByteVec, u64)>,
+        /// The session is from a backup, and its client has not connected since.
+        #[n(7)]
+        is_from_backup: Option<bool>,
+        /// The time from the client's last CONNECT to this part.
+        #[n(8)]
+        connected_ago_ms: Option<u64>,
     },
     /// A queued delivery. Its message is that of the event.
     #[n(1)]
@@ -105,6 +111,9 @@ pub enum PartKind {
         /// The session belongs to its node and is in no directory: a feed, a bridge or a local client.
         #[n(3)]
         is_local: bool,
+        /// See [`AbsenceRecord::in_backup`].
+        #[n(4)]
+        in_backup: Option<Vec<u64>>,
     },
     /// The answer to [`PartKind::Wanted`], after its deliveries.
     #[n(7)]

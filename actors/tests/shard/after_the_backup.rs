@@ -1,8 +1,9 @@
 //! Sessions and disks that are newer than the backup which a node is restored from.
 
+use crate::handover::stop;
 use crate::lost_nodes::{marked_as_restored, publish_at, read, subscriber};
 use crate::takeover::{cluster, numbers, rest, resume};
-use crate::world::World;
+use crate::world::{World, v5};
 
 #[test]
 fn a_session_that_the_backup_lacks_gets_the_messages_of_the_outage_once() {
@@ -72,6 +73,57 @@ fn a_member_with_a_newer_disk_is_not_taken_for_a_backup() {
     assert_eq!(world.shard(1).store_id(), store_id);
     publish_at(&mut world, 0, "t", (1, 2));
     assert_eq!(read(&mut world, client), numbers(1, 2));
+}
+
+#[test]
+fn a_filter_that_the_backup_lacks_gets_the_messages_of_the_outage_once() {
+    for (node, is_early) in [(0, false), (0, true), (1, false), (1, true)] {
+        let mut world = cluster(3);
+        let client = subscriber(&mut world, 0, "c", "old");
+        let backup = marked_as_restored(world.back_up(0));
+        world.subscribe(client, "t", 2);
+        world.restart_alone(0, |world| world.restore(0, backup));
+        publish_at(&mut world, 2, "old", (1, 3));
+        publish_at(&mut world, 2, "t", (4, 6));
+        let come_back = |world: &mut World| {
+            let (client, connack) = world.try_connect(node, v5("c"));
+            assert!(!connack.session_present, "at node {node}");
+            ["old", "t"].iter().for_each(|filter| world.subscribe(client, filter, 2));
+            client
+        };
+        let early = is_early.then(|| come_back(&mut world));
+        world.relink(0, &[1, 2]);
+        publish_at(&mut world, 2, "t", (7, 8));
+        let client = early.unwrap_or_else(|| come_back(&mut world));
+        assert_eq!(read(&mut world, client), numbers(1, 8), "at node {node}, early: {is_early}");
+        assert!(world.try_connect(2, v5("c")).1.session_present);
+    }
+}
+
+#[test]
+fn the_backup_of_a_forgotten_node_takes_no_messages_from_later_sessions() {
+    let mut world = restored_after_an_outage("t", 10);
+    world.forget_at(&[1, 2], 0);
+    world.relink(0, &[1, 2]);
+    publish_at(&mut world, 2, "t", (11, 12));
+    rest(&mut world);
+    for name in ["old", "new"] {
+        let client = subscriber(&mut world, 0, name, "t");
+        assert_eq!(read(&mut world, client), numbers(1, 12), "{name}");
+    }
+}
+
+#[test]
+fn a_handover_of_the_restored_node_changes_nothing_for_its_clients() {
+    let mut world = restored_after_an_outage("t", 10);
+    world.relink(0, &[1, 2]);
+    stop(&mut world, 0);
+    for name in ["old", "new"] {
+        let (client, connack) = world.try_connect(1, v5(name));
+        assert!(!connack.session_present, "{name}");
+        world.subscribe(client, "t", 2);
+        assert_eq!(read(&mut world, client), numbers(1, 10), "{name}");
+    }
 }
 
 /// The backup of node 0 has the session `old`, and lacks `new` with the filter `t`. Node 2 has messages for `t`, and no link to node 0 yet.

@@ -3,6 +3,7 @@
 use outpost_membership::Lane;
 use outpost_mqtt::packet::Connect;
 
+use crate::handover::stop;
 use crate::lost_nodes::{publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
 use crate::world::{World, v4, v5};
@@ -113,6 +114,22 @@ fn a_clean_start_gets_no_earlier_messages_that_were_held_for_a_lost_node() {
     world.forget_at(&[1, 2], 0);
     rest(&mut world);
     assert_eq!(read(&mut world, client), numbers(11, 12));
+}
+
+#[test]
+fn a_clean_start_holds_when_an_heir_has_got_the_earlier_session() {
+    for start in [v4("c"), v5("c")] {
+        let mut world = cut_off_from_the_session();
+        world.pass(10_000);
+        clean_start(&mut world, start);
+        let client = subscriber(&mut world, 1, "c", "t");
+        stop(&mut world, 0);
+        assert!(has_session(&world, 2, "c"));
+        publish_at(&mut world, 2, "t", (11, 12));
+        world.relink(1, &[2]);
+        publish_at(&mut world, 2, "old", (91, 91));
+        assert_eq!(read(&mut world, client), numbers(11, 12));
+    }
 }
 
 /// Three nodes. The session at node 0 has the filters `t` and `old`, and three messages.

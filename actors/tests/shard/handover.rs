@@ -424,7 +424,7 @@ fn with_parked_message() -> (World, Client, Client) {
 }
 
 /// Stops a node in order, and starts it without links. Returns the milliseconds of the stop.
-fn stop(world: &mut World, node: usize) -> u64 {
+pub fn stop(world: &mut World, node: usize) -> u64 {
     let now = world.now();
     world.shard_mut(node).stop(now);
     world.sync();

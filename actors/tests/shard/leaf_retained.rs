@@ -293,6 +293,30 @@ fn a_leaf_that_has_lost_its_clock_brings_no_removed_message_back() {
     assert!([HUB, A].iter().all(|node| kept(&mut world, *node, "a/t").is_empty()));
 }
 
+#[test]
+fn a_restored_leaf_brings_no_removed_message_back_and_misses_no_command() {
+    for remover in [A, MEMBER] {
+        let mut world = fleet(|_| {});
+        ["a/kept", "a/removed"].iter().for_each(|topic| retain(&mut world, A, topic, "old"));
+        let backup = crate::lost_nodes::marked_as_restored(world.back_up(A));
+        retain(&mut world, remover, "a/removed", "");
+        subscriber(&mut world, A, "cmd/a/valve", 1);
+        settle(&mut world);
+        world.restart_alone(A, |world| world.restore(A, backup));
+        retain(&mut world, A, "a/new", "new");
+        send(&mut world, MEMBER, crate::world::publish("cmd/a/valve", "open", 1, 1));
+        world.relink(A, &[HUB]);
+        settle(&mut world);
+
+        for node in [A, MEMBER] {
+            assert_eq!(kept(&mut world, node, "a/#"), ["a/kept=old", "a/new=new"], "node {node}");
+        }
+        let valve = subscriber(&mut world, A, "cmd/a/valve", 1);
+        settle(&mut world);
+        assert_eq!(world.drain(valve), ["open"]);
+    }
+}
+
 /// The nodes that write meanwhile keep stamps that are 15 s ahead.
 fn with_fast_clock(world: &mut World, write: impl FnOnce(&mut World)) {
     let right_ms = world.now().wall_ms;

@@ -108,11 +108,16 @@ fn another_user_is_rejected_for_a_session_on_another_node_too() {
 }
 
 #[test]
-fn another_user_at_a_new_node_takes_no_client_id_away() {
-    for node in [0, 1] {
+fn another_user_at_an_unlinked_node_takes_no_client_id_away() {
+    for (node, was_linked) in [(0, false), (1, false), (1, true)] {
         let mut world = World::with(3, |_| {});
         world.link(0, 1);
+        if was_linked {
+            world.relink(2, &[0, 1]);
+            world.take_down(2);
+        }
         leave(&mut world, 0, as_user(v5("lamp"), "ann"));
+        world.pass(1_000);
         let other = world.connect_to(2, as_user(v5("lamp"), "bob"));
         world.pass(1_000);
         world.relink(2, &[0, 1]);

@@ -440,6 +440,8 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         copied: None,
     };
     let begin = |next_seq| PartKind::Begin {
+        is_from_backup: None,
+        connected_ago_ms: None,
         will: None,
         expiry_s: 60,
         next_seq,

@@ -48,12 +48,15 @@ pub struct Discarded {
 impl Discarded {
     /// Whether a node may still have parts of the discarded session.
     pub fn is_at(&self, node: NodeId, migration: Option<&Migration>) -> bool {
-        self.nodes.contains(&node) && migration.is_none_or(|it| !it.gone.contains(&node))
+        let has_had =
+            self.nodes.contains(&node) || migration.is_some_and(|it| it.discarded.contains(&node));
+        has_had && migration.is_none_or(|it| !it.gone.contains(&node))
     }
 
     /// All such nodes except the owner, which has the present session.
     pub fn unanswered(&self, owner: NodeId, migration: Option<&Migration>) -> BTreeSet<NodeId> {
-        let nodes = self.nodes.iter().copied();
+        let nodes =
+            self.nodes.iter().chain(migration.into_iter().flat_map(|it| &it.discarded)).copied();
         nodes.filter(|node| *node != owner && self.is_at(*node, migration)).collect()
     }
 }
@@ -98,6 +101,8 @@ pub struct Migration {
     pub gone: BTreeSet<NodeId>,
     /// Those of `gone` that have forwarded messages until all nodes knew of the move. A later loss of their stores does not concern the session.
     pub finished: BTreeSet<NodeId>,
+    /// Nodes that turned out to have the [`Discarded`] session, although the claim does not list them.
+    pub discarded: BTreeSet<NodeId>,
     /// See [`SessionClaim::seq_below`].
     pub seq_below: u64,
 }

@@ -364,6 +364,9 @@ impl Shard {
                 &mut self.scheduler,
                 &mut self.journal,
             );
+        if existing.is_some() && !is_present {
+            self.arrivals().request_for_later_filters(session);
+        }
         self.welcome(conn, session, connect, is_present, ended);
     }
 

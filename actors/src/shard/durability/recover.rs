@@ -196,6 +196,7 @@ impl Shard {
         (slot.number, slot.durable, slot.expiry_s) = (record.number, true, record.expiry_s);
         slot.restore_rights(record.rights);
         (slot.on_disk, slot.expiry_kept) = (true, true);
+        slot.set_from_other_backup(record.is_from_backup == Some(true));
         slot.renewals = record.renewals.unwrap_or(0) as u8;
         slot.expires_ms = Deadline::at(self.now.mono_ms + left_s * 1000);
         // Sequence numbers are not reused, even after the queue was empty.

@@ -98,6 +98,7 @@ impl SessionRows<'_> {
             next_seq: Some(slot.next_seq),
             rights: slot.rights_record(),
             connected_ms: self.takeover.last_connects.get(session),
+            is_from_backup: slot.is_from_other_backup().then_some(true),
             feed: self.feeds.record(session),
         };
         let key = Bytes::copy_from_slice(slot.client_id.as_bytes());

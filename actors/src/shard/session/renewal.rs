@@ -8,6 +8,13 @@ use outpost_mqtt::session::Session;
 use crate::shard::{ConnId, Peers, Scheduler, Sessions, Shard, ShardJournal};
 
 impl Sessions {
+    /// Whether a session is from a backup of any node, and its client has not connected since.
+    pub(crate) fn is_from_backup(&self, session: u32, peers: &Peers) -> bool {
+        let slot = &self[session];
+        slot.is_from_other_backup()
+            || (slot.renewals != peers.renewals() && !peers.was_only_renamed_since(slot.renewals))
+    }
+
     /// Whether CONNACK must report a new session to a client that comes back, because its packet ids are not known.
     pub(crate) fn must_start_new(
         &mut self,
@@ -16,11 +23,12 @@ impl Sessions {
         scheduler: &mut Scheduler,
         journal: &mut ShardJournal,
     ) -> bool {
-        let renewals = peers.renewals();
+        let is_from_backup = self.is_from_backup(session, peers);
         let slot = &mut self[session];
-        let before = std::mem::replace(&mut slot.renewals, renewals);
+        slot.renewals = peers.renewals();
+        slot.set_from_other_backup(false);
         let cell = slot.cell;
-        if before == renewals || peers.was_only_renamed_since(before) {
+        if !is_from_backup {
             return false;
         }
         let body = scheduler.session_mut(cell);

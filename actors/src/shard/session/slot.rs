@@ -57,6 +57,7 @@ struct Extras {
     /// Rows read ahead from disk, to be dropped one by one while the queue is full.
     oldest_rows: OldestRows,
     has_head: bool,
+    is_from_other_backup: bool,
     is_unloaded: bool,
     hot_bound: Option<u32>,
     rights: Option<Box<Rights>>,
@@ -240,6 +241,17 @@ impl SessionSlot {
         self.extras.as_ref()?.loading
     }
 
+    /// Whether the session has come from the backup of another node, and its client has not connected since.
+    pub(crate) fn is_from_other_backup(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.is_from_other_backup)
+    }
+
+    pub(crate) fn set_from_other_backup(&mut self, is: bool) {
+        if is != self.is_from_other_backup() {
+            self.extras.get_or_insert_default().is_from_other_backup = is;
+        }
+    }
+
     pub(crate) fn set_loading(&mut self, from: Option<u64>) {
         if from.is_some() || self.extras.is_some() {
             self.extras.get_or_insert_default().loading = from;
@@ -308,8 +320,10 @@ impl SessionSlot {
 
     /// Frees the rarely used state of a session whose queue is empty after a start.
     pub(crate) fn forget_sent(&mut self) {
+        let is_from_other_backup = self.is_from_other_backup();
         let rights = self.extras.take().and_then(|extras| extras.rights);
         self.extras = rights.is_some().then(|| Box::new(Extras { rights, ..Extras::default() }));
+        self.set_from_other_backup(is_from_other_backup);
     }
 
     pub(crate) fn drops(&self) -> Option<&SessionDrops> {

@@ -89,6 +89,13 @@ impl Peers {
         })
     }
 
+    /// Whether a peer holds messages for a store that this one is a backup of.
+    fn is_backup_of_lost_store(&self, id: NodeId) -> bool {
+        let Identity { store_id, earlier, .. } = &self.identity;
+        let mut lost = self.get(id).into_iter().flat_map(|peer| &peer.our_former);
+        lost.any(|(lost, _)| lost != store_id && earlier.iter().any(|it| it.store_id == *lost))
+    }
+
     /// How often the store has become a new one. Sessions store the lowest byte, to notice a renewal.
     pub(crate) fn renewals(&self) -> u8 {
         self.identity.renewals as u8
@@ -437,6 +444,9 @@ impl Shard {
         hello: &Hello,
         is_first: bool,
     ) -> Hello {
+        if self.peers.is_backup_of_lost_store(id) {
+            self.expect_held_messages(self.config.node);
+        }
         let Identity { store_id, earlier, .. } = &self.peers.identity;
         let is_ours = |id: u64| id == *store_id || earlier.iter().any(|one| one.store_id == id);
         let peer = self.peers.all.get_mut(&id).filter(|_| !is_ours(hello.your_store_id));

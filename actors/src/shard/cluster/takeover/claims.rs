@@ -80,22 +80,32 @@ impl Directory<'_> {
         from.filter(|node| self.peers.get(*node).is_some_and(answers)).collect()
     }
 
-    /// Looks at an entry of a peer before it is merged. A new node admits any user before it has the directory, and claims that
-    /// session at its first link. Such a claim must not take a client id from its user, so this node's claim gets a later stamp.
+    /// Looks at an entry of a peer before it is merged. A node whose directory lacks a claim admits any user. That user must not take
+    /// the client id from an earlier user, so this node's claim gets a later stamp.
     pub(crate) fn defend_user(&mut self, key: &Arc<str>, entry: &LwwEntry<Bytes>) {
-        let client_id = key.strip_prefix(SESSION);
-        let Some(client_id) = client_id.filter(|id| self.sessions.of_client(id).is_some()) else {
+        let Some(client_id) = key.strip_prefix(SESSION) else { return };
+        // A session from a backup may have ended since.
+        if self
+            .sessions
+            .of_client(client_id)
+            .is_none_or(|it| self.sessions.is_from_backup(it, self.peers))
+        {
             return;
-        };
+        }
         let would_lose = |ours: &&LwwEntry<Bytes>| {
             ours.stamp.node == self.config.node && ours.stamp < entry.stamp
         };
         let ours = self.cluster_state.entry(key).filter(would_lose).and_then(decode);
         let Some((ours, theirs)) = ours.zip(decode(entry)) else { return };
-        let is_unchecked =
-            |it: &SessionClaimRecord| it.connected_ms.is_none() && !it.moved && !it.discards;
-        if is_unchecked(&theirs)
-            && !is_unchecked(&ours)
+        // Both nodes compute the same order, so only one of them defends its claim.
+        let began_ms = |it: &SessionClaimRecord| {
+            if it.moved || it.replaces == Some(true) || it.discarded.is_some() {
+                0
+            } else {
+                it.connected_ms.unwrap_or(u64::MAX)
+            }
+        };
+        if began_ms(&ours) < began_ms(&theirs)
             && !may_take_over(ours.user.as_deref(), theirs.user.as_deref())
         {
             let hlc = self.clocks.new_stamp(self.journal, self.now);

@@ -14,11 +14,14 @@ use outpost_model::{Message, NodeId, QoS};
 use outpost_mqtt::window::SendProgress;
 
 use crate::ports::Identity;
-use crate::record::{DeliveryRecord, SessionPart};
+use crate::record::{DeliveryRecord, PartKind, SessionPart};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{Arrivals, Directory};
 
-/// The time of each session's last CONNECT at this node, by the index of the session. 0 stands for none.
+/// The error of a time that has come from another node.
+const CLOCK_SLACK_MS: u64 = 5_000;
+
+/// The time of each session's last CONNECT, by the index of the session. 0 stands for none.
 #[derive(Debug, Default)]
 pub(crate) struct LastConnects(Vec<u64>);
 
@@ -36,6 +39,14 @@ impl LastConnects {
         if let Some(ms) = self.0.get_mut(session as usize) {
             *ms = 0;
         }
+    }
+}
+
+impl PartKind {
+    /// The client's last CONNECT, as a first part says it. `event` carries the part.
+    pub(super) fn connected_ms(&self, event: &Message) -> Option<u64> {
+        let Self::Begin { connected_ago_ms, .. } = self else { return None };
+        Some(event.accepted_wall_ms.saturating_sub((*connected_ago_ms)?))
     }
 }
 
@@ -72,10 +83,45 @@ impl Directory<'_> {
         self.claim_for(identity, claim).then_some(linked).flatten()
     }
 
+    /// The discarded session may have moved on behind a cut, for example to an heir. The claim does not list that node.
+    pub(super) fn note_discarded_begin(&mut self, part: &SessionPart, event: &Message) {
+        let (me, node) = (self.config.node, NodeId(part.node));
+        let PartKind::Begin { .. } = part.kind else { return };
+        let Some((owner, claim)) = self.cluster_state.session_claim(&part.client_id, self.config)
+        else {
+            return;
+        };
+        if owner != me
+            || node == me
+            || claim.discarded.nodes.is_empty()
+            || claim.from.contains(&node)
+        {
+            return;
+        }
+        // After a later claim, an heir may have the present session too.
+        let (connected_ms, at_ms) = (part.kind.connected_ms(event), claim.discarded.at_ms);
+        let is_earlier = if claim.connected_ms == Some(at_ms) {
+            connected_ms < Some(at_ms)
+        } else {
+            connected_ms.is_some_and(|ms| ms.saturating_add(CLOCK_SLACK_MS) < at_ms)
+        };
+        if is_earlier && !claim.discards {
+            let mut migration =
+                self.cluster_state.migration(me, &part.client_id).unwrap_or_default();
+            migration.discarded.insert(node);
+            self.write_migration(&part.client_id, &migration);
+        }
+    }
+
     /// A node has sent all of a discarded session, and the present session is not here yet.
     pub(super) fn note_discarded_end(&mut self, client_id: &str, node: NodeId) {
         let me = self.config.node;
-        if self.cluster_state.awaits_queue(client_id, node, self.config) {
+        if self
+            .cluster_state
+            .session_claim(client_id, self.config)
+            .is_some_and(|(_, it)| !it.discards)
+            && node != me
+        {
             let mut migration = self.cluster_state.migration(me, client_id).unwrap_or_default();
             migration.received_from.insert(node);
             migration.known_by.insert(me);

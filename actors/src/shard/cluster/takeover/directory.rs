@@ -152,12 +152,14 @@ impl ClusterState {
     pub(crate) fn migration(&self, owner: NodeId, client_id: &str) -> Option<Migration> {
         let row = self.get(&migration_key(owner, client_id))?;
         let record: MigrationRecord = record::decode("migration", row).ok()?;
-        let MigrationRecord { received_from, known_by, gone, seq_below, finished } = record;
+        let MigrationRecord { received_from, known_by, gone, seq_below, finished, discarded } =
+            record;
         let (gone, seq_below) = (nodes(gone.unwrap_or_default()), seq_below.unwrap_or(0));
         Some(Migration {
             received_from: nodes(received_from),
             known_by: nodes(known_by),
             gone,
+            discarded: nodes(discarded.unwrap_or_default()),
             finished: nodes(finished.unwrap_or_default()),
             seq_below,
         })
@@ -207,14 +209,21 @@ impl Sessions {
 
 impl Directory<'_> {
     pub(crate) fn write_migration(&mut self, client_id: &str, migration: &Migration) {
-        let Migration { received_from, known_by, gone, finished, seq_below } = migration;
+        let Migration { received_from, known_by, gone, finished, discarded, seq_below } = migration;
+        let discarded = (!discarded.is_empty()).then(|| numbers(discarded));
         let next_seq = self.sessions.of_client(client_id).map(|s| self.sessions[s].next_seq);
         let seq_below = Some(next_seq.unwrap_or(0).max(*seq_below));
         let (received_from, known_by) = (numbers(received_from), numbers(known_by));
         let (gone, finished) =
             (Some(numbers(gone)), (!finished.is_empty()).then(|| numbers(finished)));
-        let row =
-            record::encode(&MigrationRecord { received_from, known_by, gone, seq_below, finished });
+        let row = record::encode(&MigrationRecord {
+            received_from,
+            known_by,
+            gone,
+            seq_below,
+            finished,
+            discarded,
+        });
         self.write_state(&migration_key(self.config.node, client_id), Some(row));
     }
 

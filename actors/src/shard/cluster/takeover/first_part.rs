@@ -29,10 +29,10 @@ impl Shard {
                 let of = matches!(kind, PartKind::Delivery { .. }).then_some(&**message);
                 self.pass_part_on(owner, &part, of);
             }
-            (Some(_), PartKind::Begin { .. }) => self.begin_arrival(part),
+            (Some(_), PartKind::Begin { .. }) => self.begin_arrival(part, message),
             // The claim was lost with this node's earlier store, and the peer's copy of the claim may come after the parts.
             (None, PartKind::Begin { .. }) if self.peers.is_of_lost_store(&part, &self.config) => {
-                self.begin_arrival(part)
+                self.begin_arrival(part, message)
             }
             (_, PartKind::Delivery { .. }) => self.reject_part(&part.kind, message),
             (_, PartKind::End { .. }) => {
@@ -118,10 +118,20 @@ impl Shard {
         Some(part)
     }
 
-    fn begin_arrival(&mut self, part: SessionPart) {
+    fn begin_arrival(&mut self, part: SessionPart, message: &Message) {
+        let connected_ms = part.kind.connected_ms(message);
         let SessionPart { client_id, user, kind, node, .. } = part;
-        let PartKind::Begin { expiry_s, next_seq, received, rights, absence, checksums, will } =
-            kind
+        let PartKind::Begin {
+            expiry_s,
+            next_seq,
+            received,
+            rights,
+            absence,
+            checksums,
+            will,
+            is_from_backup,
+            ..
+        } = kind
         else {
             return;
         };
@@ -132,6 +142,10 @@ impl Shard {
             &mut self.scheduler,
         );
         self.sessions[session].restore_rights(rights);
+        self.sessions[session].set_from_other_backup(is_from_backup == Some(true));
+        if let Some(connected_ms) = connected_ms {
+            self.takeover.last_connects.set(session, connected_ms);
+        }
         let stay = self.takeover.migrations.next_step();
         let arriving = Arriving { from: NodeId(node), taken: Taken::default(), stay };
         self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));

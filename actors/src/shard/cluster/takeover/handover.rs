@@ -134,7 +134,7 @@ impl ClusterState {
     }
 
     /// Whether the owner of a session has taken the session back from its heir.
-    pub(crate) fn is_taken_back(&self, client_id: &str) -> bool {
+    fn is_taken_back(&self, client_id: &str) -> bool {
         let owner = self.entry(&session_key(client_id)).map(|it| it.stamp.node);
         self.home_of(client_id).is_some_and(|home| owner == Some(home))
     }

@@ -209,6 +209,7 @@ impl Shard {
             );
             return self.events.log(LogLevel::Warn, text);
         }
+        self.directory().note_discarded_begin(&part, message);
         let part = match self.arrivals().discarded_ms(&part, is_requested) {
             Some(at_ms) => self.without_discarded(part, at_ms, message),
             None => Some(part),
@@ -288,7 +289,18 @@ impl Shard {
         message: &Arc<Message>,
     ) {
         match kind {
-            PartKind::Begin { received, checksums, next_seq, absence, will, .. } => {
+            PartKind::Begin {
+                received,
+                checksums,
+                next_seq,
+                absence,
+                will,
+                is_from_backup,
+                ..
+            } => {
+                if is_from_backup == Some(true) {
+                    self.arrivals().request_beside_backup(session, from);
+                }
                 self.receive_will(session, will);
                 self.arrivals().receive_absence(session, absence);
                 // If the session goes back there, no packet id may be used that its client still holds.

@@ -255,8 +255,13 @@ impl Shard {
         if !has_begun {
             let will = self.take_will_to_move(session);
             let slot = &self.sessions[session];
+            let is_from_backup = self.sessions.is_from_backup(session, &self.peers)
+                && !self.sessions.is_copied(session, &self.peers);
+            let connected_ms = self.takeover.last_connects.get(session);
             let begin = PartKind::Begin {
                 will,
+                is_from_backup: is_from_backup.then_some(true),
+                connected_ago_ms: connected_ms.map(|ms| self.now.wall_ms.saturating_sub(ms)),
                 expiry_s: slot.expiry_s,
                 next_seq: slot.next_seq,
                 received: received.iter().map(|it| it.id.get()).collect(),

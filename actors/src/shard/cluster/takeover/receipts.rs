@@ -13,6 +13,7 @@ use outpost_mqtt::window::SendProgress;
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, AbsenceRecord, DeliveryRecord};
+use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::given::{given_of, rows_of};
 use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState};
@@ -63,6 +64,8 @@ pub(super) struct Absence {
     pub(super) lost: BTreeSet<NodeId>,
     /// Nodes at which the client may have been, until their claims are known.
     pub(super) unheard: BTreeSet<NodeId>,
+    /// See [`AbsenceRecord::in_backup`].
+    pub(super) in_backup: Option<Vec<u64>>,
     pub(super) receipts: Receipts,
     pub(super) requests: Requests,
     /// Monotonic times: the beginning, and the last time that more messages were expected.
@@ -131,6 +134,7 @@ impl Takeover {
             nodes: numbers(&absence.nodes),
             lost: numbers(&absence.lost),
             given: None,
+            in_backup: absence.in_backup.clone(),
         })
     }
 
@@ -322,6 +326,8 @@ impl Arrivals<'_> {
         let local = || self.config.is_local_client(&slot.client_id).then(BTreeSet::new);
         let Some(from) = claim.map(|(_, claim)| claim.from).or_else(local) else { return };
         let mut lost: Vec<NodeId> = from.into_iter().chain([me]).collect();
+        // The claim of the lost session may have gone, for example in a handover.
+        lost.extend(self.peers.lost_stores_of(&slot.client_id));
         let Absences { replaced_until_ms, restored_until_ms, .. } = self.takeover.absences;
         // The mark of a restore comes from the peers.
         let is_replacement = self.now.mono_ms < replaced_until_ms
@@ -333,6 +339,40 @@ impl Arrivals<'_> {
         if !lost.is_empty() {
             self.keep_receipts(session, lost.clone(), lost);
         }
+    }
+
+    /// The client of a session from a backup is about to subscribe again, perhaps to filters that the backup lacks.
+    pub(crate) fn request_for_later_filters(&mut self, session: u32) {
+        let (me, slot) = (self.config.node, &self.sessions[session]);
+        let loss = |node| self.peers.loss_of(node, self.cluster_state, self.clocks, self.now);
+        let mut lost: Vec<NodeId> =
+            self.peers.lost_stores_of(&slot.client_id).chain([me]).collect();
+        lost.retain(|node| match loss(*node) {
+            Some(loss) => loss == Loss::Restored,
+            None => self.presence.lacks_claims(self.peers),
+        });
+        if !lost.is_empty() {
+            let filters =
+                slot.subscriptions.iter().map(|(filter, _)| TopicId::of(filter).0).collect();
+            self.keep_receipts(session, lost.clone(), lost);
+            self.note_in_backup(session, Some(filters));
+        }
+    }
+
+    /// A backup sends its session to one that has begun during the outage. The receipts leave out what both ways bring.
+    pub(super) fn request_beside_backup(&mut self, session: u32, from: NodeId) {
+        let absence = self.takeover.absences.all.get(&session);
+        if absence.is_some_and(|it| it.nodes.contains(&from))
+            && self.peers.restored_upto(from).is_some()
+            && !self.sessions.is_from_backup(session, self.peers)
+        {
+            self.keep_receipts(session, [], [from]);
+        }
+    }
+
+    fn note_in_backup(&mut self, session: u32, filters: Option<Vec<u64>>) {
+        self.takeover.absences.all.entry(session).and_modify(|it| it.in_backup = filters);
+        self.takeover.write_absence(session, self.sessions, self.journal);
     }
 
     /// Begins the receipts of a session, or adds nodes to them.
@@ -357,7 +397,7 @@ impl Arrivals<'_> {
     }
 
     pub(super) fn receive_absence(&mut self, session: u32, record: Option<AbsenceRecord>) {
-        let Some(AbsenceRecord { nodes, lost, .. }) = record else { return };
+        let Some(AbsenceRecord { nodes, lost, in_backup, .. }) = record else { return };
         let known = |numbers: Vec<u64>| -> Vec<NodeId> {
             let is_known = |node: &NodeId| {
                 self.peers.was_peer(*node)
@@ -370,6 +410,9 @@ impl Arrivals<'_> {
         };
         let (nodes, lost) = (known(nodes), known(lost));
         self.keep_receipts(session, nodes, lost);
+        if in_backup.is_some() {
+            self.note_in_backup(session, in_backup);
+        }
     }
 
     /// At start, after the sessions. Rows of sessions that have ended are deleted.
@@ -411,6 +454,7 @@ impl Arrivals<'_> {
             number,
             nodes: record.nodes.into_iter().map(NodeId).collect(),
             lost: record.lost.into_iter().map(NodeId).collect(),
+            in_backup: record.in_backup,
             unheard: self.peers.ids().filter(|_| has_no_nodes).collect(),
             began_ms: now_ms,
             expected_ms: now_ms,

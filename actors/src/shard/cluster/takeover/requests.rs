@@ -261,6 +261,12 @@ impl Shard {
                 lost: lost.0,
                 number,
                 subscriptions,
+                in_backup: self
+                    .takeover
+                    .absences
+                    .all
+                    .get(&session)
+                    .and_then(|it| it.in_backup.clone()),
                 is_local: self.config.is_local_client(&slot.client_id),
             },
             copied: None,

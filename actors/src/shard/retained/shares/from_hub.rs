@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::RetainedEntry;
-use outpost_model::{LwwEntry, LwwStamp, NodeId, Share, topic};
+use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId, Share, topic};
 
 use crate::shard::retained::{Kept, from_wire};
 use crate::shard::{NAME_BYTES_MAX, Peers, Replica, Retained, ShardConfig, ShardJournal};
@@ -151,6 +151,21 @@ impl Replica<'_> {
         }
         self.retained.write_retained_floor(self.clocks, self.journal);
         self.peers.store_share_cursor(hub, 0, self.journal);
+    }
+
+    /// After a restore: the entries of the backup that the hub has had count as the hub's. So they do not go up again, and the
+    /// hub's list ends those that were removed since.
+    pub(crate) fn leave_to_hub(&mut self, hub: NodeId, backup: Hlc, confirmed: u64) {
+        let Some(share) = self.peers.share_of(hub).cloned() else { return };
+        for (_, topic) in self.retained.stamps().into_iter().take_while(|(hlc, _)| *hlc <= backup) {
+            let map = &self.retained.map;
+            let has_had = share.is_up(&topic) && map.seq_of(&*topic) <= Some(confirmed);
+            let own = map.entry(&*topic).filter(|it| has_had && it.stamp.node == self.config.node);
+            if let Some(mut entry) = own.cloned() {
+                entry.stamp.node = hub;
+                self.follow_hub(&topic, entry);
+            }
+        }
     }
 
     /// Puts an entry of the hub into the map, whatever the stamp of the entry there.

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use outpost_membership::TopicId;
 use outpost_model::Now;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, NodeId, QoS};
@@ -129,7 +130,12 @@ impl Peers {
 impl Shard {
     /// A session at this node or at a peer requests the messages that waited for a lost node.
     pub(crate) fn handle_wanted(&mut self, from: NodeId, part: SessionPart) {
-        let PartKind::Wanted { lost, number, subscriptions, is_local } = part.kind else { return };
+        let PartKind::Wanted { lost, number, subscriptions, is_local, in_backup } = part.kind
+        else {
+            return;
+        };
+        let in_backup = in_backup.filter(|_| self.peers.restored_upto(NodeId(lost)).is_some());
+        let in_backup: BTreeSet<u64> = in_backup.into_iter().flatten().collect();
         let key = (NodeId(lost), part.client_id);
         let heirs = &mut self.peers.custody.heirs;
         if heirs.all.len() >= self.config.directory_max && !heirs.all.contains_key(&key) {
@@ -157,6 +163,9 @@ impl Shard {
         let room = self.config.subscriptions_max.saturating_sub(known.len());
         let from_start = |(filter, subscription)| WantedRecord { filter, subscription, after };
         wanted.extend(new.take(room).map(from_start));
+        for one in wanted.iter_mut().filter(|it| in_backup.contains(&TopicId::of(&it.filter).0)) {
+            one.after = u64::MAX;
+        }
         (heir.record.user, heir.record.request, heir.due) =
             (part.user, Some((from.0, number)), None);
         heirs.open.insert(key.clone());

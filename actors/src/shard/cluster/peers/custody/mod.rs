@@ -158,6 +158,12 @@ impl Peers {
         self.peer_name(address_of(address))
     }
 
+    /// The nodes whose lost stores had a session of this client, which has not requested its messages yet.
+    pub(crate) fn lost_stores_of(&self, client_id: &str) -> impl Iterator<Item = NodeId> {
+        let all = self.custody.former.iter();
+        all.filter(move |(_, former)| former.clients.contains_key(client_id)).map(|(node, _)| *node)
+    }
+
     pub(crate) fn holds_for(&self, node: NodeId) -> bool {
         self.custody.former.contains_key(&node)
     }

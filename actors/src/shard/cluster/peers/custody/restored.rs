@@ -1,7 +1,7 @@
-//! A peer runs on a backup, which lacks the sessions that came to that peer later.
+//! A peer runs on a backup, which lacks the sessions and subscriptions that came to that peer later.
 //!
-//! The outbox goes to the backup, for the sessions that the backup has. As the peer acknowledges these messages, copies are held for the
-//! other sessions. Their clients subscribe again and request the copies, as they do after the loss of a whole store.
+//! The outbox goes to the backup, for the subscriptions that the backup has. As the peer acknowledges these messages, copies are held for the
+//! other subscriptions. Their clients subscribe again and request the copies, as they do after the loss of a whole store.
 
 use outpost_model::NodeId;
 
@@ -22,7 +22,7 @@ impl Peers {
 }
 
 impl Directory<'_> {
-    /// At the first hello of a restored member: the clients whose sessions the backup may lack.
+    /// At the first hello of a restored member: the clients that had sessions there.
     pub(super) fn clients_after_backup(&self, id: NodeId) -> Vec<String> {
         let Self { peers, cluster_state, clocks, config, now, .. } = self;
         let loss = peers.loss_of(id, cluster_state, clocks, *now);
@@ -31,25 +31,19 @@ impl Directory<'_> {
             peers.get(id).filter(|peer| peer.tail.as_ref().is_none_or(|it| !it.head.is_held));
         let backup = peer.filter(|it| it.record.store_id != 0).and_then(|it| it.earlier.first());
         let is_first_loss = loss.is_none_or(|loss| loss == Loss::Restored);
-        let Some(backup) = backup.filter(|it| it.node == id && is_first_loss) else {
+        if !is_first_loss || backup.is_none_or(|it| it.node != id) {
             return Vec::new();
-        };
-        let mut clients = cluster_state.clients_with_sessions_at(id, true, config);
-        // The claim of an heir has the stamp of the earlier claim.
-        clients.retain(|it| {
-            cluster_state.claimed_at(it) > Some(backup.stamp)
-                || (cluster_state.is_handed_over(it) && !cluster_state.is_taken_back(it))
-        });
-        clients
+        }
+        cluster_state.clients_with_sessions_at(id, true, config)
     }
 }
 
 impl Outboxes<'_> {
     pub(super) fn hold_for_later_sessions(&mut self, id: NodeId, clients: Vec<String>) {
         let text = format!(
-            "peer {} runs on a backup, which may lack {}; messages are held for {} hours, for clients that subscribe again",
+            "peer {} runs on a backup, which may lack subscriptions of {}; messages are held for {} hours, for clients that subscribe again",
             self.peers.peer_name(id),
-            outpost_model::counted(clients.len(), "session"),
+            outpost_model::counted(clients.len(), "client"),
             HELD_MS_MAX / 3_600_000
         );
         self.events.log(LogLevel::Warn, text);

@@ -6,11 +6,20 @@ use outpost_model::{Hlc, LwwPeer, NodeId, Now};
 use crate::ledger::DropReason;
 use crate::record::PeerRecord;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
-use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
+use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::{LogLevel, Outboxes, Peers, Shard};
+use crate::shard::{LogLevel, Losses, Outboxes, Peers, Shard, ShardJournal};
 
 impl Peers {
+    fn resume_cursors(&mut self, id: NodeId, record: &PeerRecord, journal: &mut ShardJournal) {
+        self.remove_topic_cursors(journal, id, u64::MAX);
+        if let Some(peer) = self.get_mut(id) {
+            peer.record = record.clone();
+            peer.retained.progress = LwwPeer::from_disk(0, Hlc(record.retained_own.unwrap_or(0)));
+            peer.state.progress = LwwPeer::from_disk(0, Hlc(record.state_own.unwrap_or(0)));
+        }
+    }
+
     pub(in crate::shard::cluster::peers) fn note_returned(&mut self, id: NodeId, now: Now) {
         self.custody.returned.insert(id);
         self.wake_custody(0, now);
@@ -54,6 +63,23 @@ impl Outboxes<'_> {
     }
 }
 
+impl Losses<'_> {
+    /// A backup of a lost store has come. It would drop the messages for later subscriptions, so its sessions request theirs instead.
+    pub(super) fn keep_held_for_backup(&mut self, id: NodeId, record: &PeerRecord) {
+        let Some(peer) = self.peers.get(id) else { return };
+        let (stand_in, is_known) = (peer.record.clone(), self.peers.predecessor(peer).is_some());
+        if stand_in.store_id == 0 {
+            self.mark_lost(id, Loss::Replaced);
+        } else {
+            self.hold_outbox(id, Loss::Replaced);
+        }
+        if !is_known {
+            let acked = record.acked.max(stand_in.acked);
+            self.peers.resume_cursors(id, &PeerRecord { acked, ..record.clone() }, self.journal);
+        }
+    }
+}
+
 impl Shard {
     pub(super) fn return_to_outbox(&mut self, id: NodeId, record: &PeerRecord) {
         let Some(former) = self.peers.custody.former.get(&id) else { return };
@@ -80,12 +106,7 @@ impl Shard {
         self.ledger.owed += former.queue.head.taken;
         self.outboxes().put_tail(id, former.queue);
         self.directory().unmark_lost(id);
-        self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
-        if let Some(peer) = self.peers.get_mut(id) {
-            peer.record = record.clone();
-            peer.retained.progress = LwwPeer::from_disk(0, Hlc(record.retained_own.unwrap_or(0)));
-            peer.state.progress = LwwPeer::from_disk(0, Hlc(record.state_own.unwrap_or(0)));
-        }
+        self.peers.resume_cursors(id, record, &mut self.journal);
         self.outboxes().refill_outbox(id);
         // The filters count until the peer has sent its list. Above the limit of filters the list alone counts.
         if !filters.is_empty() {

@@ -276,7 +276,11 @@ impl Shard {
         let former = self.peers.custody.former.get(&id);
         let stores = former.map_or(&[][..], |former| &former.record.stores);
         if let Some(record) = stores.iter().find(|record| is_it(record.store_id)).cloned() {
-            self.return_to_outbox(id, &record);
+            if record.store_id == hello.store_id {
+                self.return_to_outbox(id, &record);
+            } else {
+                self.losses().keep_held_for_backup(id, &record);
+            }
             return Some(record);
         }
         // A backup knows this node, and has the sessions that the outbox is for.

@@ -1,6 +1,6 @@
 //! Lives: each start of a node on a store, with the numbers that it may issue.
 
-use outpost_model::Hlc;
+use outpost_model::{Hlc, NodeId};
 use outpost_store::{ReadError, Space};
 
 use super::{IDENTITY_KEY, Identity, LIVES_MAX};
@@ -15,6 +15,12 @@ pub(super) const UNUSED_BITS: u32 = 24;
 const UNUSED_STAMP_BITS: u32 = 42;
 
 impl Peers {
+    /// The last stamp in the backup that this store is restored from, if a peer still knows the store by its id of that time.
+    pub(crate) fn backup_stamp(&self, id: NodeId, known_as: u64) -> Option<Hlc> {
+        let earlier = self.identity.earlier.iter().rfind(|it| it.store_id == known_as)?;
+        (known_as != self.store_id()).then(|| self.in_common(id, earlier).1)
+    }
+
     /// The last stamp of the last life with a link to a member. `None`: that life is unknown, or is the present one.
     pub(crate) fn last_contact_stamp(&self) -> Option<Hlc> {
         if self.is_empty() && self.gone.is_empty() {

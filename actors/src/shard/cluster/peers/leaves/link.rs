@@ -110,8 +110,8 @@ impl LeafCustody<'_> {
             let is_filling = self.peers.lack_of(id).is_some_and(|lack| lack.source.is_some());
             peer.leaf.as_ref().is_some_and(|link| link.can_move) && (peer.owed() > 0 || is_filling)
         } else {
-            // A restored store still has its sessions.
-            !is_same_store && self.peers.predecessor(peer).is_none()
+            // A restored store lacks the later sessions.
+            !is_same_store
         };
         if is_leaf && is_replaced {
             self.outboxes().note_waiting(id); // newly held messages cannot be read until the next sync
@@ -340,6 +340,9 @@ impl Shard {
             }
         } else {
             self.outboxes().send_copies_again(id, hello, is_ours);
+            if let Some(stamp) = self.peers.backup_stamp(id, hello.your_store_id) {
+                self.replica().leave_to_hub(id, stamp, hello.retained_seen);
+            }
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         peer.phase.handle(LinkEvent::HelloReceived);
