@@ -316,6 +316,9 @@ pub struct EarlierRecord {
     /// The last stamp.
     #[n(3)]
     pub stamp: u64,
+    /// The restore was known at the first start on the backup.
+    #[n(4)]
+    pub ends_with_backup: Option<bool>,
 }
 
 /// Identity of the store towards peers (`Space::Meta`).

@@ -565,3 +565,22 @@ fn qos_0_readings_push_no_acknowledged_message_out() {
     world.relink(LEAF, &[OLD]);
     assert_eq!(world.drain(reader), ["kept", "1"]);
 }
+
+#[test]
+fn a_backup_from_before_a_change_of_hub_brings_no_removed_message_back() {
+    let mut world = fleet();
+    send(&mut world, LEAF, crate::retained::retained("a/alarm", "dry", 1, 1));
+    let backup = crate::lost_nodes::marked_as_restored(world.back_up(LEAF));
+    hand_over(&mut world);
+    send(&mut world, LEAF, crate::retained::retained("a/alarm", "", 1, 1));
+    settle(&mut world);
+    world.restart_alone(LEAF, |world| world.restore(LEAF, backup));
+    world.attach(LEAF, &share(), NEW);
+    settle(&mut world);
+    for node in [LEAF, NEW] {
+        assert!(
+            world.shard(node).retained_message("a/alarm", world.now()).is_none(),
+            "node {node}"
+        );
+    }
+}

@@ -477,3 +477,21 @@ fn a_copied_disk_brings_no_finished_qos_2_publish_back() {
     world.publish(sender, Publish { dup: true, ..publish("t", "on", 2, 7) });
     assert_eq!(world.drain(reader), ["on", "on"]);
 }
+
+#[test]
+fn a_message_of_a_share_group_does_not_circle_between_a_copy_and_its_original() {
+    let mut world = World::with(3, |_| {});
+    world.link(0, 1);
+    let (client, _) = resume(&mut world, 0, "c");
+    world.subscribe(client, "$share/g/t", 1);
+    let backup = world.back_up(0);
+    world.unsubscribe(client, "$share/g/t");
+    // The move of the copied session cannot end without this node.
+    world.take_down(1);
+    world.restart_alone(2, |world| world.copy(2, backup));
+    world.relink(2, &[0]);
+    world.pass(1_000);
+    send(&mut world, 0, &numbers(1, 1), 1);
+    assert_eq!([0, 2].map(|node| world.shard(node).stats().outbox), [0, 0]);
+    assert_eq!(world.drain(client), [""; 0]);
+}

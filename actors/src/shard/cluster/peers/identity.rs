@@ -550,6 +550,7 @@ impl Shard {
             store_id: std::mem::replace(&mut self.peers.identity.store_id, store_id),
             upto: self.message_ids.last(),
             stamp: self.clocks.last_stamp().0,
+            ends_with_backup: by.is_none().then_some(true),
         };
         if let Some((id, seen)) = by {
             let (common, _) = self.peers.in_common(id, &earlier);

@@ -95,7 +95,12 @@ impl Shard {
                 if is_new && self.sessions.wants(session, record, &message.topic) {
                     return Some(kind);
                 }
-                if is_new && record.share.is_some() {
+                if let Some(filter) = record.share.clone().filter(|_| is_new) {
+                    // Otherwise the group could choose the copy again, without end.
+                    let (client_id, user) =
+                        (self.sessions[session].client_id(), self.sessions[session].user.clone());
+                    let left = PartKind::Unsubscribed { filter };
+                    self.outboxes().send_part(from, &client_id, user.as_deref(), left, None);
                     self.reject_part(&kind, message); // the other members have not got it
                 } else {
                     self.ledger.drop_unqueued(DropReason::Looped, 1);

@@ -8,7 +8,7 @@ use outpost_model::{Message, NodeId, QoS, TopicFilter};
 use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
-use outpost_mqtt::window::{Delivery, Outbound, SendProgress, packet_id_of};
+use outpost_mqtt::window::{Delivery, Outbound, SendProgress};
 
 use crate::ledger::DropReason;
 use crate::ports::is_bound_to_node;
@@ -16,13 +16,13 @@ use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRec
 use crate::session::SessionMsg;
 use crate::shard::cluster::takeover::given::given_of;
 use crate::shard::cluster::takeover::migrations::{Arrived, Leaving, MigrationState};
+use crate::shard::cluster::takeover::moved_seqs::holds_id;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::{
-    Answers, ClusterState, LogLevel, NAME_BYTES_MAX, Scheduler, Sessions, Shard, ShardConfig,
-    ShardJournal, Subscribing, Takeover,
+    Answers, ClusterState, LogLevel, NAME_BYTES_MAX, Sessions, Shard, ShardConfig, ShardJournal,
+    Subscribing, Takeover,
 };
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
@@ -47,49 +47,6 @@ impl Takeover {
         arrived.step = Some(step);
         sessions.write_all_received(session, received, journal);
         journal.hold_for_reading(AfterSync::Arrive { session, step });
-    }
-
-    /// Whether a delivery can keep its sequence number: the number is free here, and the session has not been read past it.
-    fn keeps_seq(
-        &mut self,
-        session: u32,
-        seq: u64,
-        sessions: &Sessions,
-        scheduler: &Scheduler,
-    ) -> bool {
-        let slot = &sessions[session];
-        if seq == 0 || seq > SEQ_MAX || slot.conn.is_some() {
-            return false;
-        }
-        match self.migrations.all.get_mut(&session) {
-            Some(MigrationState::Arriving(arriving)) => arriving.taken.insert(seq),
-            Some(MigrationState::Arrived(Arrived { step, back: Some((below, taken)), .. })) => {
-                let body = scheduler.session(slot.cell);
-                let is_cold = body.is_some_and(|body| body.outbound.cold().start <= seq);
-                seq < *below && (step.is_some() || is_cold) && taken.insert(seq)
-            }
-            _ => false,
-        }
-    }
-
-    /// Whether a sequence number of a session is free, and its packet id not in use.
-    fn is_free(
-        &self,
-        session: u32,
-        seq: u64,
-        sessions: &Sessions,
-        scheduler: &Scheduler,
-        journal: &ShardJournal,
-    ) -> bool {
-        if matches!(self.migrations.all.get(&session), Some(MigrationState::Arriving(_))) {
-            return false; // `Shard::keeps_seq` has decided
-        }
-        let slot = &sessions[session];
-        let queue = DiskQueue::Session(slot.number);
-        let id = packet_id_of(seq);
-        let has_id = |body: &Session| body.outbound.iter().any(|(d, _)| packet_id_of(d.seq) == id);
-        let is_hot = scheduler.session(slot.cell).is_some_and(has_id);
-        !is_hot && queue.get(seq, journal.store()).is_ok_and(|row| row.is_none())
     }
 
     /// Whether all of a session was sent to another node.
@@ -577,12 +534,6 @@ pub(super) fn received_of(ids: &[u16], checksums: Option<Vec<Option<u32>>>) -> V
     let checksums = checksums.into_iter().flatten().chain(std::iter::repeat(None));
     let one = |(id, checksum): (&u16, _)| Some(ReceivedId { id: PacketId::new(*id)?, checksum });
     ids.iter().zip(checksums).filter_map(one).collect()
-}
-
-/// Whether a client may still hold the packet id of a delivery from another node.
-fn holds_id(seq: u64, record: &DeliveryRecord) -> bool {
-    let may_be_sent = record.progress() != SendProgress::Unsent;
-    (1..=SEQ_MAX).contains(&seq) && may_be_sent && record.qos == QoS::ExactlyOnce as u8
 }
 
 pub(super) fn delivery_of(

@@ -15,6 +15,7 @@ mod late_claim;
 pub(crate) mod migrate_in;
 pub(crate) mod migrate_out;
 pub(crate) mod migrations;
+mod moved_seqs;
 mod notifications;
 mod pacing;
 pub(crate) mod parking;

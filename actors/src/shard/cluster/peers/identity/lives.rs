@@ -18,7 +18,10 @@ impl Peers {
     /// The last stamp in the backup that this store is restored from, if a peer still knows the store by its id of that time.
     pub(crate) fn backup_stamp(&self, id: NodeId, known_as: u64) -> Option<Hlc> {
         let earlier = self.identity.earlier.iter().rfind(|it| it.store_id == known_as)?;
-        (known_as != self.store_id()).then(|| self.in_common(id, earlier).1)
+        // The backup may never have had a link to this peer. The wills of the first start are later than its last life.
+        let last_life = || self.stamps_of_lives().filter(|it| it.0 <= earlier.stamp).max();
+        let stamp = earlier.ends_with_backup.and_then(|_| last_life());
+        (known_as != self.store_id()).then(|| stamp.unwrap_or(self.in_common(id, earlier).1))
     }
 
     /// The last stamp of the last life with a link to a member. `None`: that life is unknown, or is the present one.
@@ -63,7 +66,13 @@ impl Lives<'_> {
         let begin = self.end_life(&mut identity.lives);
         if node != 0 && node != self.config.node.0 {
             let (upto, stamp) = (self.message_ids.last(), self.clocks.last_stamp().0);
-            identity.earlier.push(EarlierRecord { node, store_id, upto, stamp });
+            identity.earlier.push(EarlierRecord {
+                node,
+                store_id,
+                upto,
+                stamp,
+                ends_with_backup: None,
+            });
             identity.renewals = renewals.wrapping_add(1);
             identity.named = Some(identity.renewals);
         }
