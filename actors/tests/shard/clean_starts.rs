@@ -132,6 +132,21 @@ fn a_clean_start_holds_when_an_heir_has_got_the_earlier_session() {
     }
 }
 
+#[test]
+fn the_messages_of_a_share_group_leave_a_discarded_session_for_another_member() {
+    let (mut world, client) = cluster_with_client(3, "$share/g/t", 1);
+    world.cut(client);
+    publish_at(&mut world, 0, "t", (1, 3));
+    world.take_down(0);
+    clean_start(&mut world, v5("c"));
+    let other = subscriber(&mut world, 2, "other", "$share/g/t");
+    world.cut(other);
+    world.relink(0, &[1, 2]);
+    rest(&mut world);
+    let (other, _) = resume(&mut world, 2, "other");
+    assert_eq!(read(&mut world, other), numbers(1, 3));
+}
+
 /// Three nodes. The session at node 0 has the filters `t` and `old`, and three messages.
 fn old_session() -> World {
     let (mut world, client) = cluster_with_client(3, "t", 2);

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use outpost_actors::ports::{Action, Admission, Credentials, Gate, Identity, OpenGate, Origin};
+use outpost_actors::ports::{
+    Action, Admission, Admitted, Credential, Credentials, Gate, Identity, OpenGate, Origin, Proof,
+};
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
+use crate::presence::{come_online, status};
 use crate::world::{World, publish, v4, v5};
 
 /// Client ids that begin with `meter-` belong to `meters`, and no named user may read `secret`.
@@ -146,5 +149,42 @@ fn two_users_that_took_one_client_id_during_a_cut_each_keep_their_session() {
         assert_eq!(world.drain(client), ["kept"], "{user}");
         let (_, connack) = world.try_connect(1 - node, as_user(v5("lamp"), user));
         assert_eq!(connack.reason, ReasonCode::NotAuthorized);
+    }
+}
+
+/// Admits each client with the password whose hash is this number.
+#[derive(Debug)]
+struct Password(u32);
+
+impl Gate for Password {
+    fn admit(&self, _: &Origin, _: &str, _: &Credentials) -> Admission {
+        Admission::Admit(Admitted { proof: Proof::Secret(self.0), ..Admitted::default() })
+    }
+
+    fn check_slowly(&self, _: &Origin, _: &str, _: &Credentials) -> Admission {
+        Admission::NotAuthorized
+    }
+
+    fn has_withdrawn(&self, _: &Identity, credential: Credential) -> bool {
+        matches!(credential.proof, Proof::Secret(hash) if hash != self.0)
+    }
+
+    fn allows(&self, _: &Identity, _: Action, _: &str) -> bool {
+        true
+    }
+}
+
+#[test]
+fn the_will_of_a_lost_session_is_denied_after_a_change_of_its_password() {
+    for (hash, is_published) in [(1, true), (2, false)] {
+        let mut world = World::with(2, |_| {});
+        world.guard_node(0, Arc::new(Password(1)));
+        world.join();
+        come_online(&mut world, 0, v5("c"));
+        world.restart_alone(0, |world| world.wipe(0));
+        world.guard_node(0, Arc::new(Password(hash)));
+        world.join();
+        world.skip(outpost_actors::shard::WILL_HOLD_MS_MAX);
+        assert_eq!(status(&mut world, 1) == "gone", is_published);
     }
 }

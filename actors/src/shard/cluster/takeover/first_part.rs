@@ -89,6 +89,12 @@ impl Shard {
                 let wanted =
                     session.and_then(|it| self.arrivals().wanted_delivery(it, record, message));
                 let Some(wanted) = wanted else {
+                    if let Some(filter) = record.share.clone() {
+                        // Otherwise the group could choose the discarded session again, without end.
+                        let (kind, user) =
+                            (PartKind::Unsubscribed { filter }, part.user.as_deref());
+                        self.outboxes().send_part(node, &part.client_id, user, kind, None);
+                    }
                     self.reject_part(&part.kind, message);
                     return None;
                 };
