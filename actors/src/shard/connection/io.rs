@@ -248,33 +248,14 @@ impl Shard {
             && self.connections.is_awaited(conn, &packet, &self.sessions, &self.scheduler);
         self.count_received(conn, &packet);
         if self.diagnostics.is_tracing() {
-            self.diagnostics.trace_packet(
-                conn,
-                "received",
-                &packet,
-                &self.sessions,
-                &self.connections,
-                &self.clocks,
-                &mut self.events,
-                self.now,
-            );
+            self.notes().trace_packet(conn, "received", &packet);
         }
         self.packet(conn, packet);
         self.settle();
         let Some(mark) = mark else {
             return Portion { packets: usize::from(!is_free), surcharge: 0 };
         };
-        self.connections.pace(
-            conn,
-            bytes as u64,
-            mark,
-            &self.sessions,
-            &mut self.budget,
-            &mut self.ledger,
-            &mut self.events,
-            &self.config,
-            self.now,
-        );
+        self.pace(conn, bytes as u64, mark);
         Portion { packets: 1, surcharge: self.sessions.waiting_packets(mark, &self.ledger) }
     }
 
@@ -444,16 +425,7 @@ impl Shard {
         connection.welcomed |= written.is_ok() && matches!(packet, Packet::Connack(_));
         self.connections.totals.packets_sent += 1;
         if written.is_ok() && self.diagnostics.is_tracing() {
-            self.diagnostics.trace_packet(
-                conn,
-                "sent",
-                packet,
-                &self.sessions,
-                &self.connections,
-                &self.clocks,
-                &mut self.events,
-                self.now,
-            );
+            self.notes().trace_packet(conn, "sent", packet);
         }
         self.connections.flush(conn);
         if written.is_err() && !matches!(packet, Packet::Disconnect(_)) {

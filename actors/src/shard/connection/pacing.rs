@@ -1,14 +1,14 @@
 //! Pacing of publishers: each message costs its client time, more when receivers are slow or memory is short.
 
-use outpost_flow::Budget;
 use outpost_flow::fair_share::packets_behind;
 use outpost_flow::pace::WAIT_MS_MAX;
 use outpost_model::Now;
 
-use crate::ledger::{DropReason, Ledger};
+use crate::ledger::DropReason;
+use crate::ledger::Ledger;
 use crate::shard::connection::Connection;
 use crate::shard::session::Behind;
-use crate::shard::{ConnId, Connections, Events, Sessions, ShardConfig};
+use crate::shard::{ConnId, Connections, Events, Sessions, Shard, ShardConfig};
 
 /// Counters of the ledger before a message was handled.
 #[derive(Clone, Copy)]
@@ -71,57 +71,10 @@ impl Connections {
             self.resume(ConnId { index, generation }, events);
         }
     }
-
-    /// Charges a publisher for a message, by what has changed in the ledger since `before`.
-    pub(crate) fn pace(
-        &mut self,
-        conn: ConnId,
-        bytes: u64,
-        before: Mark,
-        sessions: &Sessions,
-        budget: &mut Budget,
-        ledger: &mut Ledger,
-        events: &mut Events,
-        config: &ShardConfig,
-        now: Now,
-    ) {
-        let after = sessions.mark(ledger);
-        let slow = after.slow - before.slow;
-        let in_vain =
-            after.refused > before.refused || (slow > 0 && after.owed - before.owed == slow);
-        let backlog_permille = budget.backlog_permille();
-        let blocked = after.blocked > before.blocked;
-        if !in_vain && !blocked && backlog_permille == 0 && config.pace.is_none() {
-            return;
-        }
-        let (limits, now_ms) = (config.pace, now.mono_ms);
-        let Some(connection) = self.get_mut(conn) else { return };
-        let pace = connection.extras.pace_mut();
-        let was_low = pace.is_low();
-        pace.charge(&limits, bytes, backlog_permille, now_ms);
-        if in_vain {
-            pace.charge_undelivered(now_ms);
-        }
-        if blocked {
-            pace.hold(now_ms);
-        }
-        let is_low = pace.is_low();
-        ledger.in_vain += u64::from(in_vain);
-        if is_low && !was_low {
-            ledger.demoted += 1;
-            let session = self.get(conn).and_then(Connection::session);
-            events.log_limit(
-                "limits.publish_rate",
-                session.and_then(|session| sessions.client_id(session)),
-                "it is read with low priority",
-                now,
-            );
-        }
-    }
 }
 
 impl Sessions {
-    /// The counters that [`Connections::pace`] compares.
+    /// The counters that [`Shard::pace`] compares.
     pub(crate) fn mark(&self, ledger: &Ledger) -> Mark {
         let dropped = &ledger.dropped;
         Mark {
@@ -142,5 +95,43 @@ impl Sessions {
         }
         let windows = (behind.windows - before.behind.windows) / deliveries;
         packets_behind(windows as usize) - 1
+    }
+}
+
+impl Shard {
+    /// Charges a publisher for a message, by what has changed in the ledger since `before`.
+    pub(crate) fn pace(&mut self, conn: ConnId, bytes: u64, before: Mark) {
+        let after = self.sessions.mark(&self.ledger);
+        let slow = after.slow - before.slow;
+        let in_vain =
+            after.refused > before.refused || (slow > 0 && after.owed - before.owed == slow);
+        let backlog_permille = self.budget.backlog_permille();
+        let blocked = after.blocked > before.blocked;
+        if !in_vain && !blocked && backlog_permille == 0 && self.config.pace.is_none() {
+            return;
+        }
+        let (limits, now_ms) = (self.config.pace, self.now.mono_ms);
+        let Some(connection) = self.connections.get_mut(conn) else { return };
+        let pace = connection.extras.pace_mut();
+        let was_low = pace.is_low();
+        pace.charge(&limits, bytes, backlog_permille, now_ms);
+        if in_vain {
+            pace.charge_undelivered(now_ms);
+        }
+        if blocked {
+            pace.hold(now_ms);
+        }
+        let is_low = pace.is_low();
+        self.ledger.in_vain += u64::from(in_vain);
+        if is_low && !was_low {
+            self.ledger.demoted += 1;
+            let session = self.connections.get(conn).and_then(Connection::session);
+            self.events.log_limit(
+                "limits.publish_rate",
+                session.and_then(|session| self.sessions.client_id(session)),
+                "it is read with low priority",
+                self.now,
+            );
+        }
     }
 }

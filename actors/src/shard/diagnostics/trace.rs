@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::reserved::is_control;
 use crate::shard::diagnostics::refusals::{Refusal, name};
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{Clocks, ConnId, Connections, Diagnostics, Event, Events, Sessions};
+use crate::shard::{Clocks, ConnId, Diagnostics, Event, Events, Notes, Sessions};
 
 /// Running traces. Higher: every packet is compared with each of them.
 pub const TRACES_MAX: usize = 8;
@@ -255,22 +255,14 @@ impl Diagnostics {
         }
         self.end_traces(|t| t.records >= TRACE_RECORDS_MAX || t.bytes >= TRACE_BYTES_MAX, events);
     }
+}
 
+impl Notes<'_> {
     /// Records a packet from a client (`received`) or to a client (`sent`).
     #[cold]
-    pub(crate) fn trace_packet(
-        &mut self,
-        conn: ConnId,
-        what: &'static str,
-        packet: &Packet,
-        sessions: &Sessions,
-        connections: &Connections,
-        clocks: &Clocks,
-        events: &mut Events,
-        now: Now,
-    ) {
-        let Some(connection) = connections.get(conn) else { return };
-        let slot = connection.session().and_then(|id| sessions.get(id));
+    pub(crate) fn trace_packet(&mut self, conn: ConnId, what: &'static str, packet: &Packet) {
+        let Some(connection) = self.connections.get(conn) else { return };
+        let slot = connection.session().and_then(|id| self.sessions.get(id));
         let of_session = slot.map(crate::shard::session::slot::SessionSlot::client_id);
         let waiting = connection.pending_connect().map(|connect| connect.client_id.clone());
         let client_id = of_session.or(waiting).unwrap_or_else(|| match packet {
@@ -283,7 +275,7 @@ impl Diagnostics {
         if fact.topic.is_empty() {
             fact.topic = &topics;
         }
-        self.trace(&fact, clocks, events, now);
+        self.diagnostics.trace(&fact, self.clocks, self.events, self.now);
     }
 
     #[cold]
@@ -293,14 +285,10 @@ impl Diagnostics {
         outgoing: Outgoing<'_>,
         packet_id: Option<PacketId>,
         dup: bool,
-        sessions: &Sessions,
-        clocks: &Clocks,
-        events: &mut Events,
-        now: Now,
     ) {
-        let Some(slot) = sessions.get(session) else { return };
+        let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id.clone();
-        self.trace(
+        self.diagnostics.trace(
             &Fact {
                 what: "sent",
                 client_id: &client_id,
@@ -313,9 +301,9 @@ impl Diagnostics {
                 payload: Some(&outgoing.message.payload),
                 ..Fact::default()
             },
-            clocks,
-            events,
-            now,
+            self.clocks,
+            self.events,
+            self.now,
         );
     }
 }

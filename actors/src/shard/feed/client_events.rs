@@ -164,7 +164,7 @@ impl Raising<'_> {
                 let event = json!({
                     "event": format!("session.{what}"), "topic": &**filter, "qos": *qos as u8, "client_attrs": {},
                 });
-                with_peer(event, parts.sessions.remote_of(session, &parts.connections))
+                with_peer(event, parts.sessions.remote_of(session, parts.connections))
             });
         }
         self.raise_for_aws(
@@ -196,7 +196,7 @@ impl Raising<'_> {
                 "authz_source": if parts.access.is_open() { "default" } else { "access_rules" },
                 "client_attrs": {},
             });
-            with_peer(event, parts.sessions.remote_of(session, &parts.connections))
+            with_peer(event, parts.sessions.remote_of(session, parts.connections))
         });
     }
 

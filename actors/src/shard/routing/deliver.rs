@@ -352,15 +352,7 @@ impl Shard {
         let with_path =
             self.sessions.with_path(session, message, &self.clocks, &self.config, self.now);
         if with_path.is_some() && !dup {
-            self.bridges.note_sent(
-                session,
-                &message.topic,
-                &message.payload,
-                &self.sessions,
-                &self.access,
-                &*self.gate,
-                self.now,
-            );
+            self.note_sent(session, &message.topic, &message.payload);
         }
         let Some(writer) = self.connections.writer(conn) else { return false };
         let mount = self.sessions.get(session).and_then(|slot| slot.mount());
@@ -393,16 +385,7 @@ impl Shard {
             is_written = writer.publish(head, &message.payload);
         }
         if is_written && self.diagnostics.is_tracing() {
-            self.diagnostics.trace_delivery(
-                session,
-                outgoing,
-                id,
-                dup,
-                &self.sessions,
-                &self.clocks,
-                &mut self.events,
-                self.now,
-            );
+            self.notes().trace_delivery(session, outgoing, id, dup);
         }
         if is_written {
             self.feeds.note_fate(

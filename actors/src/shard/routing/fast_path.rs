@@ -161,17 +161,7 @@ impl Shard {
             FIRST_BYTE_OF_ACK => return Some((self.puback_fast(conn, input)?, Portion::default())),
             _ => return None,
         };
-        self.connections.pace(
-            conn,
-            bytes as u64,
-            mark,
-            &self.sessions,
-            &mut self.budget,
-            &mut self.ledger,
-            &mut self.events,
-            &self.config,
-            self.now,
-        );
+        self.pace(conn, bytes as u64, mark);
         Some((bytes, portion))
     }
 

@@ -255,15 +255,7 @@ impl Shard {
         {
             return;
         }
-        let is_allowed = self.router.may_publish_now(
-            session,
-            conn,
-            &publish.topic,
-            &self.sessions,
-            &self.access,
-            &*self.gate,
-            &self.config,
-        );
+        let is_allowed = self.may_publish_now(session, conn, &publish.topic);
         self.raising().raise_authorized(session, "publish", &publish.topic, is_allowed);
         if !is_allowed {
             self.ledger.drop_unqueued(DropReason::Denied, 1);

@@ -327,7 +327,7 @@ impl Queues<'_> {
     fn evict_oldest(&mut self, session: u32) -> Eviction {
         let Some(slot) = self.sessions.get(session) else { return Eviction::Nothing };
         let (cell, sent) = (slot.cell, slot.sent());
-        let config = &*self.config;
+        let config = self.config;
         let may_go = |d: &Delivery| config.when_full(&d.message.topic) != QueueFull::Refuse;
         let Some(body) = self.scheduler.session_mut(cell) else {
             return Eviction::Later;

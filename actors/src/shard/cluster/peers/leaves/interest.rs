@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use outpost_membership::interest::LocalInterest;
 use outpost_membership::{Interest, PeerFrame};
+use outpost_model::Now;
 use outpost_model::share::thing_of_crossing_topic;
-use outpost_model::{Message, MessageId, NodeId, Now, QoS, Share, TopicFilter, TopicTable};
+use outpost_model::{Message, MessageId, NodeId, QoS, Share, TopicFilter, TopicTable};
 
 use super::LeafLink;
 use crate::channel::Recipient;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Connections, Events, Outboxes, Peers, Retained, Router, ShardJournal};
+use crate::shard::{Events, LeafCustody, Outboxes, Peers, Retained, Router};
 
 /// Filters of one leaf that its hub keeps. Above the limit the leaf gets all messages of its share, until its next link. Lower:
 /// more unwanted messages cross the link; higher: each leaf can take more memory at the hub. Metric:
@@ -282,39 +283,6 @@ impl Peers {
             self.change_interest(|interest| interest.remove(filter, *durable), events, now);
         }
     }
-
-    /// A leaf sends its filters, or a change of them.
-    pub(super) fn leaf_interest(
-        &mut self,
-        id: NodeId,
-        mut frame: PeerFrame,
-        router: &mut Router,
-        connections: &mut Connections,
-        journal: &mut ShardJournal,
-        events: &mut Events,
-        now: Now,
-    ) -> Result<(), String> {
-        let Some(share) = self.share_of(id).cloned() else { return Ok(()) };
-        match &mut frame {
-            PeerFrame::InterestAll(all) => self.admit_filters(id, &share, all, events, now),
-            PeerFrame::InterestAdd(more) if !more.is_empty() => {
-                self.admit_filters(id, &share, more, events, now);
-                if more.is_empty() {
-                    return Ok(());
-                }
-            }
-            _ => {}
-        }
-        self.apply_interest(id, &frame, router, connections, journal)?;
-        self.announce_shadow_filters(id, &share, events, now);
-        let has_all = self.all.get(&id).is_some_and(|peer| peer.interest_received);
-        if let Some(link) = self.leaf_link_mut(id).filter(|it| has_all && it.lacks_filters) {
-            link.lacks_filters = false;
-            self.write_leaf_link(id, journal);
-        }
-        self.wake_gateway(id, now);
-        Ok(())
-    }
 }
 
 impl Outboxes<'_> {
@@ -346,6 +314,34 @@ impl Outboxes<'_> {
         }
         self.enqueue_peer(id, durable, None, waits, Arc::clone(message));
         self.peers.note_copy(id, self.now);
+    }
+}
+
+impl LeafCustody<'_> {
+    /// A leaf sends its filters, or a change of them.
+    pub(super) fn leaf_interest(&mut self, id: NodeId, mut frame: PeerFrame) -> Result<(), String> {
+        let Some(share) = self.peers.share_of(id).cloned() else { return Ok(()) };
+        match &mut frame {
+            PeerFrame::InterestAll(all) => {
+                self.peers.admit_filters(id, &share, all, self.events, self.now)
+            }
+            PeerFrame::InterestAdd(more) if !more.is_empty() => {
+                self.peers.admit_filters(id, &share, more, self.events, self.now);
+                if more.is_empty() {
+                    return Ok(());
+                }
+            }
+            _ => {}
+        }
+        self.peers.apply_interest(id, &frame, self.router, self.connections, self.journal)?;
+        self.peers.announce_shadow_filters(id, &share, self.events, self.now);
+        let has_all = self.peers.all.get(&id).is_some_and(|peer| peer.interest_received);
+        if let Some(link) = self.peers.leaf_link_mut(id).filter(|it| has_all && it.lacks_filters) {
+            link.lacks_filters = false;
+            self.peers.write_leaf_link(id, self.journal);
+        }
+        self.peers.wake_gateway(id, self.now);
+        Ok(())
     }
 }
 

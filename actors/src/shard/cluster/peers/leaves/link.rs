@@ -254,15 +254,7 @@ impl Shard {
             PeerFrame::InterestAll(_)
             | PeerFrame::InterestAdd(_)
             | PeerFrame::InterestRemove(_) => {
-                self.peers.leaf_interest(
-                    id,
-                    frame,
-                    &mut self.router,
-                    &mut self.connections,
-                    &mut self.journal,
-                    &mut self.events,
-                    self.now,
-                )?;
+                self.leaf_custody().leaf_interest(id, frame)?;
             }
             PeerFrame::InterestSync(InterestSync::Check { number, sent_ms, .. }) => {
                 self.peers.answer_check(
