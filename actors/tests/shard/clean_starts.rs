@@ -147,6 +147,21 @@ fn the_messages_of_a_share_group_leave_a_discarded_session_for_another_member() 
     assert_eq!(read(&mut world, other), numbers(1, 3));
 }
 
+#[test]
+fn the_session_after_a_clean_one_gets_no_messages_of_a_replaced_store() {
+    for node in [0, 1, 2] {
+        let mut world = old_session();
+        world.restart_alone(0, |world| world.wipe(0));
+        publish_at(&mut world, 1, "t", (4, 4));
+        publish_at(&mut world, 2, "t", (5, 5));
+        world.relink(0, &[1, 2]);
+        clean_start(&mut world, v4("c"));
+        let client = subscriber(&mut world, node, "c", "t");
+        publish_at(&mut world, 2, "t", (11, 11));
+        assert_eq!(read(&mut world, client), ["11"], "at node {node}");
+    }
+}
+
 /// Three nodes. The session at node 0 has the filters `t` and `old`, and three messages.
 fn old_session() -> World {
     let (mut world, client) = cluster_with_client(3, "t", 2);

@@ -390,10 +390,16 @@ impl Shard {
             self.takeover.recheck();
         }
         let owns_client_id = self.gate.owns_client_id(identity);
-        Ended {
-            here,
-            elsewhere: self.directory().claim_clean(identity, earlier, stays, owns_client_id),
+        let elsewhere = self.directory().claim_clean(identity, earlier, stays, owns_client_id);
+        let claim = self.cluster_state.session_claim(&identity.client_id, &self.config);
+        if claim.is_none_or(|(_, claim)| claim.discards) {
+            self.peers.discard_lost_sessions(
+                &identity.client_id,
+                self.config.node,
+                &mut self.journal,
+            );
         }
+        Ended { here, elsewhere }
     }
 
     /// Returns a session of this node, or ends it because its client has made a clean start at another node since.

@@ -89,6 +89,20 @@ impl Peers {
         }
     }
 
+    /// A client has made a clean start at a node, and wants no messages of its sessions in the lost stores of other nodes.
+    pub(crate) fn discard_lost_sessions(
+        &mut self,
+        client_id: &str,
+        at: NodeId,
+        journal: &mut ShardJournal,
+    ) {
+        for (node, former) in self.custody.former.iter_mut().filter(|(node, _)| **node != at) {
+            if former.clients.remove(client_id).is_some() {
+                journal.delete(Space::Peers, row_key(*node, CLIENT, client_id));
+            }
+        }
+    }
+
     /// Whether held messages stay past their time, because a receiver is being served, or cannot ask for them during a cut.
     fn keeps_held(&self, id: NodeId, me: NodeId, now: Now) -> bool {
         let Some(former) = self.custody.former.get(&id) else { return false };
