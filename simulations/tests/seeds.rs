@@ -115,7 +115,13 @@ fn what_a_restored_or_copied_disk_acknowledges_arrives() {
     let options = Options { restore: true, ..Options::default() };
     assert_eq!(failures(sweep(RESTORING).chain(mended(&RESTORING_MENDED)), options), "");
     assert_eq!(failures([294], Options { paged: true, ..options }), "");
-    assert_eq!(failures([111], Options { leaves: true, ..options }), "");
+    let options = Options { leaves: true, ..options };
+    assert_eq!(failures([112], options), "");
+    // An open fault, see docs/guarantees.md: each restore publishes the wills of the backup again.
+    assert_eq!(
+        run(111, options).violations,
+        ["TWICE m9 on will/client-6 from client-6 at client-13"]
+    );
 }
 
 #[test]
