@@ -167,6 +167,18 @@ pub struct DeliveryRecord {
 }
 
 impl DeliveryRecord {
+    /// Widens the delivery of a message by one more matching subscription.
+    pub(crate) fn add_subscription(
+        &mut self,
+        options: outpost_mqtt::packet::SubscribeOptions,
+        id: Option<u32>,
+        message: &outpost_model::Message,
+    ) {
+        self.qos = self.qos.max(options.qos.min(message.qos) as u8);
+        self.retain |= options.retain_as_published && message.retain;
+        self.subscription_ids.extend(id);
+    }
+
     pub fn progress(&self) -> SendProgress {
         match self.sent {
             _ if self.released => SendProgress::Released,

@@ -139,7 +139,7 @@ impl Shard {
         self.diagnostics.trace_stop(id, &mut self.events)
     }
 
-    /// `false` when [`TRACES_MAX`] run already.
+    /// `false` when [`TRACES_MAX`](crate::shard::TRACES_MAX) run already.
     pub fn trace_start(
         &mut self,
         id: u64,

@@ -49,7 +49,7 @@ pub struct FeedSpec {
     pub cluster: bool,
     /// Write QoS 0 messages to disk. Otherwise they stay in memory while the reader keeps up.
     pub stores_qos0: bool,
-    /// Keep an index of the topics in a backlog, for [`Shard::read_feed_ahead`].
+    /// Keep an index of the topics in a backlog, for [`crate::shard::Shard::read_feed_ahead`].
     pub overtakes: bool,
 }
 

@@ -173,9 +173,7 @@ impl Arrivals<'_> {
         let matching = all.filter(|(filter, _)| pattern_matches(filter, &message.topic));
         for (options, id) in matching.filter_map(|(_, cell)| self.scheduler.subscription_of(*cell))
         {
-            wanted.qos = wanted.qos.max(options.qos.min(message.qos) as u8);
-            wanted.retain |= options.retain_as_published && message.retain;
-            wanted.subscription_ids.extend(id);
+            wanted.add_subscription(options, id, message);
         }
         (record.share.is_none() && wanted.qos > QoS::AtMostOnce as u8).then_some(wanted)
     }

@@ -1,6 +1,6 @@
-//! At a hub: the messages for a gateway that was replaced wait until the devices subscribe at the new gateway.
+//! At a hub: the messages for a gateway that was replaced or restored wait until the devices subscribe at the new gateway.
 //!
-//! The new gateway has no sessions, and would drop them. They are held like the messages for the lost store of a member, and go
+//! The new gateway lacks sessions, and would drop them. They are held like the messages for the lost store of a member, and go
 //! back into the leaf's outbox when one of its filters matches.
 
 use bytes::Bytes;

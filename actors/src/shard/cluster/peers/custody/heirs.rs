@@ -77,9 +77,7 @@ fn delivery_for(wanted: &[WantedRecord], message: &Message) -> Option<DeliveryRe
             return None;
         }
         let options = options_of(one.subscription.options);
-        record.qos = record.qos.max(options.qos.min(message.qos) as u8);
-        record.retain |= options.retain_as_published && message.retain;
-        record.subscription_ids.extend(one.subscription.id);
+        record.add_subscription(options, one.subscription.id, message);
     }
     (record.qos > QoS::AtMostOnce as u8).then_some(record)
 }

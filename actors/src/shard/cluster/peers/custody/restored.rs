@@ -23,7 +23,7 @@ impl Peers {
 
 impl Directory<'_> {
     /// At the first hello of a restored member: the clients that had sessions there.
-    pub(super) fn clients_after_backup(&self, id: NodeId) -> Vec<String> {
+    pub(super) fn clients_of_restored(&self, id: NodeId) -> Vec<String> {
         let Self { peers, cluster_state, clocks, config, now, .. } = self;
         let loss = peers.loss_of(id, cluster_state, clocks, *now);
         // A tail that has returned from a lost store still has the keys of held messages.
@@ -39,7 +39,7 @@ impl Directory<'_> {
 }
 
 impl Outboxes<'_> {
-    pub(super) fn hold_for_later_sessions(&mut self, id: NodeId, clients: Vec<String>) {
+    pub(super) fn hold_for_restored(&mut self, id: NodeId, clients: Vec<String>) {
         let text = format!(
             "peer {} runs on a backup, which may lack subscriptions of {}; messages are held for {} hours, for clients that subscribe again",
             self.peers.peer_name(id),
@@ -69,6 +69,7 @@ impl Outboxes<'_> {
         });
         let copy = Owed { is_taken, ..Owed::on_disk(owed.seq, owed.bytes, owed.topic, None) };
         if topic.is_none() {
+            // The next read of the contents tries this message again, and counts a damaged one.
             self.peers.former_mut(id, self.now).contents.read_below = 0;
         }
         self.ledger.owed += 1;

@@ -1,4 +1,5 @@
 //! A lost store is back. The held messages become the tail of its outbox, with those for the store that stood in for it.
+//! If only a backup of that store comes, the messages stay held.
 
 use outpost_membership::PeerFrame;
 use outpost_model::{Hlc, LwwPeer, NodeId, Now};

@@ -317,9 +317,9 @@ impl Shard {
         {
             self.losses().mark_lost(id, Loss::Replaced);
         } else {
-            let clients = self.directory().clients_after_backup(id);
+            let clients = self.directory().clients_of_restored(id);
             if !clients.is_empty() {
-                self.outboxes().hold_for_later_sessions(id, clients);
+                self.outboxes().hold_for_restored(id, clients);
                 self.directory()
                     .write_state(&lost_key(id), Some(vec![Loss::Restored as u8].into()));
                 self.takeover.repeat_requests();
