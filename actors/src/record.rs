@@ -296,6 +296,11 @@ pub struct PeerRecord {
     /// restored again, and knows only that id.
     #[n(18)]
     pub ancestor: Option<(u64, u64, u64)>,
+    /// The peer may lack its own retained messages, until it has this node's feed up to this number.
+    #[n(19)]
+    pub retained_echo: Option<u64>,
+    #[n(20)]
+    pub state_echo: Option<u64>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

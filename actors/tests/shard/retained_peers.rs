@@ -440,3 +440,28 @@ fn a_removal_at_a_new_node_holds_after_its_first_link() {
         }
     }
 }
+
+#[test]
+fn a_replaced_node_gets_its_own_writes_back_although_its_first_link_breaks() {
+    use outpost_membership::{Lane, PeerFrame};
+    for restarted in [0, 1] {
+        let mut world = World::with(2, |_| {});
+        world.join();
+        let sender = world.connect_to(1, crate::packets::v5("s"));
+        ["a", "b", "c"].iter().for_each(|name| put(&mut world, sender, name, name));
+        world.restart_alone(1, |world| world.wipe(1));
+        world.hold_lane(0, 1, Lane::Sync);
+        world.relink(1, &[0]);
+        world.release_some(|frame| match frame {
+            PeerFrame::Retained { entry, .. } => &*entry.topic == "a",
+            PeerFrame::State { entry, .. } => entry.key.starts_with("config/"),
+            _ => false,
+        });
+        world.take_down(restarted);
+        world.release_events();
+        assert_eq!(shown(&mut world, 1), ["a"]);
+        world.relink(1, &[0]);
+        assert_eq!(shown(&mut world, 1), ["a", "b", "c"]);
+        assert_eq!(world.shard(1).sessions_at(crate::world::node_id(1), "s", 1).len(), 1);
+    }
+}

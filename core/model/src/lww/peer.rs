@@ -55,6 +55,18 @@ impl LwwPeer {
         (self.sent, self.sent_seq, self.confirmed) = (seen, seen, seen);
     }
 
+    /// After the hello. The return of the peer's own writes may take several links. `upto` is the result of the last link, and `last_seq` the
+    /// last change of this copy. Store the result: the change up to which the peer still lacks its own writes.
+    pub fn continue_echo(&mut self, upto: Option<u64>, last_seq: u64) -> Option<u64> {
+        let upto = if self.echoes_own {
+            Some(last_seq)
+        } else {
+            upto.filter(|upto| self.confirmed < *upto)
+        };
+        self.echoes_own = upto.is_some();
+        upto
+    }
+
     /// The next change to send to the peer, up to sequence number `upto`.
     pub fn next<'a, K: Ord + Clone, V: Ord + Clone>(
         &mut self,

@@ -486,7 +486,11 @@ impl Shard {
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.supports_state = true;
-        peer.state.progress.handle_hello(peer.has_our_store_id.then_some(feed_seq));
+        let seen = peer.has_our_store_id.then_some(feed_seq);
+        if peer.state.handle_hello(seen, &mut peer.record.state_echo, self.cluster_state.last_seq())
+        {
+            self.peers.write_peer(id, &mut self.journal);
+        }
         self.cluster_state.pump_state(
             id,
             &mut self.peers,

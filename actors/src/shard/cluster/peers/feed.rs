@@ -44,6 +44,18 @@ impl Feed {
         (self.next_mark, self.first_write, self.questions) = (None, None, Questions::default());
     }
 
+    /// The peer names its cursor. Returns whether `echo`, a field of the peer's row, must be written. An outdated one does no harm.
+    pub(super) fn handle_hello(
+        &mut self,
+        seen: Option<u64>,
+        echo: &mut Option<u64>,
+        last_seq: u64,
+    ) -> bool {
+        self.progress.handle_hello(seen);
+        let before = std::mem::replace(echo, self.progress.continue_echo(*echo, last_seq));
+        before < *echo
+    }
+
     /// The peer sent a change, which is in this node's copy now. True when later changes may be confirmed too.
     pub(crate) fn record_seen<V>(&mut self, peer: NodeId, seq: u64, entry: &LwwEntry<V>) -> bool {
         if self.relayed {

@@ -447,8 +447,15 @@ impl Shard {
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.has_our_store_id = has_our_store_id;
-        peer.retained.progress.handle_hello(has_our_store_id.then_some(hello.retained_seen));
-        if !peer.has_clock_skew {
+        let seen = has_our_store_id.then_some(hello.retained_seen);
+        if peer.retained.handle_hello(
+            seen,
+            &mut peer.record.retained_echo,
+            self.retained.last_seq(),
+        ) {
+            self.peers.write_peer(id, &mut self.journal);
+        }
+        if !self.peers.has_clock_skew(id) {
             self.takeover.park_for_returned(id, &self.cluster_state, &self.sessions, &self.config);
         }
         self.outboxes().pump(id);
