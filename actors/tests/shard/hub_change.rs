@@ -584,3 +584,47 @@ fn a_backup_from_before_a_change_of_hub_brings_no_removed_message_back() {
         );
     }
 }
+
+#[test]
+fn a_restored_hub_keeps_the_commands_for_a_subscription_that_its_backup_lacks() {
+    for is_replaced in [false, true] {
+        let mut world = fleet();
+        let backup = crate::lost_nodes::marked_as_restored(world.back_up(OLD));
+        subscriber(&mut world, LEAF, "cmd/a/#", 1);
+        world.restart_alone(OLD, |world| world.restore(OLD, backup));
+        if is_replaced {
+            world.restart_alone(LEAF, |world| world.wipe(LEAF));
+        }
+        send_all(&mut world, OLD, "cmd/a/pump", 1, &["1"]);
+        world.attach(LEAF, &share(), OLD);
+        settle(&mut world);
+        send_all(&mut world, OLD, "cmd/a/lamp", 1, &["2"]);
+        let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
+        settle(&mut world);
+        assert_eq!(world.drain(device), ["1", "2"], "replaced: {is_replaced}");
+    }
+}
+
+#[test]
+fn no_member_awaits_a_receiver_for_the_commands_that_were_on_their_way_to_a_lost_hub() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
+    subscriber(&mut world, OLD, "app", 1);
+    lose_hub(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["1", "2"]);
+    send_all(&mut world, THIRD, "app", 1, &["3"]);
+    world.restart_alone(OLD, |world| world.wipe(OLD));
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    assert_eq!(
+        world.shard(THIRD).stats().custody.held_awaited,
+        3,
+        "the client may want any of them"
+    );
+    let app = subscriber(&mut world, OLD, "app", 1);
+    settle(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["4"]);
+    assert_eq!([world.drain(device), world.drain(app)].concat(), ["1", "2", "4", "3"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
+    world.check_ledgers();
+}

@@ -266,7 +266,7 @@ impl Unfinished<'_> {
             self.cluster_state.answer_of(heir, self.config).is_some_and(|answer| answer.has_room)
         };
         if !leaving.heir.is_some_and(|heir| waits.is_empty() || has_room(heir)) {
-            let text = "an heir: a linked node of this release that stays and has room \
+            let text = "an heir: a linked member that stays and has room \
                         (limits.sessions_max, limits.directory_max)";
             waits.push(Wait::reason("heir", text));
         }

@@ -87,9 +87,12 @@ impl Peers {
         former.queue.page(after + 1, count, journal).map(Some)
     }
 
-    /// A standby keeps all messages as copies, and the new hub holds them.
-    fn is_due_at_gateway(&self, leaf: NodeId, topic: &str) -> bool {
-        self.standby_for(leaf).is_some() || self.has_subscribed(leaf, topic)
+    /// Whether a held message is due at a leaf. A standby keeps all messages as copies, and the new hub holds them.
+    fn is_due_at_gateway(&self, node: NodeId, topic: &str) -> bool {
+        if self.former_gateway(node).is_none() {
+            return self.may_go_down(topic);
+        }
+        self.standby_for(node).is_some() || self.has_subscribed(node, topic)
     }
 
     /// The next held message that the new gateway may want.
@@ -98,7 +101,12 @@ impl Peers {
         leaf: NodeId,
         journal: &ShardJournal,
     ) -> Result<Found, ReadError> {
-        let Some(former) = self.former_gateway(leaf) else { return Ok(Found::End) };
+        let is_searched = |it: &&FormerStore| {
+            self.has_former_gateway(leaf) || (it.clients.is_empty() && self.has_leaf_links())
+        };
+        let Some(former) = self.custody.former.get(&leaf).filter(is_searched) else {
+            return Ok(Found::End);
+        };
         let new = (former.offering.is_none() && former.has_unoffered()).then(|| {
             let FormerStore { contents, queue, offered, .. } = former;
             let topics = contents.topics_with("").filter(|it| self.is_due_at_gateway(leaf, it));
@@ -132,6 +140,9 @@ impl Outboxes<'_> {
 
     /// Moves some held messages that the new gateway wants into its outbox.
     ///
+    /// The lost store of a member has such messages too, if that member was a hub or a standby. The leaves get other copies. So these
+    /// messages count as taken once the clients of that store are back, and no leave waits for them.
+    ///
     /// # Errors
     /// The milliseconds after which the work goes on.
     pub(super) fn serve_gateway(&mut self, leaf: NodeId) -> Result<(), u64> {
@@ -155,6 +166,12 @@ impl Outboxes<'_> {
             if let Some((owed, message)) = found
                 && self.peers.is_due_at_gateway(leaf, &message.topic)
             {
+                if !self.peers.has_former_gateway(leaf) {
+                    if !owed.has_target {
+                        self.peers.mark_taken(leaf, owed, self.journal, self.ledger);
+                    }
+                    continue;
+                }
                 let copy = self.message_ids.renumbered(&message, self.journal);
                 self.end_held(leaf, &owed, None);
                 self.enqueue_peer(leaf, true, None, false, copy);
@@ -167,15 +184,18 @@ impl Outboxes<'_> {
 }
 
 impl LeafCustody<'_> {
-    /// A leaf has come with a new store.
-    pub(in crate::shard::cluster::peers) fn hold_for_gateway(&mut self, id: NodeId) {
-        let filters = self.peers.all.get(&id).map(|peer| peer.interest.durable_filters());
+    /// A leaf has come with a new store. `filters` are those of the earlier store.
+    pub(in crate::shard::cluster::peers) fn hold_for_gateway(
+        &mut self,
+        id: NodeId,
+        filters: Vec<String>,
+    ) {
         let (name, now) = (self.peers.name(id), self.now);
         let former = self.peers.former_mut(id, now);
         (former.record.name, former.record.since_ms) = (name.clone(), now.wall_ms);
         (former.record.is_forgotten, former.until_ms) = (false, now.mono_ms + HELD_MS_MAX);
         former.write_record(id, self.journal);
-        for filter in filters.into_iter().flatten() {
+        for filter in filters {
             self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
             self.peers.add_former_filter(id, &filter, self.journal, self.events, now);
         }

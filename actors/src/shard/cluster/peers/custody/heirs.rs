@@ -213,6 +213,7 @@ impl Shard {
         if is_new {
             heir.record.is_known = true;
             self.journal.delete(Space::Peers, row_key(lost, CLIENT, client_id));
+            custody.due_ms = Some(self.now.mono_ms);
             self.router.receivers_changed();
         }
         // Of a forgotten node only its own clients ask, and this node's directory may not have had them all.

@@ -66,11 +66,27 @@ impl Peers {
         for id in self.leaves_of(topic) {
             let Some(peer) = self.all.outer.get(&id) else { continue };
             let wanted = match peer.leaf.as_deref() {
-                Some(link) if link.lacks_filters => link.share.is_down(topic).then_some(true),
+                Some(link) if link.lacks_filters && link.share.is_down(topic) => Some(true),
+                Some(link) if link.standby_for.is_some() => None,
                 _ => peer.leaf_wants(topic).or_else(|| self.was_wanted(id, topic).then_some(true)),
             };
             found.extend(wanted.map(|durable| Recipient::LeafLink { peer: id, durable }));
         }
+    }
+
+    /// This store is a backup, and lacks the later filters of its leaves.
+    pub(in crate::shard::cluster::peers) fn doubt_leaf_filters(
+        &mut self,
+        router: &mut Router,
+        journal: &mut crate::shard::ShardJournal,
+    ) {
+        for id in self.all.outer.keys().copied().collect::<Vec<_>>() {
+            if let Some(link) = self.leaf_link_mut(id).filter(|link| !link.is_hub) {
+                link.lacks_filters = true;
+                self.write_leaf_link(id, journal);
+            }
+        }
+        router.receivers_changed();
     }
 
     /// Whether an absent leaf may have subscribers of a topic that this hub does not know of.

@@ -114,8 +114,15 @@ impl LeafCustody<'_> {
             !is_same_store
         };
         if is_leaf && is_replaced {
+            // Without the filters of a gateway that has certainly gone, a device may want any message.
+            let link = peer
+                .leaf
+                .as_ref()
+                .filter(|it| it.lacks_filters && (told, peer.record.store_id) != (0, 0));
+            let mut filters = peer.interest.durable_filters();
+            filters.extend(link.into_iter().flat_map(|link| link.share.down().to_vec()));
             self.outboxes().note_waiting(id); // newly held messages cannot be read until the next sync
-            self.hold_for_gateway(id);
+            self.hold_for_gateway(id, filters);
         }
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| told != 0) {
             link.gateway = 0;

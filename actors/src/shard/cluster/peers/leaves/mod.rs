@@ -119,7 +119,7 @@ pub(crate) struct LeafLink {
     pub(super) dropped: u64,
     /// The leaf's hub, if this node is only a standby.
     standby_for: Option<NodeId>,
-    /// This node was a standby or has a new store, and has not got the leaf's filters since, so it keeps all of `down`.
+    /// This node was a standby or has a new or restored store, and has not got the leaf's filters since, so it keeps all of `down`.
     lacks_filters: bool,
     /// The leaf has had a link since this node started, and this node has been its hub since.
     has_linked: bool,
