@@ -225,3 +225,25 @@ fn during_a_cut_an_open_packet_id_marks_a_repeat_only_with_dup() {
         assert_eq!(read(&mut world, reader), vec!["1"; count], "cut: {is_cut}, DUP: {dup}");
     }
 }
+
+#[test]
+fn an_open_publish_stays_open_when_an_older_claim_arrives_while_its_client_is_away() {
+    let (mut world, client) = cluster_with_client(2, "other", 2);
+    let reader = subscriber(&mut world, 0, "reader", "t");
+    world.cut(client);
+    world.unlink(0, 1);
+    let (client, _) = resume(&mut world, 1, "c");
+    world.cut(client);
+    world.skip(3_000);
+    let open = crate::packets::publish("t", "once", 2, 7);
+    let (client, _) = resume(&mut world, 0, "c");
+    world.publish(client, open.clone());
+    world.sync();
+    world.cut(client);
+    world.relink(0, &[1]);
+    rest(&mut world);
+    let (client, _) = resume(&mut world, 0, "c");
+    world.publish(client, outpost_mqtt::packet::Publish { dup: true, ..open });
+    world.sync();
+    assert_eq!(world.drain(reader), ["once"]);
+}

@@ -21,6 +21,11 @@ impl Peers {
             && !config.is_local_client(&part.client_id)
     }
 
+    /// Whether a peer runs on a disk that once had this node's name.
+    pub(super) fn has_copy(&self, config: &ShardConfig) -> bool {
+        self.iter().flat_map(|(_, peer)| peer.previous_stores()).any(|one| one.node == config.node)
+    }
+
     /// Whether a peer's store was copied from this one. If this store is a backup or a new one, the peer's store is the
     /// original, and has acknowledged messages under this node's name that never came here.
     fn is_original_of(&self, id: NodeId, config: &ShardConfig) -> bool {

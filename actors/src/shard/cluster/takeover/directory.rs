@@ -267,9 +267,15 @@ impl Directory<'_> {
         let claim = key
             .strip_prefix(SESSION)
             .and_then(|client_id| self.cluster_state.session_claim(client_id, self.config));
-        let expects = claim.is_some_and(|(_, claim)| !claim.from.is_empty());
+        let expects = claim.as_ref().is_some_and(|(_, claim)| !claim.from.is_empty());
         if expects || key.starts_with(&*migration_key(me, "")) {
             let hlc = self.clocks.new_stamp(self.journal, self.now);
+            self.cluster_state.restamp_state(&key.into(), hlc, self.peers, self.journal);
+        } else if let Some(entry) =
+            entry.filter(|_| claim.is_some() && self.peers.has_copy(self.config))
+        {
+            // A copy of that life's disk may have sent the session before the claim was here. The stamp stays below those of later claims.
+            let hlc = Hlc(entry.stamp.hlc.0.saturating_add(1));
             self.cluster_state.restamp_state(&key.into(), hlc, self.peers, self.journal);
         }
     }

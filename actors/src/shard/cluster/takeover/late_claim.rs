@@ -9,12 +9,15 @@
 //! and A compares that time through the lead of B's clock. If the claim comes through a third node after a start of A, that lead
 //! is unknown. The client then stays until A has a link to B, which the session would need anyway.
 //!
-//! If CONNECT 1 was a clean start, A also keeps a session whose client has left again. That client relies on the subscriptions at A.
+//! A also keeps a session whose client has left again, because the packet ids and subscriptions that the client knows are those at A.
 
 use outpost_membership::SessionClaim;
 use outpost_model::NodeId;
 
 use crate::shard::Claims;
+
+/// The age from which a claim has been held up. The stored time of a CONNECT may be wrong by as much, and must not disturb a usual move.
+const LATE_MS: u64 = 2_000;
 
 impl Claims<'_> {
     /// Claims a session again whose client has connected here after the CONNECT of `claim`, or puts that decision off. False: the claim holds.
@@ -40,7 +43,18 @@ impl Claims<'_> {
         let clean_start = is_discarded.then_some(claim.discarded.at_ms).zip(last_ms);
         let mut pairs = connects.into_iter().chain(clean_start);
         let Some(lead) = peer.lead() else { return pairs.next().is_some() && !peer.shares_state() };
-        let Some((_, ours_ms)) = pairs.find(|(theirs, ours)| lead.is_before(*theirs, *ours)) else {
+        let is_late = |ms: &u64| lead.to_ours(*ms).saturating_add(LATE_MS) < self.now.wall_ms;
+        let is_settled = !claim.discards
+            && !self.takeover.is_migrating(session)
+            && !self.sessions.is_from_backup(session, self.peers);
+        let while_away = claim
+            .connected_ms
+            .filter(is_late)
+            .zip(last_ms)
+            .filter(|_| is_settled && slot.conn.is_none());
+        let Some((_, ours_ms)) =
+            pairs.chain(while_away).find(|(theirs, ours)| lead.is_before(*theirs, *ours))
+        else {
             return false;
         };
         let next_seq = slot.next_seq;

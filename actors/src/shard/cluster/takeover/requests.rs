@@ -172,13 +172,20 @@ impl Shard {
         }
         let client_id = self.sessions[session].client_id();
         for (node, _) in &losses {
-            if self.peers.is_forgotten(
-                *node,
-                &self.cluster_state,
-                &self.clocks,
-                &self.config,
-                self.now,
-            ) {
+            // The mark of an earlier loss may have the later stamp. A member that had met the node again would have withdrawn the order.
+            let is_ordered = self.departures.forgotten_at(*node).is_some()
+                && *node != self.config.node
+                && !self.peers.contains(*node)
+                && !self.presence.lacks_claims(&self.peers);
+            if is_ordered
+                || self.peers.is_forgotten(
+                    *node,
+                    &self.cluster_state,
+                    &self.clocks,
+                    &self.config,
+                    self.now,
+                )
+            {
                 self.claims().adopt(session, *node);
                 self.handle_absent(&client_id, *node);
             }
