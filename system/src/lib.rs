@@ -7,6 +7,7 @@
 //! | write a file so that a crash leaves the old or the new one | [`replace_file`] |
 //! | decide which TLS servers to trust | [`tls::Trust`] |
 //! | open a TCP connection, directly or through a proxy | [`dial::Dialer`] |
+//! | read the figures of a TCP connection | [`tcp_info`] |
 //! | send HTTP requests | [`http::agent`] |
 
 pub mod dial;
@@ -14,6 +15,7 @@ pub mod files;
 pub mod follow;
 pub mod http;
 mod replace;
+pub mod tcp_info;
 pub mod tls;
 
 pub use replace::{replace_file, replace_file_as, sync_folder};

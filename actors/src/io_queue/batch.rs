@@ -34,6 +34,11 @@ pub enum ToShard {
     TooLarge(ConnId),
     /// The next input is a CONNECT, and the stream ends behind it.
     GivenUp(ConnId),
+    /// The next input is the first one of a connection of this age.
+    Old {
+        id: ConnId,
+        age_ms: u32,
+    },
     /// The last record of a connection.
     Lost(ConnId),
     /// A handshake has failed.

@@ -165,6 +165,11 @@ impl ShardEnd {
                         shard.connect_given_up(entry.conn);
                     }
                 }
+                ToShard::Old { id, age_ms } => {
+                    if let Some(entry) = self.entry_of(worker, id) {
+                        shard.connect_is_old(entry.conn, age_ms, now);
+                    }
+                }
                 ToShard::Lost(id) => self.handle_lost(worker, id, shard, now),
                 ToShard::Refused(incident) => shard.listener_refused(*incident, now),
             }

@@ -116,6 +116,10 @@ impl WorkerEnd {
         self.outgoing.push_urgent(ToShard::TooLarge(id));
     }
 
+    pub fn connect_is_old(&mut self, id: ConnId, age_ms: u32) {
+        self.outgoing.push_urgent(ToShard::Old { id, age_ms });
+    }
+
     pub fn connect_given_up(&mut self, id: ConnId) {
         self.outgoing.push_urgent(ToShard::GivenUp(id));
     }

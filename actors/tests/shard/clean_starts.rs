@@ -162,6 +162,34 @@ fn the_session_after_a_clean_one_gets_no_messages_of_a_replaced_store() {
     }
 }
 
+#[test]
+fn a_clean_start_that_has_waited_through_a_stall_ends_no_later_session() {
+    let mut world = old_session();
+    world.skip(5_000);
+    let old = world.start_old_connect(1, Connect { clean_start: true, ..v5("c") }, Some(4_000));
+    let stranger =
+        world.start_old_connect(1, Connect { clean_start: true, ..v4("other") }, Some(4_000));
+    world.sync();
+    assert!(!world.is_open(old) && world.is_open(stranger));
+    let (client, _) = resume(&mut world, 1, "c");
+    assert_eq!(read(&mut world, client), numbers(1, 3));
+}
+
+#[test]
+fn a_client_resumes_after_a_wait_for_a_busy_or_starting_node() {
+    for is_starting in [false, true] {
+        let mut world = old_session();
+        world.skip(5_000);
+        (0..5).for_each(|_| world.skip(1_000));
+        if is_starting {
+            world.take_down(0);
+        }
+        let client = world.start_old_connect(0, v5("c"), Some(4_000));
+        world.sync();
+        assert!(world.connack(client).is_some_and(|it| it.session_present));
+    }
+}
+
 /// Three nodes. The session at node 0 has the filters `t` and `old`, and three messages.
 fn old_session() -> World {
     let (mut world, client) = cluster_with_client(3, "t", 2);

@@ -197,9 +197,20 @@ impl World {
 
     /// Sends CONNECT and does not wait.
     pub fn start_connect(&mut self, node: usize, connect: Connect) -> Client {
+        self.start_old_connect(node, connect, None)
+    }
+
+    /// The connection has waited in the backlog for `age_ms`.
+    pub fn start_old_connect(
+        &mut self,
+        node: usize,
+        connect: Connect,
+        age_ms: Option<u32>,
+    ) -> Client {
         let origin =
             Origin { listener: "tcp".into(), remote: (self.remote, 9).into(), certificate: None };
         let conn = self.nodes[node].shard.accept(origin, self.now).expect("there is room");
+        age_ms.inspect(|ms| self.nodes[node].shard.connect_is_old(conn, *ms, self.now));
         let (name, version) = (connect.client_id.to_string(), connect.version);
         if connect.clean_start {
             self.taken.remove(&name);

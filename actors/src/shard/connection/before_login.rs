@@ -4,6 +4,7 @@ use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::shard::connection::Connection;
+use crate::shard::connection::outrun::Doubt;
 use crate::shard::connection::slot::Phase;
 use crate::shard::{ConnId, Incident, IncidentKind, Shard};
 
@@ -15,7 +16,7 @@ const ORDINARY_LOGIN_BYTES: u64 = 8 * 1024;
 const LARGE_LOGINS_BYTES_MAX: u64 = 16 << 20;
 
 impl Connection {
-    fn bytes_before_login(&self) -> Option<u64> {
+    pub(super) fn bytes_before_login(&self) -> Option<u64> {
         let waits =
             matches!(self.phase, Phase::Opening | Phase::Authenticating | Phase::Challenged);
         waits.then(|| self.traffic.bytes_received + u64::from(self.unread))
@@ -31,23 +32,15 @@ impl Shard {
 
     /// The input of a connection ends behind its CONNECT, which the shard is about to get or is still checking.
     pub fn connect_given_up(&mut self, conn: ConnId) {
-        if let Some(connection) =
-            self.connections.get_mut(conn).filter(|c| c.bytes_before_login().is_some())
-        {
-            connection.extras.give_up();
-        }
+        self.connections.doubt(conn, Doubt::Closed);
     }
 
-    /// Whether a CONNECT was given up, and its client may have a later connection. Other such CONNECTs get their answer, because a
-    /// probe may close only its own direction.
-    pub(super) fn is_outrun(&self, conn: ConnId, client_id: &str) -> bool {
-        if !self.connections.get(conn).is_some_and(|it| it.extras.is_given_up()) {
-            return false;
+    /// The client has opened a connection `age_ms` before the first input, which the shard is about to get.
+    pub fn connect_is_old(&mut self, conn: ConnId, age_ms: u32, now: Now) {
+        self.set_now(now);
+        if !self.peers.is_alone() {
+            self.connections.doubt_if_stalled(conn, age_ms.into(), now);
         }
-        // After a stall, the directory here may lack the later connection.
-        self.sessions.of_client(client_id).is_some_and(|it| self.sessions[it].conn.is_some())
-            || self.cluster_state.session_claim(client_id, &self.config).is_some()
-            || self.cluster_state.connection_entry(client_id).is_some()
     }
 
     /// The transport has ended a connection for the size of its input.

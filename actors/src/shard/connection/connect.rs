@@ -218,8 +218,12 @@ impl Shard {
         {
             return self.reject(conn, &connect, Cause::Login(why));
         }
-        if waited == Waited::NotYet && self.is_outrun(conn, &identity.client_id) {
-            let why = "the client has closed this connection before the CONNACK, and may have a later one";
+        let stays = asks_s(&connect) > 0;
+        let Self { connections, sessions, cluster_state, config, .. } = self;
+        if waited == Waited::NotYet
+            && let Some(why) =
+                connections.why_outrun(conn, &connect, stays, sessions, cluster_state, config)
+        {
             return self.reject(conn, &connect, Cause::Other(ReasonCode::ServerUnavailable, why));
         }
         let is_own = self.connections.is_own(conn);
@@ -281,7 +285,7 @@ impl Shard {
                 existing = self.sessions.of_client(&identity.client_id);
             }
         }
-        let stays = asks_s(&connect) > 0;
+
         if is_new && self.sessions.is_at_capacity(&self.budget, &self.config) {
             // Before the session is taken from another node.
             return self.reject(conn, &connect, Cause::Full);

@@ -10,6 +10,7 @@ use outpost_mqtt::packet::{Connect, Publish};
 use crate::ports::Certificate;
 use crate::shard::connection::auth::Authentication;
 use crate::shard::connection::held_publishes::HeldPublishes;
+use crate::shard::connection::outrun::Doubt;
 
 /// The other end, in half the space of a `SocketAddr`.
 #[derive(Debug)]
@@ -56,8 +57,7 @@ struct Parts {
     admission_end_ms: Option<u64>,
     /// One of its packets waits for a login service.
     is_asking: bool,
-    /// The client has closed the connection right behind its CONNECT.
-    is_given_up: bool,
+    doubt: Option<Doubt>,
 }
 
 impl Extras {
@@ -99,12 +99,13 @@ impl Extras {
         }
     }
 
-    pub(super) fn is_given_up(&self) -> bool {
-        self.0.as_ref().is_some_and(|parts| parts.is_given_up)
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        self.0.as_ref()?.doubt
     }
 
-    pub(super) fn give_up(&mut self) {
-        self.0.get_or_insert_default().is_given_up = true;
+    pub(super) fn add_doubt(&mut self, doubt: Doubt) {
+        let parts = self.0.get_or_insert_default();
+        parts.doubt = parts.doubt.max(Some(doubt));
     }
 
     pub(super) fn held_mut(&mut self) -> &mut HeldPublishes {
@@ -177,7 +178,7 @@ impl Parts {
             && self.auth.is_none()
             && self.admission_end_ms.is_none()
             && !self.is_asking
-            && !self.is_given_up
+            && self.doubt.is_none()
     }
 }
 

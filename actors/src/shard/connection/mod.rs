@@ -9,6 +9,7 @@ mod gateway;
 pub(crate) mod hand_over;
 mod held_publishes;
 pub(crate) mod io;
+pub(crate) mod outrun;
 mod pacing;
 mod protection;
 mod rations;
@@ -62,6 +63,7 @@ pub(crate) struct Connections {
     cut_off: BTreeMap<ConnId, (ReasonCode, &'static str)>,
     /// Connections that have sent much before their login. Some may have logged in or ended since.
     large_logins: Vec<ConnId>,
+    wake: outrun::Wake,
     breakers: Breakers,
     duplicate_ids: DuplicateIds,
     listeners: Vec<ListenerStats>,
@@ -80,6 +82,7 @@ impl Connections {
             retry_held: false,
             cut_off: BTreeMap::new(),
             large_logins: Vec::new(),
+            wake: outrun::Wake::of_start(now_ms),
             breakers: Breakers::default(),
             duplicate_ids: DuplicateIds::default(),
             listeners: Vec::new(),

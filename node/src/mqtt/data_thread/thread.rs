@@ -503,6 +503,10 @@ impl ShardPort for DataThread {
         self.shard.borrow_mut().input_too_large(id, now());
     }
 
+    fn connect_is_old(&self, id: ConnId, age_ms: u32) {
+        self.shard.borrow_mut().connect_is_old(id, age_ms, now());
+    }
+
     fn connect_given_up(&self, id: ConnId) {
         self.shard.borrow_mut().connect_given_up(id);
     }

@@ -16,9 +16,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use outpost_actors::out_buffer::{OutBuffer, SLICES_MAX};
+use outpost_actors::shard::STALL_MS;
 use outpost_actors::shard::{ConnId, Received};
 use outpost_flow::fair_share::{Quantum, is_heavy};
 use outpost_mqtt::codec::Decoder;
+use outpost_system::tcp_info;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::ready_list::ConnWaker;
@@ -302,6 +304,12 @@ impl Connection {
     /// The kernel takes a CONNECT over plain TCP even while this process stands still. Other streams need a handshake first.
     #[cold]
     fn note_first_input(&self, worker: &IoWorker<impl ShardPort>, bytes: &[u8]) {
+        if let Stream::Tcp(socket) = &*self.stream.borrow()
+            && let Some(age_ms) = tcp_info::silent_ms(socket.as_raw_fd())
+            && u64::from(age_ms) >= STALL_MS
+        {
+            worker.shard.connect_is_old(self.id, age_ms);
+        }
         if Decoder::new(u32::MAX).need(bytes) == Some(bytes.len()) {
             self.input.set(Input::OnlyConnect);
             if matches!(&*self.stream.borrow(), Stream::Tcp(socket) if socket.has_ended()) {

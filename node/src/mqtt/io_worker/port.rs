@@ -44,6 +44,9 @@ pub trait ShardPort: 'static {
     /// The stream ends behind its CONNECT.
     fn connect_given_up(&self, _id: ConnId) {}
 
+    /// The client has opened the connection this long before its first bytes were read.
+    fn connect_is_old(&self, _id: ConnId, _age_ms: u32) {}
+
     /// Whether a connection stays pending, because its login needs more packets.
     fn reads_before_login(&self, _id: ConnId) -> bool {
         false

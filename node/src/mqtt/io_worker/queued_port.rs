@@ -79,6 +79,10 @@ impl ShardPort for QueuedPort {
         self.end.borrow_mut().input_too_large(id);
     }
 
+    fn connect_is_old(&self, id: ConnId, age_ms: u32) {
+        self.end.borrow_mut().connect_is_old(id, age_ms);
+    }
+
     fn connect_given_up(&self, id: ConnId) {
         self.end.borrow_mut().connect_given_up(id);
     }

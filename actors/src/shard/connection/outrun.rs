@@ -1,0 +1,95 @@
+//! A CONNECT that its client may have given up for a later connection.
+//!
+//! ```text
+//!  A: stands still, the kernel keeps CONNECT 1 ──────────────────────── reads CONNECT 1
+//!  B:                                            CONNECT 2, SUBSCRIBE ─
+//! ```
+//! CONNECT 1 would close the later connection, and a clean start would end the later session. A does not know of either yet. So A refuses
+//! such a CONNECT, and a client that still waits connects again.
+
+use outpost_model::Now;
+use outpost_mqtt::packet::Connect;
+
+use crate::shard::{ClusterState, ConnId, Connections, Sessions, ShardConfig};
+
+/// Time that a CONNECT may wait for a member that does not run. Shorter: more patient clients must connect again; longer: a CONNECT
+/// that was given up sooner takes the client id over. `outpost_mqtt_connects_refused_total`
+pub const STALL_MS: u64 = 2_000;
+
+/// Why a CONNECT may be outdated, from the weakest reason to the strongest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Doubt {
+    /// It has waited for the start, at a socket that systemd has kept open.
+    Start,
+    /// It has waited while the node stood still.
+    Stall,
+    /// The client has closed the connection right behind it.
+    Closed,
+}
+
+/// The end of the last time in which the shard did not run. A wait in the backlog of a busy node is no such time, or a crowd of clients
+/// would be refused without end.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wake {
+    at_ms: u64,
+    doubt: Doubt,
+    /// Of the last connection that was accepted before.
+    generation: u32,
+}
+
+impl Wake {
+    pub(super) fn of_start(at_ms: u64) -> Self {
+        Self { at_ms, doubt: Doubt::Start, generation: 0 }
+    }
+}
+
+impl Connections {
+    /// The shard has not run for [`STALL_MS`]. If it was only idle, no connection has waited.
+    #[cold]
+    pub(crate) fn note_wake(&mut self, since_ms: u64, at_ms: u64) {
+        // The recovery is a part of the start.
+        let is_start = since_ms == self.wake.at_ms && self.generation == 0;
+        let doubt = if is_start { self.wake.doubt } else { Doubt::Stall };
+        self.wake = Wake { at_ms, doubt, generation: self.generation };
+    }
+
+    pub(super) fn doubt(&mut self, conn: ConnId, doubt: Doubt) {
+        if let Some(connection) = self.get_mut(conn).filter(|it| it.bytes_before_login().is_some())
+        {
+            connection.extras.add_doubt(doubt);
+        }
+    }
+
+    pub(super) fn doubt_if_stalled(&mut self, conn: ConnId, age_ms: u64, now: Now) {
+        let Wake { at_ms, doubt, generation } = self.wake;
+        // Otherwise the client may have been silent.
+        let was_in_backlog = conn.generation.wrapping_sub(generation).cast_signed() > 0;
+        if was_in_backlog && now.mono_ms + STALL_MS <= at_ms + age_ms {
+            self.doubt(conn, doubt);
+        }
+    }
+
+    /// The reason to refuse a CONNECT. A client id that no node knows gets its answer, because a probe may close only its own direction.
+    /// `stays`: the session outlives the connection.
+    pub(super) fn why_outrun(
+        &self,
+        conn: ConnId,
+        connect: &Connect,
+        stays: bool,
+        sessions: &Sessions,
+        cluster_state: &ClusterState,
+        config: &ShardConfig,
+    ) -> Option<&'static str> {
+        let (doubt, client_id) = (self.get(conn)?.extras.doubt()?, &*connect.client_id);
+        let is_claimed = cluster_state.session_claim(client_id, config).is_some();
+        let is_known = is_claimed || cluster_state.connection_entry(client_id).is_some();
+        let is_shared = config.expects_peers && !config.is_local_client(client_id);
+        let may_discard = connect.clean_start && (is_claimed || (stays && is_shared));
+        let is_here = sessions.of_client(client_id).is_some_and(|it| sessions[it].conn.is_some());
+        match doubt {
+            Doubt::Start => may_discard.then_some("it has waited for the start of this node, and the client may have a later session elsewhere"),
+            Doubt::Stall => (may_discard || is_known).then_some("it has waited while this node stood still, and the client may be connected elsewhere"),
+            Doubt::Closed => (may_discard || is_known || is_here).then_some("the client has closed this connection before the CONNACK, and may have a later one"),
+        }
+    }
+}
