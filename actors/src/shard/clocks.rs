@@ -318,6 +318,14 @@ impl Shard {
         self.set_now(now);
         self.clocks.command_age_ms(message, self.now)
     }
+
+    /// The wall clock may have been set.
+    pub fn handle_clock_set(&mut self, now: Now) {
+        self.set_now(now);
+        self.clocks.stamps_mut().observe_wall_clock(now);
+        self.stamps().set_stamps_back();
+        self.settle();
+    }
 }
 
 fn restamped(message: &Arc<Message>, accepted_wall_ms: u64) -> Arc<Message> {

@@ -1,11 +1,9 @@
 //! Limits in bytes that follow the disk: all queues and outboxes share the room, and one alone may use nearly all of it.
 
-use outpost_model::Now;
-
-use super::{Peers, Sessions, Shard, ShardConfig};
+use super::{Peers, Sessions, ShardConfig};
 
 /// No limit is lower, however small the disk is.
-const LIMIT_BYTES_MIN: u64 = 1 << 20;
+pub(super) const LIMIT_BYTES_MIN: u64 = 1 << 20;
 
 /// The room for waiting messages, and the limits that have no configured value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,26 +60,6 @@ impl ShardConfig {
         ];
         for (_, limit, bytes) in limits.into_iter().filter(|(is_set, ..)| *is_set) {
             *limit = bytes;
-        }
-    }
-}
-
-impl Shard {
-    /// The disk has this room for waiting messages now, those that wait already included. A lower limit drops no message.
-    pub fn set_disk_room(&mut self, room_bytes: u64, now: Now) {
-        let Some(share) = &mut self.config.disk_share else { return };
-        share.room_bytes = room_bytes;
-        self.set_now(now);
-        self.review_limits();
-        self.settle();
-    }
-
-    /// Recomputes the limits after a sixteenth of it was written. Otherwise two backlogs that grow in a burst would each take all.
-    pub(super) fn follow_disk_share(&mut self) {
-        let Some(share) = self.config.disk_share else { return };
-        if self.journal.added_bytes > (share.room_bytes / 16).max(LIMIT_BYTES_MIN / 4) {
-            self.journal.added_bytes = 0;
-            self.review_limits();
         }
     }
 }

@@ -3,20 +3,19 @@
 //! `tests/shard/heap.rs` compares the charges with the heap. A message that is queued for several clients counts for each.
 
 use outpost_flow::{Budget, Class, Pressure};
-use outpost_model::Now;
 use outpost_mqtt::window::{HOT_BYTES_MAX, HOT_MAX};
 
 #[cfg(debug_assertions)]
 use super::CHECKED_MAX;
-use super::{ConnId, LogLevel, Shard};
+use super::{ConnId, LogLevel};
 use crate::channel::Recipient;
-use crate::shard::ShardConfig;
 use crate::shard::connection::Connections;
 use crate::shard::routing::Router;
 use crate::shard::scheduler::Scheduler;
 use crate::shard::session::Sessions;
 use crate::shard::session::hot_share::SMALL_SHARE_BYTES;
 use crate::shard::session::slot::SessionSlot;
+use crate::shard::{MemoryUse, ShardConfig};
 
 /// A session with its cell and its connection, without its deliveries. A connection before its login counts as much. The state of TLS
 /// and QUIC is outside the budget, and bounds the connections of a listener instead.
@@ -168,38 +167,14 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// Frees the memory of ended sessions and connections.
-    pub fn shrink(&mut self) {
-        self.router.retire_unused_channels(&mut self.scheduler, self.now);
-        self.connections.shrink();
-        self.sessions.shrink_to_fit();
-        self.scheduler.shrink();
-        self.router.shrink();
-        self.events.shrink_to_fit();
-    }
-
-    /// Stops the channels of topics that have had no message for a while. The driver calls this every few seconds.
-    pub fn retire_unused_channels(&mut self, now: Now) {
-        self.set_now(now);
-        self.router.retire_unused_channels(&mut self.scheduler, now);
-    }
-
-    pub fn pressure(&self) -> Pressure {
-        self.budget.pressure()
-    }
-
-    /// Charges memory of other parts: the store's backlog, the shadows.
-    pub fn charge_outside(&mut self, class: Class, bytes: u64) {
-        self.budget.set(class, bytes);
-    }
-
+impl MemoryUse<'_> {
     /// Totals sessions and retained messages. Logs a new level, and retries held publishes when
     /// there is room.
+    #[inline]
     pub(crate) fn update_memory_use(&mut self) {
         let limit_bytes = self.budget.limit_bytes();
         while limit_bytes > 0 && self.router.channel_bytes() > limit_bytes / CHANNELS_SHARE {
-            self.router.retire_channels(&mut self.scheduler);
+            self.router.retire_channels(self.scheduler);
         }
         let (sessions, connections) = (self.sessions.len() as u64, self.connections.len() as u64);
         let of_sessions = sessions * SESSION_BYTES + self.router.subscription_bytes;
@@ -230,7 +205,12 @@ impl Shard {
         self.events.log(log_level, text);
     }
 
-    pub(crate) fn discharge_queue(&mut self, slot: &SessionSlot) {
-        self.budget.recharge(Class::Queues, slot.charged, 0);
+    pub(crate) fn shrink(&mut self) {
+        self.router.retire_unused_channels(self.scheduler, self.now);
+        self.connections.shrink();
+        self.sessions.shrink_to_fit();
+        self.scheduler.shrink();
+        self.router.shrink();
+        self.events.shrink_to_fit();
     }
 }

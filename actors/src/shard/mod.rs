@@ -149,9 +149,10 @@ use retained::Retained;
 use routing::Router;
 use scheduler::Scheduler;
 use scopes::{
-    Announcer, Answers, Arrivals, Claims, Directory, History, LeafCustody, Lives, Losses, Notes,
-    Offers, Outboxes, Queues, Raising, Refusing, Releases, Replica, Room, SessionRows, Spans,
-    Subscribing, Subscriptions, Unfinished, Why,
+    AbsentFilters, Announcer, Answers, Arrivals, Claims, Directory, Forwarding, History,
+    LeafCustody, Lives, Losses, MemoryUse, Notes, Offers, Outboxes, Protection, Queues, Raising,
+    Refusing, Releases, Replaying, Replica, Room, SessionRows, ShadowReaders, Signing, Spans,
+    Stamps, Subscribing, Subscriptions, SysTree, Transit, Unfinished, Why,
 };
 use session::Sessions;
 
@@ -371,7 +372,7 @@ impl Shard {
         );
         let (takeover, journal) = (&self.takeover, &mut self.journal);
         self.sessions.overtake(takeover, &mut self.scheduler, journal, &self.budget, now);
-        self.update_memory_use();
+        self.memory_use().update_memory_use();
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         if !self.journal.is_idle() {
             self.clocks.keep_ages(false, &mut self.journal, self.now);

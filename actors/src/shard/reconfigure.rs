@@ -1,8 +1,11 @@
-//! New settings for a running shard. A lower limit ends no connection and drops no queued message.
+//! New settings for a running shard, and changes of its room on disk and in memory.
+//! A lower limit ends no connection and drops no queued message.
 
+use outpost_flow::Class;
 use outpost_model::Now;
 
 use super::{Shard, ShardConfig};
+use crate::shard::disk_share::LIMIT_BYTES_MIN;
 
 impl Shard {
     /// Replaces the settings. The caller keeps `durable` and the limits that CONNACK has announced to open connections.
@@ -38,5 +41,39 @@ impl Shard {
         );
         self.outboxes().review_outboxes();
         self.connections.retry_held_publishes();
+    }
+
+    /// The disk has this room for waiting messages now, those that wait already included. A lower limit drops no message.
+    pub fn set_disk_room(&mut self, room_bytes: u64, now: Now) {
+        let Some(share) = &mut self.config.disk_share else { return };
+        share.room_bytes = room_bytes;
+        self.set_now(now);
+        self.review_limits();
+        self.settle();
+    }
+
+    /// Recomputes the limits after a sixteenth of it was written. Otherwise two backlogs that grow in a burst would each take all.
+    pub(super) fn follow_disk_share(&mut self) {
+        let Some(share) = self.config.disk_share else { return };
+        if self.journal.added_bytes > (share.room_bytes / 16).max(LIMIT_BYTES_MIN / 4) {
+            self.journal.added_bytes = 0;
+            self.review_limits();
+        }
+    }
+
+    /// Frees the memory of ended sessions and connections.
+    pub fn shrink(&mut self) {
+        self.memory_use().shrink();
+    }
+
+    /// Stops the channels of topics that have had no message for a while. The driver calls this every few seconds.
+    pub fn retire_unused_channels(&mut self, now: Now) {
+        self.set_now(now);
+        self.router.retire_unused_channels(&mut self.scheduler, now);
+    }
+
+    /// Charges memory of other parts: the store's backlog, the shadows.
+    pub fn charge_outside(&mut self, class: Class, bytes: u64) {
+        self.budget.set(class, bytes);
     }
 }

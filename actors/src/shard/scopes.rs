@@ -10,6 +10,7 @@ use crate::shard::Shard;
 #[rustfmt::skip]
 macro_rules! part {
     (access) => { super::Access };
+    (bridges) => { super::Bridges };
     (budget) => { outpost_flow::Budget };
     (clocks) => { super::Clocks };
     (cluster_state) => { super::ClusterState };
@@ -99,7 +100,7 @@ scope! {
 
 scope! {
     /// Writes this node's entries of the cluster state, such as claims and arrivals.
-    Directory = directory() of [Shard, Announcer, Offers, Claims, Losses] {
+    Directory = directory() of [Shard, Announcer, Offers, Claims, Losses, ShadowReaders] {
         changes cluster_state, clocks, journal, events;
         reads peers, sessions, config;
         copies now;
@@ -110,7 +111,7 @@ scope! {
     /// Announces connections to the other nodes, and skips the wills that a later connection has outdated.
     Announcer = announcer() of [Shard] {
         changes cluster_state, presence, sessions, clocks, journal, events;
-        reads retained, peers, config;
+        reads retained, peers, config, connections;
         copies now;
     }
 }
@@ -118,9 +119,9 @@ scope! {
 scope! {
     /// Writes and follows the offers of nodes that leave, and the orders to forget a node.
     Offers = offers() of [Shard] {
-        changes cluster_state, departures, clocks, journal, events;
-        reads peers, takeover, sessions, config;
-        copies now;
+        changes cluster_state, departures, clocks, journal, events, peers;
+        reads takeover, sessions, config, budget, presence;
+        copies now, stopping;
     }
 }
 
@@ -136,7 +137,7 @@ scope! {
 scope! {
     /// Fills, sends and empties the outboxes for peers and leaves, and holds the messages for lost stores.
     /// A full outbox holds publishers up, so this scope changes sessions and connections too.
-    Outboxes = outboxes() of [Shard, Answers, Losses, LeafCustody] {
+    Outboxes = outboxes() of [Shard, Answers, Losses, LeafCustody, Forwarding] {
         changes peers, diagnostics, sessions, connections, budget, message_ids, ledger, journal, events;
         reads retained, clocks, config;
         copies stopping, now;
@@ -154,7 +155,7 @@ scope! {
 
 scope! {
     /// Writes retained messages, and exchanges them with members, leaves and the hub. It delivers nothing to clients.
-    Replica = replica() of [Shard] {
+    Replica = replica() of [Shard, Stamps] {
         changes retained, peers, clocks, message_ids, journal, events;
         reads presence, router, sessions, scheduler, feeds, access, gate, budget, config;
         copies stopping, now;
@@ -190,7 +191,7 @@ scope! {
 
 scope! {
     /// Writes the row of a session.
-    SessionRows = session_rows() of [Shard] {
+    SessionRows = session_rows() of [Shard, Subscribing] {
         changes peers, sessions, journal, events;
         reads takeover, scheduler, feeds;
         copies now;
@@ -199,7 +200,7 @@ scope! {
 
 scope! {
     /// Fills and reads the queues of feeds, and keeps all queues within their limits and their expiry.
-    Queues = queues() of [Shard, Raising] {
+    Queues = queues() of [Shard, Raising, Forwarding, MemoryUse] {
         changes retained, diagnostics, sessions, connections, scheduler, feeds, budget, message_ids, ledger, journal, events;
         reads peers, takeover, clocks, config;
         copies now;
@@ -208,7 +209,7 @@ scope! {
 
 scope! {
     /// Answers the other nodes of a moving session.
-    Answers = answers() of [Shard] {
+    Answers = answers() of [Shard, AbsentFilters] {
         changes peers, takeover, diagnostics, sessions, connections, budget, message_ids, ledger, journal, events;
         reads retained, cluster_state, clocks, config;
         copies stopping, now;
@@ -216,19 +217,19 @@ scope! {
 }
 
 scope! {
-    /// Claims a session again, after a late claim or the loss of its owner.
+    /// Decides who may use a session, follows its move to this node, and claims it again after a late claim or the loss of its owner.
     Claims = claims() of [Shard] {
-        changes takeover, cluster_state, clocks, journal, events;
-        reads peers, presence, sessions, connections, scheduler, config;
+        changes takeover, cluster_state, clocks, journal, events, peers;
+        reads presence, sessions, connections, scheduler, config, gate;
         copies now;
     }
 }
 
 scope! {
-    /// Adds and removes the subscriptions of a session.
+    /// Adds and removes the subscriptions of a session, also after a change of its rights or its mount point.
     Subscribing = subscribing() of [Shard] {
         changes retained, peers, diagnostics, router, sessions, connections, scheduler, feeds, access, budget, ledger, journal, events;
-        reads gate, clocks, config;
+        reads gate, clocks, config, presence, takeover;
         copies now;
     }
 }
@@ -250,9 +251,9 @@ scope! {
 }
 
 scope! {
-    /// Explains where a message would go.
+    /// Explains where a message would go, and which queue holds it up.
     Why = why() of [Shard] {
-        reads retained, peers, takeover, diagnostics, router, sessions, connections, scheduler, feeds, access, gate, config;
+        reads retained, peers, takeover, diagnostics, router, sessions, connections, scheduler, feeds, access, gate, config, journal, budget;
     }
 }
 
@@ -287,5 +288,95 @@ scope! {
         changes peers, diagnostics, router, sessions, connections, budget, message_ids, ledger, journal, events;
         reads retained, departures, scheduler, feeds, clocks, config;
         copies stopping, now;
+    }
+}
+
+scope! {
+    /// Learns the filters of nodes without a link from their neighbours.
+    AbsentFilters = absent_filters() of [Shard] {
+        changes router, peers, takeover, diagnostics, sessions, connections, budget, message_ids, ledger, journal, events;
+        reads departures, retained, cluster_state, clocks, config;
+        copies stopping, now;
+    }
+}
+
+scope! {
+    /// Compares the clock with those of peers, and sets wrong stamps back.
+    Stamps = stamps() of [Shard] {
+        changes cluster_state, presence, sessions, retained, peers, clocks, message_ids, journal, events;
+        reads router, scheduler, feeds, access, gate, budget, config;
+        copies stopping, now;
+    }
+}
+
+scope! {
+    /// Paces publishers, and finds the connections that break limits or the protocol.
+    Protection = protection() of [Shard] {
+        changes connections, diagnostics, ledger, events;
+        reads sessions, budget, clocks, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Keeps the values below `$SYS`, and returns the messages to publish.
+    SysTree = sys_tree() of [Shard] {
+        changes diagnostics, message_ids, journal;
+        reads sessions, scheduler, connections, retained, router, bridges, peers, ledger, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Moves the entries of a rule between its feed and the outbox for its runner.
+    Forwarding = forwarding() of [Shard] {
+        changes retained, diagnostics, sessions, connections, scheduler, feeds, budget, message_ids, ledger, journal, events, peers;
+        reads takeover, clocks, config;
+        copies now, stopping;
+    }
+}
+
+scope! {
+    /// Tells the other nodes which feeds read shadows here.
+    ShadowReaders = shadow_readers() of [Shard] {
+        changes cluster_state, clocks, journal, events;
+        reads feeds, peers, sessions, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Collects the signs of life of devices.
+    Signing = signing() of [Shard] {
+        changes signs, router, events;
+        reads sessions, connections, scheduler, cluster_state, journal, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Finds the retained messages for new subscriptions.
+    Replaying = replaying() of [Shard] {
+        changes retained;
+        reads diagnostics, sessions, connections, access, gate, clocks, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Sums up the memory of all parts, and frees what is unused.
+    MemoryUse = memory_use() of [Shard] {
+        changes router, retained, diagnostics, sessions, connections, scheduler, feeds, budget, message_ids, ledger, journal, events;
+        reads peers, takeover, clocks, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Hands the output of a connection to its I/O thread.
+    Transit = transit() of [Shard] {
+        changes connections, budget;
+        reads sessions, retained, config;
+        copies now;
     }
 }

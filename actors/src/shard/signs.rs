@@ -12,7 +12,7 @@ use outpost_membership::TopicId;
 use outpost_model::{Message, Now, TopicTable};
 
 use crate::ports::Identity;
-use crate::shard::{ConnId, Connections, Event, Events, Sessions, Shard};
+use crate::shard::{ConnId, Connections, Event, Events, Sessions, Signing};
 
 /// The name of the [`Event::Feed`] that wakes the reader.
 pub const SIGNS_SIGNAL: &str = "$signs";
@@ -323,17 +323,14 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// Collects signs from now on, beginning with the connected clients. Earlier signs stay, and a connection may be reported
-    /// twice.
-    pub fn collect_signs(&mut self, wanted: SignsWanted, now: Now) {
-        self.set_now(now);
+impl Signing<'_> {
+    pub(crate) fn collect_signs(&mut self, wanted: SignsWanted) {
         self.want_signs(wanted);
         self.signs.followed.iter_mut().for_each(|why| *why &= !WANTED);
         let connected =
             self.sessions.iter().filter_map(|(session, slot)| Some((session, slot.conn?)));
         let attendees = connected
-            .filter_map(|(session, conn)| self.sessions.attendee(session, conn, &self.connections));
+            .filter_map(|(session, conn)| self.sessions.attendee(session, conn, self.connections));
         // They are as many as the sessions, which have their own limit.
         let attendees = attendees.inspect(|attendee| self.signs.follow_if_wanted(attendee));
         let opened: Vec<Sign> = attendees.map(|attendee| Sign::Opened(attendee.into())).collect();
@@ -341,8 +338,7 @@ impl Shard {
         self.events.push_back(Event::Feed(Arc::from(SIGNS_SIGNAL)));
     }
 
-    /// Changes the wanted topics. For clients that are connected already, [`Shard::collect_signs`] is needed.
-    pub fn want_signs(&mut self, wanted: SignsWanted) {
+    pub(crate) fn want_signs(&mut self, wanted: SignsWanted) {
         let old = std::mem::replace(&mut self.signs.wanted, wanted);
         let new = &self.signs.wanted;
         if !Arc::ptr_eq(&old.topics, &new.topics)
@@ -352,25 +348,17 @@ impl Shard {
         }
     }
 
-    /// Reports the connections of these client ids again, because they have become devices.
-    pub fn repeat_signs(&mut self, client_ids: &[ByteString]) {
+    pub(crate) fn repeat_signs(&mut self, client_ids: &[ByteString]) {
         for client_id in client_ids {
             if let Some(session) = self.sessions.of_client(client_id)
                 && let Some(conn) = self.sessions[session].conn
             {
-                self.signs.sign_opened(
-                    session,
-                    conn,
-                    &self.sessions,
-                    &self.connections,
-                    &mut self.events,
-                );
+                self.signs.sign_opened(session, conn, self.sessions, self.connections, self.events);
             }
         }
     }
 
-    /// The signs since the last call. `None`: signs are lost, so call [`Shard::collect_signs`] again.
-    pub fn take_signs(&mut self) -> Option<Signs> {
+    pub(crate) fn take_signs(&mut self) -> Option<Signs> {
         (self.signs.bytes, self.signs.topics, self.signs.shares) = Default::default();
         self.signs.age_describers();
         let signs = std::mem::take(self.signs.waiting.as_mut()?);
@@ -384,7 +372,7 @@ impl Shard {
         }
         let mut parting = std::mem::take(&mut self.signs.parting);
         if parting == Parting::Replaced {
-            let place = self.node_of(&self.sessions[session].client_id);
+            let place = self.cluster_state.node_of(&self.sessions[session].client_id, self.config);
             if place.is_some_and(|node| node != self.config.node) {
                 parting = Parting::Moved;
             }
@@ -392,18 +380,18 @@ impl Shard {
         self.signs.sign(
             Sign::Closed { connection: conn.index(), at_ms: self.now.mono_ms, parting },
             0,
-            &mut self.events,
+            self.events,
         );
     }
 
     /// This node has accepted a message.
+    #[inline]
     pub(crate) fn sign_sensor(&mut self, message: &Message, from: Option<u32>, is_will: bool) {
         let conn = from.and_then(|from| self.sessions.get(from)?.conn).filter(|_| !is_will);
         // The requests of a client to the node, for example to its shadow, are no readings.
         let guess =
             || self.signs.interest_in_client(conn).filter(|_| !message.topic.starts_with('$'));
-        let Some(interest) =
-            self.router.interest_in(&message.topic, &self.scheduler).or_else(guess)
+        let Some(interest) = self.router.interest_in(&message.topic, self.scheduler).or_else(guess)
         else {
             return;
         };
@@ -437,7 +425,7 @@ impl Shard {
         }
         let publisher = from
             .zip(conn)
-            .and_then(|(from, conn)| self.sessions.attendee(from, conn, &self.connections));
+            .and_then(|(from, conn)| self.sessions.attendee(from, conn, self.connections));
         let will_of =
             from.filter(|_| is_will).and_then(|from| Some(self.sessions.get(from)?.identity()));
         let (topic, topic_id) = (ByteString::from(&*message.topic), id_of(&message.topic));
@@ -452,7 +440,7 @@ impl Shard {
             will_of,
             at_ms,
         };
-        self.signs.sign(Sign::Sensor(message.into()), bytes, &mut self.events);
+        self.signs.sign(Sign::Sensor(message.into()), bytes, self.events);
     }
 }
 

@@ -10,7 +10,7 @@ use bytestring::ByteString;
 use outpost_model::topic::check_name;
 use outpost_model::{SiteNames, TopicFilter};
 
-use crate::shard::{NAME_BYTES_MAX, Sessions, Shard};
+use crate::shard::{NAME_BYTES_MAX, Sessions, Subscribing};
 
 /// The mount point of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Sessions {
     }
 }
 
-impl Shard {
+impl Subscribing<'_> {
     /// Moves the subscriptions and the will of a session to another mount point.
     pub(super) fn remount(&mut self, session: u32, to: Option<&Mount>) {
         let slot = &mut self.sessions[session];
@@ -94,26 +94,26 @@ impl Shard {
                 );
             }
             moved.extend(new.zip(self.scheduler.subscription_of(cell)));
-            self.subscribing().remove_subscription(session, &filter);
+            self.remove_subscription(session, &filter);
         }
         self.sessions[session].set_mount(to.cloned());
         self.sessions.move_will(
             session,
             |topic| mounted_name(to, &unmounted(from.as_ref(), topic)?),
-            &self.presence,
-            &mut self.journal,
-            &self.config,
+            self.presence,
+            self.journal,
+            self.config,
             self.now,
         );
         for (filter, (options, id)) in moved {
             if self.sessions[session].subscriptions.get(filter.as_str()).is_none() {
-                self.subscribing().insert_subscription(session, &filter, options, id);
+                self.insert_subscription(session, &filter, options, id);
                 self.sessions.write_subscription(
                     session,
                     filter.as_str(),
                     options,
                     id,
-                    &mut self.journal,
+                    self.journal,
                 );
             }
         }

@@ -92,6 +92,55 @@ impl Subscribing<'_> {
         );
         self.notes().note_revoked(session, filter, detail);
     }
+
+    /// Moves stored sessions to their mount points. Their subscriptions were checked as they were read.
+    pub(crate) fn review_at_start(&mut self) {
+        for session in 0..self.sessions.end() {
+            let Some(slot) = self.sessions.get(session).filter(|_| !self.feeds.contains(session))
+            else {
+                continue;
+            };
+            let mount =
+                if self.access.is_open { None } else { self.gate.mount_point(&slot.identity()) };
+            self.remount(session, mount.as_ref());
+        }
+        self.access.end_review(self.sessions, self.events, self.now);
+    }
+
+    /// Brings the mount point and the subscriptions of a session in line with the rules.
+    pub(crate) fn review_rights(&mut self, session: u32) {
+        let Some(slot) = self.sessions.get(session).filter(|_| !self.feeds.contains(session))
+        else {
+            return;
+        };
+        if self.access.is_open && self.access.narrowed.is_empty() && slot.mount().is_none() {
+            return;
+        }
+        let identity = slot.identity();
+        if self.access.set_device_roles(session, self.gate.device_roles(&identity).as_ref()) {
+            self.router.rights_changed();
+        }
+        self.remount(session, self.gate.mount_point(&identity).as_ref());
+        let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
+        for (filter, subscriber) in subscriptions {
+            let coverage = self.access.coverage(&identity, &filter, self.gate);
+            let earlier = self.access.set_coverage(subscriber, coverage);
+            if (earlier == Coverage::Nothing) != (coverage == Coverage::Nothing) {
+                self.router.receivers_changed();
+                if self.sessions[session].conn.is_some() {
+                    self.peers.announce_live_filter(
+                        &filter,
+                        earlier == Coverage::Nothing,
+                        self.events,
+                        self.now,
+                    );
+                }
+            }
+            if coverage < earlier {
+                self.report_narrowed(session, &filter, coverage);
+            }
+        }
+    }
 }
 
 impl Shard {
@@ -114,7 +163,7 @@ impl Shard {
             if conn.is_some_and(|conn| !self.access.requests.contains_key(&conn)) {
                 self.review_login(session);
             }
-            self.review_rights(session);
+            self.subscribing().review_rights(session);
             self.settle();
             session += 1;
         }
@@ -122,20 +171,6 @@ impl Shard {
         if session >= self.sessions.end() {
             self.access.end_review(&self.sessions, &mut self.events, self.now);
         }
-    }
-
-    /// Moves stored sessions to their mount points. Their subscriptions were checked as they were read.
-    pub(crate) fn review_at_start(&mut self) {
-        for session in 0..self.sessions.end() {
-            let Some(slot) = self.sessions.get(session).filter(|_| !self.feeds.contains(session))
-            else {
-                continue;
-            };
-            let mount =
-                if self.access.is_open { None } else { self.gate.mount_point(&slot.identity()) };
-            self.remount(session, mount.as_ref());
-        }
-        self.access.end_review(&self.sessions, &mut self.events, self.now);
     }
 
     pub(super) fn review_login(&mut self, session: u32) {
@@ -155,41 +190,6 @@ impl Shard {
                 self.ledger.drop_unqueued(DropReason::Denied, has_will.into());
                 self.announcer().forget_will(session);
                 self.close(conn, ReasonCode::NotAuthorized, why);
-            }
-        }
-    }
-
-    /// Brings the mount point and the subscriptions of a session in line with the rules.
-    pub(crate) fn review_rights(&mut self, session: u32) {
-        let Some(slot) = self.sessions.get(session).filter(|_| !self.feeds.contains(session))
-        else {
-            return;
-        };
-        if self.access.is_open && self.access.narrowed.is_empty() && slot.mount().is_none() {
-            return;
-        }
-        let identity = slot.identity();
-        if self.access.set_device_roles(session, self.gate.device_roles(&identity).as_ref()) {
-            self.router.rights_changed();
-        }
-        self.remount(session, self.gate.mount_point(&identity).as_ref());
-        let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
-        for (filter, subscriber) in subscriptions {
-            let coverage = self.access.coverage(&identity, &filter, &*self.gate);
-            let earlier = self.access.set_coverage(subscriber, coverage);
-            if (earlier == Coverage::Nothing) != (coverage == Coverage::Nothing) {
-                self.router.receivers_changed();
-                if self.sessions[session].conn.is_some() {
-                    self.peers.announce_live_filter(
-                        &filter,
-                        earlier == Coverage::Nothing,
-                        &mut self.events,
-                        self.now,
-                    );
-                }
-            }
-            if coverage < earlier {
-                self.subscribing().report_narrowed(session, &filter, coverage);
             }
         }
     }

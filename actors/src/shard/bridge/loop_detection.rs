@@ -16,9 +16,9 @@ use outpost_bridge::echo::Echo;
 use outpost_model::Now;
 use outpost_mqtt::packet::Publish;
 
-use crate::ports::Action;
+use crate::ports::{Action, Gate};
 use crate::shard::bridge::Kind;
-use crate::shard::{Bridges, Connections, Events, LogLevel, Sessions, Shard};
+use crate::shard::{Access, Bridges, Connections, Events, LogLevel, Sessions};
 
 /// Links of other brokers' bridges that are checked for loops. Fewer: loops over further links are not
 /// detected; more: each pair of links to one broker may take two megabytes.
@@ -151,22 +151,28 @@ impl Bridges {
             link.received.sent(topic, payload, now.mono_ms);
         }
     }
-}
 
-impl Shard {
     /// Remembers a message that is sent to a bridge for the first time.
-    pub(crate) fn note_sent(&mut self, session: u32, topic: &str, payload: &[u8]) {
-        if self.bridges.loops.links.is_empty() || !self.bridges.loops.has_second_link(session) {
+    pub(crate) fn note_sent(
+        &mut self,
+        session: u32,
+        (topic, payload): (&str, &[u8]),
+        access: &Access,
+        sessions: &Sessions,
+        gate: &dyn Gate,
+        now: Now,
+    ) {
+        if self.loops.links.is_empty() || !self.loops.has_second_link(session) {
             return;
         }
         // Any client can call itself a bridge. One that may only read must not make the node drop equal messages.
-        let may_write = self.access.is_open()
-            || self.access.is_allowed(session, Action::Publish, topic, &self.sessions, &*self.gate);
-        let is_asked = self.access.is_asked(session, &self.sessions);
-        if let Some(link) = self.bridges.loops.links.get_mut(&session)
+        let may_write =
+            access.is_open() || access.is_allowed(session, Action::Publish, topic, sessions, gate);
+        let is_asked = access.is_asked(session, sessions);
+        if let Some(link) = self.loops.links.get_mut(&session)
             && (link.is_own || (may_write && (link.has_published || !is_asked)))
         {
-            link.sent.sent(topic, payload, self.now.mono_ms);
+            link.sent.sent(topic, payload, now.mono_ms);
         }
     }
 }

@@ -352,4 +352,10 @@ impl Shard {
             _ => self.sessions.hold_ack(ack_to, ReasonCode::Success, &mut self.journal),
         }
     }
+
+    fn publish_sys_now(&mut self, topic: &str) {
+        if let Some(message) = self.sys_tree().take_value(topic) {
+            self.publish_sys(&message);
+        }
+    }
 }

@@ -1,12 +1,8 @@
 //! Limits on the bytes and the time of connections that have not logged in.
 
-use outpost_model::Now;
-use outpost_mqtt::packet::ReasonCode;
-
 use crate::shard::connection::Connection;
-use crate::shard::connection::outrun::Doubt;
 use crate::shard::connection::slot::Phase;
-use crate::shard::{ConnId, Incident, IncidentKind, Shard};
+use crate::shard::{ConnId, Incident, IncidentKind, Protection};
 
 /// Bytes that every connection may send before its login, whatever other connections send.
 const ORDINARY_LOGIN_BYTES: u64 = 8 * 1024;
@@ -23,74 +19,44 @@ impl Connection {
     }
 }
 
-impl Shard {
-    /// Whether the node reads more from a connection before its login: the CONNECT, or AUTH packets.
-    pub fn reads_before_login(&self, conn: ConnId) -> bool {
-        let connection = self.connections.get(conn).filter(|c| c.bytes_before_login().is_some());
-        connection.is_some_and(|c| c.phase == Phase::Opening || c.extras.auth().is_some())
-    }
-
-    /// The input of a connection ends behind its CONNECT, which the shard is about to get or is still checking.
-    pub fn connect_given_up(&mut self, conn: ConnId) {
-        self.connections.doubt(conn, Doubt::Closed);
-    }
-
-    /// The client has opened a connection `age_ms` before the first input, which the shard is about to get.
-    pub fn connect_is_old(&mut self, conn: ConnId, age_ms: u32, now: Now) {
-        self.set_now(now);
-        if !self.peers.is_alone() {
-            self.connections.doubt_if_stalled(conn, age_ms.into(), now);
-        }
-    }
-
-    /// The transport has ended a connection for the size of its input.
-    pub fn input_too_large(&mut self, conn: ConnId, now: Now) {
-        self.set_now(now);
-        if self.connections.get(conn).and_then(Connection::session).is_some() {
-            self.ledger.protocol_errors += 1;
-            return self.report_violation(
-                conn,
-                ReasonCode::PacketTooLarge,
-                "a WebSocket message is too large",
-            );
-        }
+impl Protection<'_> {
+    pub(super) fn report_large_login(&mut self, conn: ConnId) {
         let incident = self.sessions.incident(
             conn,
             IncidentKind::ConnectionRefused,
             "connect_bytes_max".into(),
             "too many bytes before the login",
-            &self.connections,
+            self.connections,
         );
         self.diagnostics.report(
             Incident { limit: Some("limits.connect_bytes_max"), ..incident },
-            &self.clocks,
-            &mut self.events,
+            self.clocks,
+            self.events,
             self.now,
         );
     }
 
-    pub(super) fn login_timeout(&mut self, conn: ConnId, phase: Phase) {
+    pub(super) fn report_login_timeout(&mut self, conn: ConnId, phase: Phase) {
         let (kind, detail) = match phase {
             Phase::Opening => (IncidentKind::HandshakeFailed, "no complete CONNECT came in time"),
             _ => (IncidentKind::ConnectionRefused, "the login was not checked in time"),
         };
         let incident =
-            self.sessions.incident(conn, kind, "connect_timeout".into(), detail, &self.connections);
+            self.sessions.incident(conn, kind, "connect_timeout".into(), detail, self.connections);
         self.diagnostics.report(
             Incident { limit: Some("limits.connect_timeout_s"), ..incident },
-            &self.clocks,
-            &mut self.events,
+            self.clocks,
+            self.events,
             self.now,
         );
-        self.end(conn);
     }
 
-    /// Enforces [`LARGE_LOGINS_BYTES_MAX`] after a read.
-    pub(super) fn limit_large_logins(&mut self, conn: ConnId) {
+    /// Enforces [`LARGE_LOGINS_BYTES_MAX`] after a read. Returns the connection to end.
+    pub(super) fn limit_large_logins(&mut self, conn: ConnId) -> Option<ConnId> {
         if self.connections.get(conn).and_then(Connection::bytes_before_login)
             <= Some(ORDINARY_LOGIN_BYTES)
         {
-            return;
+            return None;
         }
         let mut all = std::mem::take(&mut self.connections.large_logins);
         let bytes = |conn: &ConnId| self.connections.get(*conn)?.bytes_before_login();
@@ -99,21 +65,21 @@ impl Shard {
         let is_full = all.iter().filter_map(bytes).sum::<u64>() > LARGE_LOGINS_BYTES_MAX;
         let largest = all.iter().copied().max_by_key(bytes).filter(|_| is_full);
         self.connections.large_logins = all;
-        let Some(largest) = largest else { return };
+        let largest = largest?;
         let incident = self.sessions.incident(
             largest,
             IncidentKind::ConnectionRefused,
             "ServerBusy".into(),
             "too many large CONNECTs at once",
-            &self.connections,
+            self.connections,
         );
         self.diagnostics.report(
             Incident { limit: Some("LARGE_LOGINS_BYTES_MAX"), ..incident },
-            &self.clocks,
-            &mut self.events,
+            self.clocks,
+            self.events,
             self.now,
         );
         self.ledger.refused_connects += 1;
-        self.end(largest);
+        Some(largest)
     }
 }

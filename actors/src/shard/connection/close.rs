@@ -1,14 +1,20 @@
 //! The end of a connection: from this side, by the client, or because nothing comes from it any more.
 
+use std::collections::BTreeSet;
+
 use outpost_flow::Class;
+use outpost_model::Now;
 use outpost_mqtt::packet::{ReasonCode, Version};
 use outpost_mqtt::session::disconnect;
 
 use crate::session::SessionMsg;
+use crate::shard::bridge::Kind;
+use crate::shard::connection::Connection;
 use crate::shard::connection::held_publishes::HeldPublishes;
 use crate::shard::connection::slot::Phase;
+use crate::shard::diagnostics::incident::canonical;
 use crate::shard::diagnostics::refusals;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::{ConnId, Event, Kicked, Shard};
 
 impl Shard {
     pub fn connection_lost(&mut self, conn: ConnId, now: outpost_model::Now) {
@@ -148,6 +154,92 @@ impl Shard {
                 let (cell, qos, reason) = (slot.cell, publish.qos, ReasonCode::QuotaExceeded);
                 self.send(cell, SessionMsg::Accepted { id, qos, reason, same_link: false });
             }
+        }
+    }
+
+    /// Closes the connection that `new` replaces.
+    pub(super) fn take_over(&mut self, old: ConnId, new: ConnId) {
+        let (reason, text) =
+            (ReasonCode::SessionTakenOver, "another connection uses this client id");
+        let from = self
+            .connections
+            .get(new)
+            .map(|new| format!("{text}, from {}", canonical(new.remote())));
+        self.protection().report_takeover(old, from.as_deref().unwrap_or(text));
+        self.close(old, reason, text);
+    }
+
+    pub(crate) fn report_violation(&mut self, conn: ConnId, reason: ReasonCode, detail: &str) {
+        if let Some((session, cause)) = self.protection().report_violation(conn, reason, detail) {
+            self.raising().raise_quarantined(session, &cause);
+        }
+    }
+
+    /// The transport has ended a connection for the size of its input.
+    pub fn input_too_large(&mut self, conn: ConnId, now: Now) {
+        self.set_now(now);
+        if self.connections.get(conn).and_then(Connection::session).is_some() {
+            self.ledger.protocol_errors += 1;
+            return self.report_violation(
+                conn,
+                ReasonCode::PacketTooLarge,
+                "a WebSocket message is too large",
+            );
+        }
+        self.protection().report_large_login(conn);
+    }
+
+    fn login_timeout(&mut self, conn: ConnId, phase: Phase) {
+        self.protection().report_login_timeout(conn, phase);
+        self.end(conn);
+    }
+
+    /// Closes each connection whose login or client id is one of these names. Wills are published, and sessions stay.
+    /// Returns the names that had a connection.
+    pub fn disconnect_devices(&mut self, names: &BTreeSet<String>, now: Now) -> BTreeSet<String> {
+        self.set_now(now);
+        let (mut found, mut connections) = (BTreeSet::new(), Vec::new());
+        for (_, slot) in self.sessions.iter().filter(|(_, slot)| slot.kind != Kind::Own) {
+            let Some(conn) = slot.conn else { continue };
+            let own = slot.user.as_deref().into_iter().chain([&*slot.client_id]);
+            let named: Vec<_> = own.filter_map(|name| names.get(name)).cloned().collect();
+            connections.extend((!named.is_empty()).then_some(conn));
+            found.extend(named);
+        }
+        for conn in connections {
+            self.close(conn, ReasonCode::AdministrativeAction, "cut off by a rule");
+            self.settle();
+        }
+        found
+    }
+
+    /// Disconnects a client and publishes its will. MQTT 5 clients get a DISCONNECT with Administrative action (0x98). With
+    /// `end_session` the session ends as well, with its subscriptions and queue. `None`: the client has no session.
+    pub fn kick(&mut self, client_id: &str, end_session: bool, now: Now) -> Option<Kicked> {
+        self.set_now(now);
+        let session = self.sessions.of_client(client_id)?;
+        let conn = self.sessions.get(session)?.conn;
+        if let Some(conn) = conn {
+            self.close(conn, ReasonCode::AdministrativeAction, "cut off by an administrator");
+            self.settle();
+        }
+        let left = self.sessions.of_client(client_id).filter(|left| !self.feeds.contains(*left));
+        if let (true, Some(session)) = (end_session, left) {
+            self.end_session(session);
+            self.settle();
+        }
+        let session_ended = self.sessions.of_client(client_id).is_none();
+        Some(Kicked { disconnected: conn.is_some(), session_ended })
+    }
+
+    /// Disconnects the clients of durable sessions when the store turns out to be an older copy. They connect again.
+    pub(crate) fn renew_sessions(&mut self) {
+        let here = self.sessions.iter().filter(|(_, slot)| slot.durable);
+        let conns: Vec<ConnId> = here.filter_map(|(_, slot)| slot.conn).collect();
+        for conn in conns {
+            let why = "this node's store was put back from a backup: connect again";
+            self.close(conn, ReasonCode::AdministrativeAction, why);
+            self.run_cells();
         }
     }
 }

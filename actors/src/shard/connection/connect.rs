@@ -251,7 +251,7 @@ impl Shard {
         self.release_will_of(&identity.client_id);
         let mut existing = self.sessions.of_client(&identity.client_id);
         let is_new = existing.is_none();
-        let session_access = self.session_access(&identity, existing);
+        let session_access = self.claims().session_access(&identity, existing);
         let clean = connect.clean_start || session_access == SessionAccess::Replace;
         if session_access == SessionAccess::Replace {
             self.sessions.log_replaced_user(existing, &identity, &mut self.events);
@@ -273,8 +273,8 @@ impl Shard {
         if session_access == SessionAccess::Refuse {
             return self.refuse_takeover(conn, &connect, &identity);
         }
-        if self.reject_offender(conn, &connect, &identity) {
-            return;
+        if let Some((reason, text)) = self.protection().offence(conn, &connect, &identity) {
+            return self.reject(conn, &connect, Cause::Other(reason, &text));
         }
         if let Some(session) = existing {
             // Only now, as a refused CONNECT must not close the present connection.
@@ -360,7 +360,7 @@ impl Shard {
                 session
             }
         };
-        self.review_rights(session);
+        self.subscribing().review_rights(session);
         let is_present = existing.is_some()
             && !self.sessions.must_start_new(
                 session,

@@ -3,14 +3,13 @@
 
 use bytes::Bytes;
 use outpost_flow::{Budget, Class, Pressure};
-use outpost_model::Now;
 use outpost_mqtt::codec::Decoder;
 use outpost_mqtt::packet::Packet;
 
 use crate::io_queue::output_window_bytes;
 use crate::out_buffer::BY_REFERENCE_BYTES;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::{ConnId, Connections, Sessions, Shard, ShardConfig};
+use crate::shard::{ConnId, Connections, Sessions, ShardConfig, Transit};
 
 /// A part of a connection's output.
 pub(crate) enum Piece<'a> {
@@ -55,28 +54,7 @@ impl Sessions {
     }
 }
 
-impl ShardConfig {
-    pub(crate) fn output_window_bytes(&self) -> usize {
-        output_window_bytes(self.out_bytes_max)
-    }
-}
-
-impl Shard {
-    /// The driver holds this many bytes of a connection that the shard has not used.
-    pub(crate) fn set_unread(&mut self, conn: ConnId, count: usize) {
-        self.connections.set_unread(conn, count, &self.sessions, &mut self.budget)
-    }
-
-    /// The open connection with the client id of the CONNECT that `input` begins with.
-    pub(crate) fn replaced_by(&self, input: &[u8]) -> Option<ConnId> {
-        self.sessions.replaced_by(input, &self.config)
-    }
-
-    pub(crate) fn output_window_bytes(&self) -> usize {
-        self.config.output_window_bytes()
-    }
-
-    /// Moves bytes from a connection's out buffer to `take`, until `window_bytes` are in transit.
+impl Transit<'_> {
     pub(crate) fn hand_over(
         &mut self,
         conn: ConnId,
@@ -113,40 +91,15 @@ impl Shard {
             self.budget.recharge(Class::Buffers, before as u64, in_transit as u64);
         } else {
             connection.note_lag(connection.behind, self.now.mono_ms);
-            self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
+            self.sessions.charge_buffers(conn, self.connections, self.budget);
         }
         self.connections.totals.bytes_sent += sent;
         HandedOver { count: in_transit - before, in_transit, has_more, is_awaited }
     }
+}
 
-    /// The worker has written `count` bytes. `is_full`: the client has not taken all. Returns whether more bytes wait for
-    /// [`Shard::hand_over`].
-    pub(crate) fn transit_ended(
-        &mut self,
-        conn: ConnId,
-        count: u32,
-        is_full: bool,
-        now: Now,
-    ) -> bool {
-        let Some(connection) = self.connections.get_mut(conn) else { return false };
-        let has_only_transit = connection.charged == connection.in_transit;
-        connection.in_transit -= count;
-        if has_only_transit && !connection.paused && !self.retained.has_replays() {
-            connection.charged = connection.in_transit;
-            connection.note_lag(is_full, now.mono_ms);
-            self.budget.recharge(Class::Buffers, count.into(), 0);
-        } else {
-            self.set_now(now);
-            self.handle_room(conn, count.into(), is_full);
-        }
-        self.connections.get(conn).is_some_and(|connection| !connection.out.is_empty())
-    }
-
-    /// The worker has lost a connection whose last input the shard has not read yet.
-    pub(crate) fn discard_output(&mut self, conn: ConnId) {
-        let Some(connection) = self.connections.get_mut(conn) else { return };
-        connection.out = crate::out_buffer::OutBuffer::default();
-        (connection.in_transit, connection.flush_asked) = (0, false);
-        self.handle_room(conn, 0, false);
+impl ShardConfig {
+    pub(crate) fn output_window_bytes(&self) -> usize {
+        output_window_bytes(self.out_bytes_max)
     }
 }

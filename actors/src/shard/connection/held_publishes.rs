@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use outpost_mqtt::packet::Publish;
 
-use crate::shard::connection::{Connection, Connections};
-use crate::shard::{ConnId, Shard};
+use crate::shard::ConnId;
+use crate::shard::connection::Connections;
 
 /// QoS 1 and 2 publishes held back for one client while its other packets are read. Lower: a client that sends more before it
 /// reads has its own acknowledgements held back behind them; higher: more memory for each publisher to an absent receiver.
@@ -106,28 +106,5 @@ impl Connections {
     /// The same, once.
     pub(crate) fn take_retry(&mut self) -> bool {
         std::mem::take(&mut self.retry_held)
-    }
-}
-
-impl Shard {
-    /// Publishes again what was held back, as far as receivers have room.
-    pub(crate) fn publish_held(&mut self) {
-        for conn in std::mem::take(&mut self.connections.holding) {
-            let Some(session) = self.connections.get(conn).and_then(Connection::session) else {
-                continue;
-            };
-            while let Some(connection) = self.connections.get_mut(conn)
-                && let Some(publish) = connection.extras.held_mut().pop_front()
-            {
-                self.route_from_client(session, *publish, true);
-                let waits_again = self.connections.holding.last() == Some(&conn);
-                self.settle();
-                self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
-                if waits_again {
-                    break;
-                }
-            }
-            self.connections.resume(conn, &mut self.events);
-        }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use outpost_flow::Pressure;
 use outpost_flow::fair_share::Portion;
+use outpost_flow::{Class, Pressure};
 use outpost_model::{Now, QoS};
 use outpost_mqtt::codec::{Decoder, encode_within};
 use outpost_mqtt::error::DecodeError;
@@ -14,6 +14,8 @@ use crate::ports::{BRIDGE_LISTENER, Origin};
 use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::connection::extras::Extras;
+use crate::shard::connection::hand_over::{HandedOver, Piece};
+use crate::shard::connection::outrun::Doubt;
 use crate::shard::connection::slot::Phase;
 use crate::shard::connection::traffic::Traffic;
 use crate::shard::memory::SHED_DIVISOR;
@@ -188,15 +190,17 @@ impl Shard {
         now: outpost_model::Now,
     ) -> Received {
         self.set_now(now);
-        self.update_memory_use();
+        self.memory_use().update_memory_use();
         let received = self.receive_packets(conn, input, packets_max);
         self.connections.totals.bytes_received += received.used as u64;
         let Some(connection) = self.connections.get_mut(conn) else { return received };
         connection.unread = u32::try_from(input.len() - received.used).unwrap_or(u32::MAX);
         connection.traffic.bytes_received += received.used as u64;
         if !connection.is_all_written() {
-            if !connection.welcomed {
-                self.limit_large_logins(conn);
+            if !connection.welcomed
+                && let Some(largest) = self.protection().limit_large_logins(conn)
+            {
+                self.end(largest);
             }
             self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
         }
@@ -255,7 +259,7 @@ impl Shard {
         let Some(mark) = mark else {
             return Portion { packets: usize::from(!is_free), surcharge: 0 };
         };
-        self.pace(conn, bytes as u64, mark);
+        self.protection().pace(conn, bytes as u64, mark);
         Portion { packets: 1, surcharge: self.sessions.waiting_packets(mark, &self.ledger) }
     }
 
@@ -431,6 +435,101 @@ impl Shard {
         if written.is_err() && !matches!(packet, Packet::Disconnect(_)) {
             self.connections.cut_off(conn, ReasonCode::Success, "");
         }
+    }
+
+    /// Publishes again what was held back, as far as receivers have room.
+    pub(crate) fn publish_held(&mut self) {
+        for conn in std::mem::take(&mut self.connections.holding) {
+            let Some(session) = self.connections.get(conn).and_then(Connection::session) else {
+                continue;
+            };
+            while let Some(connection) = self.connections.get_mut(conn)
+                && let Some(publish) = connection.extras.held_mut().pop_front()
+            {
+                self.route_from_client(session, *publish, true);
+                let waits_again = self.connections.holding.last() == Some(&conn);
+                self.settle();
+                self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
+                if waits_again {
+                    break;
+                }
+            }
+            self.connections.resume(conn, &mut self.events);
+        }
+    }
+
+    /// Whether the node reads more from a connection before its login: the CONNECT, or AUTH packets.
+    pub fn reads_before_login(&self, conn: ConnId) -> bool {
+        let connection = self.connections.get(conn).filter(|c| c.bytes_before_login().is_some());
+        connection.is_some_and(|c| c.phase == Phase::Opening || c.extras.auth().is_some())
+    }
+
+    /// The input of a connection ends behind its CONNECT, which the shard is about to get or is still checking.
+    pub fn connect_given_up(&mut self, conn: ConnId) {
+        self.connections.doubt(conn, Doubt::Closed);
+    }
+
+    /// The client has opened a connection `age_ms` before the first input, which the shard is about to get.
+    pub fn connect_is_old(&mut self, conn: ConnId, age_ms: u32, now: Now) {
+        self.set_now(now);
+        if !self.peers.is_alone() {
+            self.connections.doubt_if_stalled(conn, age_ms.into(), now);
+        }
+    }
+
+    /// Moves bytes from a connection's out buffer to `take`, until `window_bytes` are in transit.
+    pub(crate) fn hand_over(
+        &mut self,
+        conn: ConnId,
+        window_bytes: usize,
+        take: impl FnMut(Piece<'_>),
+    ) -> HandedOver {
+        self.transit().hand_over(conn, window_bytes, take)
+    }
+
+    /// The driver holds this many bytes of a connection that the shard has not used.
+    pub(crate) fn set_unread(&mut self, conn: ConnId, count: usize) {
+        self.connections.set_unread(conn, count, &self.sessions, &mut self.budget)
+    }
+
+    /// The open connection with the client id of the CONNECT that `input` begins with.
+    pub(crate) fn replaced_by(&self, input: &[u8]) -> Option<ConnId> {
+        self.sessions.replaced_by(input, &self.config)
+    }
+
+    pub(crate) fn output_window_bytes(&self) -> usize {
+        self.config.output_window_bytes()
+    }
+
+    /// The worker has written `count` bytes. `is_full`: the client has not taken all. Returns whether more bytes wait for
+    /// [`Shard::hand_over`].
+    pub(crate) fn transit_ended(
+        &mut self,
+        conn: ConnId,
+        count: u32,
+        is_full: bool,
+        now: Now,
+    ) -> bool {
+        let Some(connection) = self.connections.get_mut(conn) else { return false };
+        let has_only_transit = connection.charged == connection.in_transit;
+        connection.in_transit -= count;
+        if has_only_transit && !connection.paused && !self.retained.has_replays() {
+            connection.charged = connection.in_transit;
+            connection.note_lag(is_full, now.mono_ms);
+            self.budget.recharge(Class::Buffers, count.into(), 0);
+        } else {
+            self.set_now(now);
+            self.handle_room(conn, count.into(), is_full);
+        }
+        self.connections.get(conn).is_some_and(|connection| !connection.out.is_empty())
+    }
+
+    /// The worker has lost a connection whose last input the shard has not read yet.
+    pub(crate) fn discard_output(&mut self, conn: ConnId) {
+        let Some(connection) = self.connections.get_mut(conn) else { return };
+        connection.out = crate::out_buffer::OutBuffer::default();
+        (connection.in_transit, connection.flush_asked) = (0, false);
+        self.handle_room(conn, 0, false);
     }
 }
 

@@ -15,7 +15,6 @@ mod protection;
 mod rations;
 pub(crate) mod redirect;
 pub(crate) mod reject;
-mod remedy;
 mod slot;
 pub(crate) mod stop;
 pub(crate) mod traffic;

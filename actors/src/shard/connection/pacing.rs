@@ -8,7 +8,7 @@ use crate::ledger::DropReason;
 use crate::ledger::Ledger;
 use crate::shard::connection::Connection;
 use crate::shard::session::Behind;
-use crate::shard::{ConnId, Connections, Events, Sessions, Shard, ShardConfig};
+use crate::shard::{ConnId, Connections, Events, Protection, Sessions, ShardConfig};
 
 /// Counters of the ledger before a message was handled.
 #[derive(Clone, Copy)]
@@ -74,7 +74,7 @@ impl Connections {
 }
 
 impl Sessions {
-    /// The counters that [`Shard::pace`] compares.
+    /// The counters that [`Protection::pace`] compares.
     pub(crate) fn mark(&self, ledger: &Ledger) -> Mark {
         let dropped = &ledger.dropped;
         Mark {
@@ -98,10 +98,11 @@ impl Sessions {
     }
 }
 
-impl Shard {
+impl Protection<'_> {
     /// Charges a publisher for a message, by what has changed in the ledger since `before`.
+    #[inline]
     pub(crate) fn pace(&mut self, conn: ConnId, bytes: u64, before: Mark) {
-        let after = self.sessions.mark(&self.ledger);
+        let after = self.sessions.mark(self.ledger);
         let slow = after.slow - before.slow;
         let in_vain =
             after.refused > before.refused || (slow > 0 && after.owed - before.owed == slow);

@@ -8,11 +8,10 @@ use outpost_flow::duplicate_id::Takeover;
 use outpost_mqtt::packet::{Connect, ReasonCode, Version};
 
 use crate::ports::Identity;
-use crate::shard::connection::Connection;
 use crate::shard::connection::reject::Cause;
-use crate::shard::diagnostics::incident::{canonical, digest};
+use crate::shard::diagnostics::incident::digest;
 use crate::shard::diagnostics::refusals::name;
-use crate::shard::{ConnId, Connections, Incident, IncidentKind, Sessions, Shard};
+use crate::shard::{ConnId, Connections, Incident, IncidentKind, Protection, Sessions};
 
 impl Connections {
     /// A connection ends with the client's DISCONNECT.
@@ -41,14 +40,14 @@ impl Connections {
     }
 }
 
-impl Shard {
-    /// Refuses a client with an open breaker or a ban. `false`: the client may connect.
-    pub(super) fn reject_offender(
+impl Protection<'_> {
+    /// The reason and the text for a client with an open breaker or a ban.
+    pub(super) fn offence(
         &mut self,
         conn: ConnId,
         connect: &Connect,
         identity: &Identity,
-    ) -> bool {
+    ) -> Option<(ReasonCode, String)> {
         let breakers = &self.connections.breakers;
         let is_open = |device| breakers.is_open(device, self.now.mono_ms);
         if !breakers.is_empty()
@@ -57,13 +56,12 @@ impl Shard {
         {
             let text =
                 "its circuit breaker is open after protocol errors (limits.breaker_failures)";
-            self.reject(conn, connect, Cause::Other(ReasonCode::ServerBusy, text));
-            return true;
+            return Some((ReasonCode::ServerBusy, text.to_owned()));
         }
         let Some((holder, Takeover::Ban | Takeover::Refuse)) =
             self.judge_takeover(conn, connect, identity)
         else {
-            return false;
+            return None;
         };
         // MQTT 3.1.1 would report a ban as "not authorized", after which some clients never try again.
         let reason = if connect.version == Version::V5 {
@@ -72,8 +70,7 @@ impl Shard {
             ReasonCode::ServerUnavailable
         };
         let text = format!("banned while {holder} uses this client id (limits.duplicate_id_ban_s)");
-        self.reject(conn, connect, Cause::Other(reason, &text));
-        true
+        Some((reason, text))
     }
 
     /// The address that uses the client id now, and the decision. Raises the alarm when a ban begins.
@@ -106,29 +103,17 @@ impl Shard {
                 conn,
                 connect,
                 Cause::Other(ReasonCode::Banned, &text),
-                &self.sessions,
-                &self.budget,
+                self.sessions,
+                self.budget,
             );
             self.diagnostics.report(
                 Incident { kind: IncidentKind::DuplicateClientId, ..incident },
-                &self.clocks,
-                &mut self.events,
+                self.clocks,
+                self.events,
                 self.now,
             );
         }
         Some((holder, takeover))
-    }
-
-    /// Closes the connection that `new` replaces.
-    pub(super) fn take_over(&mut self, old: ConnId, new: ConnId) {
-        let (reason, text) =
-            (ReasonCode::SessionTakenOver, "another connection uses this client id");
-        let from = self
-            .connections
-            .get(new)
-            .map(|new| format!("{text}, from {}", canonical(new.remote())));
-        self.report_takeover(old, from.as_deref().unwrap_or(text));
-        self.close(old, reason, text);
     }
 
     pub(crate) fn report_takeover(&mut self, old: ConnId, detail: &str) {
@@ -139,17 +124,23 @@ impl Shard {
                     IncidentKind::TakenOver,
                     name(ReasonCode::SessionTakenOver),
                     detail,
-                    &self.connections,
+                    self.connections,
                 ),
-                &self.clocks,
-                &mut self.events,
+                self.clocks,
+                self.events,
                 self.now,
             );
         }
     }
 
-    /// Reports a packet that ends its connection. A limit of this node is no failure of the device.
-    pub(crate) fn report_violation(&mut self, conn: ConnId, reason: ReasonCode, detail: &str) {
+    /// Reports a packet that ends its connection. A limit of this node is no failure of the device. Returns the session and the cause
+    /// when a breaker opens.
+    pub(crate) fn report_violation(
+        &mut self,
+        conn: ConnId,
+        reason: ReasonCode,
+        detail: &str,
+    ) -> Option<(u32, String)> {
         let limit = match reason {
             ReasonCode::PacketTooLarge => Some("listen.mqtt.packet_max_bytes"),
             ReasonCode::ReceiveMaximumExceeded => Some("limits.receive_max"),
@@ -161,21 +152,17 @@ impl Shard {
             IncidentKind::ConnectionClosed,
             name(reason),
             detail,
-            &self.connections,
+            self.connections,
         );
-        self.diagnostics.report(
-            Incident { limit, ..incident },
-            &self.clocks,
-            &mut self.events,
-            self.now,
-        );
+        self.diagnostics.report(Incident { limit, ..incident }, self.clocks, self.events, self.now);
         if matches!(reason, ReasonCode::MalformedPacket | ReasonCode::ProtocolError) {
-            self.count_failure(conn, reason);
+            return self.count_failure(conn, reason);
         }
+        None
     }
 
-    fn count_failure(&mut self, conn: ConnId, reason: ReasonCode) {
-        let Some(device) = self.connections.connected_device(conn, &self.sessions) else { return };
+    fn count_failure(&mut self, conn: ConnId, reason: ReasonCode) -> Option<(u32, String)> {
+        let device = self.connections.connected_device(conn, self.sessions)?;
         let policy = self.config.breaker;
         if self.connections.breakers.handle_failure(policy, device, self.now.mono_ms) {
             self.ledger.breakers_opened += 1;
@@ -189,15 +176,14 @@ impl Shard {
                     IncidentKind::BreakerOpened,
                     name(reason),
                     &text,
-                    &self.connections,
+                    self.connections,
                 ),
-                &self.clocks,
-                &mut self.events,
+                self.clocks,
+                self.events,
                 self.now,
             );
-            if let Some(session) = self.connections.get(conn).and_then(Connection::session) {
-                self.raising().raise_quarantined(session, &text);
-            }
+            return Some((self.connections.get(conn)?.session()?, text));
         }
+        None
     }
 }

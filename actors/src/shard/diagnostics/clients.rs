@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use outpost_model::Now;
-use outpost_mqtt::packet::{ReasonCode, Version};
+use outpost_mqtt::packet::Version;
 
 use crate::ledger::DropReason;
 use crate::ports::{BRIDGE_CLIENTS, FEED_CLIENTS};
 use crate::shard::diagnostics::refusals::Refusal;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Connections, Diagnostics, Scheduler, Sessions, Shard, ShardConfig};
+use crate::shard::{Connections, Diagnostics, Scheduler, Sessions, ShardConfig};
 
 /// Clients in one page. Lower: lists take more requests; higher: one answer holds the data thread for longer.
 pub const CLIENTS_PAGE_MAX: usize = 1_000;
@@ -190,6 +190,15 @@ impl Sessions {
         }
         page
     }
+
+    pub(crate) fn is_away_for(&self, client_id: &str, away_s: u64, now: Now) -> bool {
+        let is_own = [BRIDGE_CLIENTS, FEED_CLIENTS].iter().any(|it| client_id.starts_with(it));
+        let slot = self.of_client(client_id).map(|session| &self[session]);
+        slot.filter(|slot| slot.conn.is_none() && !is_own).is_some_and(|slot| {
+            let left_s = slot.expires_ms.get().map(|ms| ms.saturating_sub(now.mono_ms) / 1000);
+            left_s.is_some_and(|left_s| u64::from(slot.expiry_s).saturating_sub(left_s) >= away_s)
+        })
+    }
 }
 
 impl Connections {
@@ -266,36 +275,5 @@ impl Scheduler {
             full: slot.full,
             dropped: dropped.unwrap_or_default(),
         }
-    }
-}
-
-impl Shard {
-    /// Whether a client has been away for so long. The sessions of bridges and feeds have no client.
-    pub fn is_away_for(&self, client_id: &str, away_s: u64, now: Now) -> bool {
-        let is_own = [BRIDGE_CLIENTS, FEED_CLIENTS].iter().any(|it| client_id.starts_with(it));
-        let slot = self.sessions.of_client(client_id).map(|session| &self.sessions[session]);
-        slot.filter(|slot| slot.conn.is_none() && !is_own).is_some_and(|slot| {
-            let left_s = slot.expires_ms.get().map(|ms| ms.saturating_sub(now.mono_ms) / 1000);
-            left_s.is_some_and(|left_s| u64::from(slot.expiry_s).saturating_sub(left_s) >= away_s)
-        })
-    }
-
-    /// Disconnects a client and publishes its will. MQTT 5 clients get a DISCONNECT with Administrative action (0x98). With
-    /// `end_session` the session ends as well, with its subscriptions and queue. `None`: the client has no session.
-    pub fn kick(&mut self, client_id: &str, end_session: bool, now: Now) -> Option<Kicked> {
-        self.set_now(now);
-        let session = self.sessions.of_client(client_id)?;
-        let conn = self.sessions.get(session)?.conn;
-        if let Some(conn) = conn {
-            self.close(conn, ReasonCode::AdministrativeAction, "cut off by an administrator");
-            self.settle();
-        }
-        let left = self.sessions.of_client(client_id).filter(|left| !self.feeds.contains(*left));
-        if let (true, Some(session)) = (end_session, left) {
-            self.end_session(session);
-            self.settle();
-        }
-        let session_ended = self.sessions.of_client(client_id).is_none();
-        Some(Kicked { disconnected: conn.is_some(), session_ended })
     }
 }

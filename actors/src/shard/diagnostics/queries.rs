@@ -2,15 +2,19 @@
 
 use std::sync::Arc;
 
+use outpost_flow::Pressure;
 use outpost_flow::shedding::Steps;
 use outpost_model::{Message, Now, TopicFilter};
+use outpost_telemetry::{Ending, Outcome, Recorder, Step};
 use tokio::sync::mpsc;
 
 use crate::shard::diagnostics::actor_groups::ActorGroup;
 use crate::shard::diagnostics::incident::Incident;
 use crate::shard::diagnostics::outlook::Outlook;
+use crate::shard::diagnostics::queues::{Drained, QueueInfo, QueuePage};
 use crate::shard::diagnostics::trace::{TraceInfo, TraceTarget};
 use crate::shard::diagnostics::why::{Source, SourceWhy, TopicWhy};
+use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::recording::Recording;
 use crate::shard::{
     ActorInfo, ClientDetail, ClientFilter, ClientOrder, ClientPage, ConnectionChange, DrainPhase,
@@ -177,5 +181,89 @@ impl Shard {
     /// The groups below the actor `shard`, and the cells that have failed.
     pub fn actor_groups(&self, shard: &str) -> (Vec<ActorGroup>, Vec<ActorInfo>) {
         self.scheduler.actor_groups(shard, &self.sessions)
+    }
+
+    /// Whether a client has been away for so long. The sessions of bridges and feeds have no client.
+    pub fn is_away_for(&self, client_id: &str, away_s: u64, now: Now) -> bool {
+        self.sessions.is_away_for(client_id, away_s, now)
+    }
+
+    pub fn recorder(&mut self) -> &mut Recorder {
+        &mut self.diagnostics.recorder
+    }
+
+    /// Samples messages of matching topics until this time of the monotonic clock.
+    pub fn set_watch(&mut self, filter: TopicFilter, until_ms: u64) {
+        self.diagnostics.sampler.set_watch(filter, until_ms);
+    }
+
+    /// The watched filter and its remaining milliseconds.
+    pub fn watch(&self, now_ms: u64) -> Option<(&TopicFilter, u64)> {
+        self.diagnostics.sampler.watch(now_ms)
+    }
+
+    /// Ends `accept` now, or after the sync that the message waits for.
+    pub(crate) fn span_routed(&mut self, message: &Message, has_receivers: bool) {
+        let id = message.id;
+        if !self.diagnostics.recorder.is_pending(Step::Accept, id) {
+            return;
+        }
+        if self.config.durable && (self.journal.is_needed(id) || self.retained.was_written(id)) {
+            self.spans().span_begin(Step::Store, message);
+            self.journal.hold(AfterSync::Stored(id));
+        } else {
+            let reason = if has_receivers { "" } else { "NoMatchingSubscribers" };
+            self.diagnostics.end_pending(
+                Step::Accept,
+                id,
+                Ending::new(Outcome::Ok, reason, ""),
+                &self.clocks,
+                &self.config,
+                self.now,
+            );
+        }
+    }
+
+    pub fn queue(&self, client_id: &str) -> Option<QueueInfo> {
+        self.why().queue(client_id)
+    }
+
+    /// Deliveries after a sequence number, in order. `None` when the client has no session.
+    pub fn queue_page(&mut self, client_id: &str, after: u64, now: Now) -> Option<QueuePage> {
+        self.set_now(now);
+        self.queues().queue_page(client_id, after, now)
+    }
+
+    /// Drops queued deliveries with sequence numbers below `upto`, at most [`DRAIN_AT_ONCE_MAX`]. 0 means all current ones.
+    /// A QoS 2 delivery that the client may have received in part stays, as both sides must agree on its packet id.
+    /// [`Shard::when_durable`] reports when the rows are off the disk. `None` when the client has no session or its cell is down.
+    pub fn queue_drain(&mut self, client_id: &str, upto: u64, now: Now) -> Option<Drained> {
+        self.set_now(now);
+        let session = self.sessions.of_client(client_id)?;
+        let slot = self.sessions.get(session)?;
+
+        let upto = if upto == 0 { slot.next_seq } else { upto.min(slot.next_seq) };
+        // A later message must not move in among those that are drained.
+        self.sessions.overtaking.forget(session, &mut self.journal);
+        if !self.load_possibly_sent(session) {
+            return Some(Drained { drained: 0, again_upto: Some(upto) });
+        }
+        let drained = self.queues().drain(session, upto)?;
+        self.settle();
+        Some(drained)
+    }
+
+    /// Whether the driver should call [`Shard::set_memory`] before the next [`Shard::tick`].
+    pub fn wants_memory(&self, now_ms: u64) -> bool {
+        self.diagnostics.wants_memory(now_ms)
+    }
+
+    /// Sets the resident memory of the process now and at most, bytes.
+    pub fn set_memory(&mut self, current: u64, maximum: u64) {
+        self.diagnostics.set_memory(current, maximum);
+    }
+
+    pub fn pressure(&self) -> Pressure {
+        self.budget.pressure()
     }
 }

@@ -2,14 +2,12 @@
 
 use bytes::Bytes;
 use outpost_model::Now;
-use outpost_mqtt::packet::ReasonCode;
-use outpost_mqtt::window::{Delivery, HOT_MAX, Outbound};
+use outpost_mqtt::window::{Delivery, Outbound};
 
 use crate::ledger::DropReason;
-use crate::shard::durability::after_sync::{AckTo, AfterSync};
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::session::queue::ReadFailure;
-use crate::shard::{Clocks, Event, Events, LogLevel, Shard, ShardJournal};
+use crate::shard::{Clocks, Events, LogLevel, Queues, ShardJournal, Why};
 
 /// Messages in one page of a queue.
 pub const QUEUE_PAGE_MAX: usize = 256;
@@ -69,6 +67,112 @@ pub struct Drained {
     pub again_upto: Option<u64>,
 }
 
+impl Why<'_> {
+    pub(crate) fn queue(&self, client_id: &str) -> Option<QueueInfo> {
+        let slot = self.sessions.get(self.sessions.of_client(client_id)?)?;
+        let outbound = self.scheduler.session(slot.cell).map(|session| &session.outbound);
+        Some(QueueInfo {
+            queued: slot.queued,
+            queued_bytes: slot.queued_bytes,
+            messages_limit: self.config.queue_messages_max,
+            bytes_limit: self.config.queue_bytes_max,
+            full: slot.full,
+            in_flight: outbound.map_or(0, Outbound::in_flight),
+            in_memory: outbound.map_or(0, Outbound::len_hot),
+            next_seq: slot.next_seq,
+        })
+    }
+}
+
+impl Queues<'_> {
+    pub(crate) fn queue_page(
+        &mut self,
+        client_id: &str,
+        after: u64,
+        now: Now,
+    ) -> Option<QueuePage> {
+        let session = self.sessions.of_client(client_id)?;
+        let slot = self.sessions.get(session)?;
+        let (number, mut page) = (slot.number, Page::default());
+        let Some(body) = self.scheduler.session(slot.cell) else {
+            return Some(page.finish());
+        };
+        let cold = body.outbound.cold();
+        for (delivery, sent) in body.outbound.iter().filter(|(d, _)| d.seq > after) {
+            if page.is_full() {
+                return Some(page.finish());
+            }
+            page.push(delivery, if sent { "in_flight" } else { "waiting" }, self.clocks, now);
+        }
+        let from = cold.start.max(after + 1);
+        // A disk that does not answer ends the page.
+        let rows = self
+            .journal
+            .cold_rows(number, from, cold.end, QUEUE_PAGE_MAX + 1, self.events)
+            .unwrap_or_default();
+        for (seq, row) in rows {
+            if page.is_full() {
+                return Some(page.finish());
+            }
+            if let Ok((delivery, _)) =
+                self.clocks.read_delivery(seq, &row, self.journal, self.events)
+            {
+                page.push(&delivery, "on_disk", self.clocks, now);
+            }
+        }
+        page.full = false;
+        Some(page.finish())
+    }
+
+    pub(super) fn drain(&mut self, session: u32, upto: u64) -> Option<Drained> {
+        let slot = self.sessions.get(session)?;
+        let (cell, number) = (slot.cell, slot.number);
+        let body = self.scheduler.session_mut(cell)?;
+        let mut gone = body.outbound.give_up(upto, DRAIN_AT_ONCE_MAX);
+        let more_in_memory = gone.len() == DRAIN_AT_ONCE_MAX;
+        let cold = body.outbound.cold();
+        let mut again = more_in_memory;
+        if !more_in_memory && cold.start < upto.min(cold.end) {
+            let end = upto.min(cold.end);
+            let found =
+                self.journal.cold_rows(number, cold.start, end, DRAIN_AT_ONCE_MAX, self.events);
+            let readable = self.journal.is_readable() && found.is_some();
+            let rows = found.unwrap_or_default();
+            let all = readable && rows.len() < DRAIN_AT_ONCE_MAX;
+            let next = rows.last().map_or(cold.start, |(seq, _)| seq + 1);
+            let mut next = if all { end } else { next };
+            for (seq, row) in rows {
+                match self.clocks.read_delivery(seq, &row, self.journal, self.events) {
+                    Ok((delivery, _)) => gone.push(delivery),
+                    Err(ReadFailure::Damaged(message, cost_bytes)) => {
+                        self.ledger.drop(DropReason::Damaged, 1);
+                        self.forget_delivery(session, seq, message, cost_bytes);
+                    }
+                    Err(ReadFailure::Later) => {
+                        next = seq; // the disk did not answer: it stays, and what is behind it
+                        break;
+                    }
+                }
+            }
+            again = next < end;
+            if let Some(body) = self.scheduler.session_mut(cell) {
+                body.outbound.skip_cold(next);
+            }
+        }
+        let drained = gone.len();
+        if drained > 0 {
+            self.sessions.note_deletion(self.journal.mark());
+        }
+        for delivery in gone {
+            self.notes().drop_message(session, DropReason::Drained, &delivery.message);
+            let cost_bytes = delivery.message.cost_bytes() as u64;
+            self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
+        }
+
+        Some(Drained { drained, again_upto: again.then_some(upto) })
+    }
+}
+
 impl ShardJournal {
     /// Synced rows of deliveries with sequence numbers from `from` up to but not including `end`, in order. `None`: the disk does
     /// not answer.
@@ -89,154 +193,6 @@ impl ShardJournal {
                 events.log(LogLevel::Warn, format!("a queue cannot be looked at: {error}"));
                 None
             }
-        }
-    }
-}
-
-impl Shard {
-    pub fn queue(&self, client_id: &str) -> Option<QueueInfo> {
-        let slot = self.sessions.get(self.sessions.of_client(client_id)?)?;
-        let outbound = self.scheduler.session(slot.cell).map(|session| &session.outbound);
-        Some(QueueInfo {
-            queued: slot.queued,
-            queued_bytes: slot.queued_bytes,
-            messages_limit: self.config.queue_messages_max,
-            bytes_limit: self.config.queue_bytes_max,
-            full: slot.full,
-            in_flight: outbound.map_or(0, Outbound::in_flight),
-            in_memory: outbound.map_or(0, Outbound::len_hot),
-            next_seq: slot.next_seq,
-        })
-    }
-
-    /// Deliveries after a sequence number, in order. `None` when the client has no session.
-    pub fn queue_page(&mut self, client_id: &str, after: u64, now: Now) -> Option<QueuePage> {
-        self.set_now(now);
-        let session = self.sessions.of_client(client_id)?;
-        let slot = self.sessions.get(session)?;
-        let (number, mut page) = (slot.number, Page::default());
-        let Some(body) = self.scheduler.session(slot.cell) else {
-            return Some(page.finish());
-        };
-        let cold = body.outbound.cold();
-        for (delivery, sent) in body.outbound.iter().filter(|(d, _)| d.seq > after) {
-            if page.is_full() {
-                return Some(page.finish());
-            }
-            page.push(delivery, if sent { "in_flight" } else { "waiting" }, &self.clocks, now);
-        }
-        let from = cold.start.max(after + 1);
-        // A disk that does not answer ends the page.
-        let rows = self
-            .journal
-            .cold_rows(number, from, cold.end, QUEUE_PAGE_MAX + 1, &mut self.events)
-            .unwrap_or_default();
-        for (seq, row) in rows {
-            if page.is_full() {
-                return Some(page.finish());
-            }
-            if let Ok((delivery, _)) =
-                self.clocks.read_delivery(seq, &row, &self.journal, &mut self.events)
-            {
-                page.push(&delivery, "on_disk", &self.clocks, now);
-            }
-        }
-        page.full = false;
-        Some(page.finish())
-    }
-
-    /// Drops queued deliveries with sequence numbers below `upto`, at most [`DRAIN_AT_ONCE_MAX`]. 0 means all current ones.
-    /// A QoS 2 delivery that the client may have received in part stays, as both sides must agree on its packet id.
-    /// [`Shard::when_durable`] reports when the rows are off the disk. `None` when the client has no session or its cell is down.
-    pub fn queue_drain(&mut self, client_id: &str, upto: u64, now: Now) -> Option<Drained> {
-        self.set_now(now);
-        let session = self.sessions.of_client(client_id)?;
-        let slot = self.sessions.get(session)?;
-        let (cell, number) = (slot.cell, slot.number);
-        let upto = if upto == 0 { slot.next_seq } else { upto.min(slot.next_seq) };
-        // A later message must not move in among those that are drained.
-        self.sessions.overtaking.forget(session, &mut self.journal);
-        if !self.load_possibly_sent(session) {
-            return Some(Drained { drained: 0, again_upto: Some(upto) });
-        }
-        let body = self.scheduler.session_mut(cell)?;
-        let mut gone = body.outbound.give_up(upto, DRAIN_AT_ONCE_MAX);
-        let more_in_memory = gone.len() == DRAIN_AT_ONCE_MAX;
-        let cold = body.outbound.cold();
-        let mut again = more_in_memory;
-        if !more_in_memory && cold.start < upto.min(cold.end) {
-            let end = upto.min(cold.end);
-            let found = self.journal.cold_rows(
-                number,
-                cold.start,
-                end,
-                DRAIN_AT_ONCE_MAX,
-                &mut self.events,
-            );
-            let readable = self.journal.is_readable() && found.is_some();
-            let rows = found.unwrap_or_default();
-            let all = readable && rows.len() < DRAIN_AT_ONCE_MAX;
-            let next = rows.last().map_or(cold.start, |(seq, _)| seq + 1);
-            let mut next = if all { end } else { next };
-            for (seq, row) in rows {
-                match self.clocks.read_delivery(seq, &row, &self.journal, &mut self.events) {
-                    Ok((delivery, _)) => gone.push(delivery),
-                    Err(ReadFailure::Damaged(message, cost_bytes)) => {
-                        self.ledger.drop(DropReason::Damaged, 1);
-                        self.queues().forget_delivery(session, seq, message, cost_bytes);
-                    }
-                    Err(ReadFailure::Later) => {
-                        next = seq; // the disk did not answer: it stays, and what is behind it
-                        break;
-                    }
-                }
-            }
-            again = next < end;
-            if let Some(body) = self.scheduler.session_mut(cell) {
-                body.outbound.skip_cold(next);
-            }
-        }
-        let drained = gone.len();
-        if drained > 0 {
-            self.sessions.note_deletion(self.journal.mark());
-        }
-        for delivery in gone {
-            self.notes().drop_message(session, DropReason::Drained, &delivery.message);
-            let cost_bytes = delivery.message.cost_bytes() as u64;
-            self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
-        }
-        self.settle();
-        Some(Drained { drained, again_upto: again.then_some(upto) })
-    }
-
-    /// Loads deliveries that an earlier process may have sent, which rows do not record. `false`
-    /// when the disk cannot be read now.
-    pub(crate) fn load_possibly_sent(&mut self, session: u32) -> bool {
-        let slot = &self.sessions[session];
-        let (number, upto) = (slot.number, slot.next_seq);
-        let Some(body) = self.scheduler.session(slot.cell) else { return true };
-        let from = body.outbound.cold().start;
-        if !slot.sent().concerns(from) {
-            return true;
-        }
-        if !self.journal.is_readable() {
-            return false;
-        }
-        self.sessions[session].set_loading(Some(from));
-        self.load(session, number, from, HOT_MAX, upto);
-        self.run_cells();
-        let Some(slot) = self.sessions.get(session) else { return true };
-        let body = self.scheduler.session(slot.cell);
-        self.takeover.is_migrating(session)
-            || body.is_none_or(|body| !slot.sent().concerns(body.outbound.cold().start))
-    }
-
-    /// An [`Event::Published`] with this job number follows when all earlier work is durable.
-    pub fn when_durable(&mut self, job: u64) {
-        if self.journal.failed().is_some() {
-            self.events.push_back(Event::Published(job, ReasonCode::ServerUnavailable));
-        } else {
-            self.journal.hold(AfterSync::Settle(AckTo::Node(job), ReasonCode::Success));
         }
     }
 }

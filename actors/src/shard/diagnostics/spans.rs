@@ -1,16 +1,15 @@
 //! Records the steps of sampled, refused and dropped messages. A message without properties costs one comparison a step.
 
-use outpost_model::{Message, MessageId, Now, TopicFilter};
+use outpost_model::{Message, MessageId, Now};
 use outpost_mqtt::packet::{Publish, ReasonCode};
 use outpost_telemetry::context::is_sampled;
-use outpost_telemetry::{Ending, Outcome, Recorder, Span, Step, Subject};
+use outpost_telemetry::{Ending, Outcome, Span, Step, Subject};
 
 use crate::ledger::{DropReason, Ledger};
 use crate::ports::Action;
 use crate::shard::diagnostics::refusals::name;
-use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{Clocks, Diagnostics, Notes, Refusing, Shard, ShardConfig, Spans};
+use crate::shard::{Clocks, Diagnostics, Notes, Refusing, ShardConfig, Spans};
 
 /// An older message has waited in a queue, or is a retained one for a new subscription.
 const FRESH_MS: u64 = 1_000;
@@ -49,7 +48,7 @@ impl Diagnostics {
     }
 
     #[cold]
-    fn end_pending(
+    pub(super) fn end_pending(
         &mut self,
         step: Step,
         id: MessageId,
@@ -214,44 +213,6 @@ impl Refusing<'_> {
             let ending = Ending::refused(name(reason), &rule.unwrap_or_default());
             let span = self.spans().new_span(Step::Accept, subject, from);
             self.diagnostics.recorder.finish(span, ending);
-        }
-    }
-}
-
-impl Shard {
-    pub fn recorder(&mut self) -> &mut Recorder {
-        &mut self.diagnostics.recorder
-    }
-
-    /// Samples messages of matching topics until this time of the monotonic clock.
-    pub fn set_watch(&mut self, filter: TopicFilter, until_ms: u64) {
-        self.diagnostics.sampler.set_watch(filter, until_ms);
-    }
-
-    /// The watched filter and its remaining milliseconds.
-    pub fn watch(&self, now_ms: u64) -> Option<(&TopicFilter, u64)> {
-        self.diagnostics.sampler.watch(now_ms)
-    }
-
-    /// Ends `accept` now, or after the sync that the message waits for.
-    pub(crate) fn span_routed(&mut self, message: &Message, has_receivers: bool) {
-        let id = message.id;
-        if !self.diagnostics.recorder.is_pending(Step::Accept, id) {
-            return;
-        }
-        if self.config.durable && (self.journal.is_needed(id) || self.retained.was_written(id)) {
-            self.spans().span_begin(Step::Store, message);
-            self.journal.hold(AfterSync::Stored(id));
-        } else {
-            let reason = if has_receivers { "" } else { "NoMatchingSubscribers" };
-            self.diagnostics.end_pending(
-                Step::Accept,
-                id,
-                Ending::new(Outcome::Ok, reason, ""),
-                &self.clocks,
-                &self.config,
-                self.now,
-            );
         }
     }
 }

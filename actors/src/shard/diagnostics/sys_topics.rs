@@ -11,16 +11,11 @@ use bytes::Bytes;
 use outpost_flow::LoadAverage;
 use outpost_model::{Message, Now, QoS, TopicFilter};
 
-use crate::channel::Recipient;
 use crate::ledger::Ledger;
-#[cfg(debug_assertions)]
-use crate::shard::CHECKED_MAX;
-use crate::shard::routing::deliver::Outgoing;
 use crate::shard::session::Sessions;
-use crate::shard::{
-    Connections, Diagnostics, MessageIds, Scheduler, Shard, ShardConfig, ShardJournal,
-};
-use crate::subscriber::{Grant, Offer};
+#[cfg(debug_assertions)]
+use crate::shard::{CHECKED_MAX, SysTree};
+use crate::shard::{Connections, Diagnostics, MessageIds, Scheduler, ShardConfig, ShardJournal};
 
 /// Prefix of all `$SYS` topics. Clients may not publish there.
 const PREFIX: &str = "$SYS/";
@@ -129,6 +124,14 @@ impl Diagnostics {
             sys.values.clear();
         }
     }
+
+    pub(crate) fn wants_memory(&self, now_ms: u64) -> bool {
+        self.sys.subscriptions > 0 && self.sys.due_ms.is_some_and(|due_ms| due_ms <= now_ms)
+    }
+
+    pub(crate) fn set_memory(&mut self, current: u64, maximum: u64) {
+        self.sys.memory = Some((current, maximum));
+    }
 }
 
 impl Sessions {
@@ -186,18 +189,7 @@ impl MessageIds {
     }
 }
 
-impl Shard {
-    /// Whether the driver should call [`Shard::set_memory`] before the next [`Shard::tick`].
-    pub fn wants_memory(&self, now_ms: u64) -> bool {
-        self.diagnostics.sys.subscriptions > 0
-            && self.diagnostics.sys.due_ms.is_some_and(|due_ms| due_ms <= now_ms)
-    }
-
-    /// Sets the resident memory of the process now and at most, bytes.
-    pub fn set_memory(&mut self, current: u64, maximum: u64) {
-        self.diagnostics.sys.memory = Some((current, maximum));
-    }
-
+impl SysTree<'_> {
     /// Updates the figures for a new subscriber.
     pub(crate) fn refresh_sys_for_subscriber(&mut self) {
         let age_ms = self.now.mono_ms.saturating_sub(self.diagnostics.sys.refreshed_ms);
@@ -217,111 +209,16 @@ impl Shard {
                 continue;
             }
             let published = known.map(|value| value.published.clone());
-            let message =
-                self.message_ids.sys_message(&topic, text.into(), &mut self.journal, self.now);
+            let message = self.message_ids.sys_message(&topic, text.into(), self.journal, self.now);
             // Subscribers get the first figure of a topic with their subscription.
             let published = published.unwrap_or_else(|| message.payload.clone());
             self.diagnostics.sys.values.insert(topic, Value { message, published });
         }
     }
 
-    /// At the interval: updates the load averages and publishes changed figures.
-    pub(crate) fn sys_timeout(&mut self) {
-        let now_ms = self.now.mono_ms;
-        if self.diagnostics.sys.due_ms.is_none_or(|due_ms| due_ms > now_ms) {
-            return;
-        }
-        self.diagnostics.sys.due_ms = Some(now_ms + self.config.sys_interval_ms);
-        let elapsed_ms = now_ms - std::mem::replace(&mut self.diagnostics.sys.looked_ms, now_ms);
-        let counters = self.connections.load_counters(&self.ledger);
-        for (load, count) in self.diagnostics.sys.loads.iter_mut().zip(counters) {
-            load.observe(count, elapsed_ms);
-        }
-        if self.diagnostics.sys.subscriptions == 0 {
-            return self.diagnostics.sys.values.clear();
-        }
-        self.refresh_sys();
-        let mut changed = Vec::new();
-        for value in
-            self.diagnostics.sys.values.values_mut().filter(|v| v.message.payload != v.published)
-        {
-            value.published = value.message.payload.clone();
-            changed.push(Arc::clone(&value.message));
-        }
-        for message in changed {
-            self.publish_sys(&message);
-            self.run_cells(); // a mailbox is not made for the whole tree at once
-        }
-    }
-
-    /// Publishes one topic without waiting for the interval.
-    pub(crate) fn publish_sys_now(&mut self, topic: &str) {
-        if self.diagnostics.sys.subscriptions == 0 {
-            return;
-        }
-        self.refresh_sys();
-        if let Some(value) = self.diagnostics.sys.values.get_mut(topic) {
-            value.published = value.message.payload.clone();
-            let message = Arc::clone(&value.message);
-            self.publish_sys(&message);
-        }
-    }
-
-    /// Publishes the new state of another node. Later subscribers get no state of a forgotten node.
-    pub(crate) fn publish_node_state(&mut self, name: &str, state: &'static str) {
-        let sys = &mut self.diagnostics.sys;
-        if sys.subscriptions == 0 || sys.due_ms.is_none() {
-            return sys.values.clear(); // the next subscriber gets fresh values
-        }
-        let topic = node_topic(name);
-        let message =
-            self.message_ids.sys_message(&topic, state.into(), &mut self.journal, self.now);
-        let values = &mut self.diagnostics.sys.values;
-        if state == "forgotten" {
-            values.remove(&topic);
-        } else if !values.is_empty() {
-            values.insert(topic, Value { message: Arc::clone(&message), published: state.into() });
-        }
-        self.publish_sys(&message);
-        self.run_cells(); // a mailbox is not made for the states of all nodes at once
-    }
-
-    /// Publishes to the connected clients of this node. Other sessions queue nothing.
-    fn publish_sys(&mut self, message: &Arc<Message>) {
-        for recipient in self.subscriptions().find_recipients(&message.topic) {
-            match recipient {
-                Recipient::Session { session, subscribers, .. } => {
-                    let (qos, mut ids) = (QoS::AtMostOnce, Vec::new());
-                    let offer = Offer { qos, retain: true, is_own: false, count: 1 };
-                    if self.sessions.get(session).is_some_and(|s| s.conn.is_some())
-                        && let Some(Grant { retain, .. }) =
-                            self.offer(&subscribers, offer, &mut ids)
-                    {
-                        let outgoing = Outgoing { message, qos, retain, ids: &ids, waits: false };
-                        self.enqueue(session, outgoing, None);
-                    }
-                }
-                Recipient::Feed(session) => {
-                    let message = Message {
-                        id: self.message_ids.next(&mut self.journal),
-                        ..Message::clone(message)
-                    };
-                    self.queues().enqueue_feed(session, &Arc::new(message), None);
-                }
-                Recipient::Group(group) => self.enqueue_group(group, message, false),
-                Recipient::ClusterGroup(shared) => {
-                    if let Some(group) = shared.here {
-                        self.enqueue_group(group, message, false);
-                    }
-                }
-                Recipient::Peer { .. } | Recipient::LeafLink { .. } | Recipient::Local(_) => {}
-            }
-        }
-    }
-
     fn sys_values(&self) -> Vec<(String, String)> {
         let (sessions, totals) =
-            (self.sessions.session_sums(&self.scheduler), self.connections.totals());
+            (self.sessions.session_sums(self.scheduler), self.connections.totals());
         let away = self.sessions.len().saturating_sub(totals.connected);
         let stored = sessions.queued + self.retained.len() as u64;
         let figures: [(&str, u64); 23] = [
@@ -372,6 +269,66 @@ impl Shard {
             );
         }
         values
+    }
+
+    /// At the interval: updates the load averages and returns the changed figures.
+    pub(crate) fn handle_timeout(&mut self) -> Vec<Arc<Message>> {
+        let now_ms = self.now.mono_ms;
+        if self.diagnostics.sys.due_ms.is_none_or(|due_ms| due_ms > now_ms) {
+            return Vec::new();
+        }
+        self.diagnostics.sys.due_ms = Some(now_ms + self.config.sys_interval_ms);
+        let elapsed_ms = now_ms - std::mem::replace(&mut self.diagnostics.sys.looked_ms, now_ms);
+        let counters = self.connections.load_counters(self.ledger);
+        for (load, count) in self.diagnostics.sys.loads.iter_mut().zip(counters) {
+            load.observe(count, elapsed_ms);
+        }
+        if self.diagnostics.sys.subscriptions == 0 {
+            self.diagnostics.sys.values.clear();
+            return Vec::new();
+        }
+        self.refresh_sys();
+        let mut changed = Vec::new();
+        for value in
+            self.diagnostics.sys.values.values_mut().filter(|v| v.message.payload != v.published)
+        {
+            value.published = value.message.payload.clone();
+            changed.push(Arc::clone(&value.message));
+        }
+        changed
+    }
+
+    /// The value of one topic, without waiting for the interval.
+    pub(crate) fn take_value(&mut self, topic: &str) -> Option<Arc<Message>> {
+        if self.diagnostics.sys.subscriptions == 0 {
+            return None;
+        }
+        self.refresh_sys();
+        let value = self.diagnostics.sys.values.get_mut(topic)?;
+        value.published = value.message.payload.clone();
+        Some(Arc::clone(&value.message))
+    }
+
+    /// Notes the new state of another node. Later subscribers get no state of a forgotten node.
+    pub(crate) fn set_node_state(
+        &mut self,
+        name: &str,
+        state: &'static str,
+    ) -> Option<Arc<Message>> {
+        let sys = &mut self.diagnostics.sys;
+        if sys.subscriptions == 0 || sys.due_ms.is_none() {
+            sys.values.clear(); // the next subscriber gets fresh values
+            return None;
+        }
+        let topic = node_topic(name);
+        let message = self.message_ids.sys_message(&topic, state.into(), self.journal, self.now);
+        let values = &mut self.diagnostics.sys.values;
+        if state == "forgotten" {
+            values.remove(&topic);
+        } else if !values.is_empty() {
+            values.insert(topic, Value { message: Arc::clone(&message), published: state.into() });
+        }
+        Some(message)
     }
 }
 

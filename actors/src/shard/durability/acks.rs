@@ -3,20 +3,19 @@
 use std::collections::BTreeMap;
 
 use outpost_model::{MessageId, QoS};
-use outpost_mqtt::packet::{ReasonCode, Version};
+use outpost_mqtt::packet::ReasonCode;
 
-use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::{AckTo, AfterSync};
 use crate::shard::routing::service::Service;
-use crate::shard::{Event, Retained, Scheduler, Sessions, Shard, ShardJournal, Takeover};
+use crate::shard::{Retained, Scheduler, Sessions, ShardJournal, Takeover};
 
 /// Publishes that are still to be acknowledged.
 #[derive(Default)]
 pub(crate) struct Acks {
     /// Publishes of this turn.
-    pending: Vec<(AckTo, MessageId, ReasonCode)>,
+    pub(super) pending: Vec<(AckTo, MessageId, ReasonCode)>,
     /// Messages of this turn on which a cell panicked.
-    crashed: Vec<MessageId>,
+    pub(super) crashed: Vec<MessageId>,
     /// Requests that services work on, by number.
     requests: BTreeMap<u64, (Service, AckTo)>,
     last_request_id: u64,
@@ -130,61 +129,6 @@ impl Sessions {
             && self.slot_of(session, number).is_some()
         {
             self.write_received(session, id, false, scheduler, journal);
-        }
-    }
-}
-
-impl Shard {
-    pub(crate) fn settle_acks(&mut self) {
-        let mut acks = std::mem::take(&mut self.acks.pending);
-        for (ack_to, id, mut reason) in acks.drain(..) {
-            if self.acks.crashed.contains(&id) {
-                reason = ReasonCode::UnspecifiedError;
-            }
-            if reason.is_error() {
-                self.sessions.forget_received(ack_to, &self.scheduler, &mut self.journal);
-            }
-            if self.takeover.must_wait(
-                ack_to,
-                id,
-                reason,
-                &self.retained,
-                &self.sessions,
-                &self.journal,
-            ) {
-                self.sessions.hold_ack(ack_to, reason, &mut self.journal);
-            } else {
-                self.settle_ack(ack_to, reason);
-            }
-        }
-        if self.acks.pending.is_empty() {
-            self.acks.pending = acks; // its memory is used again
-        }
-    }
-
-    pub(crate) fn settle_ack(&mut self, ack_to: AckTo, reason: ReasonCode) {
-        match ack_to {
-            AckTo::None => {}
-            AckTo::Node(job) => self.events.push_back(Event::Published(job, reason)),
-            AckTo::Client { session, number, conn, id, qos, received_ms } => {
-                let Some(slot) = self.sessions.get(session).filter(|s| s.number == number) else {
-                    return;
-                };
-                let (cell, same_link) = (slot.cell, slot.conn == Some(conn));
-                let is_v5 = self.connections.get(conn).is_some_and(|c| c.version() == Version::V5);
-                if reason.is_error() {
-                    self.sessions.forget_received(ack_to, &self.scheduler, &mut self.journal);
-                } else {
-                    self.ack_latency.record(self.now.mono_ms.saturating_sub(received_ms));
-                }
-                let close = reason.is_error() && same_link && !is_v5;
-                // The session needs the outcome in any case, as a refused QoS 2 packet id is free again.
-                let same_link = same_link && !close;
-                self.send_now(cell, SessionMsg::Accepted { id, qos, reason, same_link });
-                if close {
-                    self.close(conn, reason, "");
-                }
-            }
         }
     }
 }

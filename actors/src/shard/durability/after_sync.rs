@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use outpost_membership::{Hello, PeerFrame};
 use outpost_model::{Message, MessageId, NodeId, QoS};
-use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, ReasonCode};
+use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, ReasonCode, Version};
 use outpost_mqtt::window::SentMark;
 
 use crate::session::SessionMsg;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{ConnId, Sessions, Shard};
+use crate::shard::{ConnId, Event, Sessions, Shard};
 
 /// Work held in the journal.
 #[derive(Debug)]
@@ -260,6 +260,68 @@ impl Shard {
             AfterSync::Sweep(ended) => self.sweep(ended),
             AfterSync::Expire { session, number, from } => {
                 self.queues().expire_rows(session, number, from)
+            }
+        }
+    }
+
+    /// An [`Event::Published`] with this job number follows when all earlier work is durable.
+    pub fn when_durable(&mut self, job: u64) {
+        if self.journal.failed().is_some() {
+            self.events.push_back(Event::Published(job, ReasonCode::ServerUnavailable));
+        } else {
+            self.journal.hold(AfterSync::Settle(AckTo::Node(job), ReasonCode::Success));
+        }
+    }
+
+    pub(crate) fn settle_acks(&mut self) {
+        let mut acks = std::mem::take(&mut self.acks.pending);
+        for (ack_to, id, mut reason) in acks.drain(..) {
+            if self.acks.crashed.contains(&id) {
+                reason = ReasonCode::UnspecifiedError;
+            }
+            if reason.is_error() {
+                self.sessions.forget_received(ack_to, &self.scheduler, &mut self.journal);
+            }
+            if self.takeover.must_wait(
+                ack_to,
+                id,
+                reason,
+                &self.retained,
+                &self.sessions,
+                &self.journal,
+            ) {
+                self.sessions.hold_ack(ack_to, reason, &mut self.journal);
+            } else {
+                self.settle_ack(ack_to, reason);
+            }
+        }
+        if self.acks.pending.is_empty() {
+            self.acks.pending = acks; // its memory is used again
+        }
+    }
+
+    pub(crate) fn settle_ack(&mut self, ack_to: AckTo, reason: ReasonCode) {
+        match ack_to {
+            AckTo::None => {}
+            AckTo::Node(job) => self.events.push_back(Event::Published(job, reason)),
+            AckTo::Client { session, number, conn, id, qos, received_ms } => {
+                let Some(slot) = self.sessions.get(session).filter(|s| s.number == number) else {
+                    return;
+                };
+                let (cell, same_link) = (slot.cell, slot.conn == Some(conn));
+                let is_v5 = self.connections.get(conn).is_some_and(|c| c.version() == Version::V5);
+                if reason.is_error() {
+                    self.sessions.forget_received(ack_to, &self.scheduler, &mut self.journal);
+                } else {
+                    self.ack_latency.record(self.now.mono_ms.saturating_sub(received_ms));
+                }
+                let close = reason.is_error() && same_link && !is_v5;
+                // The session needs the outcome in any case, as a refused QoS 2 packet id is free again.
+                let same_link = same_link && !close;
+                self.send_now(cell, SessionMsg::Accepted { id, qos, reason, same_link });
+                if close {
+                    self.close(conn, reason, "");
+                }
             }
         }
     }

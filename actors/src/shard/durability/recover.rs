@@ -101,7 +101,13 @@ impl Shard {
         let numbers = self.sessions.iter().map(|(i, s)| (s.number, i)).collect();
         self.recover_subscriptions(&numbers)?;
         self.recover_queues(&numbers, trust)?;
-        self.skip_packet_ids();
+        self.sessions.skip_packet_ids(
+            &self.takeover,
+            &self.feeds,
+            &self.cluster_state,
+            &self.scheduler,
+            &self.config,
+        );
         self.arrivals().recover_receipts()?;
         self.recover_parked(&numbers)?;
         self.retained.recover_unsettled(
@@ -121,7 +127,7 @@ impl Shard {
         self.journal.begin_body_sweep(self.now.mono_ms)?;
         self.takeover.review_all(&self.sessions);
         // Before the wills, which must not reach a client without the right to them.
-        self.review_at_start();
+        self.subscribing().review_at_start();
         self.recover_wills()?;
         self.answers().answer_owners();
         self.detect_copy()

@@ -2,15 +2,24 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use bytestring::ByteString;
+use outpost_bridge::age;
 use outpost_model::{NodeId, Now};
-use serde_json::Value;
+use outpost_store::Space;
+use serde_json::{Value, json};
 
 use crate::ledger::DropReason;
 use crate::ports::{FEED_CLIENTS, Identity};
 use crate::record::FeedRecord;
+use crate::reserved::OF_DEVICE;
+use crate::rules::ResultOrigin;
+use crate::shard::clocks::CLOCK_AHEAD_MS_MAX;
+use crate::shard::feed::events::{AWS_EVENTS, NODE_EVENTS, QUARANTINED, quarantine};
 use crate::shard::feed::{Feed, FeedEntry, FeedError, FeedSpec, FeedView};
-use crate::shard::{LocalPublish, Shard};
+use crate::shard::routing::publish::Audience;
+use crate::shard::signs::{Signs, SignsWanted};
+use crate::shard::{LocalPublish, Raising, Shard};
 
 impl Shard {
     /// Deletes the entries up to and including `seq`, in the batch of this turn.
@@ -70,7 +79,7 @@ impl Shard {
         self.subscribing().set_feed_filters(session, &spec.filters);
         self.feeds.review_watched(&self.sessions);
         self.expect_held_for_feed(session);
-        self.announce_shadow_reader(name);
+        self.shadow_readers().announce_shadow_reader(name);
     }
 
     /// Deletes a feed. Its entries count as dropped.
@@ -84,7 +93,7 @@ impl Shard {
         self.feeds.unannounced.remove(&session);
         self.feeds.ready.remove(name);
         self.feeds.review_watched(&self.sessions);
-        self.announce_shadow_reader(name);
+        self.shadow_readers().announce_shadow_reader(name);
     }
 
     fn new_feed(&mut self, name: &str, record: FeedRecord) -> u32 {
@@ -175,5 +184,153 @@ impl Shard {
     /// Whether `limits.queue_full` holds back messages on this topic for a feed now.
     pub fn feed_refuses(&self, feed: &str, topic: &str) -> bool {
         self.feeds.feed_refuses(feed, topic, &self.sessions, &self.config)
+    }
+
+    /// A hardware device is paused or quarantined.
+    pub fn hardware_quarantined(&mut self, device: &str, cause: &str, now: Now) {
+        self.set_now(now);
+        self.raising().raise(QUARANTINED, None, |_| quarantine(device, "hardware", cause));
+    }
+
+    /// An event of AWS IoT Jobs. `name` is its topic without `$aws/events/`.
+    pub fn raise_job(&mut self, name: &str, fields: Value, now: Now) {
+        self.set_now(now);
+        self.raising().raise(&format!("{AWS_EVENTS}{name}"), None, |_| fields);
+    }
+
+    /// Writes rows in `Space::Meta` and raises events about the health of devices, all in the batch of this turn.
+    pub fn write_health(
+        &mut self,
+        rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+        events: Vec<Value>,
+        now: Now,
+    ) {
+        self.set_now(now);
+        rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
+        events.into_iter().for_each(|event| self.raising().raise_health(event));
+    }
+
+    /// Another node is now `up`, `down` or `forgotten`. Subscribers get the state below `$SYS`.
+    pub(crate) fn raise_node(&mut self, name: &str, state: &'static str) {
+        let event = |_: &Raising<'_>| json!({ "event": format!("node.{state}"), "name": name });
+        self.raising().raise(&format!("{NODE_EVENTS}{state}"), None, event);
+        if let Some(message) = self.sys_tree().set_node_state(name, state) {
+            self.publish_sys(&message);
+            self.run_cells(); // a mailbox is not made for the states of all nodes at once
+        }
+    }
+
+    /// Whether a peer is reachable, and its outbox is short and far from its limit.
+    pub fn may_forward(&self, to: NodeId) -> bool {
+        self.peers.may_forward(to)
+    }
+
+    /// Queues an entry for the feed of this name on a peer, in the batch of this turn.
+    pub fn forward_entry(&mut self, feed: &str, to: NodeId, entry: &FeedEntry) {
+        self.forwarding().forward_entry(feed, to, entry);
+    }
+
+    /// Deletes the stranded entries up to and including `seq`, in the batch of this turn.
+    pub fn ack_stranded(&mut self, feed: &str, peer: NodeId, seq: u64) {
+        self.outboxes().ack_stranded(feed, peer, seq);
+    }
+
+    /// The reason why a reader that can wait should not publish a QoS 1 message on this topic now. With `spares_all`, a
+    /// full receiver counts even where `limits.queue_full` would drop messages.
+    pub fn holds_back(&self, topic: &str, spares_all: bool) -> Option<String> {
+        self.why().holds_back(topic, spares_all)
+    }
+
+    /// Whether a publisher on this topic would be refused now. The queue of the feed `reader` does not count.
+    pub fn refuses_topic(&self, topic: &str, reader: &str) -> bool {
+        self.why().refuses_topic(topic, reader)
+    }
+
+    /// Publishes a result.
+    ///
+    /// # Errors
+    /// The reason; the message was not published.
+    pub fn publish_result(
+        &mut self,
+        mut local: LocalPublish,
+        origin: ResultOrigin,
+        now: Now,
+    ) -> Result<(), &'static str> {
+        self.set_now(now);
+        if self.config.device_topics.contains(&local.topic) {
+            return Err(OF_DEVICE);
+        }
+        if local.retain || local.expiry_s.is_some() {
+            // Such a result is accepted as new, and a command must still be as old as its cause.
+            let age_ms = self.clocks.wall_ms(self.now).saturating_sub(origin.wall_ms);
+            age::add(&local.topic, &mut local.properties, age_ms);
+        }
+        self.feeds.result = Some(origin);
+        let routed = self.route_local(local, Audience::All, 0);
+        self.feeds.result = None;
+        self.settle();
+        routed.map_err(|_| "the retained messages are at their limit (limits.retained_max)")
+    }
+
+    /// Publishes a message that a reader has fetched from outside the node. The message counts as new for expiry and in
+    /// feeds. A command is as old as `written_ms`, its time in milliseconds since 1970 at the other server.
+    ///
+    /// # Errors
+    /// The reason; the message was not published.
+    pub fn publish_input(
+        &mut self,
+        mut local: LocalPublish,
+        lineage: Bytes,
+        written_ms: Option<u64>,
+        now: Now,
+    ) -> Result<(), &'static str> {
+        self.set_now(now);
+        // On any topic, because a rule may make a command of the message.
+        let written_ms = written_ms
+            .filter(|ms| *ms <= self.clocks.wall_ms(self.now).saturating_add(CLOCK_AHEAD_MS_MAX));
+        let age_ms =
+            written_ms.map_or(age::UNKNOWN, |ms| self.clocks.wall_ms(self.now).saturating_sub(ms));
+        age::set(local.properties.get_or_insert_default(), age_ms, "");
+        self.publish_result(
+            local,
+            ResultOrigin { lineage, wall_ms: self.clocks.wall_ms(self.now), source: None },
+            now,
+        )
+    }
+
+    /// Writes or deletes a row of a reader in `Space::Meta`, in the batch of this turn.
+    pub fn write_reader_row(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        match value {
+            Some(value) => self.journal.put(Space::Meta, key, value.into()),
+            None => self.journal.delete(Space::Meta, key),
+        }
+    }
+
+    /// Deletes the synced rows of a reader that have this prefix. Unreadable rows stay.
+    pub fn clear_reader_rows(&mut self, prefix: &[u8]) {
+        let keys = self.journal.store().scan_keys(Space::Meta, prefix, &[], usize::MAX);
+        keys.into_iter().flatten().for_each(|key| self.journal.delete(Space::Meta, key));
+    }
+
+    /// Collects signs from now on, beginning with the connected clients. Earlier signs stay, and a connection may be reported
+    /// twice.
+    pub fn collect_signs(&mut self, wanted: SignsWanted, now: Now) {
+        self.set_now(now);
+        self.signing().collect_signs(wanted);
+    }
+
+    /// Changes the wanted topics. For clients that are connected already, [`Shard::collect_signs`] is needed.
+    pub fn want_signs(&mut self, wanted: SignsWanted) {
+        self.signing().want_signs(wanted);
+    }
+
+    /// Reports the connections of these client ids again, because they have become devices.
+    pub fn repeat_signs(&mut self, client_ids: &[ByteString]) {
+        self.signing().repeat_signs(client_ids);
+    }
+
+    /// The signs since the last call. `None`: signs are lost, so call [`Shard::collect_signs`] again.
+    pub fn take_signs(&mut self) -> Option<Signs> {
+        self.signing().take_signs()
     }
 }

@@ -6,7 +6,7 @@ use outpost_model::{Now, QoS};
 use serde_json::{Value, json};
 
 use crate::channel::Recipient;
-use crate::shard::{Clocks, Feeds, LocalPublish, Queues, Raising, Sessions, Shard};
+use crate::shard::{Clocks, Feeds, LocalPublish, Queues, Raising, Sessions};
 
 pub(super) const CONNECTED: &str = "$events/client_connected";
 pub(super) const DISCONNECTED: &str = "$events/client_disconnected";
@@ -19,8 +19,8 @@ pub(super) const DELIVERED: &str = "$events/message_delivered";
 pub(super) const ACKED: &str = "$events/message_acked";
 pub(super) const DROPPED: &str = "$events/message_dropped";
 pub(super) const DELIVERY_DROPPED: &str = "$events/delivery_dropped";
-const QUARANTINED: &str = "$events/device_quarantined";
-pub(super) const HEALTH: &str = "$events/device_health";
+pub(super) const QUARANTINED: &str = "$events/device_quarantined";
+pub(crate) const HEALTH: &str = "$events/device_health";
 /// Those events of health that a person needs: all but the repeats. A feed gets them only if a filter names them without a wildcard.
 pub const ALARM: &str = "$events/device_alarm";
 /// The new state of the node follows.
@@ -133,7 +133,7 @@ impl Queues<'_> {
 }
 
 impl Raising<'_> {
-    pub(super) fn raise_health(&mut self, event: Value) {
+    pub(crate) fn raise_health(&mut self, event: Value) {
         if is_alarm(&event) {
             self.raise(ALARM, None, |_| event.clone());
         }
@@ -170,7 +170,7 @@ impl Raising<'_> {
         self.queues().add_event(&feeds, (topic, event.to_string().into()), QoS::AtLeastOnce, from);
     }
 
-    pub(super) fn readers_of(&self, topic: &str) -> Vec<u32> {
+    pub(crate) fn readers_of(&self, topic: &str) -> Vec<u32> {
         if self.feeds.by_session.is_empty() || check_name(topic).is_err() {
             return Vec::new();
         }
@@ -189,44 +189,11 @@ impl Raising<'_> {
     }
 }
 
-impl Shard {
-    /// A hardware device is paused or quarantined.
-    pub fn hardware_quarantined(&mut self, device: &str, cause: &str, now: Now) {
-        self.set_now(now);
-        self.raising().raise(QUARANTINED, None, |_| quarantine(device, "hardware", cause));
-    }
-
-    /// An event of AWS IoT Jobs. `name` is its topic without `$aws/events/`.
-    pub fn raise_job(&mut self, name: &str, fields: Value, now: Now) {
-        self.set_now(now);
-        self.raising().raise(&format!("{AWS_EVENTS}{name}"), None, |_| fields);
-    }
-
-    /// Writes rows in `Space::Meta` and raises events about the health of devices, all in the batch of this turn.
-    pub fn write_health(
-        &mut self,
-        rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-        events: Vec<Value>,
-        now: Now,
-    ) {
-        self.set_now(now);
-        rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
-        events.into_iter().for_each(|event| self.raising().raise_health(event));
-    }
-
-    /// Another node is now `up`, `down` or `forgotten`. Subscribers get the state below `$SYS`.
-    pub(crate) fn raise_node(&mut self, name: &str, state: &'static str) {
-        let event = |_: &Raising<'_>| json!({ "event": format!("node.{state}"), "name": name });
-        self.raising().raise(&format!("{NODE_EVENTS}{state}"), None, event);
-        self.publish_node_state(name, state);
-    }
-}
-
 /// See [`ALARM`].
 pub(super) fn is_alarm(event: &Value) -> bool {
     event["attempt"] == 0 || event["gave_up"] == true
 }
 
-fn quarantine(device: &str, kind: &str, cause: &str) -> Value {
+pub(super) fn quarantine(device: &str, kind: &str, cause: &str) -> Value {
     json!({ "event": "device.quarantined", "device": device, "kind": kind, "cause": cause })
 }

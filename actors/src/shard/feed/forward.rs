@@ -23,7 +23,7 @@ use crate::ledger::DropReason;
 use crate::record;
 use crate::reserved::is_job_notification;
 use crate::shard::diagnostics::sys_topics::is_sys;
-use crate::shard::{Clocks, Feeds, Outboxes, Queues, Sessions, Shard, ShardConfig};
+use crate::shard::{Clocks, Feeds, Forwarding, Outboxes, Peers, Queues, Sessions, ShardConfig};
 
 /// The name of the feed follows.
 const TOPICS: &str = "$CONTROL/";
@@ -132,17 +132,21 @@ impl Outboxes<'_> {
         }
         Ok(None)
     }
+
+    pub(crate) fn ack_stranded(&mut self, feed: &str, peer: NodeId, seq: u64) {
+        self.settle_owed_on(peer, TopicId::of(&topic_of(feed)), seq);
+    }
 }
 
-impl Shard {
-    /// Whether a peer is reachable, and its outbox is short and far from its limit.
-    pub fn may_forward(&self, to: NodeId) -> bool {
-        let peer = self.peers.get(to).filter(|peer| peer.is_up() && !peer.has_tail());
+impl Peers {
+    pub(crate) fn may_forward(&self, to: NodeId) -> bool {
+        let peer = self.get(to).filter(|peer| peer.is_up() && !peer.has_tail());
         peer.is_some_and(|peer| peer.quota().level() == Level::Low)
     }
+}
 
-    /// Queues an entry for the feed of this name on a peer, in the batch of this turn.
-    pub fn forward_entry(&mut self, feed: &str, to: NodeId, entry: &FeedEntry) {
+impl Forwarding<'_> {
+    pub(crate) fn forward_entry(&mut self, feed: &str, to: NodeId, entry: &FeedEntry) {
         let message = record::encode_message(&entry.message);
         let payload = record::encode(&Parcel {
             message: (&message[..]).into(),
@@ -161,7 +165,7 @@ impl Shard {
             return self.ledger.drop_unqueued(DropReason::TooLarge, 1);
         }
         let parcel = Message {
-            id: self.message_ids.next(&mut self.journal),
+            id: self.message_ids.next(self.journal),
             topic: topic_of(feed).into(),
             payload,
             qos: QoS::AtLeastOnce,
@@ -175,11 +179,6 @@ impl Shard {
         } else {
             self.queues().receive_entry(&parcel); // the peer was forgotten after the entry was read
         }
-    }
-
-    /// Deletes the stranded entries up to and including `seq`, in the batch of this turn.
-    pub fn ack_stranded(&mut self, feed: &str, peer: NodeId, seq: u64) {
-        self.outboxes().settle_owed_on(peer, TopicId::of(&topic_of(feed)), seq);
     }
 
     /// Puts the entries that wait for a peer back into their feeds.

@@ -3,9 +3,8 @@
 use outpost_model::{Message, NodeId, Share};
 use serde_json::Value;
 
-use super::events::{ALARM, HEALTH, is_alarm};
-use crate::channel::Recipient;
-use crate::shard::{LocalPublish, Outboxes, Shard};
+use super::events::{HEALTH, is_alarm};
+use crate::shard::{LocalPublish, Outboxes, Peers};
 
 /// A real event has under 2 KB.
 const EVENT_BYTES: usize = 32 << 10;
@@ -32,40 +31,30 @@ impl Outboxes<'_> {
     }
 }
 
-impl Shard {
-    /// At a hub: raises the event in a message of a leaf. `false`: the message is no event about a device of the share.
-    pub(crate) fn raise_for_leaf(&mut self, leaf: NodeId, sent: &Message, numbered: bool) -> bool {
+fn has_thing(share: &Share, name: &Value) -> bool {
+    name.as_str().is_some_and(|name| share.has_thing(name))
+}
+
+impl Peers {
+    /// The event in a message of a leaf, if it is about a device of the share.
+    pub(crate) fn event_of_leaf(&self, leaf: NodeId, sent: &Message) -> Option<Value> {
         if *sent.topic != *HEALTH || sent.id.node != leaf || sent.payload.len() > EVENT_BYTES {
-            return false;
+            return None;
         }
         let mut event = serde_json::from_slice::<Value>(&sent.payload).unwrap_or_default();
-        let Some(share) = self.peers.share_of(leaf).filter(|it| has_thing(it, &event["device"]))
-        else {
-            return false;
-        };
+        let share = self.share_of(leaf).filter(|it| has_thing(it, &event["device"]))?;
         // A rule may act on these names.
         for name in ["clientid", "parent"] {
             if !has_thing(share, &event[name]) {
                 event[name] = Value::Null;
             }
         }
-        let site = self.peers.name(leaf);
+        let site = self.name(leaf);
         // Many sites may have a device with this title.
         if let Some(message) = event["message"].as_str().filter(|it| !it.starts_with(&site)) {
             event["message"] = format!("{site}: {message}").into();
         }
         event["leaf"] = site.into();
-        if !self.peers.is_repeat(sent.id) && self.peers.routed_before(leaf, sent).is_none() {
-            let feeds = [HEALTH, ALARM].map(|topic| self.raising().readers_of(topic)).concat();
-            let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
-            self.raising().raise_health(event);
-            self.releases().note_receivers(leaf, 0, &feeds);
-            self.peers.note_origin(sent.id, numbered);
-        }
-        true
+        Some(event)
     }
-}
-
-fn has_thing(share: &Share, name: &Value) -> bool {
-    name.as_str().is_some_and(|name| share.has_thing(name))
 }

@@ -8,7 +8,7 @@
 
 mod calls;
 mod client_events;
-mod events;
+pub(super) mod events;
 mod forward;
 mod leaf_events;
 mod message_events;

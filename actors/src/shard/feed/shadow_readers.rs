@@ -7,7 +7,7 @@ use bytes::Bytes;
 use outpost_model::NodeId;
 
 use crate::rules::INGEST_TOPICS;
-use crate::shard::{ClusterState, Feeds, Peers, Shard, ShardConfig};
+use crate::shard::{ClusterState, Feeds, Peers, ShadowReaders, ShardConfig};
 
 /// Prefix of the key of an entry; the node id and the feed's name follow. The value is empty.
 pub(crate) const SHADOW_READER: &str = "shadow_reader/";
@@ -33,7 +33,7 @@ impl Feeds {
     }
 }
 
-impl Shard {
+impl ShadowReaders<'_> {
     /// Brings the entry of a feed up to date, after the feed was opened, changed or closed.
     pub(super) fn announce_shadow_reader(&mut self, name: &str) {
         let reads = self.feeds.find(name).is_some_and(|session| {

@@ -55,7 +55,7 @@ impl Retained {
     }
 
     /// A session got a retained message for a SUBSCRIBE.
-    pub(super) fn note_replayed(&mut self, session: u32, message: &Message, sessions: &Sessions) {
+    pub(crate) fn note_replayed(&mut self, session: u32, message: &Message, sessions: &Sessions) {
         let unsettled = &mut self.unsettled;
         let Some(slot) = sessions.get(session).filter(|_| unsettled.has_room_for_seen(1)) else {
             return;

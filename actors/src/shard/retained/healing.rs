@@ -14,7 +14,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use outpost_model::{Message, NodeId, Now, QoS};
+use outpost_membership::RetainedNote;
+use outpost_model::{Message, MessageId, NodeId, Now, QoS};
 
 use super::arrivals::is_next;
 use crate::channel::Recipient;
@@ -295,6 +296,33 @@ impl Shard {
     pub(crate) fn retained_timeout(&mut self) {
         self.replica().expire_retained();
         self.review_unsettled();
+    }
+
+    /// Handles a frame that goes with a peer's changes or events.
+    pub(crate) fn peer_retained_note(&mut self, id: NodeId, note: RetainedNote) {
+        match note {
+            RetainedNote::Mark { feed_seq, mark } => {
+                if let Some(peer) = self.peers.get_mut(id) {
+                    peer.retained_mut().next_mark = Some((feed_seq, mark));
+                }
+            }
+            RetainedNote::ListBegins | RetainedNote::ListEnds { .. } => {} // only a hub sends them
+            RetainedNote::FirstWrite { stamp } => {
+                self.peers.peer_first_write(id, stamp, &mut self.journal)
+            }
+            RetainedNote::Will { seq, since, .. } => {
+                self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);
+            }
+            RetainedNote::Question { number, topics } => {
+                self.replica().peer_question(id, number, &topics)
+            }
+            RetainedNote::Answer { number, busy, is_express } => {
+                if self.replica().peer_answer(id, number, &busy, is_express) {
+                    self.review_unsettled();
+                    self.retained.send_question(id, &mut self.peers, &mut self.events, self.now);
+                }
+            }
+        }
     }
 }
 

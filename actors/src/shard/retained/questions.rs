@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::{PeerFrame, QUESTION_TOPICS_MAX, RetainedNote, TopicId};
-use outpost_model::{LwwStamp, MessageId, NodeId, Now};
+use outpost_model::{LwwStamp, NodeId, Now};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Event, Events, Peers, Replica, Retained, Shard, ShardConfig, ShardJournal};
+use crate::shard::{Event, Events, Peers, Replica, Retained, ShardConfig, ShardJournal};
 
 /// Bytes of topic names in one question, and one name more. Fewer: more round trips after a cut; more: a question delays retained
 /// messages and shadows on a slow link.
@@ -172,21 +172,27 @@ impl Replica<'_> {
             }
         }
     }
-}
 
-impl Shard {
-    /// Handles one of the two copies of an answer.
-    pub(super) fn peer_answer(&mut self, id: NodeId, number: u64, busy: &[u32], is_express: bool) {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+    /// Handles one of the two copies of an answer. Returns whether both have come.
+    pub(super) fn peer_answer(
+        &mut self,
+        id: NodeId,
+        number: u64,
+        busy: &[u32],
+        is_express: bool,
+    ) -> bool {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return false };
         let open = &mut peer.retained_mut().questions.open;
-        let Some(question) = open.as_mut().filter(|open| open.number == number) else { return };
+        let Some(question) = open.as_mut().filter(|open| open.number == number) else {
+            return false;
+        };
         question.answered[usize::from(is_express)] = true;
         for position in busy {
             if let Some(asked) = question.topics.get_mut(*position as usize) {
                 asked.is_busy = true;
             }
         }
-        let Some(question) = open.take_if(|open| open.answered == [true; 2]) else { return };
+        let Some(question) = open.take_if(|open| open.answered == [true; 2]) else { return false };
         for asked in question.topics.iter().filter(|asked| !asked.is_busy) {
             let Some((topic, mut state)) = self.retained.unsettled.take(&asked.topic) else {
                 continue;
@@ -197,31 +203,6 @@ impl Shard {
             }
             self.retained.unsettled.put(topic, state);
         }
-        self.review_unsettled();
-        self.retained.send_question(id, &mut self.peers, &mut self.events, self.now);
-    }
-
-    /// Handles a frame that goes with a peer's changes or events.
-    pub(crate) fn peer_retained_note(&mut self, id: NodeId, note: RetainedNote) {
-        match note {
-            RetainedNote::Mark { feed_seq, mark } => {
-                if let Some(peer) = self.peers.get_mut(id) {
-                    peer.retained_mut().next_mark = Some((feed_seq, mark));
-                }
-            }
-            RetainedNote::ListBegins | RetainedNote::ListEnds { .. } => {} // only a hub sends them
-            RetainedNote::FirstWrite { stamp } => {
-                self.peers.peer_first_write(id, stamp, &mut self.journal)
-            }
-            RetainedNote::Will { seq, since, .. } => {
-                self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);
-            }
-            RetainedNote::Question { number, topics } => {
-                self.replica().peer_question(id, number, &topics)
-            }
-            RetainedNote::Answer { number, busy, is_express } => {
-                self.peer_answer(id, number, &busy, is_express);
-            }
-        }
+        true
     }
 }

@@ -9,7 +9,7 @@ use outpost_mqtt::packet::PacketId;
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::memory::SHED_DIVISOR;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{Access, Connections, Retained, Sessions, Shard, ShardConfig};
+use crate::shard::{Access, Connections, Replaying, Retained, Sessions, ShardConfig};
 
 /// Retained messages sent to a session at once. More would not fit into the mailbox of its cell.
 const RETAINED_AT_ONCE: usize = 64;
@@ -44,6 +44,28 @@ pub(super) struct Replays {
     of_session: BTreeMap<u32, VecDeque<Replay>>,
     /// Sessions that may have room.
     ready: BTreeSet<u32>,
+}
+
+/// The messages that a session gets in one step of a replay.
+pub(crate) struct ReplayStep {
+    pub(crate) session: u32,
+    messages: Vec<Arc<Message>>,
+    due: Replay,
+    /// The topic after which the next step begins.
+    last: Option<String>,
+}
+
+impl ReplayStep {
+    pub(crate) fn deliveries(&self) -> impl Iterator<Item = Outgoing<'_>> {
+        let (qos, ids) = (self.due.qos, self.due.id.as_slice());
+        self.messages.iter().map(move |message| Outgoing {
+            message,
+            qos: qos.min(message.qos),
+            retain: true,
+            ids,
+            waits: false,
+        })
+    }
 }
 
 impl Replays {
@@ -177,18 +199,25 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// Sends some retained messages to a session that has replays and room. False when there is no such session.
-    pub(crate) fn send_retained_due(&mut self) -> bool {
-        if !self.retained.is_replay_ready() {
-            return false;
-        }
+/// Number of messages that begin within `bytes_max`. Further ones of QoS 0 could find the write buffer full.
+fn fitting(messages: &[Arc<Message>], bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fills = |message: &Arc<Message>| {
+        bytes += message.payload.len();
+        bytes > bytes_max
+    };
+    messages.iter().position(fills).map_or(messages.len(), |last| last + 1)
+}
+
+impl Replaying<'_> {
+    /// Some retained messages for a session that has replays and room.
+    pub(crate) fn next_step(&mut self) -> Option<ReplayStep> {
         let mut replays = std::mem::take(&mut self.retained.replays);
         let taken = replays.take(|session| {
-            self.sessions.has_retained_turn(session, &self.access, &self.connections, &self.config)
+            self.sessions.has_retained_turn(session, self.access, self.connections, self.config)
         });
         self.retained.replays = replays;
-        let Some((session, mut due)) = taken else { return false };
+        let (session, due) = taken?;
         let (mut messages, mut last) = if is_sys(due.filter.pattern()) {
             self.diagnostics.sys_messages(&due.filter, &due.after, RETAINED_AT_ONCE)
         } else {
@@ -200,20 +229,17 @@ impl Shard {
             last = messages.last().map(|message| message.topic.to_string());
         }
         let wall_ms = self.clocks.wall_now(self.now).wall_ms;
-        for message in messages {
-            if message.expiry_left_s(wall_ms) != Some(0)
-                && !self.clocks.is_from_the_future(&message, self.now)
+        messages.retain(|message| {
+            message.expiry_left_s(wall_ms) != Some(0)
+                && !self.clocks.is_from_the_future(message, self.now)
                 && !self.retained.is_will_overtaken(&message.topic)
-                && self.access.may_receive(session, &message.topic, &self.sessions, &*self.gate)
-            {
-                let message = self.clocks.in_own_time(&message);
-                let qos = due.qos.min(message.qos);
-                let ids = due.id.as_slice();
-                let outgoing = Outgoing { message: &message, qos, retain: true, ids, waits: false };
-                self.enqueue(session, outgoing, None);
-                self.retained.note_replayed(session, &message, &self.sessions);
-            }
-        }
+                && self.access.may_receive(session, &message.topic, self.sessions, self.gate)
+        });
+        messages.iter_mut().for_each(|message| *message = self.clocks.in_own_time(message));
+        Some(ReplayStep { session, messages, due, last })
+    }
+
+    pub(crate) fn end_step(&mut self, ReplayStep { session, mut due, last, .. }: ReplayStep) {
         // A full queue may have closed the connection meanwhile, and the session may have ended with it.
         match last.filter(|_| self.sessions.contains(session)) {
             Some(last) => {
@@ -222,18 +248,7 @@ impl Shard {
             }
             None => self.retained.replays.forget_if_done(session),
         }
-        true
     }
-}
-
-/// Number of messages that begin within `bytes_max`. Further ones of QoS 0 could find the write buffer full.
-fn fitting(messages: &[Arc<Message>], bytes_max: usize) -> usize {
-    let mut bytes = 0;
-    let fills = |message: &Arc<Message>| {
-        bytes += message.payload.len();
-        bytes > bytes_max
-    };
-    messages.iter().position(fills).map_or(messages.len(), |last| last + 1)
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@
 //! channels are never used again, so entries of either need no removal.
 
 use crate::cell::CellId;
-use crate::ports::Action;
+use crate::ports::{Action, Gate};
 use crate::reserved::refusal;
-use crate::shard::{Access, ConnId, Router, Shard};
+use crate::shard::{Access, ConnId, Router, Sessions, ShardConfig};
 
 /// Pairs of client and topic in the ACL cache. Lower: with many publishers the access rules are evaluated again for known
 /// pairs; higher: 20 bytes of memory each, on a node with access rules.
@@ -59,29 +59,32 @@ impl Router {
         let known = || self.acl_cache.has(Grant { conn, channel }, access.version());
         access.is_open() || known()
     }
-}
 
-impl Shard {
     /// Whether the connected client of a session may publish on a topic. The cache keeps a yes when the topic has a channel.
-    pub(super) fn may_publish_now(&mut self, session: u32, conn: ConnId, topic: &str) -> bool {
+    pub(super) fn may_publish_now(
+        &mut self,
+        (session, conn): (u32, ConnId),
+        topic: &str,
+        access: &Access,
+        sessions: &Sessions,
+        gate: &dyn Gate,
+        config: &ShardConfig,
+    ) -> bool {
         if refusal(Action::Publish, topic).is_some()
-            || self.sessions.owner_refusal_for(session, topic, &self.config).is_some()
+            || sessions.owner_refusal_for(session, topic, config).is_some()
         {
             return false;
         }
-        if self.access.is_open() {
+        if access.is_open() {
             return true;
         }
-        let channel = self.router.channels.get(topic).map(|entry| entry.cell);
-        if channel
-            .is_some_and(|channel| self.router.may_publish_cached(conn, channel, &self.access))
-        {
+        let channel = self.channels.get(topic).map(|entry| entry.cell);
+        if channel.is_some_and(|channel| self.may_publish_cached(conn, channel, access)) {
             return true;
         }
-        let is_allowed =
-            self.access.is_allowed(session, Action::Publish, topic, &self.sessions, &*self.gate);
+        let is_allowed = access.is_allowed(session, Action::Publish, topic, sessions, gate);
         if let Some(channel) = channel.filter(|_| is_allowed) {
-            self.router.acl_cache.remember(Grant { conn, channel }, self.access.version());
+            self.acl_cache.remember(Grant { conn, channel }, access.version());
         }
         is_allowed
     }

@@ -11,7 +11,6 @@ use crate::cell::CellId;
 use crate::channel::{
     Channel, ClusterGroup, Destination, Receivers, Recipient, Source, Subscribers,
 };
-use crate::ledger::DropReason;
 use crate::reserved::is_control;
 use crate::shard::memory::CHANNEL_BYTES;
 use crate::shard::routing::Route;
@@ -23,7 +22,7 @@ use crate::shard::{Feeds, Interest, Router, Scheduler, Shard, ShardConfig, Subsc
 const CHANNEL_IDLE_MS_MAX: u64 = 10 * 60_000;
 
 /// Fewer recipients of a channel count as one, which spares most messages a second look-up.
-const CHARGED_RECIPIENTS: usize = 3;
+pub(super) const CHARGED_RECIPIENTS: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct ChannelEntry {
@@ -98,7 +97,7 @@ impl Receivers for Shard {
 
 impl Router {
     /// Starts the channel when there is none.
-    fn channel(
+    pub(super) fn channel(
         &mut self,
         topic: &str,
         scheduler: &mut Scheduler,
@@ -123,7 +122,7 @@ impl Router {
     }
 
     #[cold]
-    fn charge_recipients(&mut self, topic: &str, recipients: usize) {
+    pub(super) fn charge_recipients(&mut self, topic: &str, recipients: usize) {
         let Some(entry) = self.channels.get_mut(topic) else { return };
         let before = std::mem::replace(&mut entry.bytes, bytes_of(topic, recipients));
         self.channel_bytes = self.channel_bytes + u64::from(entry.bytes) - u64::from(before);
@@ -236,38 +235,6 @@ impl Subscriptions<'_> {
             self.peers.find_leaf_links(topic, &mut found);
         }
         found
-    }
-}
-
-impl Shard {
-    /// Asks the channel of a topic for the recipients of a message.
-    ///
-    /// # Errors
-    /// The channel has failed.
-    pub(crate) fn address(
-        &mut self,
-        topic: &ByteString,
-        source: Source,
-    ) -> Result<Addressed, DropReason> {
-        let channel = self.router.channel(topic, &mut self.scheduler, &self.config, self.now);
-        let recipients = self.channel_turn(channel, |it, shard| it.handle_source(source, shard))?;
-        if recipients.len() >= CHARGED_RECIPIENTS {
-            self.router.charge_recipients(topic, recipients.len());
-        }
-        Ok(Addressed { channel, source, recipients })
-    }
-
-    /// Like [`Shard::address`], for a message that another node has acknowledged. A new channel stands in for a failed one. If
-    /// that panics too, the link ends, and the other node keeps the message.
-    pub(crate) fn address_event(&mut self, topic: &ByteString, source: Source) -> Addressed {
-        self.address(topic, source).unwrap_or_else(|_| {
-            let recipients = Channel::new(topic.clone()).handle_source(source, self);
-            Addressed {
-                channel: self.router.channel(topic, &mut self.scheduler, &self.config, self.now),
-                source,
-                recipients,
-            }
-        })
     }
 }
 

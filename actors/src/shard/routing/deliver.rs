@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use outpost_flow::Pressure;
 use outpost_model::{Message, QoS};
 use outpost_mqtt::codec::PACKET_BYTES_MAX;
@@ -11,13 +12,13 @@ use outpost_mqtt::window::Delivery;
 use outpost_telemetry::context::{TRACEPARENT, WATCHED, is_sampled, without};
 use outpost_telemetry::{Sampler, Step};
 
-use crate::channel::{Channel, Publish, Recipient, Subscribers};
+use crate::channel::{Channel, Publish, Recipient, Source, Subscribers};
 use crate::ledger::DropReason;
 use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::feed::Fate;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::routing::channels::Addressed;
+use crate::shard::routing::channels::{Addressed, CHARGED_RECIPIENTS};
 use crate::shard::{ConnId, Event, Sessions, Shard};
 use crate::subscriber::{Grant, Offer};
 
@@ -131,7 +132,7 @@ impl Shard {
             (0..chosen.unserved)
                 .for_each(|_| self.notes().drop_unrouted(message, DropReason::Offline, 1));
             for (peer, groups) in &chosen.further {
-                self.pass_on(*peer, groups.clone(), 1, message);
+                self.outboxes().pass_on(*peer, groups.clone(), 1, message);
             }
             recipients = &chosen.recipients;
         }
@@ -352,7 +353,14 @@ impl Shard {
         let with_path =
             self.sessions.with_path(session, message, &self.clocks, &self.config, self.now);
         if with_path.is_some() && !dup {
-            self.note_sent(session, &message.topic, &message.payload);
+            self.bridges.note_sent(
+                session,
+                (&message.topic, &message.payload),
+                &self.access,
+                &self.sessions,
+                &*self.gate,
+                self.now,
+            );
         }
         let Some(writer) = self.connections.writer(conn) else { return false };
         let mount = self.sessions.get(session).and_then(|slot| slot.mount());
@@ -404,5 +412,75 @@ impl Shard {
         let Some(slot) = self.sessions.get(session) else { return };
         let cell = slot.cell;
         self.send(cell, SessionMsg::Skip(id, qos, End::TooLarge));
+    }
+
+    /// Publishes to the connected clients of this node. Other sessions queue nothing.
+    pub(crate) fn publish_sys(&mut self, message: &Arc<Message>) {
+        for recipient in self.subscriptions().find_recipients(&message.topic) {
+            match recipient {
+                Recipient::Session { session, subscribers, .. } => {
+                    let (qos, mut ids) = (QoS::AtMostOnce, Vec::new());
+                    let offer = Offer { qos, retain: true, is_own: false, count: 1 };
+                    if self.sessions.get(session).is_some_and(|s| s.conn.is_some())
+                        && let Some(Grant { retain, .. }) =
+                            self.offer(&subscribers, offer, &mut ids)
+                    {
+                        let outgoing = Outgoing { message, qos, retain, ids: &ids, waits: false };
+                        self.enqueue(session, outgoing, None);
+                    }
+                }
+                Recipient::Feed(session) => {
+                    let message = Message {
+                        id: self.message_ids.next(&mut self.journal),
+                        ..Message::clone(message)
+                    };
+                    self.queues().enqueue_feed(session, &Arc::new(message), None);
+                }
+                Recipient::Group(group) => self.enqueue_group(group, message, false),
+                Recipient::ClusterGroup(shared) => {
+                    if let Some(group) = shared.here {
+                        self.enqueue_group(group, message, false);
+                    }
+                }
+                Recipient::Peer { .. } | Recipient::LeafLink { .. } | Recipient::Local(_) => {}
+            }
+        }
+    }
+
+    pub(crate) fn sys_timeout(&mut self) {
+        for message in self.sys_tree().handle_timeout() {
+            self.publish_sys(&message);
+            self.run_cells(); // a mailbox is not made for the whole tree at once
+        }
+    }
+
+    /// Asks the channel of a topic for the recipients of a message.
+    ///
+    /// # Errors
+    /// The channel has failed.
+    pub(crate) fn address(
+        &mut self,
+        topic: &ByteString,
+        source: Source,
+    ) -> Result<Addressed, DropReason> {
+        let channel = self.router.channel(topic, &mut self.scheduler, &self.config, self.now);
+        let recipients = self.channel_turn(channel, |it, shard| it.handle_source(source, shard))?;
+        if recipients.len() >= CHARGED_RECIPIENTS {
+            self.router.charge_recipients(topic, recipients.len());
+        }
+        Ok(Addressed { channel, source, recipients })
+    }
+
+    /// Like [`Shard::address`], for a message that another node has acknowledged. A new channel stands in for a failed one. If
+    /// that panics too, the link ends, and the other node keeps the message.
+    pub(crate) fn address_event(&mut self, topic: &ByteString, source: Source) -> Addressed {
+        self.address(topic, source).unwrap_or_else(|_| {
+            let recipients = Channel::new(topic.clone()).handle_source(source, self);
+            Addressed {
+                channel: self.router.channel(topic, &mut self.scheduler, &self.config, self.now),
+                source,
+                recipients,
+            }
+        })
     }
 }

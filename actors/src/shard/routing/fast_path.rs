@@ -161,7 +161,7 @@ impl Shard {
             FIRST_BYTE_OF_ACK => return Some((self.puback_fast(conn, input)?, Portion::default())),
             _ => return None,
         };
-        self.pace(conn, bytes as u64, mark);
+        self.protection().pace(conn, bytes as u64, mark);
         Some((bytes, portion))
     }
 

@@ -14,6 +14,7 @@ use outpost_model::{Message, MessageId, NodeId, QoS};
 use crate::channel::{Recipient, Source};
 use crate::ledger::DropReason;
 use crate::shard::diagnostics::refusals::cut;
+use crate::shard::feed::events::{ALARM, HEALTH};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
     Events, MessageIds, NAME_BYTES_MAX, Peers, Sessions, Shard, ShardConfig, ShardJournal,
@@ -223,6 +224,19 @@ impl Shard {
             let only_groups = EventTarget { hops: 1, ..target.clone() };
             self.route_from_peer(from, message, Some(&only_groups), numbered);
         }
+    }
+
+    /// At a hub: raises the event in a message of a leaf. `false`: the message is no event about a device of the share.
+    fn raise_for_leaf(&mut self, leaf: NodeId, sent: &Message, numbered: bool) -> bool {
+        let Some(event) = self.peers.event_of_leaf(leaf, sent) else { return false };
+        if !self.peers.is_repeat(sent.id) && self.peers.routed_before(leaf, sent).is_none() {
+            let feeds = [HEALTH, ALARM].map(|topic| self.raising().readers_of(topic)).concat();
+            let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
+            self.raising().raise_health(event);
+            self.releases().note_receivers(leaf, 0, &feeds);
+            self.peers.note_origin(sent.id, numbered);
+        }
+        true
     }
 }
 

@@ -7,11 +7,8 @@ use hashbrown::HashMap;
 use outpost_model::{Message, QoS, TopicFilter};
 
 use crate::cell::CellId;
-use crate::ledger::DropReason;
 use crate::ports::Gate;
-use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{Access, Router, Sessions, Shard};
-use crate::subscriber::{Grant, Offer};
+use crate::shard::{Access, Router, Sessions};
 
 /// The groups with a member here.
 #[derive(Debug, Default)]
@@ -33,8 +30,8 @@ struct Group {
 
 #[derive(Debug, Clone)]
 pub(super) struct Member {
-    session: u32,
-    subscriber: CellId,
+    pub(super) session: u32,
+    pub(super) subscriber: CellId,
     qos: QoS,
 }
 
@@ -182,6 +179,21 @@ impl Router {
     pub(crate) fn members_of(&self, id: u32) -> impl Iterator<Item = u32> {
         self.groups.all.get(&id).into_iter().flat_map(|group| &group.members).map(|it| it.session)
     }
+
+    /// The member of a group that gets a message, and the filter of that group.
+    pub(super) fn take_turn(
+        &mut self,
+        id: u32,
+        message: &Message,
+        access: &Access,
+        sessions: &Sessions,
+        gate: &dyn Gate,
+    ) -> Option<(Member, Arc<str>)> {
+        let group = self.groups.all.get_mut(&id)?;
+        let index = access.next_member(group, message, sessions, gate)?;
+        group.next = (index + 1) % group.members.len();
+        Some((group.members[index].clone(), group.filter().into()))
+    }
 }
 
 impl Access {
@@ -219,26 +231,5 @@ impl Access {
             let here = s.conn.is_some() || (!connected && s.durable && waits);
             here && (!room || !sessions.lacks_room(s)) && !self.is_revoked(member.subscriber)
         })
-    }
-}
-
-impl Shard {
-    /// Passes a message to one member of a group; `waits` as in [`Outgoing`].
-    pub(crate) fn enqueue_group(&mut self, id: u32, message: &Arc<Message>, waits: bool) {
-        let group = self.router.groups.all.get(&id);
-        let chosen = group
-            .and_then(|group| self.access.next_member(group, message, &self.sessions, &*self.gate));
-        let (Some(index), Some(group)) = (chosen, self.router.groups.all.get_mut(&id)) else {
-            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
-        };
-        group.next = (index + 1) % group.members.len();
-        let (member, share) = (group.members[index].clone(), group.filter());
-        let offer = Offer { qos: message.qos, retain: message.retain, is_own: false, count: 1 };
-        let Some(Grant { qos, retain, id }) = self.subscriber_turn(member.subscriber, offer) else {
-            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
-        };
-        let id = id.map(u32::from);
-        let outgoing = Outgoing { message, qos, retain, ids: id.as_slice(), waits };
-        self.enqueue(member.session, outgoing, Some(share.into()));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_flow::{Budget, Pressure, QueueFull};
-use outpost_model::{Hlc, Message, MessageProperties, QoS};
+use outpost_model::{Hlc, Message, MessageProperties, Now, QoS};
 use outpost_mqtt::packet::{Publish, ReasonCode, Version};
 use outpost_shadow::ChangeOrigin;
 
@@ -255,7 +255,14 @@ impl Shard {
         {
             return;
         }
-        let is_allowed = self.may_publish_now(session, conn, &publish.topic);
+        let is_allowed = self.router.may_publish_now(
+            (session, conn),
+            &publish.topic,
+            &self.access,
+            &self.sessions,
+            &*self.gate,
+            &self.config,
+        );
         self.raising().raise_authorized(session, "publish", &publish.topic, is_allowed);
         if !is_allowed {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
@@ -429,7 +436,7 @@ impl Shard {
         }
         if self.signs.wants_messages() && (audience == Audience::All || (is_will && from.is_some()))
         {
-            self.sign_sensor(&message, from, is_will);
+            self.signing().sign_sensor(&message, from, is_will);
         }
         let requester = self.access.unsubscribed_requester(
             audience,
@@ -537,5 +544,12 @@ impl Shard {
             && self.config.when_full(&publish.topic) == QueueFull::Refuse
             && recipients.iter().any(lacks_room))
         .then_some(ReasonCode::QuotaExceeded)
+    }
+
+    /// Publishes a service's answer. The requesting client gets it even without a subscription, as AWS's Jobs clients expect.
+    pub fn publish_answer(&mut self, client_id: &str, answer: LocalPublish, now: Now) {
+        let session =
+            self.sessions.of_client(client_id).filter(|one| self.sessions[*one].conn.is_some());
+        self.publish_local(answer, session.map_or(Audience::All, Audience::AndRequester), 0, now);
     }
 }

@@ -6,15 +6,13 @@
 //! ```
 //! A service publishes its answers like any client. Subscribers receive requests too.
 
-use outpost_model::Now;
-
 use crate::channel::Recipient;
 use crate::ports::Gate;
 use crate::reserved::{OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs, shadow_refusal};
 use crate::shard::bridge::Kind;
 use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Access, LocalPublish, Sessions, Shard, ShardConfig};
+use crate::shard::{Access, Sessions, ShardConfig};
 
 /// Unanswered requests to one service. More are rejected with 0x97.
 pub(crate) const SERVICE_REQUESTS_MAX: usize = 10_000;
@@ -89,15 +87,6 @@ impl Sessions {
             let bridge = self.get(session).filter(|slot| slot.kind != Kind::Client);
             shadow_refusal(topic, bridge.map(SessionSlot::identity).as_ref())
         })
-    }
-}
-
-impl Shard {
-    /// Publishes a service's answer. The requesting client gets it even without a subscription, as AWS's Jobs clients expect.
-    pub fn publish_answer(&mut self, client_id: &str, answer: LocalPublish, now: Now) {
-        let session =
-            self.sessions.of_client(client_id).filter(|one| self.sessions[*one].conn.is_some());
-        self.publish_local(answer, session.map_or(Audience::All, Audience::AndRequester), 0, now);
     }
 }
 

@@ -21,7 +21,9 @@ use crate::ports::Gate;
 use crate::shard::cluster::peers::links::PEER_WINDOW_BYTES;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::channels::Addressed;
-use crate::shard::{Access, Peers, Room, Router, Sessions, Shard, ShardConfig};
+use crate::shard::routing::deliver::Outgoing;
+use crate::shard::{Access, Outboxes, Peers, Room, Router, Sessions, Shard, ShardConfig};
+use crate::subscriber::{Grant, Offer};
 
 /// Times a message is passed on because the node chosen for a share group has no member left. Lower: messages are dropped
 /// although another node has a member; higher: messages of groups with changing members travel longer.
@@ -190,7 +192,7 @@ impl Room<'_> {
     }
 }
 
-impl Shard {
+impl Outboxes<'_> {
     /// Sends a copy of a message to a peer, for share groups only.
     pub(crate) fn pass_on(
         &mut self,
@@ -200,9 +202,8 @@ impl Shard {
         message: &Message,
     ) {
         // With a new id of this node: a peer accepts each id once.
-        let copy =
-            Arc::new(Message { id: self.message_ids.next(&mut self.journal), ..message.clone() });
-        self.outboxes().enqueue_peer(
+        let copy = Arc::new(Message { id: self.message_ids.next(self.journal), ..message.clone() });
+        self.enqueue_peer(
             peer,
             true,
             Some(Arc::new(EventTarget { groups, hops, session: None })),
@@ -210,7 +211,9 @@ impl Shard {
             copy,
         );
     }
+}
 
+impl Shard {
     /// The recipients of a peer's event: subscribers and leaves of this node and the share groups of `target`, never another
     /// member. Also returns the groups of `target` without a member here.
     pub(crate) fn receivers_of_event(
@@ -280,7 +283,9 @@ impl Shard {
                 _ => None,
             };
             match to.filter(|_| hops <= SHARE_HOPS_MAX) {
-                Some(peer) => self.pass_on(peer, vec![shared.name.to_string()], hops, message),
+                Some(peer) => {
+                    self.outboxes().pass_on(peer, vec![shared.name.to_string()], hops, message)
+                }
                 None => self.notes().drop_unrouted(message, DropReason::Offline, 1),
             }
         }
@@ -289,6 +294,22 @@ impl Shard {
             self.publish_on(&here, message, None, waits);
         }
         self.span_routed(message, has_receivers);
+    }
+
+    /// Passes a message to one member of a group; `waits` as in [`Outgoing`].
+    pub(crate) fn enqueue_group(&mut self, id: u32, message: &Arc<Message>, waits: bool) {
+        let Some((member, share)) =
+            self.router.take_turn(id, message, &self.access, &self.sessions, &*self.gate)
+        else {
+            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
+        };
+        let offer = Offer { qos: message.qos, retain: message.retain, is_own: false, count: 1 };
+        let Some(Grant { qos, retain, id }) = self.subscriber_turn(member.subscriber, offer) else {
+            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
+        };
+        let id = id.map(u32::from);
+        let outgoing = Outgoing { message, qos, retain, ids: id.as_slice(), waits };
+        self.enqueue(member.session, outgoing, Some(share));
     }
 }
 

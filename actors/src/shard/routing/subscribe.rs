@@ -356,7 +356,7 @@ impl Shard {
         let suback = SessionMsg::Subscribed(request.packet_id, reasons, false);
         self.answer_when_confirmed(session, suback, announcement);
         if retained.iter().any(|(filter, ..)| is_sys(filter.pattern())) {
-            self.refresh_sys_for_subscriber();
+            self.sys_tree().refresh_sys_for_subscriber();
         }
         for (filter, options, is_new) in retained {
             let (qos, id) = (options.qos, request.subscription_id);
@@ -425,6 +425,20 @@ impl Shard {
             &mut self.events,
             self.now,
         );
+    }
+
+    /// Sends some retained messages to a session that has replays and room. False when there is no such session.
+    pub(crate) fn send_retained_due(&mut self) -> bool {
+        if !self.retained.is_replay_ready() {
+            return false;
+        }
+        let Some(step) = self.replaying().next_step() else { return false };
+        for outgoing in step.deliveries() {
+            self.enqueue(step.session, outgoing, None);
+            self.retained.note_replayed(step.session, outgoing.message, &self.sessions);
+        }
+        self.replaying().end_step(step);
+        true
     }
 }
 

@@ -1,8 +1,9 @@
 //! Ends sessions. The will is published, and subscriptions and deliveries are deleted. Deliveries of shared
 //! subscriptions go to other members of the share group.
 
-use outpost_flow::Owner;
+use outpost_flow::{Class, Owner};
 use outpost_model::{MessageId, NodeId, QoS};
+use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::window::{Delivery, SendProgress};
 use outpost_store::Space;
 use outpost_telemetry::Step;
@@ -48,7 +49,7 @@ impl Shard {
         self.access.set_device_roles(session, None);
         self.directory().leave_directory(&slot.client_id);
         self.ledger.drop(DropReason::SessionEnded, u64::from(slot.queued));
-        self.discharge_queue(&slot);
+        self.budget.recharge(Class::Queues, slot.charged, 0);
         self.sessions.take_from_node_queue(
             slot.queued.into(),
             slot.queued_bytes,
@@ -109,7 +110,7 @@ impl Shard {
             Destination::Here(group) => self.enqueue_group(group, &delivery.message, true),
             Destination::Peer(peer) => {
                 let groups = vec![shared.name.to_string()];
-                self.pass_on(peer, groups, 1, &delivery.message);
+                self.outboxes().pass_on(peer, groups, 1, &delivery.message);
             }
         }
     }
@@ -161,6 +162,26 @@ impl Shard {
             }
         }
         self.journal.release_body(id);
+        true
+    }
+
+    /// Ends one session whose full queue has that policy. Returns `false` when there is none.
+    pub(crate) fn end_next_full(&mut self) -> bool {
+        let Some((session, number)) = self.sessions.full_queues.ending.pop_first() else {
+            return false;
+        };
+        let Some(slot) = self.sessions.slot_of(session, number) else { return true };
+        let (client_id, conn) = (slot.client_id(), slot.conn);
+        let text = format!(
+            "queue.full: the session of client {client_id:?} ends with all that is queued for it, as limits.queue_full says"
+        );
+        self.events.log(LogLevel::Warn, text);
+        if let Some(conn) = conn {
+            self.close(conn, ReasonCode::QuotaExceeded, "its queue is full");
+        }
+        if self.sessions.slot_of(session, number).is_some() {
+            self.end_session(session);
+        }
         true
     }
 }

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use outpost_flow::{Class, Pressure, QueueFull, Quota, QuotaLimits};
 use outpost_model::{MessageId, NodeId};
-use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::window::Delivery;
 use outpost_telemetry::Subject;
 
@@ -20,7 +19,7 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
-    Clocks, Connections, Events, LogLevel, Peers, Queues, Retained, Sessions, Shard, ShardConfig,
+    Clocks, Connections, Events, LogLevel, Peers, Queues, Retained, Sessions, ShardConfig,
     ShardJournal,
 };
 
@@ -46,9 +45,9 @@ pub(crate) type OldestRows = VecDeque<(u64, Bytes)>;
 #[derive(Debug, Default)]
 pub(crate) struct FullQueues {
     /// Index and number of sessions that end because their queue is full.
-    ending: BTreeSet<(u32, u64)>,
+    pub(super) ending: BTreeSet<(u32, u64)>,
     /// Sessions whose queue is made shorter once its rows can be read.
-    unread: BTreeSet<u32>,
+    pub(super) unread: BTreeSet<u32>,
     /// Time of the next comparison of all queues.
     compare_ms: u64,
     /// Time of the next log line about queues in memory.
@@ -275,6 +274,7 @@ impl ShardConfig {
 impl Queues<'_> {
     /// Makes room for one more message in the queue of a session. Returns `false` when the new message is to be dropped
     /// instead.
+    #[inline]
     pub(crate) fn make_room(&mut self, session: u32, topic: &str) -> bool {
         let slot = &self.sessions.slots[session as usize];
         let (number, limits) = (slot.number, self.config.queue_limits());
@@ -303,7 +303,7 @@ impl Queues<'_> {
     }
 
     /// Drops the oldest messages of a session until there is room for `more`. Returns `false` when none can be dropped.
-    fn shorten(&mut self, session: u32, more: u32) -> bool {
+    pub(super) fn shorten(&mut self, session: u32, more: u32) -> bool {
         while self
             .sessions
             .get(session)
@@ -385,6 +385,7 @@ impl Queues<'_> {
     }
 
     /// Shortens the longest queues while the node's queue is above its quota.
+    #[inline]
     pub(crate) fn shorten_longest(&mut self) {
         let limits = self.sessions.node_queue_room(self.config);
         let share = |slot: &SessionSlot| {
@@ -402,6 +403,7 @@ impl Queues<'_> {
 
     /// Shortens the largest queue in memory when all of them use half of the memory budget. Publishers are slowed down
     /// above that.
+    #[inline]
     pub(crate) fn shorten_in_memory(&mut self) {
         let half = self.budget.limit_bytes() / 2;
         let size = |slot: &SessionSlot| if slot.durable { 0 } else { slot.charged };
@@ -436,39 +438,5 @@ impl Queues<'_> {
             self.sessions.full_queues.compare_ms = self.now.mono_ms + COMPARE_EVERY_MS;
         }
         given > 0
-    }
-}
-
-impl Shard {
-    /// Shortens a queue whose rows can be read now.
-    pub(crate) fn shorten_read(&mut self, session: u32, number: u64) {
-        if self.sessions.slot_of(session, number).is_some()
-            && !self.takeover.is_migrating(session)
-            && self.load_possibly_sent(session)
-        {
-            self.queues().shorten(session, 0);
-        }
-        // The next message for this session retries rows that cannot be read now.
-        self.sessions.full_queues.unread.remove(&session);
-    }
-
-    /// Ends one session whose full queue has that policy. Returns `false` when there is none.
-    pub(crate) fn end_next_full(&mut self) -> bool {
-        let Some((session, number)) = self.sessions.full_queues.ending.pop_first() else {
-            return false;
-        };
-        let Some(slot) = self.sessions.slot_of(session, number) else { return true };
-        let (client_id, conn) = (slot.client_id(), slot.conn);
-        let text = format!(
-            "queue.full: the session of client {client_id:?} ends with all that is queued for it, as limits.queue_full says"
-        );
-        self.events.log(LogLevel::Warn, text);
-        if let Some(conn) = conn {
-            self.close(conn, ReasonCode::QuotaExceeded, "its queue is full");
-        }
-        if self.sessions.slot_of(session, number).is_some() {
-            self.end_session(session);
-        }
-        true
     }
 }

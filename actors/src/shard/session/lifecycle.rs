@@ -183,7 +183,7 @@ impl Shard {
         self.subscribing().announce_live(session, false);
         self.connections.count_disconnected();
         self.diagnostics.send_connection_change(session, false, &self.sessions);
-        self.sign_closed(session, conn);
+        self.signing().sign_closed(session, conn);
         self.raising().raise_disconnected(session, conn);
         self.bridge_left(session);
         let slot = &mut self.sessions[session];

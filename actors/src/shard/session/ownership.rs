@@ -2,7 +2,7 @@
 //! client that had none. Another user replaces the session when the client id is listed with that user.
 
 use crate::ports::Identity;
-use crate::shard::{Events, LogLevel, Router, Sessions, Shard};
+use crate::shard::{Claims, Events, LogLevel, Router, Sessions};
 
 /// Access of a client to the session of its client id, on this node or another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Sessions {
     }
 }
 
-impl Shard {
+impl Claims<'_> {
     pub(crate) fn session_access(
         &mut self,
         identity: &Identity,

@@ -519,4 +519,38 @@ impl Shard {
         self.send(cell, SessionMsg::Loaded { from, rows: loaded, next, open });
         true
     }
+
+    /// Loads deliveries that an earlier process may have sent, which rows do not record. `false`
+    /// when the disk cannot be read now.
+    pub(crate) fn load_possibly_sent(&mut self, session: u32) -> bool {
+        let slot = &self.sessions[session];
+        let (number, upto) = (slot.number, slot.next_seq);
+        let Some(body) = self.scheduler.session(slot.cell) else { return true };
+        let from = body.outbound.cold().start;
+        if !slot.sent().concerns(from) {
+            return true;
+        }
+        if !self.journal.is_readable() {
+            return false;
+        }
+        self.sessions[session].set_loading(Some(from));
+        self.load(session, number, from, HOT_MAX, upto);
+        self.run_cells();
+        let Some(slot) = self.sessions.get(session) else { return true };
+        let body = self.scheduler.session(slot.cell);
+        self.takeover.is_migrating(session)
+            || body.is_none_or(|body| !slot.sent().concerns(body.outbound.cold().start))
+    }
+
+    /// Shortens a queue whose rows can be read now.
+    pub(crate) fn shorten_read(&mut self, session: u32, number: u64) {
+        if self.sessions.slot_of(session, number).is_some()
+            && !self.takeover.is_migrating(session)
+            && self.load_possibly_sent(session)
+        {
+            self.queues().shorten(session, 0);
+        }
+        // The next message for this session retries rows that cannot be read now.
+        self.sessions.full_queues.unread.remove(&session);
+    }
 }

@@ -2,10 +2,11 @@
 //! use, messages acknowledged, subscriptions changed. So each client gets one CONNACK without "session present", and
 //! forgets its own state (MQTT 5, §3.2.2.1.1). The subscriptions and the queue on disk stay.
 
-use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::session::Session;
 
-use crate::shard::{ConnId, Peers, Scheduler, Sessions, Shard, ShardJournal};
+use crate::shard::{
+    ClusterState, Feeds, Peers, Scheduler, Sessions, ShardConfig, ShardJournal, Takeover,
+};
 
 impl Sessions {
     /// Whether a session is from a backup of any node, and its client has not connected since.
@@ -41,35 +42,28 @@ impl Sessions {
     pub(crate) fn is_copied(&self, session: u32, peers: &Peers) -> bool {
         peers.was_copied_since(self[session].renewals)
     }
-}
 
-impl Shard {
     /// At a start. If the disk was put back unnoticed, a client may hold the next packet ids, and would take new QoS 2 messages
     /// for repeats. So the session goes on at other ids, which usually last until a peer has shown that the store is a copy.
-    pub(crate) fn skip_packet_ids(&mut self) {
-        let Self { sessions, takeover, feeds, cluster_state, scheduler, config, .. } = self;
+    pub(crate) fn skip_packet_ids(
+        &mut self,
+        takeover: &Takeover,
+        feeds: &Feeds,
+        cluster_state: &ClusterState,
+        scheduler: &Scheduler,
+        config: &ShardConfig,
+    ) {
         let Some(ids) = takeover.packet_ids() else { return };
-        for session in 0..sessions.end() {
+        for session in 0..self.end() {
             // Several skips could come round to the id of a delivery that is at another node.
-            let is_settled = sessions.get(session).is_some_and(|slot| {
-                sessions.has_qos_2(session, scheduler)
+            let is_settled = self.get(session).is_some_and(|slot| {
+                self.has_qos_2(session, scheduler)
                     && !takeover.is_leaving(session)
                     && !cluster_state.expects_more(&slot.client_id, config)
             });
             if is_settled && !feeds.contains(session) {
-                sessions[session].next_seq = ids.skip(sessions[session].next_seq, config.life);
+                self[session].next_seq = ids.skip(self[session].next_seq, config.life);
             }
-        }
-    }
-
-    /// Disconnects the clients of durable sessions when the store turns out to be an older copy. They connect again.
-    pub(crate) fn renew_sessions(&mut self) {
-        let here = self.sessions.iter().filter(|(_, slot)| slot.durable);
-        let conns: Vec<ConnId> = here.filter_map(|(_, slot)| slot.conn).collect();
-        for conn in conns {
-            let why = "this node's store was put back from a backup: connect again";
-            self.close(conn, ReasonCode::AdministrativeAction, why);
-            self.run_cells();
         }
     }
 }

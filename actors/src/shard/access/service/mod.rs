@@ -20,8 +20,9 @@ use outpost_mqtt::packet::ReasonCode;
 
 use crate::ledger::DropReason;
 use crate::ports::Action;
-use crate::questions::{AccessQuestion, Purpose, Question, Verdict};
+use crate::questions::{AccessQuestion, LoginAnswer, Purpose, Question, Verdict};
 use crate::shard::connection::Connection;
+use crate::shard::connection::reject::Cause;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Access, ConnId, Connections, Event, Events, Sessions, Shard};
 use deliveries::HeldDeliveries;
@@ -238,6 +239,34 @@ impl Shard {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
             self.announcer().forget_will(session);
         }
+    }
+
+    /// The answer to an [`Event::AskLogin`].
+    pub fn login_answered(&mut self, conn: ConnId, answer: LoginAnswer, now: Now) {
+        self.set_now(now);
+        let Some(mut connect) = self.connections.take_checked_connect(conn) else { return };
+        match answer {
+            LoginAnswer::Decided { forbidden_will: Some(why), .. }
+                if !self.gate.admits_forbidden_wills() =>
+            {
+                let topic = connect.will.as_ref().map_or("", |will| &will.topic);
+                let text = format!("its will on {topic:.200} is {why}");
+                self.reject(conn, &connect, Cause::Other(ReasonCode::NotAuthorized, &text));
+            }
+            LoginAnswer::Decided { admission, forbidden_will } => {
+                if forbidden_will.is_some() {
+                    connect.will = None;
+                    self.ledger.drop_unqueued(DropReason::Denied, 1);
+                }
+                self.admit_client(conn, connect, admission);
+            }
+            LoginAnswer::Denied(why) => self.reject(conn, &connect, Cause::Login(&why)),
+            LoginAnswer::Undecided(why) => {
+                self.reject(conn, &connect, Cause::Other(ReasonCode::ServerUnavailable, &why));
+            }
+        }
+        self.settle();
+        self.connections.resume(conn, &mut self.events);
     }
 }
 

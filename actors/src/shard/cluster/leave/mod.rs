@@ -28,7 +28,9 @@ pub use restart::{HANDOVER_BYTES_MAX, HANDOVER_MS_MAX, HANDOVER_PAUSE_MS_MAX};
 pub use steps::{FORCED_PAUSE_MS_MAX, LEAVE_WILL_WAIT_MS_MAX};
 
 use crate::record;
-use crate::shard::cluster::peers::forgotten::ForgetOrders;
+use crate::shard::cluster::peers::forgotten::{ForgetOrders, ORDER};
+use crate::shard::cluster::peers::links::Forgotten;
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::connection::redirect::{DRAIN_RATE_MAX, Redirect, Redirecting};
 use crate::shard::{Event, Events, LogLevel, Shard, ShardConfig, ShardJournal};
 use heir::Inheritance;
@@ -276,5 +278,108 @@ impl Shard {
     /// The progress of a drain. Looks at every session, unless the node serves.
     pub fn remaining(&self) -> Remaining {
         self.unfinished().remaining()
+    }
+
+    /// Answers the offers of other nodes, and claims the next sessions where this node is the heir.
+    fn inherit(&mut self) {
+        if self.departures.inheritances.is_empty() {
+            return;
+        }
+        let mut all = std::mem::take(&mut self.departures.inheritances);
+        for (node, inheritance) in &mut all {
+            let is_heir = self.offers().answer_offer(*node, inheritance);
+            while is_heir && let Some(client_id) = self.offers().next_to_inherit(*node, inheritance)
+            {
+                if self.claim_for_handover(&client_id, *node, inheritance.offer.kept.is_some()) {
+                    inheritance.claimed.push_back(client_id);
+                }
+            }
+        }
+        self.departures.inheritances = all;
+    }
+
+    fn take_sessions_back(&mut self) {
+        while !self.departures.handed_over.is_idle()
+            && let Some((client_id, heir)) = self.offers().next_to_take_back()
+        {
+            if self.claim_for_handover(&client_id, heir, false) {
+                self.departures.handed_over.claimed.push_back((client_id, heir));
+            }
+        }
+    }
+
+    /// Claims a session of a node that leaves, or that stops and `will_return`. False when that node is not the owner any more,
+    /// or when another user has the client id here.
+    fn claim_for_handover(&mut self, client_id: &str, leaving: NodeId, will_return: bool) -> bool {
+        let before = self
+            .cluster_state
+            .session_claim(client_id, &self.config)
+            .filter(|(owner, _)| *owner == leaving);
+        let (Some(_), Some(stamp)) = (before, self.cluster_state.claimed_at(client_id)) else {
+            return false;
+        };
+        let session = self.sessions.of_client(client_id);
+        if session.is_some_and(|session| !self.takeover.is_leaving(session)) {
+            return false;
+        }
+        let session = self.unless_outdated(session);
+        let is_claimed =
+            self.directory().write_handover_claim(client_id, stamp, leaving, will_return);
+        if let Some(session) = session.filter(|_| is_claimed) {
+            self.keep_session(session, true);
+        }
+        is_claimed
+    }
+
+    /// Forgets a node here, and orders all other nodes to forget it. Nothing happens while it has a link here.
+    /// [`Shard::forgotten_by`] shows whether the directory had room for the order.
+    pub fn forget_everywhere(&mut self, id: NodeId, now: Now) -> Forgotten {
+        self.set_now(now);
+        if id == self.config.node || self.peers.get(id).is_some_and(Peer::is_up) {
+            return Forgotten::Linked;
+        }
+        self.publish_wills_of(id, now);
+        // Written first, so that peers have the order before the removals from the directory.
+        self.offers().write_forget_order(id);
+        self.obey(id)
+    }
+
+    pub(super) fn obey(&mut self, id: NodeId) -> Forgotten {
+        let forgotten = self.forget_peer(id, self.clocks.wall_now(self.now));
+        if forgotten != Forgotten::Linked {
+            self.departures.orders.close(id);
+            self.offers().remove_offer_of(id);
+            // The order for a member that has become a leaf must not end the leaf.
+            if !self.peers.is_leaf(id) {
+                self.events.push_back(Event::Forgotten(id));
+            }
+        }
+        forgotten
+    }
+
+    /// The node that gave the order to forget a node, while that order is in force.
+    pub fn forgotten_by(&self, id: NodeId) -> Option<NodeId> {
+        self.departures.forgotten_by(id)
+    }
+
+    fn recover_forget_orders(&mut self) {
+        let keys: Vec<_> = self.cluster_state.entries(ORDER).map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.forget_order_changed(key));
+    }
+
+    fn forget_order_changed(&mut self, key: &str) {
+        if let Some(id) = self.offers().read_forget_order(key) {
+            self.obey(id);
+        }
+    }
+
+    /// Ends a turn: carries out or withdraws the orders that name peers.
+    fn follow_forget_orders(&mut self) {
+        let Some(open) = self.departures.orders.poll_open(&self.peers, self.now) else { return };
+        for id in open {
+            if self.offers().follow_order(id) {
+                self.obey(id);
+            }
+        }
     }
 }

@@ -8,7 +8,7 @@ use outpost_model::NodeId;
 
 use crate::shard::cluster::leave::INHERITED_AT_ONCE_MAX;
 use crate::shard::cluster::takeover::directory::SESSION;
-use crate::shard::{ClusterState, Departures, Shard, ShardConfig};
+use crate::shard::{ClusterState, Departures, Offers, ShardConfig};
 
 /// The client ids of sessions that this node has handed over.
 #[derive(Debug, Default)]
@@ -17,13 +17,17 @@ pub(crate) struct HandedOver {
     /// The heir is out of reach, or is handing its own sessions over.
     waiting: BTreeSet<String>,
     /// The sessions that are on their way from these heirs, the oldest claim first.
-    claimed: VecDeque<(String, NodeId)>,
+    pub(super) claimed: VecDeque<(String, NodeId)>,
 }
 
 impl HandedOver {
     /// A peer has sent all its claims, or has withdrawn its offer.
     pub(crate) fn try_again(&mut self) {
         self.due.append(&mut self.waiting);
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.due.is_empty() && self.claimed.is_empty()
     }
 }
 
@@ -55,31 +59,28 @@ impl Departures {
     }
 }
 
-impl Shard {
-    pub(super) fn take_sessions_back(&mut self) {
-        let HandedOver { due, claimed, .. } = &self.departures.handed_over;
-        if due.is_empty() && claimed.is_empty() {
-            return;
-        }
-        let mut it = std::mem::take(&mut self.departures.handed_over);
+impl Offers<'_> {
+    /// The next client id to claim back, with its heir.
+    pub(super) fn next_to_take_back(&mut self) -> Option<(String, NodeId)> {
+        let room = self.room_to_inherit().min(INHERITED_AT_ONCE_MAX);
+        let it = &mut self.departures.handed_over;
         let is_over = |(client_id, heir): &mut (String, NodeId)| {
-            !self.presence.has_claims_of(*heir, &self.peers)
-                || !self.cluster_state.awaits_queue(client_id, *heir, &self.config)
+            !self.presence.has_claims_of(*heir, self.peers)
+                || !self.cluster_state.awaits_queue(client_id, *heir, self.config)
         };
         while it.claimed.pop_front_if(is_over).is_some() {}
         while self.departures.redirecting.is_none()
-            && it.claimed.len() < self.room_to_inherit().min(INHERITED_AT_ONCE_MAX)
+            && it.claimed.len() < room
             && let Some(client_id) = it.due.pop_first()
         {
-            let Some(heir) = self.cluster_state.heir_of(&client_id, &self.config) else { continue };
-            if !self.presence.has_claims_of(heir, &self.peers)
-                || self.cluster_state.is_leaving_cluster(heir)
+            let Some(heir) = self.cluster_state.heir_of(&client_id, self.config) else { continue };
+            if self.presence.has_claims_of(heir, self.peers)
+                && !self.cluster_state.is_leaving_cluster(heir)
             {
-                it.waiting.insert(client_id);
-            } else if self.claim_for_handover(&client_id, heir, false) {
-                it.claimed.push_back((client_id, heir));
+                return Some((client_id, heir));
             }
+            it.waiting.insert(client_id);
         }
-        self.departures.handed_over = it;
+        None
     }
 }

@@ -14,7 +14,7 @@ use outpost_membership::swim::MEMBERS_MAX;
 use outpost_model::{NodeId, Now, TopicFilter};
 
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Events, LogLevel, Peers, Shard, ShardConfig, ShardJournal};
+use crate::shard::{AbsentFilters, Events, LogLevel, Peers, ShardConfig, ShardJournal};
 
 /// Filters whose messages are kept for a node, whatever that node has announced.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl Peers {
     }
 }
 
-impl Shard {
+impl AbsentFilters<'_> {
     /// A peer reports its versions.
     pub(super) fn peer_versions(&mut self, id: NodeId, is_all: bool, theirs: Vec<(NodeId, u64)>) {
         let mut theirs: BTreeMap<NodeId, u64> = theirs.into_iter().collect();
@@ -153,12 +153,12 @@ impl Shard {
         comparison.to_request.retain(|(node, _)| self.takes_filters_of(*node));
         if !comparison.to_request.is_empty() {
             let request = InterestSync::Versions { is_all: false, versions: comparison.to_request };
-            self.peers.send_to_peer(id, PeerFrame::InterestSync(request), &mut self.events);
+            self.peers.send_to_peer(id, PeerFrame::InterestSync(request), self.events);
         }
         if let Some(peer) = self.peers.all.get_mut(&id).filter(|_| self.config.relays) {
             peer.exchange.passing.queue(comparison.to_send);
         }
-        self.peers.pass_filters_on(id, &mut self.events, self.now);
+        self.peers.pass_filters_on(id, self.events, self.now);
     }
 
     /// A neighbour sends filters of a third node.
@@ -177,21 +177,15 @@ impl Shard {
             return Ok(());
         }
         if let Some(name) = name {
-            self.name_peer(node, &name);
+            self.peers.name_peer(node, &name, self.journal);
         }
         let changes = self.peers.get(node).map(|peer| peer.changes_to(filters));
         for frame in changes.into_iter().flatten() {
-            self.peers.apply_interest(
-                node,
-                &frame,
-                &mut self.router,
-                &mut self.connections,
-                &mut self.journal,
-            )?;
+            self.peers.apply_interest(node, &frame, self.router, self.connections, self.journal)?;
         }
-        self.peers.store_version(node, version, &mut self.journal);
+        self.peers.store_version(node, version, self.journal);
         self.peers.own.lists_learned += 1;
-        self.peers.report_version(node, &mut self.events);
+        self.peers.report_version(node, self.events);
         Ok(())
     }
 
@@ -206,7 +200,7 @@ impl Shard {
         node != self.config.node
             && !self.peers.was_peer(node)
             && !self.peers.is_leaf(node)
-            && self.forgotten_by(node).is_none()
+            && self.departures.forgotten_by(node).is_none()
             && !self.peers.earlier_frames(node).iter().any(is_earlier_name)
     }
 
@@ -222,8 +216,8 @@ impl Shard {
             return false;
         }
         self.peers.all.entry(node).or_default();
-        self.peers.write_peer(node, &mut self.journal);
-        self.peers.assign_packet_ids(&mut self.takeover, &self.config);
+        self.peers.write_peer(node, self.journal);
+        self.peers.assign_packet_ids(self.takeover, self.config);
         self.takeover.wait_for_peer(node);
         self.answers().answer_owners(); // its claims may have come before its filters
         true

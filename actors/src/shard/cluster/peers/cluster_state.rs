@@ -550,4 +550,19 @@ impl Shard {
             self.directory().write_state(&key, Some(Bytes::copy_from_slice(&value)));
         }
     }
+
+    /// Continues whatever waits for a time or for a peer.
+    pub(crate) fn continue_presence(&mut self) {
+        if self.presence.due_ms().is_some() {
+            self.announcer().announce_due();
+            self.presence.release_connacks(
+                &self.peers,
+                &mut self.sessions,
+                &mut self.journal,
+                self.now,
+            );
+            self.release_wills();
+            self.settle();
+        }
+    }
 }

@@ -11,7 +11,7 @@ use outpost_model::{Hlc, LwwEntry, LwwMap, LwwPeer, NodeId};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::send_window::SendWindow;
 use crate::shard::retained::questions::Questions;
-use crate::shard::{Peers, Shard, ShardJournal};
+use crate::shard::{Peers, ShardJournal};
 
 /// One feed of one peer. See the module.
 #[derive(Debug, Default)]
@@ -173,32 +173,17 @@ impl Peers {
     pub(crate) fn note_feed_due(&mut self, due_ms: Option<u64>) {
         self.feed_due_ms = self.feed_due_ms.into_iter().chain(due_ms).min();
     }
-}
 
-impl Shard {
-    /// Sends another window to peers that have confirmed nothing in time.
-    pub(crate) fn feed_timeout(&mut self) {
-        let now_ms = self.now.mono_ms;
-        if self.peers.feed_due_ms.is_none_or(|due_ms| due_ms > now_ms) {
-            return;
+    /// Opens the windows of peers that have confirmed nothing in time. Returns whether a timer was due.
+    pub(super) fn handle_feed_timeout(&mut self, now_ms: u64) -> bool {
+        if self.feed_due_ms.take_if(|due_ms| *due_ms <= now_ms).is_none() {
+            return false;
         }
-        self.peers.feed_due_ms = None;
-        for id in self.peers.all.keys().copied().collect::<Vec<NodeId>>() {
-            if let Some(peer) = self.peers.all.get_mut(&id) {
-                for feed in [&mut peer.retained, &mut peer.state] {
-                    if feed.due_ms().is_some_and(|due_ms| due_ms <= now_ms) {
-                        feed.window.clear();
-                    }
-                }
+        for feed in self.all.values_mut().flat_map(|peer| [&mut peer.retained, &mut peer.state]) {
+            if feed.due_ms().is_some_and(|due_ms| due_ms <= now_ms) {
+                feed.window.clear();
             }
-            self.replica().pump_retained(id);
-            self.cluster_state.pump_state(
-                id,
-                &mut self.peers,
-                &mut self.events,
-                &self.config,
-                self.now,
-            );
         }
+        true
     }
 }

@@ -13,14 +13,11 @@ use bytes::Bytes;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
-use crate::shard::cluster::peers::links::{Forgotten, GONE_PEERS_MAX};
-use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{
-    ClusterState, Departures, DrainPhase, Event, LogLevel, Offers, Peers, Shard, ShardConfig,
-};
+use crate::shard::cluster::peers::links::GONE_PEERS_MAX;
+use crate::shard::{ClusterState, Departures, DrainPhase, LogLevel, Offers, Peers, ShardConfig};
 
 /// Prefix of the key of an order; the node id follows. The value is empty.
-const ORDER: &str = "forgotten/";
+pub(crate) const ORDER: &str = "forgotten/";
 
 /// Time after a new link before an outbox is given up. The link first brings the news of where the receivers are now.
 const SETTLE_MS: u64 = 3_000;
@@ -52,6 +49,22 @@ struct Order {
 impl ForgetOrders {
     pub(crate) fn due_ms(&self) -> Option<u64> {
         self.due_ms
+    }
+
+    /// At the end of a turn: the peers that an order names.
+    #[inline]
+    pub(crate) fn poll_open(&mut self, peers: &Peers, now: Now) -> Option<BTreeSet<NodeId>> {
+        self.due_ms = None;
+        if self.links != peers.links {
+            (self.links, self.settled_ms) = (peers.links, now.mono_ms + SETTLE_MS);
+            self.open = self.all.keys().copied().filter(|id| peers.contains(*id)).collect();
+        }
+        (!self.open.is_empty()).then(|| self.open.clone())
+    }
+
+    /// The named node is no peer any more.
+    pub(crate) fn close(&mut self, id: NodeId) {
+        self.open.remove(&id);
     }
 }
 
@@ -98,6 +111,10 @@ impl Departures {
         let ordered = ordered.filter(|id| *id != config.node && !peers.contains(*id));
         ordered.chain(peers.forgotten_peers()).collect()
     }
+
+    pub(crate) fn forgotten_by(&self, id: NodeId) -> Option<NodeId> {
+        self.orders.all.get(&id).map(|order| order.stamp.node)
+    }
 }
 
 impl Offers<'_> {
@@ -118,92 +135,13 @@ impl Offers<'_> {
             self.peers.read_order(id, self.cluster_state, self.departures, self.config, self.now);
         }
     }
-}
 
-impl Shard {
-    pub fn is_peer(&self, id: NodeId) -> bool {
-        self.peers.is_peer(id)
-    }
-
-    /// Forgets a node here, and orders all other nodes to forget it. Nothing happens while it has a link here.
-    /// [`Shard::forgotten_by`] shows whether the directory had room for the order.
-    pub fn forget_everywhere(&mut self, id: NodeId, now: Now) -> Forgotten {
-        self.set_now(now);
-        if id == self.config.node || self.peers.get(id).is_some_and(Peer::is_up) {
-            return Forgotten::Linked;
-        }
-        self.publish_wills_of(id, now);
-        // Written first, so that peers have the order before the removals from the directory.
-        self.offers().write_forget_order(id);
-        self.obey(id)
-    }
-
-    /// The node that gave the order to forget a node, while that order is in force.
-    pub fn forgotten_by(&self, id: NodeId) -> Option<NodeId> {
-        self.departures.orders.all.get(&id).map(|order| order.stamp.node)
-    }
-
-    pub(crate) fn recover_forget_orders(&mut self) {
-        let keys: Vec<_> = self.cluster_state.entries(ORDER).map(|(key, _)| key.clone()).collect();
-        for key in keys {
-            self.forget_order_changed(&key);
-        }
-    }
-
-    pub(crate) fn forget_order_changed(&mut self, key: &str) {
-        let id = key.strip_prefix(ORDER).and_then(|id| id.parse().ok());
-        let Some(id) = id.map(NodeId) else { return };
-        self.peers.read_order(
-            id,
-            &self.cluster_state,
-            &mut self.departures,
-            &self.config,
-            self.now,
-        );
-        if id == self.config.node {
-            if self.departures.drain_phase() < DrainPhase::Parting {
-                self.offers().withdraw_forget_order(id);
-            }
-        } else if self.forgotten_by(id).is_some() && !self.peers.contains(id) {
-            self.obey(id);
-        }
-    }
-
-    /// Called when the directory has lost the owner of a session. If the session was moving to a node that is about to
-    /// be forgotten, that node is forgotten now, and the session stays here instead of ending.
-    pub(crate) fn forget_lost_owner(&mut self, client_id: &str) {
-        let to = self
-            .sessions
-            .of_client(client_id)
-            .and_then(|session| self.takeover.leaving_record(session).0);
-        let to = to.map(NodeId).filter(|to| self.departures.orders.open.contains(to));
-        if let Some(to) =
-            to.filter(|_| self.cluster_state.session_claim(client_id, &self.config).is_none())
-        {
-            self.obey(to);
-        }
-    }
-
-    /// Ends a turn: carries out or withdraws the orders that name peers.
-    pub(crate) fn follow_forget_orders(&mut self) {
-        let (orders, peers) = (&mut self.departures.orders, &self.peers);
-        orders.due_ms = None;
-        if orders.links != peers.links {
-            (orders.links, orders.settled_ms) = (peers.links, self.now.mono_ms + SETTLE_MS);
-            orders.open = orders.all.keys().copied().filter(|id| peers.contains(*id)).collect();
-        }
-        if !orders.open.is_empty() {
-            for id in orders.open.clone() {
-                self.follow_order(id);
-            }
-        }
-    }
-
-    fn follow_order(&mut self, id: NodeId) {
+    /// Returns whether the named node is to be forgotten now.
+    pub(crate) fn follow_order(&mut self, id: NodeId) -> bool {
         let orders = &mut self.departures.orders;
         let (Some(order), Some(peer)) = (orders.all.get(&id).copied(), self.peers.get(id)) else {
             orders.open.remove(&id);
-            return;
+            return false;
         };
         let leaves = order.stamp.node == id;
         let has_answered = order.barrier.is_some_and(|number| peer.has_passed(number));
@@ -217,29 +155,42 @@ impl Shard {
         if has_returned || has_answered || has_written_since {
             let text = format!("node {} is alive, and is not forgotten", self.peers.name(id));
             self.events.log(LogLevel::Info, text);
-            self.offers().withdraw_forget_order(id);
+            self.withdraw_forget_order(id);
         } else if peer.is_up() {
             if !leaves && order.barrier.is_none() {
-                let barrier = Some(self.peers.send_barrier(id, &mut self.events));
+                let barrier = Some(self.peers.send_barrier(id, self.events));
                 self.departures.orders.all.insert(id, Order { barrier, ..order });
             }
         } else if peer.owed() > 0 && self.now.mono_ms < due_ms {
             orders.due_ms = Some(orders.due_ms.map_or(due_ms, |other| other.min(due_ms)));
         } else {
-            self.obey(id);
+            return true;
         }
+        false
     }
 
-    fn obey(&mut self, id: NodeId) -> Forgotten {
-        let forgotten = self.forget_peer(id, self.clocks.wall_now(self.now));
-        if forgotten != Forgotten::Linked {
-            self.departures.orders.open.remove(&id);
-            self.offers().remove_offer_of(id);
-            // The order for a member that has become a leaf must not end the leaf.
-            if !self.peers.is_leaf(id) {
-                self.events.push_back(Event::Forgotten(id));
+    /// Returns a node that is to be forgotten now.
+    pub(crate) fn read_forget_order(&mut self, key: &str) -> Option<NodeId> {
+        let id = NodeId(key.strip_prefix(ORDER)?.parse().ok()?);
+        self.peers.read_order(id, self.cluster_state, self.departures, self.config, self.now);
+        if id == self.config.node {
+            if self.departures.drain_phase() < DrainPhase::Parting {
+                self.withdraw_forget_order(id);
             }
+            return None;
         }
-        forgotten
+        (self.departures.forgotten_by(id).is_some() && !self.peers.contains(id)).then_some(id)
+    }
+
+    /// The node that a session was moving to, if the directory has lost its claim and an order names that node. The caller forgets
+    /// that node now, so that the session stays here instead of ending.
+    pub(crate) fn lost_owner(&self, client_id: &str) -> Option<NodeId> {
+        let to = self
+            .sessions
+            .of_client(client_id)
+            .and_then(|session| self.takeover.leaving_record(session).0);
+        let to = to.map(NodeId).filter(|to| self.departures.orders.open.contains(to));
+
+        to.filter(|_| self.cluster_state.session_claim(client_id, self.config).is_none())
     }
 }

@@ -8,7 +8,7 @@ use outpost_model::{NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Events, Peers, Shard, ShardConfig, ShardJournal};
+use crate::shard::{Clocks, Events, Peers, Replica, ShardConfig, ShardJournal, Subscribing};
 
 /// Prefix of a node's id in `Space::Meta`, for the version of its durable filters. This node has such a row too.
 const VERSION_PREFIX: &[u8] = b"interest_version/";
@@ -51,7 +51,7 @@ impl OwnInterest {
         }
     }
 
-    fn is_due(&self) -> bool {
+    pub(super) fn is_due(&self) -> bool {
         self.is_version_due || self.check_due > 0
     }
 }
@@ -136,6 +136,75 @@ impl Peers {
             journal.hold(AfterSync::Peer(id, frame));
         }
     }
+
+    pub(super) fn handle_stored(
+        &mut self,
+        id: NodeId,
+        number: u64,
+        sent_ms: u64,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        let Some(peer) = self.all.get_mut(&id) else { return };
+        let took_ms = now.mono_ms.saturating_sub(sent_ms);
+        let is_in_time = took_ms < config.subscribe_wait_ms;
+        if peer.exchange.confirmation.handle_stored(number, is_in_time) {
+            self.send_check(id, events, now);
+        }
+        self.pass_filters_on(id, events, now);
+    }
+
+    /// Sends each peer one check for all changes of this turn.
+    pub(crate) fn send_checks(
+        &mut self,
+        clocks: &Clocks,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) {
+        let number = std::mem::take(&mut self.own.check_due);
+        let has_new_version = std::mem::take(&mut self.own.is_version_due);
+        if has_new_version {
+            let by_clock = clocks.wall_now(now).wall_ms.saturating_mul(VERSIONS_PER_MS);
+            self.own.version = self.own.version.saturating_add(1).max(by_clock);
+            journal.write_version(config.node, self.own.version);
+        }
+        let due = self.with_our_interest().filter_map(|(id, peer)| {
+            // A hub passes no filters on, and has no use for their version.
+            ((has_new_version && peer.leaf.is_none())
+                || peer.exchange.confirmation.needs_check(number))
+            .then_some(id)
+        });
+        for id in due.collect::<Vec<_>>() {
+            self.send_check(id, events, now);
+        }
+    }
+}
+
+impl Subscribing<'_> {
+    /// A link or a circuit to a peer begins.
+    pub(super) fn begin_interest(&mut self, id: NodeId, is_relayed: bool) {
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        peer.exchange = Exchange { is_relayed, ..Exchange::default() };
+        self.peers.apply_fixed_interest(id, self.config);
+        self.begin_counting_interest();
+    }
+}
+
+impl Replica<'_> {
+    /// A peer asks whether this node routes by its filters.
+    pub(super) fn handle_check(&mut self, id: NodeId, number: u64, sent_ms: u64, version: u64) {
+        self.peers.store_version(id, version, self.journal);
+        let stored = InterestSync::Stored { number, sent_ms };
+        // The peer has a new subscriber, which should find the newest retained values.
+        if self.pass_readings_on() {
+            self.journal.hold(AfterSync::Peer(id, PeerFrame::InterestSync(stored)));
+        } else {
+            self.peers.answer_check(id, stored, self.journal, self.events);
+        }
+    }
 }
 
 impl ShardJournal {
@@ -146,72 +215,6 @@ impl ShardJournal {
 
     fn write_version(&mut self, id: NodeId, version: u64) {
         self.put(Space::Meta, version_key(id), version.to_be_bytes().to_vec().into());
-    }
-}
-
-impl Shard {
-    /// A link or a circuit to a peer begins.
-    pub(super) fn begin_interest(&mut self, id: NodeId, is_relayed: bool) {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        peer.exchange = Exchange { is_relayed, ..Exchange::default() };
-        self.peers.apply_fixed_interest(id, &self.config);
-        self.subscribing().begin_counting_interest();
-    }
-
-    pub(super) fn peer_interest_sync(
-        &mut self,
-        id: NodeId,
-        sync: InterestSync,
-    ) -> Result<(), String> {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
-        peer.exchange.confirmation.handle_support();
-        match sync {
-            InterestSync::Check { number, sent_ms, version } => {
-                self.peers.store_version(id, version, &mut self.journal);
-                let stored = InterestSync::Stored { number, sent_ms };
-                // The peer has a new subscriber, which should find the newest retained values.
-                if self.replica().pass_readings_on() {
-                    self.journal.hold(AfterSync::Peer(id, PeerFrame::InterestSync(stored)));
-                } else {
-                    self.peers.answer_check(id, stored, &mut self.journal, &mut self.events);
-                }
-            }
-            InterestSync::Stored { number, sent_ms } => {
-                let took_ms = self.now.mono_ms.saturating_sub(sent_ms);
-                let is_in_time = took_ms < self.config.subscribe_wait_ms;
-                if peer.exchange.confirmation.handle_stored(number, is_in_time) {
-                    self.peers.send_check(id, &mut self.events, self.now);
-                }
-                self.peers.pass_filters_on(id, &mut self.events, self.now);
-            }
-            InterestSync::Versions { is_all, versions } => self.peer_versions(id, is_all, versions),
-            InterestSync::Filters(part) => self.peer_filters(id, part)?,
-        }
-        Ok(())
-    }
-
-    /// Sends each peer one check for all changes of this turn, and the SUBACKs that need not wait any longer.
-    pub(crate) fn end_interest_turn(&mut self) {
-        self.release_subacks();
-        if !self.peers.own.is_due() {
-            return;
-        }
-        let number = std::mem::take(&mut self.peers.own.check_due);
-        let has_new_version = std::mem::take(&mut self.peers.own.is_version_due);
-        if has_new_version {
-            let by_clock = self.clocks.wall_now(self.now).wall_ms.saturating_mul(VERSIONS_PER_MS);
-            self.peers.own.version = self.peers.own.version.saturating_add(1).max(by_clock);
-            self.journal.write_version(self.config.node, self.peers.own.version);
-        }
-        let due = self.peers.with_our_interest().filter_map(|(id, peer)| {
-            // A hub passes no filters on, and has no use for their version.
-            ((has_new_version && peer.leaf.is_none())
-                || peer.exchange.confirmation.needs_check(number))
-            .then_some(id)
-        });
-        for id in due.collect::<Vec<_>>() {
-            self.peers.send_check(id, &mut self.events, self.now);
-        }
     }
 }
 

@@ -164,7 +164,7 @@ impl Shard {
         self.journal.hold(AfterSync::State { peer: id, feed_seq: self.cluster_state.last_seq() });
         // Held until the cursors in the hello are on disk: the peer deletes its events up to them.
         self.journal.hold(AfterSync::Hello { peer: id, link, hello, state_seen });
-        self.begin_interest(id, relayed);
+        self.subscribing().begin_interest(id, relayed);
         self.takeover.wait_for_peer(id);
         self.peers.end_stranded(id);
         if is_new {
@@ -319,7 +319,7 @@ impl Shard {
         match frame {
             PeerFrame::Clock { ms, ages_ms } => {
                 self.peers.note_ages(id, ages_ms, self.now);
-                self.peer_clock(id, ms);
+                self.stamps().peer_clock(id, ms);
             }
             PeerFrame::PreviousStore(_) if peer.earlier.len() >= EARLIER_IDS_MAX => {
                 return Err(format!("more than {EARLIER_IDS_MAX} earlier ids of its store"));
@@ -407,7 +407,10 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         let is_first = peer.record.store_id == 0;
         if peer.record.store_id != hello.store_id {
-            let returned = self.follow_store(id, hello);
+            if self.peers.is_replaced(id, hello) {
+                self.forwarding().take_back_entries(id);
+            }
+            let returned = self.losses().follow_store(id, hello);
             // Another store, whose numbers start anew, unless it was forgotten here or is an older copy.
             let gone = self.peers.gone.remove(&id);
             if gone.is_some() {
@@ -493,7 +496,7 @@ impl Shard {
                 peer.interest.apply(&PeerFrame::InterestAdd(vec![interest])).ok()?;
             }
             3 => self.peers.recover_topic_cursor(&mut self.journal, id, key, value)?,
-            _ => self.recover_custody_row(id, key, value)?,
+            _ => self.losses().recover_custody_row(id, key, value)?,
         }
         Some(())
     }

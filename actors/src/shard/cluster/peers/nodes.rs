@@ -13,7 +13,7 @@ use outpost_store::{ReadError, Space};
 use crate::shard::cluster::peers::links::REROUTE_MS_MAX;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{
-    DrainPhase, Event, Events, Feeds, Peers, RULE_FEEDS, Shard, ShardConfig, ShardJournal,
+    Departures, DrainPhase, Event, Events, Feeds, Peers, RULE_FEEDS, ShardConfig, ShardJournal,
 };
 
 /// Time without a link or circuit after which a node is reported as down. Shorter: a change of the path looks like an outage;
@@ -70,6 +70,28 @@ struct Node {
 impl Nodes {
     fn find_due(&mut self) {
         self.due_ms = self.all.values().filter_map(|node| node.down_at_ms).min();
+    }
+
+    pub(super) fn handle_reached(&mut self, id: NodeId) {
+        let node = self.all.entry(id).or_default();
+        (node.down_at_ms, node.roles) = (None, None);
+        self.find_due();
+    }
+
+    pub(super) fn remove(&mut self, id: NodeId, journal: &mut ShardJournal) {
+        self.all.remove(&id);
+        self.find_due();
+        journal.delete(Space::Meta, key(id));
+    }
+
+    /// The nodes that count as down from now on.
+    pub(super) fn take_lost(&mut self, now_ms: u64) -> Vec<NodeId> {
+        let take_due = |(id, node): (&NodeId, &mut Node)| {
+            node.down_at_ms.take_if(|at_ms| *at_ms <= now_ms).map(|_| *id)
+        };
+        let lost = self.all.iter_mut().filter_map(take_due).collect();
+        self.find_due();
+        lost
     }
 }
 
@@ -154,21 +176,10 @@ impl Peers {
         let row = vec![u8::from(node.is_up == Some(true)), u8::from(node.has_roles)];
         journal.put(Space::Meta, key(id), row.into());
     }
-}
 
-impl Feeds {
-    fn wake_rules(&self, events: &mut Events) {
-        if self.names(RULE_FEEDS).next().is_some() {
-            events.push_back(Event::Feed(RULE_FEEDS.into()));
-        }
-    }
-}
-
-impl Shard {
-    /// The reader of [`RULE_FEEDS`] gets an [`Event::Feed`] when the view of a peer changes.
-    pub fn nodes(&self) -> NodesView {
+    pub(crate) fn nodes_view(&self, departures: &Departures, config: &ShardConfig) -> NodesView {
         let view = |(id, peer): (NodeId, &Peer)| {
-            let node = self.peers.nodes.all.get(&id);
+            let node = self.nodes.all.get(&id);
             let roles = node
                 .filter(|_| peer.phase.has_received_hello())
                 .and_then(|node| node.roles.clone());
@@ -181,7 +192,7 @@ impl Shard {
             (
                 id,
                 NodeView {
-                    name: self.peers.peer_name(id),
+                    name: self.peer_name(id),
                     is_down,
                     is_linked: peer.is_up(),
                     is_direct,
@@ -191,65 +202,45 @@ impl Shard {
             )
         };
         NodesView {
-            me: self.config.node,
-            phase: self.departures.drain_phase(),
-            roles: self.peers.nodes.roles.clone(),
-            peers: self.peers.iter().map(view).collect(),
-            forgotten: self.peers.forgotten_peers(),
+            me: config.node,
+            phase: departures.drain_phase(),
+            roles: self.nodes.roles.clone(),
+            peers: self.iter().map(view).collect(),
+            forgotten: self.forgotten_peers(),
         }
     }
 
-    /// Sends the roles of this node to all peers, and on each later link. The shard does not read them.
-    pub fn announce_roles(&mut self, roles: Bytes) {
-        self.peers.nodes.roles = roles;
-        for id in self.peers.ids().collect::<Vec<_>>() {
-            self.peers.send_roles(id, &mut self.events, &self.config);
+    pub(crate) fn announce_roles(
+        &mut self,
+        roles: Bytes,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
+        self.nodes.roles = roles;
+        for id in self.ids().collect::<Vec<_>>() {
+            self.send_roles(id, events, config);
         }
     }
 
-    /// The hello of a peer has come.
-    pub(super) fn node_reached(&mut self, id: NodeId) {
-        let node = self.peers.nodes.all.entry(id).or_default();
-        (node.down_at_ms, node.roles) = (None, None);
-        self.peers.nodes.find_due();
-        self.report_node(id, true);
-        self.feeds.wake_rules(&mut self.events);
-    }
-
-    /// A peer is about to be forgotten, and still has its name and its outbox.
-    pub(super) fn node_forgotten(&mut self, id: NodeId) {
-        self.take_back_entries(id);
-        // A renamed node may take the name of a former peer.
-        if id != self.config.node {
-            self.report_node(id, false);
-            self.raise_node(&self.peers.peer_name(id), "forgotten");
+    /// Returns the state to announce, if it has changed.
+    pub(super) fn set_up(
+        &mut self,
+        id: NodeId,
+        is_up: bool,
+        journal: &mut ShardJournal,
+    ) -> Option<&'static str> {
+        if self.nodes.all.entry(id).or_default().is_up.replace(is_up) == Some(is_up) {
+            return None;
         }
-        self.peers.nodes.all.remove(&id);
-        self.peers.nodes.find_due();
-        self.journal.delete(Space::Meta, key(id));
-        self.feeds.wake_rules(&mut self.events);
+        self.write_node(id, journal);
+        Some(state(is_up))
     }
+}
 
-    pub(crate) fn nodes_timeout(&mut self) {
-        let now_ms = self.now.mono_ms;
-        if self.peers.nodes_due_ms().is_none_or(|due_ms| due_ms > now_ms) {
-            return;
-        }
-        let take_due = |(id, node): (&NodeId, &mut Node)| {
-            node.down_at_ms.take_if(|at_ms| *at_ms <= now_ms).map(|_| *id)
-        };
-        let lost: Vec<NodeId> = self.peers.nodes.all.iter_mut().filter_map(take_due).collect();
-        self.peers.nodes.find_due();
-        for id in lost {
-            self.report_node(id, false);
-        }
-        self.feeds.wake_rules(&mut self.events);
-    }
-
-    fn report_node(&mut self, id: NodeId, is_up: bool) {
-        if self.peers.nodes.all.entry(id).or_default().is_up.replace(is_up) != Some(is_up) {
-            self.peers.write_node(id, &mut self.journal);
-            self.raise_node(&self.peers.peer_name(id), state(is_up));
+impl Feeds {
+    pub(super) fn wake_rules(&self, events: &mut Events) {
+        if self.names(RULE_FEEDS).next().is_some() {
+            events.push_back(Event::Feed(RULE_FEEDS.into()));
         }
     }
 }

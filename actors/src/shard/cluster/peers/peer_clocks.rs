@@ -10,7 +10,7 @@ use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwMap, LwwPeer, NodeId, Now, SetBack};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Clocks, Event, Events, LogLevel, Peers, Shard, ShardJournal};
+use crate::shard::{Clocks, Event, Events, LogLevel, Peers, ShardJournal, Stamps};
 
 impl Peers {
     /// Whether the peer's clock is too far off to exchange anything that is ordered by stamps.
@@ -73,7 +73,7 @@ impl Clocks {
     }
 }
 
-impl Shard {
+impl Stamps<'_> {
     /// A link begins with the time of the peer.
     pub(crate) fn peer_clock(&mut self, id: NodeId, ms: u64) {
         let now = self.clocks.wall_now(self.now);
@@ -85,7 +85,7 @@ impl Shard {
             && let Some(peer) = self.peers.all.get_mut(&id)
             && !std::mem::replace(&mut peer.has_clock_skew, true)
         {
-            self.clocks.offer_wall_clock(id, &self.peers, &mut self.journal, self.now);
+            self.clocks.offer_wall_clock(id, self.peers, self.journal, self.now);
             let own_s = self.clocks.stamps().announced_ms(self.clocks.wall_now(self.now)) / 1_000;
             let text = format!(
                 "the clock of peer {} says {}, that of this node {own_s} (seconds since 1970): retained messages, sessions and \
@@ -97,26 +97,18 @@ impl Shard {
         }
     }
 
-    /// The wall clock may have been set.
-    pub fn handle_clock_set(&mut self, now: Now) {
-        self.set_now(now);
-        self.clocks.stamps_mut().observe_wall_clock(now);
-        self.set_stamps_back();
-        self.settle();
-    }
-
-    fn set_stamps_back(&mut self) {
+    pub(crate) fn set_stamps_back(&mut self) {
         let now = self.clocks.wall_now(self.now);
         let announced_ms = self.clocks.stamps().announced_ms(now);
         let Some(set_back) = self.clocks.stamps_mut().set_back(now) else {
-            return self.clocks.announce_leap(announced_ms, &mut self.events, self.now);
+            return self.clocks.announce_leap(announced_ms, self.events, self.now);
         };
         let retained = self.retained.stamps();
         let state = self.cluster_state.stamps();
         let own = self.retained.own_span();
         let all = retained.iter().chain(&state).map(|(hlc, _)| *hlc);
         let all = all.chain(own.into_iter().flat_map(|(a, b)| [a, b]));
-        let all = all.chain(self.clocks.last_right_stamp(&set_back, &mut self.journal));
+        let all = all.chain(self.clocks.last_right_stamp(&set_back, self.journal));
         let all: Vec<Hlc> =
             all.chain(self.presence.stamps()).chain(self.peers.stamps_of_lives()).collect();
         let moved = set_back.stamps(all.iter().copied());
@@ -126,21 +118,15 @@ impl Shard {
             self.replica().restamp_retained(topic, right(*hlc));
         }
         for (hlc, key) in state.iter().filter(|(hlc, _)| set_back.is_wrong(*hlc)) {
-            self.cluster_state.restamp_state(key, right(*hlc), &self.peers, &mut self.journal);
+            self.cluster_state.restamp_state(key, right(*hlc), self.peers, self.journal);
         }
         all.into_iter().for_each(|hlc| self.clocks.stamps_mut().raise_to(right(hlc)));
         self.retained.set_own_span(own.map(|(first, last)| (right(first), right(last))));
-        self.retained.write_retained_floor(&self.clocks, &mut self.journal);
-        self.cluster_state.write_state_floor(&self.clocks, &mut self.journal);
-        self.presence.correct_presence(
-            right,
-            &mut self.sessions,
-            &mut self.journal,
-            &self.config,
-            self.now,
-        );
-        self.peers.correct_lives(right, &mut self.journal, &self.config);
-        self.peers.ask_peers_again(&set_back, &mut self.journal);
+        self.retained.write_retained_floor(self.clocks, self.journal);
+        self.cluster_state.write_state_floor(self.clocks, self.journal);
+        self.presence.correct_presence(right, self.sessions, self.journal, self.config, self.now);
+        self.peers.correct_lives(right, self.journal, self.config);
+        self.peers.ask_peers_again(&set_back, self.journal);
         let text = format!(
             "the clock was {} s ahead and is right now: {} retained messages and sessions got the time they should have had",
             set_back.by_ms() / 1_000,

@@ -12,8 +12,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use outpost_model::{NodeId, Now};
 
+use crate::cell::CellId;
 use crate::session::SessionMsg;
-use crate::shard::{ConnId, Events, Peers, Shard};
+use crate::shard::{ConnId, Events, Peers, Sessions, ShardConfig};
 
 /// SUBACKs and UNSUBACKs of one connection that wait for other nodes. Further ones are sent at once. Fewer: the end of a long
 /// burst is acknowledged before other nodes have its filters; more: a client takes more memory. Metric:
@@ -90,54 +91,62 @@ impl Peers {
         );
         events.log_limit("cluster.subscribe_wait_ms", None, &effect, now);
     }
-}
 
-impl Shard {
-    /// Lets a session send a SUBACK once peers have confirmed the announcement `number`. An UNSUBACK has the number 0, and only
-    /// keeps its place behind the SUBACKs of its connection.
-    pub(crate) fn answer_when_confirmed(&mut self, session: u32, answer: SessionMsg, number: u64) {
-        let Some(slot) = self.sessions.get(session) else { return };
-        let (cell, wait_ms) = (slot.cell, self.config.subscribe_wait_ms);
-        let Some(conn) = slot.conn.filter(|_| wait_ms > 0 && self.peers.counts_interest()) else {
-            return self.send(cell, answer);
+    /// Holds a SUBACK until peers have confirmed the announcement `number`. An UNSUBACK has the number 0, and only
+    /// keeps its place behind the SUBACKs of its connection. Returns an answer that need not wait.
+    pub(crate) fn hold_answer(
+        &mut self,
+        (session, answer): (u32, SessionMsg),
+        number: u64,
+        sessions: &Sessions,
+        events: &mut Events,
+        config: &ShardConfig,
+        now: Now,
+    ) -> Option<(CellId, SessionMsg)> {
+        let slot = sessions.get(session)?;
+        let (cell, wait_ms) = (slot.cell, config.subscribe_wait_ms);
+        let Some(conn) = slot.conn.filter(|_| wait_ms > 0 && self.counts_interest()) else {
+            return Some((cell, answer));
         };
-        self.peers.own.request_check(number);
-        let ahead = self.peers.subacks.of_connection.get(&conn).copied().unwrap_or(0);
+        self.own.request_check(number);
+        let ahead = self.subacks.of_connection.get(&conn).copied().unwrap_or(0);
         if ahead >= SUBACKS_WAITING_MAX {
             let effect = "further SUBACKs do not wait for other nodes";
-            self.events.log_limit(
-                "SUBACKS_WAITING_MAX",
-                self.sessions.client_id(session),
-                effect,
-                self.now,
-            );
-        } else if ahead > 0 || self.peers.is_delayed(number) {
-            let due_ms = self.now.mono_ms + wait_ms;
-            let subacks = &mut self.peers.subacks;
+            events.log_limit("SUBACKS_WAITING_MAX", sessions.client_id(session), effect, now);
+        } else if ahead > 0 || self.is_delayed(number) {
+            let due_ms = now.mono_ms + wait_ms;
+            let subacks = &mut self.subacks;
             subacks.of_connection.insert(conn, ahead + 1);
-            return subacks.waiting.push_back(Waiting { session, conn, answer, number, due_ms });
+            subacks.waiting.push_back(Waiting { session, conn, answer, number, due_ms });
+            return None;
         }
-        self.peers.count_unconfirmed(number);
-        self.send(cell, answer);
+        self.count_unconfirmed(number);
+        Some((cell, answer))
     }
 
-    /// Sends the SUBACKs that no peer delays any more, or whose time is up.
-    pub(super) fn release_subacks(&mut self) {
-        while let Some(&Waiting { number, due_ms, .. }) = self.peers.subacks.waiting.front() {
-            if due_ms <= self.now.mono_ms {
-                self.peers.give_up_waiting(number, &mut self.events, self.now);
-            } else if self.peers.is_delayed(number) {
+    /// The next SUBACK that no peer delays any more, or whose time is up.
+    #[inline]
+    pub(super) fn poll_answer(
+        &mut self,
+        sessions: &Sessions,
+        events: &mut Events,
+        now: Now,
+    ) -> Option<(CellId, SessionMsg)> {
+        while let Some(&Waiting { number, due_ms, .. }) = self.subacks.waiting.front() {
+            if due_ms <= now.mono_ms {
+                self.give_up_waiting(number, events, now);
+            } else if self.is_delayed(number) {
                 break;
             }
-            let Some(Waiting { session, conn, answer, .. }) = self.peers.subacks.pop() else {
+            let Some(Waiting { session, conn, answer, .. }) = self.subacks.pop() else {
                 break;
             };
-            if let Some(slot) = self.sessions.get(session).filter(|slot| slot.conn == Some(conn)) {
+            if let Some(slot) = sessions.get(session).filter(|slot| slot.conn == Some(conn)) {
                 let cell = slot.cell;
-                self.peers.count_unconfirmed(number);
-                self.send(cell, answer);
-                self.settle();
+                self.count_unconfirmed(number);
+                return Some((cell, answer));
             }
         }
+        None
     }
 }

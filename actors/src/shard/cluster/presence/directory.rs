@@ -15,7 +15,7 @@ use crate::shard::diagnostics::incident::digest;
 use crate::shard::session::will_record::WillRecord;
 use crate::shard::{
     Announcer, ClusterState, ConnId, Connections, Events, LogLevel, Peers, Presences,
-    STATE_BYTES_MAX, Sessions, Shard, ShardConfig,
+    STATE_BYTES_MAX, Sessions, ShardConfig,
 };
 
 /// Prefix of the key for a connection; the client id follows.
@@ -125,6 +125,12 @@ impl ClusterState {
         }
         Some((entry.stamp, record))
     }
+
+    /// The node with the connection of a client id, or else with its persistent session, as far as known here.
+    pub(crate) fn node_of(&self, client_id: &str, config: &ShardConfig) -> Option<NodeId> {
+        let connected = self.connection_entry(client_id).map(|(stamp, _)| stamp.node);
+        connected.or_else(|| Some(self.session_claim(client_id, config)?.0))
+    }
 }
 
 impl Connections {
@@ -196,7 +202,7 @@ impl Announcer<'_> {
         matches!(meeting, Meeting::TakenOver | Meeting::BySession).then_some(stamp.node)
     }
 
-    pub(super) fn announce_due(&mut self) {
+    pub(crate) fn announce_due(&mut self) {
         let now_ms = self.now.mono_ms;
         while let Some((_, session, since)) =
             self.presence.unannounced.pop_front_if(|(due_ms, ..)| *due_ms <= now_ms)
@@ -285,47 +291,46 @@ impl Announcer<'_> {
             self.directory().write_state_at(stamp.hlc, &key, None); // of two equal stamps the removal wins
         }
     }
-}
-
-impl Shard {
-    /// The node with the connection of a client id, or else with its persistent session, as far as known here.
-    pub fn node_of(&self, client_id: &str) -> Option<NodeId> {
-        let connected = self.cluster_state.connection_entry(client_id).map(|(stamp, _)| stamp.node);
-        connected.or_else(|| Some(self.cluster_state.session_claim(client_id, &self.config)?.0))
-    }
 
     /// A peer has sent a change of a client id's entry. `before`: the node that wrote the entry last.
-    pub(crate) fn connection_changed(&mut self, client_id: &str, before: Option<NodeId>) {
+    /// Returns the session whose connection is taken over.
+    pub(crate) fn connection_changed(
+        &mut self,
+        client_id: &str,
+        before: Option<NodeId>,
+    ) -> Option<u32> {
         let me = self.config.node;
         let entry = self.cluster_state.entry(&key_of(client_id));
-        let Some(stamp) = entry.map(|entry| entry.stamp) else { return };
+        let stamp = entry?.stamp;
         let later = self.cluster_state.connection_entry(client_id).map(|(_, record)| record);
         let session = self.sessions.of_client(client_id);
         let local =
             session.and_then(|session| Some((session, *self.presence.local.get(&session)?)));
         let Some((session, local)) = local else {
             if let Some(session) = session {
-                self.announcer().review_presence(session);
+                self.review_presence(session);
             }
-            return self.announcer().connection_changed_without_client(client_id, stamp, later);
+            self.connection_changed_without_client(client_id, stamp, later);
+            return None;
         };
         if stamp.node != me
             && stamp.hlc == local.since
             && self.cluster_state.is_handed_over(client_id)
         {
-            return; // the entry of the connection whose will has moved here
+            return None; // the entry of the connection whose will has moved here
         }
         let has_replaced = local.is_announced && before == Some(me);
         let is_later = has_replaced || stamp > (LwwStamp { hlc: local.since, node: me });
         if stamp.node == me {
             if later.is_some() || stamp.hlc > local.since {
-                self.announcer().announce_again(session); // an entry or a removal of an earlier disk
+                self.announce_again(session); // an entry or a removal of an earlier disk
             }
         } else if is_later {
-            self.meet_later_connection(session, stamp, later.as_ref());
+            return self.meet_later_connection(session, stamp, later.as_ref());
         } else if later.is_some() {
-            self.announcer().write_connection(session);
+            self.write_connection(session);
         }
+        None
     }
 
     /// `later` is `None` when that connection has ended already.
@@ -334,21 +339,21 @@ impl Shard {
         session: u32,
         stamp: LwwStamp,
         later: Option<&ConnectionRecord>,
-    ) {
+    ) -> Option<u32> {
         let here = self
             .presence
-            .connection_record(session, &self.peers, &self.sessions, &self.config, self.now)
+            .connection_record(session, self.peers, self.sessions, self.config, self.now)
             .presence();
         match later.map_or(Meeting::Unclear, |later| meet(&here, &later.presence())) {
             Meeting::TakenOver => {
                 let id = digest(&*self.sessions[session].client_id);
                 self.presence.rivals.handle_taken_over(id, stamp.node, self.now.mono_ms);
                 if !(later.is_some_and(|later| later.is_before_connack)
-                    && self.presence.is_connect_waiting(stamp, &self.peers, &self.clocks, self.now))
+                    && self.presence.is_connect_waiting(stamp, self.peers, self.clocks, self.now))
                 {
-                    self.announcer().skip_will(session);
+                    self.skip_will(session);
                 }
-                self.close_session(session, "the client has connected to another node");
+                return Some(session);
             }
             Meeting::BySession | Meeting::Unclear => {
                 let conn = self.sessions[session].conn;
@@ -361,6 +366,12 @@ impl Shard {
             }
             Meeting::Separate => {}
         }
+        self.note_met(session);
+        None
+    }
+
+    /// A connection has met a later one.
+    pub(crate) fn note_met(&mut self, session: u32) {
         if let Some(local) = self.presence.local.get_mut(&session) {
             // A late entry would be accepted only by the nodes that have dropped the later removal.
             (local.has_met, local.is_announced) = (true, true);

@@ -221,7 +221,7 @@ impl Announcer<'_> {
 }
 
 impl Shard {
-    pub(super) fn release_wills(&mut self) {
+    pub(crate) fn release_wills(&mut self) {
         let held = &self.presence.held;
         let Some(due_ms) = held.due_ms() else { return };
         let has_all_state =

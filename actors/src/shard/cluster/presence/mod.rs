@@ -18,7 +18,7 @@ use outpost_model::{Hlc, NodeId, Now};
 
 use crate::shard::cluster::presence::late_wills::HeldWills;
 use crate::shard::cluster::presence::predecessor::WaitingConnack;
-use crate::shard::{Sessions, Shard, ShardConfig, ShardJournal};
+use crate::shard::{Sessions, ShardConfig, ShardJournal};
 
 #[derive(Debug, Default)]
 pub(crate) struct Presences {
@@ -108,22 +108,5 @@ impl Presences {
             sessions.rewrite_will(session, self, journal, config, now);
         }
         self.correct_held_wills(right, journal);
-    }
-}
-
-impl Shard {
-    /// Continues whatever waits for a time or for a peer.
-    pub(crate) fn continue_presence(&mut self) {
-        if self.presence.due_ms().is_some() {
-            self.announcer().announce_due();
-            self.presence.release_connacks(
-                &self.peers,
-                &mut self.sessions,
-                &mut self.journal,
-                self.now,
-            );
-            self.release_wills();
-            self.settle();
-        }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) struct WaitingConnack {
 }
 
 impl Presences {
-    pub(super) fn release_connacks(
+    pub(crate) fn release_connacks(
         &mut self,
         peers: &Peers,
         sessions: &mut Sessions,

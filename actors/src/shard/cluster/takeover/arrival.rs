@@ -1,11 +1,12 @@
 //! The time after a session has arrived, while other nodes may still forward its messages. See [`crate::shard::cluster::takeover`].
 
+use bytestring::ByteString;
 use outpost_model::NodeId;
 
 use crate::record::PartKind;
 use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState};
-use crate::shard::{Answers, Arrivals, Shard};
+use crate::shard::{Answers, Arrivals, Claims};
 
 /// Bytes of the filters that a client removes before its session has arrived. Lower: more of these subscriptions return; higher: memory
 /// for each such client. `outpost_mqtt_receipts_refused_total`
@@ -76,29 +77,29 @@ impl Answers<'_> {
     }
 }
 
-impl Shard {
+impl Claims<'_> {
     /// Sends barriers to nodes that may not know the subscriptions of an arrived session yet, and writes to the directory which
-    /// nodes do.
-    pub(crate) fn announce_arrival(&mut self, session: u32, barriers: &mut Asked) {
-        let Some(slot) = self.sessions.get(session) else { return };
+    /// nodes do. Returns whether the move is over.
+    pub(crate) fn announce_arrival(&mut self, session: u32, barriers: &mut Asked) -> bool {
+        let Some(slot) = self.sessions.get(session) else { return false };
         let client_id = slot.client_id();
-        if !self.cluster_state.expects_more(&client_id, &self.config) {
+        if !self.cluster_state.expects_more(&client_id, self.config) {
             return self.end_arrival(session, barriers);
         }
         self.arrivals().keep_receipts_if_delayed(session);
         let migration = self.cluster_state.migration(self.config.node, &client_id);
         let Some(mut migration) = migration.filter(|migration| !migration.received_from.is_empty())
         else {
-            return;
+            return false;
         };
-        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
+        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return false };
         let mut asked = std::mem::take(&mut arrived.asked);
         let nodes = self.peers.ids().filter(|node| !migration.known_by.contains(node));
         let mut changed = false;
         for node in nodes.collect::<Vec<NodeId>>() {
             let number = *asked
                 .entry(node)
-                .or_insert_with(|| self.peers.send_barrier_once(node, barriers, &mut self.events));
+                .or_insert_with(|| self.peers.send_barrier_once(node, barriers, self.events));
             if self.peers.get(node).is_some_and(|peer| peer.has_passed(number)) {
                 migration.known_by.insert(node);
                 changed = true;
@@ -110,41 +111,40 @@ impl Shard {
         if changed {
             self.directory().write_migration(&client_id, &migration);
         }
+        false
     }
 
     /// No node forwards messages to an arrived session any more. Forwarded messages may still come again from their publishers'
     /// nodes, so they are remembered until each node has passed a barrier.
-    fn end_arrival(&mut self, session: u32, barriers: &mut Asked) {
-        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
+    fn end_arrival(&mut self, session: u32, barriers: &mut Asked) -> bool {
+        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return false };
         if arrived.step.is_some() {
-            return; // its deliveries are not read yet
+            return false; // its deliveries are not read yet
         }
         let mut asked = std::mem::take(&mut arrived.asked);
         let mut is_over = true;
         for node in self.peers.ids().collect::<Vec<NodeId>>() {
             let number = *asked
                 .entry(node)
-                .or_insert_with(|| self.peers.send_barrier_once(node, barriers, &mut self.events));
+                .or_insert_with(|| self.peers.send_barrier_once(node, barriers, self.events));
             is_over &= self.peers.get(node).is_none_or(|peer| peer.has_passed(number));
         }
-        if is_over {
-            self.end_parking(session);
-            self.takeover.migrations.remove(session);
-        } else if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+        if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
             arrived.asked = asked;
         }
+        is_over
     }
 
-    /// A node has no part of a session, or none any more.
-    pub(super) fn handle_absent(&mut self, client_id: &str, node: NodeId) {
+    /// A node has no part of a session, or none any more. Returns whether a CONNECT here may have waited for that node.
+    pub(super) fn note_absent(&mut self, client_id: &str, node: NodeId) -> bool {
         if let Some(session) = self.sessions.of_client(client_id) {
             self.takeover.parkings.handle_gone(session, node);
         }
-        let Some((owner, claim)) = self.cluster_state.session_claim(client_id, &self.config) else {
-            return;
+        let Some((owner, claim)) = self.cluster_state.session_claim(client_id, self.config) else {
+            return false;
         };
         if owner != self.config.node {
-            return; // the new owner asks that node itself
+            return false; // the new owner asks that node itself
         }
         let mut migration = self.cluster_state.migration(owner, client_id).unwrap_or_default();
         let had_some = migration.received_from.remove(&node);
@@ -152,7 +152,7 @@ impl Shard {
         let is_lost = !self.peers.contains(node)
             || self
                 .peers
-                .loss_of(node, &self.cluster_state, &self.clocks, self.now)
+                .loss_of(node, self.cluster_state, self.clocks, self.now)
                 .is_some_and(|it| it != Loss::Restored);
         if had_some && !is_lost {
             migration.finished.insert(node);
@@ -164,7 +164,7 @@ impl Shard {
             }
             self.directory().write_migration(client_id, &migration);
         }
-        if !self.cluster_state.expects_more(client_id, &self.config) {
+        if !self.cluster_state.expects_more(client_id, self.config) {
             match self.sessions.of_client(client_id) {
                 Some(session) => {
                     if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
@@ -177,17 +177,18 @@ impl Shard {
                 None if (claim.connected_ms.is_none() || claim.discards)
                     && !self.takeover.is_waiting(client_id) =>
                 {
-                    return self.directory().leave_directory(client_id);
+                    self.directory().leave_directory(client_id);
+                    return false;
                 }
                 None => {}
             }
         }
         self.takeover.stop_waiting_for_nodes(client_id, [node; 2]);
-        self.admit_waiting(client_id);
+        true
     }
 
-    /// A node is gone for good, with its parts of sessions.
-    pub(crate) fn expect_nothing_of(&mut self, node: NodeId) {
+    /// The client ids that may expect an answer of a node.
+    pub(super) fn expecting(&self, node: NodeId) -> Vec<ByteString> {
         let arriving = self
             .takeover
             .migrations
@@ -198,16 +199,11 @@ impl Shard {
         let mut client_ids: Vec<_> =
             sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
         let is_discarded = |client_id: &String| {
-            let claim = self.cluster_state.session_claim(client_id, &self.config);
+            let claim = self.cluster_state.session_claim(client_id, self.config);
             claim.is_some_and(|(_, it)| it.discards && it.discarded.nodes.contains(&node))
         };
         let own = self.cluster_state.client_ids_of(self.config.node);
         client_ids.extend(own.filter(is_discarded).map(Into::into));
-        for client_id in client_ids {
-            if let Some(session) = self.sessions.of_client(&client_id) {
-                self.arrivals().keep_receipts_if_delayed(session);
-            }
-            self.handle_absent(&client_id, node);
-        }
+        client_ids
     }
 }

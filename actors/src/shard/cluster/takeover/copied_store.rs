@@ -11,7 +11,15 @@ use crate::ledger::DropReason;
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::MigrationState;
-use crate::shard::{MessageIds, Peers, Sessions, Shard, ShardConfig};
+use crate::shard::{Answers, MessageIds, Peers, Sessions, ShardConfig};
+
+/// The result of [`Answers::without_copies`].
+pub(crate) enum Copied {
+    New(PartKind),
+    /// The session has left the share group, and the other members have not got this delivery.
+    ForGroup(PartKind),
+    Known,
+}
 
 impl Peers {
     /// Whether a part comes from a disk that had this node's name before this node got another store.
@@ -75,19 +83,19 @@ impl Sessions {
     }
 }
 
-impl Shard {
-    /// Removes from a part of a copied session everything that the session here has as well. `None` when nothing is left.
+impl Answers<'_> {
+    /// Removes from a part of a copied session everything that the session here has as well.
     pub(crate) fn without_copies(
         &mut self,
         (from, session): (NodeId, u32),
         kind: PartKind,
         message: &Arc<Message>,
-    ) -> Option<PartKind> {
+    ) -> Copied {
         if matches!(self.takeover.migrations.all.get(&session), Some(MigrationState::Arriving(_))) {
-            return Some(kind); // the disk was not copied, only its node name changed
+            return Copied::New(kind); // the disk was not copied, only its node name changed
         }
-        if !self.peers.is_original_of(from, &self.config) {
-            return Some(kind); // the other store may have the only copy of a message
+        if !self.peers.is_original_of(from, self.config) {
+            return Copied::New(kind); // the other store may have the only copy of a message
         }
         match kind {
             PartKind::Delivery { seq, ref record } => {
@@ -96,9 +104,9 @@ impl Shard {
                     && ![self.config.node, from].contains(&NodeId(record.node))
                     && self.takeover.packet_ids().is_some_and(|ids| ids.contains(seq));
                 let is_new = !was_sent_here
-                    && !self.peers.has_own(from, record, &self.message_ids, &self.config);
+                    && !self.peers.has_own(from, record, self.message_ids, self.config);
                 if is_new && self.sessions.wants(session, record, &message.topic) {
-                    return Some(kind);
+                    return Copied::New(kind);
                 }
                 if let Some(filter) = record.share.clone().filter(|_| is_new) {
                     // Otherwise the group could choose the copy again, without end.
@@ -106,14 +114,14 @@ impl Shard {
                         (self.sessions[session].client_id(), self.sessions[session].user.clone());
                     let left = PartKind::Unsubscribed { filter };
                     self.outboxes().send_part(from, &client_id, user.as_deref(), left, None);
-                    self.reject_part(&kind, message); // the other members have not got it
+                    Copied::ForGroup(kind)
                 } else {
                     self.ledger.drop_unqueued(DropReason::Looped, 1);
+                    Copied::Known
                 }
-                None
             }
             // The subscriptions of the session here count.
-            PartKind::End { given, ahead, runs, reports, .. } => Some(PartKind::End {
+            PartKind::End { given, ahead, runs, reports, .. } => Copied::New(PartKind::End {
                 subscriptions: Vec::new(),
                 given,
                 ahead,
@@ -121,7 +129,7 @@ impl Shard {
                 runs,
                 reports,
             }),
-            kind => Some(kind),
+            kind => Copied::New(kind),
         }
     }
 }

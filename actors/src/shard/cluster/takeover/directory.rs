@@ -341,10 +341,14 @@ impl Shard {
         self.departure_changed(key);
         self.takeover.pending.recheck();
         if let Some(client_id) = key.strip_prefix(CONNECTION) {
-            return self.connection_changed(client_id, before);
+            if let Some(session) = self.announcer().connection_changed(client_id, before) {
+                self.close_session(session, "the client has connected to another node");
+                self.announcer().note_met(session);
+            }
+            return;
         }
         if key.starts_with(SHADOW_READER) {
-            return self.shadow_reader_changed(key);
+            return self.shadow_readers().shadow_reader_changed(key);
         }
         if key.starts_with(LOST) {
             if self.cluster_state.get(key).is_some() {
@@ -358,7 +362,9 @@ impl Shard {
             return self.answers().check_arrival(key);
         }
         let Some(client_id) = key.strip_prefix(SESSION) else { return };
-        self.forget_lost_owner(client_id);
+        if let Some(owner) = self.offers().lost_owner(client_id) {
+            self.obey(owner);
+        }
         let me = self.config.node;
         let elsewhere =
             self.cluster_state.stored_claim(client_id).filter(|(owner, _)| *owner != me);
@@ -498,7 +504,7 @@ impl Shard {
     /// Closes the connection of a session that another node has taken over.
     pub(crate) fn close_session(&mut self, session: u32, why: &'static str) {
         if let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) {
-            self.report_takeover(conn, why);
+            self.protection().report_takeover(conn, why);
             self.close(conn, ReasonCode::SessionTakenOver, why);
             self.run_cells();
         }

@@ -13,9 +13,7 @@ use crate::record::{self, SessionClaimRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::{SESSION, record_of, session_key};
 use crate::shard::cluster::takeover::migrations::MigrationState;
-use crate::shard::{
-    Claims, ClusterState, Directory, Peers, Sessions, Shard, ShardConfig, Takeover,
-};
+use crate::shard::{Claims, ClusterState, Directory, Peers, Sessions, ShardConfig, Takeover};
 
 pub(super) fn decode(entry: &LwwEntry<Bytes>) -> Option<SessionClaimRecord> {
     record::decode("session claim", entry.value.as_ref()?).ok()
@@ -134,7 +132,7 @@ impl ClusterState {
     }
 
     /// Whether the owner of a session has taken the session back from its heir.
-    fn is_taken_back(&self, client_id: &str) -> bool {
+    pub(super) fn is_taken_back(&self, client_id: &str) -> bool {
         let owner = self.entry(&session_key(client_id)).map(|it| it.stamp.node);
         self.home_of(client_id).is_some_and(|home| owner == Some(home))
     }
@@ -182,6 +180,25 @@ impl Directory<'_> {
             self.write_above(stamp, key, None);
         }
     }
+
+    /// Writes the claim of an heir, just above the `stamp` of the claim before.
+    pub(crate) fn write_handover_claim(
+        &mut self,
+        client_id: &str,
+        stamp: Hlc,
+        leaving: NodeId,
+        will_return: bool,
+    ) -> bool {
+        let next = self.next_claim(client_id).unwrap_or_default();
+        let home = self.cluster_state.home_of(client_id).filter(|home| *home != leaving);
+        let claim = SessionClaimRecord {
+            home: home.or(will_return.then_some(leaving)).map(|node| node.0),
+            handed_over: Some(true),
+            ..record_of(&next)
+        };
+        self.remove_arrival(client_id);
+        self.write_above(stamp, &session_key(client_id), Some(record::encode(&claim)))
+    }
 }
 
 impl Claims<'_> {
@@ -208,66 +225,5 @@ impl Claims<'_> {
             self.cluster_state.restamp_state(key, hlc, self.peers, self.journal);
         }
         true
-    }
-}
-
-impl Shard {
-    /// Claims a session of a node that leaves, or that stops and `will_return`. False when that node is not the owner any more,
-    /// or when another user has the client id here.
-    pub(crate) fn claim_for_handover(
-        &mut self,
-        client_id: &str,
-        leaving: NodeId,
-        will_return: bool,
-    ) -> bool {
-        let before = self
-            .cluster_state
-            .session_claim(client_id, &self.config)
-            .filter(|(owner, _)| *owner == leaving);
-        let (Some(_), Some(stamp)) = (before, self.cluster_state.claimed_at(client_id)) else {
-            return false;
-        };
-        let session = self.sessions.of_client(client_id);
-        if session.is_some_and(|session| !self.takeover.is_leaving(session)) {
-            return false;
-        }
-        let session = self.unless_outdated(session);
-        let next = self.directory().next_claim(client_id).unwrap_or_default();
-        let home = self.cluster_state.home_of(client_id).filter(|home| *home != leaving);
-        let claim = SessionClaimRecord {
-            home: home.or(will_return.then_some(leaving)).map(|node| node.0),
-            handed_over: Some(true),
-            ..record_of(&next)
-        };
-        self.directory().remove_arrival(client_id);
-        let is_claimed = self.directory().write_above(
-            stamp,
-            &session_key(client_id),
-            Some(record::encode(&claim)),
-        );
-        if let Some(session) = session.filter(|_| is_claimed) {
-            self.keep_session(session, true);
-        }
-        is_claimed
-    }
-
-    /// Prepares a session that is about to migrate. After a handover the client is still away, so the session keeps
-    /// the rest of its expiry interval, and its delayed will is not canceled. Returns whether the will moves along.
-    pub(crate) fn prepare_handover(&mut self, session: u32, heir: NodeId) -> bool {
-        let slot = &self.sessions[session];
-        if !self.cluster_state.is_handed_over(&slot.client_id) {
-            return false;
-        }
-        if let Some(expires_ms) = slot.expires_ms.get() {
-            let left_s = expires_ms.saturating_sub(self.now.mono_ms).div_ceil(1_000);
-            self.session_rows()
-                .set_expiry(session, u32::try_from(left_s).unwrap_or(u32::MAX).max(1));
-        }
-        let takes_wills = self.cluster_state.serves_clients(heir, &self.config).is_some()
-            || self.cluster_state.is_taken_back(&self.sessions[session].client_id);
-        if !takes_wills {
-            self.publish_will(session);
-        }
-        takes_wills
     }
 }

@@ -14,6 +14,7 @@ use crate::ledger::DropReason;
 use crate::ports::is_bound_to_node;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
 use crate::session::SessionMsg;
+use crate::shard::cluster::takeover::copied_store::Copied;
 use crate::shard::cluster::takeover::given::given_of;
 use crate::shard::cluster::takeover::migrations::{Arrived, Leaving, MigrationState};
 use crate::shard::cluster::takeover::moved_seqs::holds_id;
@@ -216,11 +217,14 @@ impl Shard {
                 }
                 let node = NodeId(part.node);
                 let kind = match part.copied {
-                    Some(true) => self.without_copies((node, session), kind, message),
-                    _ => Some(kind),
+                    Some(true) => self.answers().without_copies((node, session), kind, message),
+                    _ => Copied::New(kind),
                 };
-                let Some(kind) = kind else { return };
-                self.receive_for(session, (from, node), kind, message);
+                match kind {
+                    Copied::New(kind) => self.receive_for(session, (from, node), kind, message),
+                    Copied::ForGroup(kind) => self.reject_part(&kind, message),
+                    Copied::Known => {}
+                }
             }
         }
     }

@@ -500,6 +500,26 @@ impl Shard {
         self.sessions.arm_session(session);
         self.journal.hold_for_reading(AfterSync::Arrive { session, step });
     }
+
+    /// Prepares a session that is about to migrate. After a handover the client is still away, so the session keeps
+    /// the rest of its expiry interval, and its delayed will is not canceled. Returns whether the will moves along.
+    pub(crate) fn prepare_handover(&mut self, session: u32, heir: NodeId) -> bool {
+        let slot = &self.sessions[session];
+        if !self.cluster_state.is_handed_over(&slot.client_id) {
+            return false;
+        }
+        if let Some(expires_ms) = slot.expires_ms.get() {
+            let left_s = expires_ms.saturating_sub(self.now.mono_ms).div_ceil(1_000);
+            self.session_rows()
+                .set_expiry(session, u32::try_from(left_s).unwrap_or(u32::MAX).max(1));
+        }
+        let takes_wills = self.cluster_state.serves_clients(heir, &self.config).is_some()
+            || self.cluster_state.is_taken_back(&self.sessions[session].client_id);
+        if !takes_wills {
+            self.publish_will(session);
+        }
+        takes_wills
+    }
 }
 
 /// Bytes of the subscriptions that move with a session. Lower: large sessions lose some; higher: they do not fit a frame,

@@ -396,7 +396,13 @@ impl Shard {
         for session in some {
             match self.takeover.migrations.all.get(&session) {
                 Some(MigrationState::Leaving(_)) => self.continue_leaving(session, &mut asked),
-                Some(MigrationState::Arrived(_)) => self.announce_arrival(session, &mut asked),
+                Some(MigrationState::Arrived(_)) => {
+                    let is_over = self.claims().announce_arrival(session, &mut asked);
+                    if is_over {
+                        self.end_parking(session);
+                        self.takeover.migrations.remove(session);
+                    }
+                }
                 _ => {}
             }
         }
@@ -414,5 +420,45 @@ impl Shard {
         }
         let message = self.message_ids.message_of_part(message, &mut self.journal, self.now);
         self.reject_part(&part.kind, &message);
+    }
+
+    /// The shadow hub has published all changes that `peer` had at the request with this number.
+    pub fn shadows_caught_up(&mut self, peer: NodeId, number: u64, now: Now) {
+        self.set_now(now);
+        self.takeover.handle_caught_up(peer, number);
+    }
+
+    fn release_notifications(&mut self) {
+        if self.takeover.notifications.held.is_empty() {
+            return;
+        }
+        for ((session, number), held) in self.takeover.take_due_notifications(&self.sessions) {
+            for notifications::Held { message, qos, ids } in &held {
+                if self.sessions.slot_of(session, number).is_some() {
+                    let outgoing =
+                        Outgoing { message, qos: *qos, retain: false, ids, waits: false };
+                    self.enqueue(session, outgoing, None);
+                    self.run_cells();
+                } else {
+                    self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
+                }
+            }
+        }
+    }
+
+    /// A node is gone for good, with its parts of sessions.
+    pub(crate) fn expect_nothing_of(&mut self, node: NodeId) {
+        for client_id in self.claims().expecting(node) {
+            if let Some(session) = self.sessions.of_client(&client_id) {
+                self.arrivals().keep_receipts_if_delayed(session);
+            }
+            self.handle_absent(&client_id, node);
+        }
+    }
+
+    fn handle_absent(&mut self, client_id: &str, node: NodeId) {
+        if self.claims().note_absent(client_id, node) {
+            self.admit_waiting(client_id);
+        }
     }
 }

@@ -15,13 +15,12 @@ use bytestring::ByteString;
 use outpost_model::{Message, MessageId, NodeId, Now, QoS};
 use outpost_shadow::{is_notification, notification_id};
 
-use crate::ledger::DropReason;
 use crate::reserved::may_match_notifications;
 use crate::shadow_driver::CATCH_UP_TOPIC;
 use crate::shard::cluster::takeover::migrations::{Leaving, MigrationState};
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::service::Service;
-use crate::shard::{Event, Events, LogLevel, Peers, Sessions, Shard, ShardConfig, Takeover};
+use crate::shard::{Event, Events, LogLevel, Peers, Sessions, ShardConfig, Takeover};
 
 /// Shadow notifications that are remembered, of all persistent sessions together. Lower: a session that moves to a node with a
 /// backlog of shadows gets notifications twice; higher: some 100 bytes each.
@@ -47,7 +46,7 @@ pub(super) struct Notifications {
     /// The id of the last message, for its other recipients.
     last: Option<(MessageId, Option<u64>)>,
     /// By session and its number.
-    held: BTreeMap<(u32, u64), Vec<Held>>,
+    pub(super) held: BTreeMap<(u32, u64), Vec<Held>>,
     held_count: usize,
     rounds: BTreeMap<NodeId, Round>,
 }
@@ -61,10 +60,10 @@ struct Queued {
 }
 
 #[derive(Debug)]
-struct Held {
-    message: Arc<Message>,
-    qos: QoS,
-    ids: Vec<u32>,
+pub(super) struct Held {
+    pub(super) message: Arc<Message>,
+    pub(super) qos: QoS,
+    pub(super) ids: Vec<u32>,
 }
 
 /// The numbered requests to catch up with one peer. All sessions that leave for this peer share them.
@@ -275,6 +274,29 @@ impl Takeover {
             None => false,
         }
     }
+
+    pub(super) fn handle_caught_up(&mut self, peer: NodeId, number: u64) {
+        if let Some(round) = self.notifications.rounds.get_mut(&peer) {
+            round.answered = round.answered.max(number.min(round.asked));
+            self.recheck();
+        }
+    }
+
+    /// Takes the held notifications that need not wait any longer, by session and its number.
+    pub(super) fn take_due_notifications(
+        &mut self,
+        sessions: &Sessions,
+    ) -> Vec<((u32, u64), Vec<Held>)> {
+        let mut held = std::mem::take(&mut self.notifications.held);
+        let is_due = |(session, number): &(u32, u64), _: &mut Vec<Held>| {
+            sessions.get(*session).is_none_or(|slot| slot.number != *number)
+                || !self.awaits_notified(*session, sessions)
+        };
+        let due: Vec<_> = held.extract_if(.., is_due).collect();
+        self.notifications.held = held;
+        self.notifications.held_count -= due.iter().map(|(_, all)| all.len()).sum::<usize>();
+        due
+    }
 }
 
 impl Peers {
@@ -286,43 +308,5 @@ impl Peers {
             sessions[session].client_id,
         );
         events.log(LogLevel::Warn, text);
-    }
-}
-
-impl Shard {
-    /// The shadow hub has published all changes that `peer` had at the request with this number.
-    pub fn shadows_caught_up(&mut self, peer: NodeId, number: u64, now: Now) {
-        self.set_now(now);
-        if let Some(round) = self.takeover.notifications.rounds.get_mut(&peer) {
-            round.answered = round.answered.max(number.min(round.asked));
-            self.takeover.recheck();
-        }
-    }
-
-    /// Queues the held notifications that need not wait any longer.
-    pub(super) fn release_notifications(&mut self) {
-        if self.takeover.notifications.held.is_empty() {
-            return;
-        }
-        let is_due = |(session, number): &(u32, u64)| {
-            self.sessions.get(*session).is_none_or(|slot| slot.number != *number)
-                || !self.takeover.awaits_notified(*session, &self.sessions)
-        };
-        let due: Vec<_> = self.takeover.notifications.held.keys().copied().filter(is_due).collect();
-        for (session, number) in due {
-            let all = &mut self.takeover.notifications;
-            let held = all.held.remove(&(session, number)).unwrap_or_default();
-            all.held_count -= held.len();
-            for Held { message, qos, ids } in &held {
-                if self.sessions.slot_of(session, number).is_some() {
-                    let outgoing =
-                        Outgoing { message, qos: *qos, retain: false, ids, waits: false };
-                    self.enqueue(session, outgoing, None);
-                    self.run_cells();
-                } else {
-                    self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
-                }
-            }
-        }
     }
 }

@@ -12,7 +12,7 @@ use crate::shard::cluster::peers::custody::held::FormerStore;
 use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::tail::Page;
-use crate::shard::{LeafCustody, LogLevel, Outboxes, Peers, Shard, ShardJournal};
+use crate::shard::{LeafCustody, LogLevel, Outboxes, Peers, ShardJournal};
 
 /// Pause between two looks at whether the fetch for a leaf has ended.
 const FETCH_RETRY_MS: u64 = 100;
@@ -207,14 +207,5 @@ impl LeafCustody<'_> {
             HELD_MS_MAX / 3_600_000
         );
         self.events.log(LogLevel::Info, text);
-    }
-}
-
-impl Shard {
-    /// The leaf is removed.
-    pub(in crate::shard::cluster::peers) fn end_former_gateway(&mut self, leaf: NodeId) {
-        if self.peers.former_gateway(leaf).is_some() {
-            self.end_former(leaf);
-        }
     }
 }

@@ -123,6 +123,17 @@ impl Peers {
         self.wake_custody(0, now);
         Some(())
     }
+
+    /// Nothing is held for a node any more. Open requests are answered in their turn.
+    pub(super) fn end_heirs(&mut self, lost: NodeId, journal: &mut ShardJournal) {
+        let Heirs { all, open, .. } = &self.custody.heirs;
+        let of_node = all.range((lost, String::new())..).map(|(key, _)| key);
+        let served = of_node.take_while(|key| key.0 == lost).filter(|key| !open.contains(*key));
+        for key in served.cloned().collect::<Vec<Key>>() {
+            self.custody.heirs.all.remove(&key);
+            self.write_heir(&key, journal);
+        }
+    }
 }
 
 impl Shard {
@@ -326,15 +337,5 @@ impl Shard {
         let (client_id, node) = (client_id.clone(), self.config.node.0);
         let part = SessionPart { client_id, user: None, node, kind, copied: None };
         self.send_or_receive_part(NodeId(to), &part, None);
-    }
-
-    /// Nothing is held for a node any more. Open requests are answered in their turn.
-    pub(super) fn end_heirs(&mut self, lost: NodeId) {
-        let Heirs { all, open, .. } = &self.peers.custody.heirs;
-        let of_node = all.range((lost, String::new())..).map(|(key, _)| key);
-        let served = of_node.take_while(|key| key.0 == lost).filter(|key| !open.contains(*key));
-        for key in served.cloned().collect::<Vec<Key>>() {
-            self.close_request(&key, false);
-        }
     }
 }

@@ -260,7 +260,9 @@ impl Shard {
             if let Some(former) = self.peers.custody.former.get_mut(&node) {
                 former.queue.skip_deleted(&self.journal);
             }
-            self.expire_former(node);
+            if self.losses().is_expired(node) {
+                self.end_former(node);
+            }
         }
         for node in std::mem::take(&mut self.peers.custody.returned) {
             if let Err(after_ms) = self.outboxes().continue_return(node) {
@@ -279,5 +281,18 @@ impl Shard {
         self.outboxes().read_contents(node)?;
         self.outboxes().serve_gateway(node)?;
         self.hand_over_held_groups(node)
+    }
+
+    /// Drops the held messages of all stores now.
+    pub(crate) fn end_former_stores(&mut self) {
+        for id in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
+            self.end_former(id);
+        }
+    }
+
+    pub(super) fn end_former(&mut self, id: NodeId) {
+        if self.losses().drop_former(id) {
+            self.forget_session_claims(id);
+        }
     }
 }

@@ -9,7 +9,7 @@ use crate::record::PeerRecord;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::{LogLevel, Losses, Outboxes, Peers, Shard, ShardJournal};
+use crate::shard::{LogLevel, Losses, Outboxes, Peers, ShardJournal};
 
 impl Peers {
     fn resume_cursors(&mut self, id: NodeId, record: &PeerRecord, journal: &mut ShardJournal) {
@@ -79,9 +79,7 @@ impl Losses<'_> {
             self.peers.resume_cursors(id, &PeerRecord { acked, ..record.clone() }, self.journal);
         }
     }
-}
 
-impl Shard {
     pub(super) fn return_to_outbox(&mut self, id: NodeId, record: &PeerRecord) {
         let Some(former) = self.peers.custody.former.get(&id) else { return };
         let text = format!(
@@ -92,10 +90,10 @@ impl Shard {
         self.events.log(LogLevel::Info, text);
         let tail = self.outboxes().take_tail(id);
         for owed in self.outboxes().take_owed(id, |_| true) {
-            let target = self.peers.target_of_owed(id, &owed, &self.journal, &self.config);
+            let target = self.peers.target_of_owed(id, &owed, self.journal, self.config);
             if owed.has_target && target.is_none() {
                 self.ledger.drop(DropReason::Damaged, 1);
-                self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
+                self.journal.release_body(self.peers.own_message(owed.seq, self.config));
             } else {
                 self.outboxes().hold(id, Owed { target, message: None, durable: false, ..owed });
             }
@@ -103,20 +101,20 @@ impl Shard {
         let Some(mut former) = self.remove_former(id) else { return };
         let filters = former.interest.all();
         tail.into_iter().for_each(|tail| former.queue.absorb(tail));
-        former.queue.skip_deleted(&self.journal);
+        former.queue.skip_deleted(self.journal);
         self.ledger.owed += former.queue.head.taken;
         self.outboxes().put_tail(id, former.queue);
         self.directory().unmark_lost(id);
-        self.peers.resume_cursors(id, record, &mut self.journal);
+        self.peers.resume_cursors(id, record, self.journal);
         self.outboxes().refill_outbox(id);
         // The filters count until the peer has sent its list. Above the limit of filters the list alone counts.
         if !filters.is_empty() {
             _ = self.peers.apply_interest(
                 id,
                 &PeerFrame::InterestAdd(filters),
-                &mut self.router,
-                &mut self.connections,
-                &mut self.journal,
+                self.router,
+                self.connections,
+                self.journal,
             );
         }
     }

@@ -13,7 +13,7 @@ use crate::channel::Destination;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::cluster::peers::custody::{RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::{Peers, Shard, ShardConfig, ShardJournal};
+use crate::shard::{Outboxes, Peers, Shard, ShardConfig, ShardJournal};
 
 /// Time without a link after which a peer's messages of share groups go to other members. Shorter: a brief cut repeats
 /// messages of QoS 1; longer: the work of a group waits longer for a node that has failed.
@@ -91,6 +91,32 @@ impl Peers {
     }
 }
 
+impl Outboxes<'_> {
+    /// A message of the outbox that another member may get. `None`: it stays for the peer.
+    fn read_stranded(&mut self, id: NodeId, seq: u64) -> Option<(Arc<Message>, Arc<EventTarget>)> {
+        let peer = self.peers.get(id)?;
+        let (owed, may_have_it) = (peer.find_owed(seq, self.journal).ok()??, seq <= peer.sent_upto);
+        let target = self.peers.target_of_owed(id, &owed, self.journal, self.config)?;
+        let message = match owed.message {
+            Some(message) => message,
+            None => self.read_owed(id, seq, false).ok()??.0,
+        };
+        (!may_have_it || message.qos < QoS::ExactlyOnce).then_some((message, target))
+    }
+
+    fn remove_held_group(&mut self, id: NodeId, message: &Message, group: &str) {
+        let Some(former) = self.peers.change_held(id) else { return };
+        let Ok(Some(owed)) = former.queue.get(message.id.seq, self.journal) else { return };
+        let target = owed.target.as_ref().and_then(|target| without_group(target, group));
+        if target.is_some() || former.is_plain(&owed, &message.topic) {
+            let rest = Owed { has_target: target.is_some(), target, ..owed };
+            former.queue.replace(rest, self.journal);
+        } else {
+            self.end_held(id, &owed, None);
+        }
+    }
+}
+
 impl Shard {
     pub(super) fn hand_over_stranded(&mut self, id: NodeId) {
         let Some(mut stranded) = self.peers.custody.stranded.remove(&id) else { return };
@@ -115,7 +141,7 @@ impl Shard {
             while budget > 0
                 && let Some(&seq) = seqs.first()
             {
-                let Some((message, target)) = self.read_stranded(id, seq) else {
+                let Some((message, target)) = self.outboxes().read_stranded(id, seq) else {
                     budget -= 1;
                     seqs.remove(&seq);
                     continue;
@@ -139,19 +165,6 @@ impl Shard {
             self.outboxes().remove_from_outbox(id, seq, None);
         }
         budget == 0
-    }
-
-    /// A message of the outbox that another member may get. `None`: it stays for the peer.
-    fn read_stranded(&mut self, id: NodeId, seq: u64) -> Option<(Arc<Message>, Arc<EventTarget>)> {
-        let peer = self.peers.get(id)?;
-        let (owed, may_have_it) =
-            (peer.find_owed(seq, &self.journal).ok()??, seq <= peer.sent_upto);
-        let target = self.peers.target_of_owed(id, &owed, &self.journal, &self.config)?;
-        let message = match owed.message {
-            Some(message) => message,
-            None => self.outboxes().read_owed(id, seq, false).ok()??.0,
-        };
-        (!may_have_it || message.qos < QoS::ExactlyOnce).then_some((message, target))
     }
 
     /// Passes some held messages of share groups to members at other nodes.
@@ -178,7 +191,7 @@ impl Shard {
             if !self.pass_to_member(group, &message, must_be_connected) {
                 return Err(RETRY_MS);
             }
-            self.remove_held_group(id, &message, group);
+            self.outboxes().remove_held_group(id, &message, group);
         }
         let Some(former) = self.peers.custody.former.get_mut(&id) else { return Ok(()) };
         if page.next > former.queue.head.last {
@@ -187,18 +200,6 @@ impl Shard {
         }
         former.contents.groups.insert(group.to_owned(), page.next);
         Err(0)
-    }
-
-    fn remove_held_group(&mut self, id: NodeId, message: &Message, group: &str) {
-        let Some(former) = self.peers.change_held(id) else { return };
-        let Ok(Some(owed)) = former.queue.get(message.id.seq, &self.journal) else { return };
-        let target = owed.target.as_ref().and_then(|target| without_group(target, group));
-        if target.is_some() || former.is_plain(&owed, &message.topic) {
-            let rest = Owed { has_target: target.is_some(), target, ..owed };
-            former.queue.replace(rest, &mut self.journal);
-        } else {
-            self.outboxes().end_held(id, &owed, None);
-        }
     }
 
     /// Passes a message to a member of a group that has room. False when there is none.
@@ -221,7 +222,9 @@ impl Shard {
                 self.enqueue_group(group, &copy, true);
                 self.run_cells();
             }
-            Some(Destination::Peer(peer)) => self.pass_on(peer, vec![group.to_owned()], 1, message),
+            Some(Destination::Peer(peer)) => {
+                self.outboxes().pass_on(peer, vec![group.to_owned()], 1, message)
+            }
             None => return false,
         }
         self.peers.custody.handed_over += 1;

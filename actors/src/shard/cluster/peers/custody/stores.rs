@@ -14,7 +14,7 @@ use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, addre
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
-use crate::shard::{Events, LogLevel, Losses, Outboxes, Peers, Shard, ShardJournal};
+use crate::shard::{Events, LogLevel, Losses, Outboxes, Peers, ShardJournal};
 
 /// Time that messages are held for a lost store, unless a cut keeps them from their receivers. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
@@ -129,6 +129,31 @@ impl Peers {
             events_seen: record.events_seen,
         };
         stores.map(frame).collect()
+    }
+
+    /// Whether a hello comes from this store, or from a backup of this store.
+    fn is_from_store(&self, id: NodeId, hello: &Hello, store_id: u64) -> bool {
+        let mut earlier = self.get(id).into_iter().flat_map(|peer| &peer.earlier);
+        store_id == hello.store_id || earlier.any(|one| one.store_id == store_id)
+    }
+
+    fn returned_store(&self, id: NodeId, hello: &Hello) -> Option<&PeerRecord> {
+        self.custody
+            .former
+            .get(&id)?
+            .record
+            .stores
+            .iter()
+            .find(|it| self.is_from_store(id, hello, it.store_id))
+    }
+
+    /// Whether a peer has come with an empty store. A backup knows this node, and has the sessions that the outbox is for.
+    pub(crate) fn is_replaced(&self, id: NodeId, hello: &Hello) -> bool {
+        let known = self.get(id).map_or(0, |peer| peer.record.store_id);
+        known != 0
+            && hello.your_store_id == 0
+            && !self.is_from_store(id, hello, known)
+            && self.returned_store(id, hello).is_none()
     }
 }
 
@@ -277,32 +302,20 @@ impl Losses<'_> {
         self.router.receivers_changed();
         self.peers.wake_custody(0, self.now);
     }
-}
 
-impl Shard {
     /// The hello of a peer names another store than the last one. Returns the record of that store, if it was lost and is
     /// back.
     pub(crate) fn follow_store(&mut self, id: NodeId, hello: &Hello) -> Option<PeerRecord> {
-        let peer = self.peers.get(id)?;
-        let is_it = |store_id: u64| {
-            store_id == hello.store_id || peer.earlier.iter().any(|one| one.store_id == store_id)
-        };
-        let former = self.peers.custody.former.get(&id);
-        let stores = former.map_or(&[][..], |former| &former.record.stores);
-        if let Some(record) = stores.iter().find(|record| is_it(record.store_id)).cloned() {
+        if let Some(record) = self.peers.returned_store(id, hello).cloned() {
             if record.store_id == hello.store_id {
                 self.return_to_outbox(id, &record);
             } else {
-                self.losses().keep_held_for_backup(id, &record);
+                self.keep_held_for_backup(id, &record);
             }
             return Some(record);
         }
-        // A backup knows this node, and has the sessions that the outbox is for.
-        let known = peer.record.store_id;
-        let is_replaced = known != 0 && !is_it(known) && hello.your_store_id == 0;
-        if is_replaced {
-            self.take_back_entries(id);
-            self.losses().hold_outbox(id, Loss::Replaced);
+        if self.peers.is_replaced(id, hello) {
+            self.hold_outbox(id, Loss::Replaced);
             let text = format!(
                 "peer {} has an empty store now; {} messages for its earlier store are held for {} hours, for that store and \
                  for clients that subscribe again",
@@ -311,11 +324,11 @@ impl Shard {
                 HELD_MS_MAX / 3_600_000
             );
             self.events.log(LogLevel::Warn, text);
-        } else if self.peers.loss_of(id, &self.cluster_state, &self.clocks, self.now)
+        } else if self.peers.loss_of(id, self.cluster_state, self.clocks, self.now)
             == Some(Loss::Forgotten)
-            && former.is_some()
+            && self.peers.holds_for(id)
         {
-            self.losses().mark_lost(id, Loss::Replaced);
+            self.mark_lost(id, Loss::Replaced);
         } else {
             let clients = self.directory().clients_of_restored(id);
             if !clients.is_empty() {
@@ -329,50 +342,6 @@ impl Shard {
         None
     }
 
-    /// Drops the held messages of all stores now.
-    pub(crate) fn end_former_stores(&mut self) {
-        for id in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
-            self.end_former(id);
-        }
-    }
-
-    /// Drops the held messages of a store whose time is over.
-    pub(super) fn expire_former(&mut self, id: NodeId) {
-        let Some(former) = self.peers.custody.former.get(&id) else { return };
-        if self.now.mono_ms < former.until_ms {
-            let until_ms = former.until_ms;
-            return self.peers.custody.wake_at(until_ms);
-        }
-        if self.peers.keeps_held(id, self.config.node, self.now) {
-            return self.peers.wake_custody(AFTER_START_MS, self.now);
-        }
-        self.end_former(id);
-    }
-
-    /// Drops the held messages of a store.
-    pub(super) fn end_former(&mut self, id: NodeId) {
-        let Some(former) = self.remove_former(id) else { return };
-        if former.waiting() > 0 {
-            let text = format!(
-                "{} messages for the lost store of node {} are dropped, as no client has subscribed to them again (HELD_MS_MAX){}",
-                former.waiting(),
-                former.record.name,
-                self.outboxes().examples(id, &former)
-            );
-            self.events.log(LogLevel::Warn, text);
-        }
-        self.ledger.drop(DropReason::Drained, former.waiting());
-        self.peers.drop_tail(former.queue, &mut self.journal);
-        // The last node to hold messages has written the mark last.
-        let writer = self.cluster_state.entry(&lost_key(id)).map(|entry| entry.stamp.node);
-        if writer.is_some_and(|node| node == self.config.node || !self.peers.contains(node)) {
-            self.directory().unmark_lost(id);
-        }
-        if !self.peers.contains(id) && id != self.config.node {
-            self.forget_session_claims(id);
-        }
-    }
-
     /// The caller settles the messages.
     pub(super) fn remove_former(&mut self, id: NodeId) -> Option<FormerStore> {
         self.peers.change_held(id);
@@ -383,7 +352,7 @@ impl Shard {
         for key in filters.chain(clients).chain([row_key(id, RECORD, "")]) {
             self.journal.delete(Space::Peers, key);
         }
-        self.end_heirs(id);
+        self.peers.end_heirs(id, self.journal);
         self.router.receivers_changed();
         Some(former)
     }
@@ -401,13 +370,7 @@ impl Shard {
                 let former = self.peers.former_mut(id, self.now);
                 (former.record, former.until_ms) = (record, until_ms);
             }
-            FILTER => self.peers.add_former_filter(
-                id,
-                &name,
-                &mut self.journal,
-                &mut self.events,
-                self.now,
-            ),
+            FILTER => self.peers.add_former_filter(id, &name, self.journal, self.events, self.now),
             CLIENT => {
                 let after = row.try_into().map_or(0, u64::from_be_bytes); // empty in earlier releases
                 self.peers.former_mut(id, self.now).clients.insert(name, after);
@@ -416,5 +379,42 @@ impl Shard {
             _ => return None,
         }
         Some(())
+    }
+
+    /// Whether the time of a store is over. If not, the timer is set.
+    pub(super) fn is_expired(&mut self, id: NodeId) -> bool {
+        let Some(former) = self.peers.custody.former.get(&id) else { return false };
+        if self.now.mono_ms < former.until_ms {
+            let until_ms = former.until_ms;
+            self.peers.custody.wake_at(until_ms);
+            return false;
+        }
+        if self.peers.keeps_held(id, self.config.node, self.now) {
+            self.peers.wake_custody(AFTER_START_MS, self.now);
+            return false;
+        }
+        true
+    }
+
+    /// Drops the held messages of a store. Returns whether its node is gone too.
+    pub(super) fn drop_former(&mut self, id: NodeId) -> bool {
+        let Some(former) = self.remove_former(id) else { return false };
+        if former.waiting() > 0 {
+            let text = format!(
+                "{} messages for the lost store of node {} are dropped, as no client has subscribed to them again (HELD_MS_MAX){}",
+                former.waiting(),
+                former.record.name,
+                self.outboxes().examples(id, &former)
+            );
+            self.events.log(LogLevel::Warn, text);
+        }
+        self.ledger.drop(DropReason::Drained, former.waiting());
+        self.peers.drop_tail(former.queue, self.journal);
+        // The last node to hold messages has written the mark last.
+        let writer = self.cluster_state.entry(&lost_key(id)).map(|entry| entry.stamp.node);
+        if writer.is_some_and(|node| node == self.config.node || !self.peers.contains(node)) {
+            self.directory().unmark_lost(id);
+        }
+        !self.peers.contains(id) && id != self.config.node
     }
 }

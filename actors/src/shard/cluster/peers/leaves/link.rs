@@ -214,7 +214,7 @@ impl Shard {
                 if is_leaf {
                     self.peers.leaf_clock(id, ms, &self.clocks, &mut self.events, self.now)
                 } else {
-                    self.peer_clock(id, ms)
+                    self.stamps().peer_clock(id, ms)
                 }
             }
             PeerFrame::TopicCursors(cursors) => peer.reported_cursors = Some(cursors),

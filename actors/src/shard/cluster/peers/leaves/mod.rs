@@ -341,7 +341,9 @@ impl Shard {
         if self.peers.hub() == Some(id) {
             self.outboxes().release_copies(u64::MAX);
         }
-        self.end_former_gateway(id);
+        if self.peers.has_former_gateway(id) {
+            self.end_former(id);
+        }
         self.peers.leaves.order.end_fetch(id);
         let dropped = self.outboxes().drop_outbox(id);
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
