@@ -2,7 +2,7 @@
 
 use crate::clusters::messages::{Process, Site};
 use crate::support::client::{Client, Options, Will};
-use crate::support::wire::Wire;
+use crate::support::wire::{Wire, connect};
 use crate::support::{http, until};
 
 const LAMPS: [&str; 2] = ["clean", "persistent"];
@@ -70,4 +70,29 @@ async fn a_killed_node_skips_the_wills_of_devices_that_have_moved() {
     until("both wills are skipped", async || metric(&b, "wills_skipped_total").await == 2).await;
     let sender = Client::connect(b.mqtt, Options::v5("sender")).await;
     watcher.expect_only(&sender, "status/sender", "last").await;
+}
+
+#[e2e]
+async fn a_clean_start_that_has_waited_at_a_stalled_node_ends_no_later_session() {
+    let site = Site::new();
+    let (a, b, _watcher) = two_nodes(&site).await;
+    let earlier = come_online(&b, "persistent").await;
+    until("the claim has arrived", async || metric(&a, "directory_connections").await == 2).await;
+    earlier.disconnect().await;
+    b.running.freeze().await;
+    let mut old = Vec::new();
+    for rest in [&[][..], &[0xE0, 0]] {
+        let mut wire = Wire::open(b.mqtt).await;
+        wire.send(&[&connect(5, "persistent"), rest].concat()).await;
+        old.push(wire);
+    }
+    // This CONNECT waits 4 s for the stalled node.
+    let mut lamp = Client::connect(a.mqtt, Options::v5("persistent").kept(3600)).await;
+    lamp.subscribe("set", 1).await;
+    b.running.signal("-CONT");
+    for mut wire in old {
+        assert_eq!(wire.packet().await.map(|connack| connack[3]), Some(0x88));
+    }
+    let sender = Client::connect(a.mqtt, Options::v5("sender")).await;
+    lamp.expect_only(&sender, "set", "on").await;
 }

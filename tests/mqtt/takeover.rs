@@ -129,7 +129,7 @@ async fn a_connect_that_was_given_up_during_a_stall_takes_nothing_over() {
     let data = tempfile::tempdir().expect("a folder");
     let node = Dev::start(data.path()).await;
     let mut live = Wire::connected(node.mqtt, "device").await;
-    node.process.signal("-STOP");
+    node.process.freeze().await;
     let mut given_up = Wire::open(node.mqtt).await;
     given_up.send(&connect(5, "device")).await;
     given_up.shut_down().await;

@@ -170,6 +170,19 @@ impl Running {
         assert!(status.expect("kill runs").success());
     }
 
+    /// Stops the process until `-CONT`. On a busy machine, its threads run on for a moment after the signal.
+    pub async fn freeze(&self) {
+        self.signal("-STOP");
+        let is_running = |task: std::fs::DirEntry| {
+            std::fs::read_to_string(task.path().join("stat"))
+                .is_ok_and(|stat| !stat.contains(") T "))
+        };
+        let tasks = || {
+            std::fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten().flatten()
+        };
+        super::until("all threads have stopped", async || !tasks().any(is_running)).await;
+    }
+
     /// The process has ended, and its outputs are read.
     fn has_said_all(&mut self) -> bool {
         self.child.try_wait().expect("it is our child").is_some()

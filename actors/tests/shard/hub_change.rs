@@ -6,17 +6,17 @@ use outpost_model::{Share, TopicFilter};
 use crate::leaves::{send, subscriber};
 use crate::world::{Client, World, node_id, publish, v5};
 
-const OLD: usize = 0;
-const NEW: usize = 1;
-const THIRD: usize = 2;
-const LEAF: usize = 3;
+pub const OLD: usize = 0;
+pub const NEW: usize = 1;
+pub const THIRD: usize = 2;
+pub const LEAF: usize = 3;
 const MEMBERS: [usize; 3] = [OLD, NEW, THIRD];
 
-fn share() -> Share {
+pub fn share() -> Share {
     Share::of_site("a").expect("a share")
 }
 
-fn fleet() -> World {
+pub fn fleet() -> World {
     let mut world = World::with(4, |config| config.keeps_qos0 = true);
     world.relink(OLD, &[NEW, THIRD]);
     world.relink(NEW, &[THIRD]);
@@ -25,14 +25,14 @@ fn fleet() -> World {
     world
 }
 
-fn lose_hub(world: &mut World) {
+pub fn lose_hub(world: &mut World) {
     world.take_down(OLD);
     world.place(LEAF, &share(), NEW, &[NEW, THIRD]);
     world.attach(LEAF, &share(), NEW);
 }
 
 /// A change of hub while the former hub lives.
-fn hand_over(world: &mut World) {
+pub fn hand_over(world: &mut World) {
     world.unlink(OLD, LEAF);
     world.place(LEAF, &share(), NEW, &MEMBERS);
     for has_cursors in [false, true] {
@@ -56,12 +56,12 @@ fn in_sink(world: &mut World, node: usize) -> usize {
     world.shard_mut(node).read_feed("sink/db", 0, 9, 1 << 20).unwrap().len()
 }
 
-fn send_all(world: &mut World, node: usize, topic: &str, qos: u8, payloads: &[&str]) {
+pub fn send_all(world: &mut World, node: usize, topic: &str, qos: u8, payloads: &[&str]) {
     payloads.iter().for_each(|payload| send(world, node, publish(topic, payload, qos, 1)));
 }
 
 /// Lets the questions of standbys and the releases of the hub pass.
-fn settle(world: &mut World) {
+pub fn settle(world: &mut World) {
     (0..5).for_each(|_| world.skip(1_000));
 }
 
@@ -564,67 +564,4 @@ fn qos_0_readings_push_no_acknowledged_message_out() {
     send_all(&mut world, LEAF, "a/t", 0, &["1", "2", "3", "4", "5"]);
     world.relink(LEAF, &[OLD]);
     assert_eq!(world.drain(reader), ["kept", "1"]);
-}
-
-#[test]
-fn a_backup_from_before_a_change_of_hub_brings_no_removed_message_back() {
-    let mut world = fleet();
-    send(&mut world, LEAF, crate::retained::retained("a/alarm", "dry", 1, 1));
-    let backup = crate::lost_nodes::marked_as_restored(world.back_up(LEAF));
-    hand_over(&mut world);
-    send(&mut world, LEAF, crate::retained::retained("a/alarm", "", 1, 1));
-    settle(&mut world);
-    world.restart_alone(LEAF, |world| world.restore(LEAF, backup));
-    world.attach(LEAF, &share(), NEW);
-    settle(&mut world);
-    for node in [LEAF, NEW] {
-        assert!(
-            world.shard(node).retained_message("a/alarm", world.now()).is_none(),
-            "node {node}"
-        );
-    }
-}
-
-#[test]
-fn a_restored_hub_keeps_the_commands_for_a_subscription_that_its_backup_lacks() {
-    for is_replaced in [false, true] {
-        let mut world = fleet();
-        let backup = crate::lost_nodes::marked_as_restored(world.back_up(OLD));
-        subscriber(&mut world, LEAF, "cmd/a/#", 1);
-        world.restart_alone(OLD, |world| world.restore(OLD, backup));
-        if is_replaced {
-            world.restart_alone(LEAF, |world| world.wipe(LEAF));
-        }
-        send_all(&mut world, OLD, "cmd/a/pump", 1, &["1"]);
-        world.attach(LEAF, &share(), OLD);
-        settle(&mut world);
-        send_all(&mut world, OLD, "cmd/a/lamp", 1, &["2"]);
-        let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
-        settle(&mut world);
-        assert_eq!(world.drain(device), ["1", "2"], "replaced: {is_replaced}");
-    }
-}
-
-#[test]
-fn no_member_awaits_a_receiver_for_the_commands_that_were_on_their_way_to_a_lost_hub() {
-    let mut world = fleet();
-    let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
-    subscriber(&mut world, OLD, "app", 1);
-    lose_hub(&mut world);
-    send_all(&mut world, THIRD, "cmd/a/x", 1, &["1", "2"]);
-    send_all(&mut world, THIRD, "app", 1, &["3"]);
-    world.restart_alone(OLD, |world| world.wipe(OLD));
-    world.relink(OLD, &[NEW, THIRD]);
-    settle(&mut world);
-    assert_eq!(
-        world.shard(THIRD).stats().custody.held_awaited,
-        3,
-        "the client may want any of them"
-    );
-    let app = subscriber(&mut world, OLD, "app", 1);
-    settle(&mut world);
-    send_all(&mut world, THIRD, "cmd/a/x", 1, &["4"]);
-    assert_eq!([world.drain(device), world.drain(app)].concat(), ["1", "2", "4", "3"]);
-    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
-    world.check_ledgers();
 }

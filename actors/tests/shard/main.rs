@@ -24,6 +24,7 @@ mod handover;
 mod heap;
 mod held_backlogs;
 mod hub_change;
+mod hub_disks;
 mod idle_memory;
 mod large_messages;
 mod late_parts;

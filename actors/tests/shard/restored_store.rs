@@ -495,3 +495,42 @@ fn a_message_of_a_share_group_does_not_circle_between_a_copy_and_its_original() 
     assert_eq!([0, 2].map(|node| world.shard(node).stats().outbox), [0, 0]);
     assert_eq!(world.drain(client), [""; 0]);
 }
+
+#[test]
+fn a_session_that_a_later_copy_sends_before_its_claim_still_arrives() {
+    let mut world = World::with(2, |_| {});
+    world.mesh();
+    let earlier = world.back_up(0);
+    let client = world.connect_to(0, v5("c"));
+    world.subscribe(client, "t", 1);
+    let later = world.back_up(0);
+    world.restart_alone(0, |world| world.restore(0, earlier));
+    world.restart_alone(1, |world| world.copy(1, later));
+    world.hold_lane(1, 0, outpost_membership::Lane::Sync);
+    world.relink(1, &[0]);
+    rest(&mut world);
+    world.release_events();
+    rest(&mut world);
+    assert_eq!([0, 1].map(|node| has_session(&world, node, "c")), [true, false]);
+}
+
+#[test]
+fn a_move_from_a_forgotten_node_ends_although_the_mark_of_its_replacement_is_later() {
+    let mut world = World::with(4, |config| config.relays = false);
+    world.relink(3, &[0, 1]);
+    world.connect_to(3, v5("c"));
+    world.restart_alone(3, |world| world.wipe(3));
+    let now = world.now();
+    world.shard_mut(0).forget_everywhere(crate::world::node_id(3), now);
+    world.skip(1_000);
+    world.relink(3, &[1]);
+    world.take_down(3);
+    // The new node 2 gets the mark from node 1, which is lost before it has the order.
+    world.relink(2, &[1]);
+    world.take_down(1);
+    world.forget_at(&[2], 1);
+    world.relink(2, &[0]);
+    world.connect_to(2, v5("c"));
+    rest(&mut world);
+    assert_eq!(world.shard(2).stats().sessions_moving, 0);
+}

@@ -1,0 +1,101 @@
+//! A hub or a gateway comes back with an empty disk, or with a backup.
+
+use outpost_membership::{Lane, PeerFrame};
+
+use crate::hub_change::{
+    LEAF, NEW, OLD, THIRD, fleet, hand_over, lose_hub, send_all, settle, share,
+};
+use crate::leaves::{send, subscriber};
+use crate::lost_nodes::marked_as_restored;
+use crate::retained::retained;
+
+#[test]
+fn a_backup_from_before_a_change_of_hub_brings_no_removed_message_back() {
+    let mut world = fleet();
+    send(&mut world, LEAF, retained("a/alarm", "dry", 1, 1));
+    let backup = marked_as_restored(world.back_up(LEAF));
+    hand_over(&mut world);
+    send(&mut world, LEAF, retained("a/alarm", "", 1, 1));
+    settle(&mut world);
+    world.restart_alone(LEAF, |world| world.restore(LEAF, backup));
+    world.attach(LEAF, &share(), NEW);
+    settle(&mut world);
+    for node in [LEAF, NEW] {
+        assert!(
+            world.shard(node).retained_message("a/alarm", world.now()).is_none(),
+            "node {node}"
+        );
+    }
+}
+
+#[test]
+fn a_restored_hub_keeps_the_commands_for_a_subscription_that_its_backup_lacks() {
+    for is_replaced in [false, true] {
+        let mut world = fleet();
+        let backup = marked_as_restored(world.back_up(OLD));
+        subscriber(&mut world, LEAF, "cmd/a/#", 1);
+        world.restart_alone(OLD, |world| world.restore(OLD, backup));
+        if is_replaced {
+            world.restart_alone(LEAF, |world| world.wipe(LEAF));
+        }
+        send_all(&mut world, OLD, "cmd/a/pump", 1, &["1"]);
+        world.attach(LEAF, &share(), OLD);
+        settle(&mut world);
+        send_all(&mut world, OLD, "cmd/a/lamp", 1, &["2"]);
+        let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
+        settle(&mut world);
+        assert_eq!(world.drain(device), ["1", "2"], "replaced: {is_replaced}");
+    }
+}
+
+#[test]
+fn no_member_awaits_a_receiver_for_the_commands_that_were_on_their_way_to_a_lost_hub() {
+    let mut world = fleet();
+    let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
+    subscriber(&mut world, OLD, "app", 1);
+    lose_hub(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["1", "2"]);
+    send_all(&mut world, THIRD, "app", 1, &["3"]);
+    world.restart_alone(OLD, |world| world.wipe(OLD));
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    assert_eq!(
+        world.shard(THIRD).stats().custody.held_awaited,
+        3,
+        "the client may want any of them"
+    );
+    let app = subscriber(&mut world, OLD, "app", 1);
+    settle(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["4"]);
+    assert_eq!([world.drain(device), world.drain(app)].concat(), ["1", "2", "4", "3"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
+    world.check_ledgers();
+}
+
+#[test]
+fn a_new_disk_gets_the_retained_messages_of_a_site_although_its_first_link_breaks() {
+    for (wiped, other) in [(LEAF, OLD), (OLD, LEAF)] {
+        let mut world = fleet();
+        for topic in ["a/1", "a/2", "a/3"] {
+            send(&mut world, LEAF, retained(topic, "x", 1, 1));
+        }
+        settle(&mut world);
+        world.restart_alone(wiped, |world| world.wipe(wiped));
+        world.place(LEAF, &share(), OLD, &[OLD]);
+        world.hold_lane(other, wiped, Lane::Sync);
+        world.attach(LEAF, &share(), OLD);
+        let has_broken = std::cell::Cell::new(false);
+        world.release_some(|frame| {
+            let is_next =
+                matches!(frame, PeerFrame::Retained { entry, .. } if &*entry.topic == "a/2");
+            has_broken.set(has_broken.get() || is_next);
+            !has_broken.get()
+        });
+        world.take_down(other);
+        world.release_events();
+        assert_eq!(world.shard(wiped).stats().retained, 1, "node {wiped}");
+        world.attach(LEAF, &share(), OLD);
+        settle(&mut world);
+        assert_eq!([LEAF, OLD].map(|node| world.shard(node).stats().retained), [3, 3]);
+    }
+}
