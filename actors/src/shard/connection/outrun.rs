@@ -47,6 +47,9 @@ impl Connections {
     /// The shard has not run for [`STALL_MS`]. If it was only idle, no connection has waited.
     #[cold]
     pub(crate) fn note_wake(&mut self, since_ms: u64, at_ms: u64) {
+        if at_ms < self.wake.at_ms + STALL_MS {
+            return; // a call has brought a time from before the same stall
+        }
         // The recovery is a part of the start.
         let is_start = since_ms == self.wake.at_ms && self.generation == 0;
         let doubt = if is_start { self.wake.doubt } else { Doubt::Stall };

@@ -107,10 +107,13 @@ impl Peers {
         let Some(former) = self.custody.former.get(&leaf).filter(is_searched) else {
             return Ok(Found::End);
         };
+        let is_gateway = self.has_former_gateway(leaf);
         let new = (former.offering.is_none() && former.has_unoffered()).then(|| {
             let FormerStore { contents, queue, offered, .. } = former;
             let topics = contents.topics_with("").filter(|it| self.is_due_at_gateway(leaf, it));
-            (contents.search(topics, *offered, None, queue), queue.head.last)
+            // For a member one search is enough, because later messages are marked as they are held.
+            let last = if is_gateway { queue.head.last } else { u64::MAX };
+            (contents.search(topics, *offered, None, queue), last)
         });
         let Some(former) = self.custody.former.get_mut(&leaf) else { return Ok(Found::End) };
         former.offering = former.offering.take().or(new);
