@@ -12,10 +12,12 @@ use outpost_flow::LoadAverage;
 use outpost_model::{Message, Now, QoS, TopicFilter};
 
 use crate::ledger::Ledger;
-use crate::shard::session::Sessions;
 #[cfg(debug_assertions)]
-use crate::shard::{CHECKED_MAX, SysTree};
-use crate::shard::{Connections, Diagnostics, MessageIds, Scheduler, ShardConfig, ShardJournal};
+use crate::shard::CHECKED_MAX;
+use crate::shard::session::Sessions;
+use crate::shard::{
+    Connections, Diagnostics, MessageIds, Scheduler, ShardConfig, ShardJournal, SysTree,
+};
 
 /// Prefix of all `$SYS` topics. Clients may not publish there.
 const PREFIX: &str = "$SYS/";
