@@ -170,7 +170,8 @@ impl Sessions {
 impl MemoryUse<'_> {
     /// Totals sessions and retained messages. Logs a new level, and retries held publishes when
     /// there is room.
-    #[inline]
+    #[allow(clippy::inline_always, reason = "a call would build the whole scope for each read")]
+    #[inline(always)]
     pub(crate) fn update_memory_use(&mut self) {
         let limit_bytes = self.budget.limit_bytes();
         while limit_bytes > 0 && self.router.channel_bytes() > limit_bytes / CHANNELS_SHARE {
@@ -189,7 +190,10 @@ impl MemoryUse<'_> {
         let of_absent = sessions.saturating_sub(connections) * SESSION_BYTES;
         let idle = retained + of_absent + self.router.subscription_bytes + of_topics;
         self.budget.idle.set(idle, limit_bytes);
-        self.queues().shorten_in_memory();
+        // Publishers are slowed down above half of the budget.
+        if limit_bytes > 1 && self.budget.used(Class::Queues) > limit_bytes / 2 {
+            self.queues().shorten_in_memory();
+        }
         let Some(level) = self.budget.poll() else { return };
         self.ledger.pressure_changes += 1;
         if level < Pressure::Refuse {

@@ -100,7 +100,8 @@ impl Sessions {
 
 impl Protection<'_> {
     /// Charges a publisher for a message, by what has changed in the ledger since `before`.
-    #[inline]
+    #[allow(clippy::inline_always, reason = "a call would build the whole scope for each read")]
+    #[inline(always)]
     pub(crate) fn pace(&mut self, conn: ConnId, bytes: u64, before: Mark) {
         let after = self.sessions.mark(self.ledger);
         let slow = after.slow - before.slow;

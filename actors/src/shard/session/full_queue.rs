@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use outpost_flow::{Class, Pressure, QueueFull, Quota, QuotaLimits};
+use outpost_flow::{Pressure, QueueFull, Quota, QuotaLimits};
 use outpost_model::{MessageId, NodeId};
 use outpost_mqtt::window::Delivery;
 use outpost_telemetry::Subject;
@@ -240,6 +240,14 @@ impl Sessions {
         self[session].oldest_rows().extend(rows);
         first
     }
+
+    /// Whether all queues together exceed their limit.
+    #[inline]
+    pub(crate) fn are_queues_too_long(&mut self, config: &ShardConfig) -> bool {
+        let limits = self.node_queue_room(config);
+        self.watermarks.all.messages() > limits.messages
+            || self.watermarks.all.bytes() > limits.bytes
+    }
 }
 
 impl Clocks {
@@ -274,7 +282,6 @@ impl ShardConfig {
 impl Queues<'_> {
     /// Makes room for one more message in the queue of a session. Returns `false` when the new message is to be dropped
     /// instead.
-    #[inline]
     pub(crate) fn make_room(&mut self, session: u32, topic: &str) -> bool {
         let slot = &self.sessions.slots[session as usize];
         let (number, limits) = (slot.number, self.config.queue_limits());
@@ -385,29 +392,23 @@ impl Queues<'_> {
     }
 
     /// Shortens the longest queues while the node's queue is above its quota.
-    #[inline]
     pub(crate) fn shorten_longest(&mut self) {
         let limits = self.sessions.node_queue_room(self.config);
         let share = |slot: &SessionSlot| {
             let messages = u64::from(slot.queued).saturating_mul(1_000) / limits.messages.max(1);
             messages.max(slot.queued_bytes.saturating_mul(1_000) / limits.bytes.max(1))
         };
-        while self.sessions.watermarks.all.messages() > limits.messages
-            || self.sessions.watermarks.all.bytes() > limits.bytes
-        {
+        while self.sessions.are_queues_too_long(self.config) {
             if !self.shorten_greatest(share) {
                 return;
             }
         }
     }
 
-    /// Shortens the largest queue in memory when all of them use half of the memory budget. Publishers are slowed down
-    /// above that.
-    #[inline]
+    /// Shortens the largest queue in memory.
     pub(crate) fn shorten_in_memory(&mut self) {
-        let half = self.budget.limit_bytes() / 2;
         let size = |slot: &SessionSlot| if slot.durable { 0 } else { slot.charged };
-        if half == 0 || self.budget.used(Class::Queues) <= half || !self.shorten_greatest(size) {
+        if !self.shorten_greatest(size) {
             return;
         }
         if self.now.mono_ms >= self.sessions.full_queues.log_ms {

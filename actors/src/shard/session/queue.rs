@@ -343,7 +343,9 @@ impl Shard {
                 SessionMsg::Deliver { delivery, durable, waits }
             },
         );
-        self.queues().shorten_longest();
+        if self.sessions.are_queues_too_long(&self.config) {
+            self.queues().shorten_longest();
+        }
     }
 
     pub(crate) fn write_delivery(
