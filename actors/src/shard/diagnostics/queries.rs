@@ -234,7 +234,8 @@ impl Shard {
         self.queues().queue_page(client_id, after, now)
     }
 
-    /// Drops queued deliveries with sequence numbers below `upto`, at most [`DRAIN_AT_ONCE_MAX`]. 0 means all current ones.
+    /// Drops queued deliveries with sequence numbers below `upto`, at most
+    /// [`DRAIN_AT_ONCE_MAX`](crate::shard::DRAIN_AT_ONCE_MAX). 0 means all current ones.
     /// A QoS 2 delivery that the client may have received in part stays, as both sides must agree on its packet id.
     /// [`Shard::when_durable`] reports when the rows are off the disk. `None` when the client has no session or its cell is down.
     pub fn queue_drain(&mut self, client_id: &str, upto: u64, now: Now) -> Option<Drained> {

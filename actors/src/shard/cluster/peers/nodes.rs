@@ -28,7 +28,7 @@ const PREFIX: &[u8] = b"node_state/";
 pub struct NodesView {
     pub me: NodeId,
     pub phase: DrainPhase,
-    /// The last bytes of [`Shard::announce_roles`].
+    /// The last bytes of [`Shard::announce_roles`](crate::shard::Shard::announce_roles).
     pub roles: Bytes,
     pub peers: BTreeMap<NodeId, NodeView>,
     pub forgotten: Vec<NodeId>,
