@@ -17,7 +17,7 @@ use outpost_store::{ReadError, Space};
 use crate::record::{self, AgesRecord};
 use crate::shard::clocks::leaps::Leaps;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{LogLevel, Peers, STALL_MS, Shard, ShardJournal};
+use crate::shard::{CONNECT_STALL_MS_MAX, LogLevel, Peers, Shard, ShardJournal};
 
 /// Key of [`AgesRecord`] in `Space::Meta`.
 const AGES_KEY: &[u8] = b"ages";
@@ -246,7 +246,7 @@ impl Shard {
 
     /// Called at the beginning of every operation.
     pub(crate) fn set_now(&mut self, now: Now) {
-        if now.mono_ms >= self.now.mono_ms + STALL_MS {
+        if now.mono_ms >= self.now.mono_ms + CONNECT_STALL_MS_MAX {
             self.connections.note_wake(self.now.mono_ms, now.mono_ms);
         }
         let set = self.clocks.ages.observe(now);

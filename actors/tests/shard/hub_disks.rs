@@ -99,3 +99,19 @@ fn a_new_disk_gets_the_retained_messages_of_a_site_although_its_first_link_break
         assert_eq!([LEAF, OLD].map(|node| world.shard(node).stats().retained), [3, 3]);
     }
 }
+
+#[test]
+fn commands_for_a_lost_hub_stay_awaited_where_a_local_client_may_want_them() {
+    let mut world = fleet();
+    world.restart_alone(THIRD, |world| {
+        world.limit(THIRD, |config| config.local_clients = vec!["logger".to_owned()])
+    });
+    world.relink(THIRD, &[OLD, NEW]);
+    lose_hub(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["1"]);
+    world.restart_alone(OLD, |world| world.wipe(OLD));
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/x", 1, &["2"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 2);
+}

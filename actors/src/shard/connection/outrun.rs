@@ -14,7 +14,7 @@ use crate::shard::{ClusterState, ConnId, Connections, Sessions, ShardConfig};
 
 /// Time that a CONNECT may wait for a member that does not run. Shorter: more patient clients must connect again; longer: a CONNECT
 /// that was given up sooner takes the client id over. `outpost_mqtt_connects_refused_total`
-pub const STALL_MS: u64 = 2_000;
+pub const CONNECT_STALL_MS_MAX: u64 = 2_000;
 
 /// Why a CONNECT may be outdated, from the weakest reason to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,10 +44,10 @@ impl Wake {
 }
 
 impl Connections {
-    /// The shard has not run for [`STALL_MS`]. If it was only idle, no connection has waited.
+    /// The shard has not run for [`CONNECT_STALL_MS_MAX`]. If it was only idle, no connection has waited.
     #[cold]
     pub(crate) fn note_wake(&mut self, since_ms: u64, at_ms: u64) {
-        if at_ms < self.wake.at_ms + STALL_MS {
+        if at_ms < self.wake.at_ms + CONNECT_STALL_MS_MAX {
             return; // a call has brought a time from before the same stall
         }
         // The recovery is a part of the start.
@@ -67,12 +67,13 @@ impl Connections {
         let Wake { at_ms, doubt, generation } = self.wake;
         // Otherwise the client may have been silent.
         let was_in_backlog = conn.generation.wrapping_sub(generation).cast_signed() > 0;
-        if was_in_backlog && now.mono_ms + STALL_MS <= at_ms + age_ms {
+        if was_in_backlog && now.mono_ms + CONNECT_STALL_MS_MAX <= at_ms + age_ms {
             self.doubt(conn, doubt);
         }
     }
 
-    /// The reason to refuse a CONNECT. A client id that no node knows gets its answer, because a probe may close only its own direction.
+    /// The reason to refuse a CONNECT. A client id that no node knows gets its answer unless it could end a session, because
+    /// a probe may close only its own direction.
     /// `stays`: the session outlives the connection.
     pub(super) fn why_outrun(
         &self,
@@ -90,8 +91,8 @@ impl Connections {
         let may_discard = connect.clean_start && (is_claimed || (stays && is_shared));
         let is_here = sessions.of_client(client_id).is_some_and(|it| sessions[it].conn.is_some());
         match doubt {
-            Doubt::Start => may_discard.then_some("it has waited for the start of this node, and the client may have a later session elsewhere"),
-            Doubt::Stall => (may_discard || is_known).then_some("it has waited while this node stood still, and the client may be connected elsewhere"),
+            Doubt::Start => may_discard.then_some("it has waited for the start of this node, and the client may have a later session elsewhere (CONNECT_STALL_MS_MAX)"),
+            Doubt::Stall => (may_discard || is_known).then_some("it has waited while this node stood still, and the client may be connected elsewhere (CONNECT_STALL_MS_MAX)"),
             Doubt::Closed => (may_discard || is_known || is_here).then_some("the client has closed this connection before the CONNACK, and may have a later one"),
         }
     }

@@ -1,4 +1,4 @@
-//! What a driver can ask of a shard about clients, retained messages, traces and figures. The parts have the answers.
+//! What a driver can ask of a shard about clients, queues, retained messages, traces and spans. The parts have the answers.
 
 use std::sync::Arc;
 

@@ -144,7 +144,8 @@ impl Outboxes<'_> {
     /// Moves some held messages that the new gateway wants into its outbox.
     ///
     /// The lost store of a member has such messages too, if that member was a hub or a standby. The leaves get other copies. So these
-    /// messages count as taken once the clients of that store are back, and no leave waits for them.
+    /// messages count as taken once the clients of that store are back, and no leave waits for them. The directory does not list local
+    /// clients, so with such clients the messages stay awaited.
     ///
     /// # Errors
     /// The milliseconds after which the work goes on.
@@ -170,7 +171,7 @@ impl Outboxes<'_> {
                 && self.peers.is_due_at_gateway(leaf, &message.topic)
             {
                 if !self.peers.has_former_gateway(leaf) {
-                    if !owed.has_target {
+                    if !owed.has_target && self.config.local_clients.is_empty() {
                         self.peers.mark_taken(leaf, owed, self.journal, self.ledger);
                     }
                     continue;

@@ -206,7 +206,9 @@ impl Outboxes<'_> {
         // If the node's present store or a client of the lost store gets the message too, this copy is a spare.
         let present = self.peers.get(node).filter(|peer| peer.interest_received);
         let wants = |interest: &PeerInterest| interest.wants(&message.topic) == Some(true);
-        let is_only_for_leaves = former.clients.is_empty() && !self.peers.has_former_gateway(node);
+        let is_only_for_leaves = former.clients.is_empty()
+            && self.config.local_clients.is_empty()
+            && !self.peers.has_former_gateway(node);
         let is_taken = target.is_none()
             && (wants(&former.served)
                 || (is_only_for_leaves && self.peers.may_go_down(&message.topic))
