@@ -5,7 +5,7 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Barrier, Once},
     thread,
 };
 
@@ -112,7 +112,7 @@ fn a_disk_that_a_failed_compaction_has_filled_comes_back_by_itself() {
     let mut child = on_small_disk(folder.path(), DISK_MB, "small_disk::child_with_stray_table");
     let output = child.env(FOLDER, folder.path()).output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.contains("all there") && text.contains("stalled"), "{output:?}");
+    assert!(text.contains("all there") && text.contains("stalled: cannot write"), "{output:?}");
 }
 
 #[test]
@@ -122,11 +122,24 @@ fn child_with_stray_table() {
     let store = open(&folder);
     // What a compaction leaves when it runs out of room: a table that no list has.
     let stray = folder.join("store/data/keyspaces/1/tables/1000");
-    let error = std::fs::write(&stray, vec![1; DISK_MB << 20]).expect_err("it does not fit");
-    assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
-    store
-        .submit((0..100).map(|n| Op::Put(Space::Messages, key(n), value(n))).collect())
-        .expect("it waits");
+    // The writer waits in a listener while the disk fills. Otherwise its regular look at the free space can remove
+    // the half-written table, and no write fails.
+    let (meeting, once) = (Arc::new(Barrier::new(2)), Once::new());
+    let at_writer = Arc::clone(&meeting);
+    store.listen(Arc::new(move |_| {
+        once.call_once(|| {
+            at_writer.wait();
+            at_writer.wait();
+        });
+    }));
+    store.submit(vec![Op::Put(Space::Retained, key(0), value(0))]).expect("there is room");
+    meeting.wait();
+    let filled = std::fs::write(&stray, vec![1; DISK_MB << 20]);
+    let submitted =
+        store.submit((0..100).map(|n| Op::Put(Space::Messages, key(n), value(n))).collect());
+    meeting.wait();
+    assert_eq!(filled.expect_err("it does not fit").kind(), std::io::ErrorKind::StorageFull);
+    submitted.expect("it waits");
     let began = std::time::Instant::now();
     while store.get(Space::Messages, &key(99)).ok().flatten() != Some(value(99)) {
         assert!(began.elapsed().as_secs() < 60, "{:?}", store.stall());
