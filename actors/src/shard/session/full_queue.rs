@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use outpost_flow::{Pressure, QueueFull, Quota, QuotaLimits};
+use outpost_flow::{Budget, Pressure, QueueFull, Quota, QuotaLimits};
 use outpost_model::{MessageId, NodeId};
 use outpost_mqtt::window::Delivery;
 use outpost_telemetry::Subject;
@@ -239,6 +239,21 @@ impl Sessions {
         let first = rows.next();
         self[session].oldest_rows().extend(rows);
         first
+    }
+
+    /// Whether one more message surely fits, so that [`Queues::make_room`] would have nothing to do.
+    #[inline]
+    pub(crate) fn has_spare_room(
+        &self,
+        session: u32,
+        budget: &Budget,
+        config: &ShardConfig,
+    ) -> bool {
+        let (slot, limits) = (&self[session], config.queue_limits());
+        u64::from(slot.queued) < limits.messages
+            && slot.queued_bytes < limits.bytes
+            && self.full_queues.raised.sessions.is_empty()
+            && budget.pressure() < Pressure::Refuse
     }
 
     /// Whether all queues together exceed their limit.

@@ -192,6 +192,8 @@ impl Clocks {
 }
 
 impl Queues<'_> {
+    #[allow(clippy::inline_always, reason = "a call would build the whole scope for each delivery")]
+    #[inline(always)]
     pub(crate) fn forget_delivery(
         &mut self,
         session: u32,
@@ -291,7 +293,9 @@ impl Shard {
             self.acks.note_crashed(outgoing.message.id);
             return self.notes().drop_message(session, DropReason::Crashed, outgoing.message);
         }
-        if !self.queues().make_room(session, &outgoing.message.topic) {
+        if !self.sessions.has_spare_room(session, &self.budget, &self.config)
+            && !self.queues().make_room(session, &outgoing.message.topic)
+        {
             return self.notes().drop_message(session, DropReason::QueueFull, outgoing.message);
         }
         let seq = self.sessions.next_seq(session, &self.takeover);
