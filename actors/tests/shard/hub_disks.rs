@@ -1,5 +1,6 @@
 //! A hub or a gateway comes back with an empty disk, or with a backup.
 
+use outpost_actors::shard::ShardConfig;
 use outpost_membership::{Lane, PeerFrame};
 
 use crate::hub_change::{
@@ -114,4 +115,26 @@ fn commands_for_a_lost_hub_stay_awaited_where_a_local_client_may_want_them() {
     settle(&mut world);
     send_all(&mut world, THIRD, "cmd/a/x", 1, &["2"]);
     assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 2);
+}
+
+#[test]
+fn commands_stay_awaited_for_a_subscriber_that_only_the_lost_hub_knew() {
+    let mut world = fleet();
+    let local = |config: &mut ShardConfig| config.local_clients = vec!["reader-*".to_owned()];
+    world.restart_alone(OLD, |world| world.limit(OLD, local));
+    world.relink(OLD, &[NEW, THIRD]);
+    subscriber(&mut world, OLD, "cmd/+/valve", 1);
+    lose_hub(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/valve", 1, &["1"]);
+    send_all(&mut world, THIRD, "cmd/a/lamp", 1, &["2"]);
+    world.restart_alone(OLD, |world| world.wipe(OLD));
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/valve", 1, &["3"]);
+    send_all(&mut world, THIRD, "cmd/a/lamp", 1, &["4"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 2);
+    let logger = subscriber(&mut world, OLD, "cmd/+/valve", 1);
+    settle(&mut world);
+    assert_eq!(world.drain(logger), ["1", "3"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
 }

@@ -133,6 +133,13 @@ impl PeerInterest {
         found
     }
 
+    /// Whether the peer has announced a filter that matches `topic`, besides the `known` filters that match it.
+    pub fn wants_besides(&self, topic: &str, known: &BTreeSet<&str>) -> bool {
+        let mut matching = 0;
+        self.table.matches(topic, |want| matching += usize::from(matches!(want, Want::Plain(_))));
+        matching > known.iter().filter(|filter| self.wanted.contains_key(**filter)).count()
+    }
+
     /// Calls `found` for each share group of the peer that matches `topic`.
     pub fn shares<'a>(&'a self, topic: &str, mut found: impl FnMut(&'a Arc<str>, ShareInterest)) {
         self.table.matches(topic, |want| {

@@ -90,7 +90,8 @@ impl Peers {
     /// Whether a held message is due at a leaf. A standby keeps all messages as copies, and the new hub holds them.
     fn is_due_at_gateway(&self, node: NodeId, topic: &str) -> bool {
         if self.former_gateway(node).is_none() {
-            return self.may_go_down(topic);
+            let former = self.custody.former.get(&node);
+            return former.is_some_and(|former| self.is_only_for_leaves(&former.interest, topic));
         }
         self.standby_for(node).is_some() || self.has_subscribed(node, topic)
     }
@@ -145,7 +146,7 @@ impl Outboxes<'_> {
     ///
     /// The lost store of a member has such messages too, if that member was a hub or a standby. The leaves get other copies. So these
     /// messages count as taken once the clients of that store are back, and no leave waits for them. The directory does not list local
-    /// clients, so with such clients the messages stay awaited.
+    /// clients and bridges, so a message stays awaited with such clients, or if the store has a further filter for the topic.
     ///
     /// # Errors
     /// The milliseconds after which the work goes on.

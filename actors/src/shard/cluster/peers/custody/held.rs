@@ -206,12 +206,13 @@ impl Outboxes<'_> {
         // If the node's present store or a client of the lost store gets the message too, this copy is a spare.
         let present = self.peers.get(node).filter(|peer| peer.interest_received);
         let wants = |interest: &PeerInterest| interest.wants(&message.topic) == Some(true);
-        let is_only_for_leaves = former.clients.is_empty()
+        let are_clients_back = former.clients.is_empty()
             && self.config.local_clients.is_empty()
             && !self.peers.has_former_gateway(node);
         let is_taken = target.is_none()
             && (wants(&former.served)
-                || (is_only_for_leaves && self.peers.may_go_down(&message.topic))
+                || (are_clients_back
+                    && self.peers.is_only_for_leaves(&former.interest, &message.topic))
                 || present.is_some_and(|peer| wants(&peer.interest)));
         // Past its time, a store collects only for the clients that may have subscribed again during a cut.
         let is_over =

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use outpost_membership::interest::LocalInterest;
+use outpost_membership::interest::{LocalInterest, PeerInterest};
 use outpost_membership::{Interest, PeerFrame};
 use outpost_model::Now;
 use outpost_model::share::thing_of_crossing_topic;
+use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, MessageId, NodeId, QoS, Share, TopicFilter, TopicTable};
 
 use super::LeafLink;
@@ -92,6 +93,16 @@ impl Peers {
     /// Whether an absent leaf may have subscribers of a topic that this hub does not know of.
     pub(crate) fn may_go_down(&self, topic: &str) -> bool {
         !self.leaves_of(topic).is_empty()
+    }
+
+    /// Whether the filters of leaves are the only reason why a member wants a topic.
+    pub(crate) fn is_only_for_leaves(&self, member: &PeerInterest, topic: &str) -> bool {
+        let leaves = self.leaves_of(topic);
+        let shares = leaves.iter().filter_map(|id| self.share_of(*id));
+        let down = shares.flat_map(|share| share.down().iter().map(String::as_str));
+        let down: BTreeSet<&str> = down.filter(|filter| pattern_matches(filter, topic)).collect();
+        // The topic of a shadow has no such filter, and only the hub knows the filters of the leaf's devices.
+        !leaves.is_empty() && (down.is_empty() || !member.wants_besides(topic, &down))
     }
 
     /// The leaves whose share lets a topic go down.
