@@ -64,9 +64,9 @@ fn every_planted_bug_is_found() {
     for (name, mutant) in Mutant::OF_HUBS {
         // The search begins with the seed that showed the bug last.
         let (expected, known) = match mutant {
-            Mutant::AcksBeforeSync => ("LOST", 3),
+            Mutant::AcksBeforeSync => ("LOST", 6),
             Mutant::OutboxLost => ("LOST", 1),
-            Mutant::CursorsLost => ("TWICE", 1),
+            Mutant::CursorsLost => ("TWICE", 3),
             Mutant::HubEchoes => ("TWICE", 0),
             Mutant::HubTakesEverything => ("STOLEN", 1),
             Mutant::ExpiryLost => ("EXPIRED", 6),

@@ -39,16 +39,16 @@ const SHOWN_BY: [(Mutant, u64); 13] = [
     (Mutant::AcksBeforeSync, 8),
     (Mutant::ShadowBeforeSync, 4),
     (Mutant::ReceivedIdsLost, 36),
-    (Mutant::ShadowFramesVanish, 8),
+    (Mutant::ShadowFramesVanish, 134),
     (Mutant::RetainedVanishes, 6),
     (Mutant::RuleStateLost, 8),
     (Mutant::StopIsSilent, 11),
-    (Mutant::WillsLost, 75),
+    (Mutant::WillsLost, 38),
     (Mutant::LeavesEarly, 25),
     (Mutant::CloseOvertakes, 45),
     (Mutant::MoveLoses, 0),
     (Mutant::MoveRepeats, 0),
-    (Mutant::MoveReorders, 299),
+    (Mutant::MoveReorders, 349),
 ];
 
 /// The first `full` seeds in a full sweep, and otherwise a tenth of them.

@@ -38,8 +38,9 @@ use std::time::{Duration, Instant};
 
 /// Limit of every wait, sized for the slowest machine.
 pub const DEADLINE: Duration = Duration::from_secs(30);
-/// Polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The pause between two looks grows with the wait, because a look often costs an HTTP request or the start of a program.
+const PAUSE_FIRST: Duration = Duration::from_millis(10);
+const PAUSE_LONGEST: Duration = Duration::from_millis(100);
 
 /// The top folder of the checkout.
 pub fn repository() -> &'static Path {
@@ -50,7 +51,7 @@ pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let began = Instant::now();
     while !condition().await {
         assert!(began.elapsed() < DEADLINE, "waited in vain: {what}");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep((began.elapsed() / 8).clamp(PAUSE_FIRST, PAUSE_LONGEST)).await;
     }
 }
 
