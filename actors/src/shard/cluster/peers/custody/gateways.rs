@@ -146,7 +146,7 @@ impl Outboxes<'_> {
     ///
     /// The lost store of a member has such messages too, if that member was a hub or a standby. The leaves get other copies. So these
     /// messages count as taken once the clients of that store are back, and no leave waits for them. The directory does not list local
-    /// clients and bridges, so a message stays awaited with such clients, or if the store has a further filter for the topic.
+    /// clients and bridges, so a message stays awaited if `cluster.local_clients` is set, or if the store has a further filter for the topic.
     ///
     /// # Errors
     /// The milliseconds after which the work goes on.

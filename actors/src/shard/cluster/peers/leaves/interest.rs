@@ -95,7 +95,7 @@ impl Peers {
         !self.leaves_of(topic).is_empty()
     }
 
-    /// Whether the filters of leaves are the only reason why a member wants a topic.
+    /// Whether a member seems to want a topic only for leaves. A subscriber whose filter equals a `down` filter is not seen.
     pub(crate) fn is_only_for_leaves(&self, member: &PeerInterest, topic: &str) -> bool {
         let leaves = self.leaves_of(topic);
         let shares = leaves.iter().filter_map(|id| self.share_of(*id));
