@@ -7,11 +7,13 @@
 //! All of it lies in the registry, so every member can show every site.
 
 mod address;
+mod drops;
 pub mod report;
 mod rows;
 mod selector;
 pub mod trial;
 
 pub use address::{ADDRESS_ROWS, Address, Change, Kind};
+pub use drops::Drops;
 pub use rows::{DOWN, PUSH_ROWS, REPORT_ROWS, REPORTS, RULE_ROWS};
 pub use selector::{Labels, Selector};

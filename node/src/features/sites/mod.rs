@@ -11,12 +11,14 @@ mod requests;
 mod routes;
 
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_api::features::sites::SiteState;
 use outpost_model::Meter;
+use outpost_sites::Drops;
+use outpost_store::DiskStore;
 use parking_lot::Mutex;
 
 use crate::audit::Audit;
@@ -48,6 +50,8 @@ struct Sites {
     peers: Peers,
     audit: Audit,
     reads: Mutex<requests::Reads>,
+    store: Weak<DiskStore>,
+    drops: Mutex<Drops>,
 }
 
 impl Configured for SitesFeature {}
@@ -66,6 +70,8 @@ impl SitesFeature {
             peers: node.peers.clone(),
             audit: node.audit.clone(),
             reads: Mutex::default(),
+            store: Arc::downgrade(node.store),
+            drops: Mutex::new(reporting::stored_drops(node.store)),
         });
         node.peers.serve(figures::SUBJECT, Arc::<Sites>::downgrade(&sites));
         let (tasks, counted) = Default::default();
@@ -93,7 +99,12 @@ impl Feature for SitesFeature {
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.tasks.stop())
+        Box::pin(async {
+            self.tasks.stop().await;
+            if self.sites.leaves.is_leaf() {
+                self.sites.count_drops().await;
+            }
+        })
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use outpost_api::features::sites::{SiteItem, SiteReport};
 use outpost_membership::leaf::LEAF_PREFIX;
-use outpost_sites::{REPORT_ROWS, report};
+use outpost_sites::{Drops, REPORT_ROWS, report};
+use outpost_store::{DiskStore, Op, Space, Store as _};
 use tokio::time::sleep;
+use tracing::warn;
 
 use super::Sites;
 use crate::feature::Feature;
@@ -18,15 +20,15 @@ const FIRST_LOOK: Duration = Duration::from_millis(250);
 /// The longest wait between two looks. An error whose text keeps changing costs one report in this time.
 const LAST_LOOK: Duration = Duration::from_secs(15);
 
-/// A site that has dropped messages is `failing` for this long afterwards.
-const DROPS_SHOWN_MS: u64 = 24 * 3_600_000;
+/// The key of a leaf's [`Drops`] in `Space::Meta`.
+const DROPS_ROW: &str = "leaf-drops";
 
-/// The messages that this leaf's outbox has dropped.
-#[derive(Default)]
-struct Drops {
-    seen: u64,
-    recent: u64,
-    until_ms: u64,
+pub(super) fn stored_drops(store: &DiskStore) -> Drops {
+    let row = store.get(Space::Meta, DROPS_ROW.as_bytes()).unwrap_or_else(|why| {
+        warn!("cannot read the count of messages that were dropped before this start: {why}");
+        None
+    });
+    Drops::new(row.as_deref(), clock::now().mono_ms)
 }
 
 impl Sites {
@@ -35,12 +37,12 @@ impl Sites {
         let watch = |prefix| self.registry.watch(prefix);
         let (mut rules, mut releases) = (watch(outpost_sites::RULE_ROWS), watch("firmware/"));
         let mut settings = watch("config/");
-        let mut drops = Drops::default();
         loop {
             sleep(FIRST_LOOK).await;
             let Some(problems) = self.leaves.own_problems() else { continue };
             let mut own = self.own_report(features, problems).await;
-            own.items.extend(self.dropped(&mut drops).await);
+            self.count_drops().await;
+            own.items.extend(self.drops.lock().problem(clock::now().mono_ms));
             let row = Some(report::encode(own).into());
             if self.registry.get(&key) != row {
                 // The registry logs a failure, and the next look tries again.
@@ -78,20 +80,22 @@ impl Sites {
         }
     }
 
-    async fn dropped(&self, drops: &mut Drops) -> Option<SiteItem> {
-        let links = self.data_thread.with(|shard, _| shard.leaves()).await.ok()?;
-        let (count, now_ms) = (links.first()?.dropped, clock::now().mono_ms);
-        // The count begins again with another hub.
-        let new = count.checked_sub(std::mem::replace(&mut drops.seen, count)).unwrap_or(count);
-        if new > 0 {
-            drops.recent = if now_ms < drops.until_ms { drops.recent + new } else { new };
-            drops.until_ms = now_ms + DROPS_SHOWN_MS;
+    /// Takes the new drops of the outbox, and stores their count for the next start.
+    pub(super) async fn count_drops(&self) {
+        let links = self.data_thread.with(|shard, _| shard.leaves()).await.unwrap_or_default();
+        let (Some(hub), Some(store)) = (links.first(), self.store.upgrade()) else { return };
+        let (now_ms, mut drops) = (clock::now().mono_ms, self.drops.lock());
+        drops.count(hub.dropped, now_ms);
+        let (row, stored) = (drops.row(now_ms), store.get(Space::Meta, DROPS_ROW.as_bytes()));
+        if stored.is_ok_and(|stored| stored.as_deref() == row.as_deref()) {
+            return;
         }
-        let cause = format!(
-            "{} messages for the hub were dropped; see limits.outbox_messages_max and outbox_bytes_max",
-            drops.recent
-        );
-        (now_ms < drops.until_ms).then(|| report::problem("outbox", &cause))
+        let change = match row {
+            Some(row) => Op::Put(Space::Meta, DROPS_ROW.into(), row.into()),
+            None => Op::Delete(Space::Meta, DROPS_ROW.into()),
+        };
+        // A store that cannot write is a problem of its own, and the next look tries again.
+        _ = store.submit(vec![change]);
     }
 
     async fn own_report(

@@ -1,0 +1,95 @@
+//! The messages that a site's outbox has dropped lately. The site reports them as a problem, also after a restart.
+//!
+//! Only the time in which the site runs counts, because a gateway may start with any date.
+
+use outpost_api::features::sites::SiteItem;
+
+use crate::report;
+
+/// A site that has dropped messages is `failing` for this long afterwards.
+const SHOWN_MS: u64 = 24 * 3_600_000;
+
+/// The row has the remaining time in steps of this length, so that the row is seldom written.
+const STEP_MS: u64 = 600_000;
+
+/// All times are those of the monotonic clock.
+#[derive(Debug)]
+pub struct Drops {
+    seen: u64,
+    recent: u64,
+    until_ms: u64,
+}
+
+impl Drops {
+    /// Continues from the [`Drops::row`] of the last run.
+    pub fn new(row: Option<&[u8]>, now_ms: u64) -> Self {
+        let stored = row.and_then(|row| serde_json::from_slice::<(u64, u64)>(row).ok());
+        let (recent, left_ms) = stored.unwrap_or_default();
+        Self { seen: 0, recent, until_ms: now_ms + left_ms.min(SHOWN_MS) }
+    }
+
+    /// Takes the outbox's count of drops, which begins again at a start and with another hub.
+    pub fn count(&mut self, count: u64, now_ms: u64) {
+        let new = count.checked_sub(std::mem::replace(&mut self.seen, count)).unwrap_or(count);
+        if new > 0 {
+            let earlier = if now_ms < self.until_ms { self.recent } else { 0 };
+            (self.recent, self.until_ms) = (earlier.saturating_add(new), now_ms + SHOWN_MS);
+        }
+    }
+
+    pub fn problem(&self, now_ms: u64) -> Option<SiteItem> {
+        let cause = format!(
+            "{} messages for the hub were dropped; see limits.outbox_messages_max and outbox_bytes_max",
+            self.recent
+        );
+        (now_ms < self.until_ms).then(|| report::problem("outbox", &cause))
+    }
+
+    /// What the next start needs: the count and the remaining milliseconds, such as `[50,600000]`.
+    pub fn row(&self, now_ms: u64) -> Option<Vec<u8>> {
+        let left_ms = self.until_ms.saturating_sub(now_ms).next_multiple_of(STEP_MS);
+        (left_ms > 0).then(|| format!("[{},{left_ms}]", self.recent).into_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn shown(drops: &Drops, now_ms: u64) -> Option<u64> {
+        let cause = drops.problem(now_ms)?.error.unwrap();
+        Some(cause.split(' ').next().unwrap().parse().unwrap())
+    }
+
+    fn restarted_20_hours_after_50_drops() -> Drops {
+        let mut drops = Drops::new(None, 0);
+        drops.count(50, HOUR_MS);
+        Drops::new(drops.row(21 * HOUR_MS).as_deref(), 0)
+    }
+
+    #[test]
+    fn a_restart_keeps_the_count_and_the_remaining_time() {
+        let mut drops = restarted_20_hours_after_50_drops();
+        drops.count(0, 1);
+        assert_eq!(shown(&drops, 4 * HOUR_MS - 1), Some(50));
+        assert_eq!((shown(&drops, 4 * HOUR_MS), drops.row(4 * HOUR_MS)), (None, None));
+    }
+
+    #[test]
+    fn drops_add_up_until_a_day_has_had_none() {
+        let mut drops = restarted_20_hours_after_50_drops();
+        drops.count(7, HOUR_MS);
+        assert_eq!(shown(&drops, 24 * HOUR_MS), Some(57));
+        drops.count(9, 25 * HOUR_MS);
+        assert_eq!(shown(&drops, 25 * HOUR_MS), Some(2));
+    }
+
+    #[test]
+    fn the_row_changes_only_once_in_a_step() {
+        let drops = restarted_20_hours_after_50_drops();
+        assert_eq!(drops.row(0), drops.row(STEP_MS - 1));
+        assert_ne!(drops.row(0), drops.row(STEP_MS));
+    }
+}
