@@ -14,7 +14,7 @@ use crate::api::Api;
 use crate::failure::Failure;
 use crate::output;
 
-/// Revoke all certificates of a stolen node; messages for it are dropped
+/// Revoke all certificates of a stolen node; messages for it are held
 ///
 /// Run this once, at any other node. The CA signs a revocation list, which the nodes store and pass on. An eviction
 /// cannot be undone, but a certificate issued afterwards for the same name is valid.

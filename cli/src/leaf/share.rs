@@ -136,7 +136,7 @@ struct Change {
 // The options of each command that may print a line.
 #[derive(Debug, Args)]
 struct LineOptions {
-    /// The hub's address in the line; left out: its cluster.advertise
+    /// The hub's address in the line; left out: its cluster.leaf_address or cluster.advertise
     #[arg(long, value_name = "HOST:PORT")]
     at: Option<String>,
     /// Hours until the line expires, at most 168; left out: 24
