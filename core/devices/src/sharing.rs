@@ -71,6 +71,19 @@ impl<'a> Fleet<'a> {
         (changes, last)
     }
 
+    /// Like [`Fleet::share`], while the file cannot be read and so counts as empty. No copy is withdrawn. Copies from a lost
+    /// life still lose their owner, or the next start would take them for deleted lines.
+    pub fn share_unread(
+        self,
+        before: Before<'_>,
+        after: &str,
+        limit: usize,
+    ) -> (Vec<Change>, Option<&'a str>) {
+        let (mut changes, last) = self.share(before, after, limit);
+        changes.retain(|(_, value)| value.is_some());
+        (changes, last)
+    }
+
     fn share_line(
         self,
         name: &str,

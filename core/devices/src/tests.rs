@@ -87,6 +87,19 @@ fn a_node_that_lost_its_disk_deletes_no_device() {
 }
 
 #[test]
+fn an_unreadable_file_withdraws_nothing_until_it_is_repaired() {
+    let mut site = Site::new();
+    site.edit(0, "fan 1\nlamp 1");
+    site.files[0] = file("");
+    let missing = Fleet::missing_lines(&site.files[0], &site.table, NODES[0]);
+    let before = Before { file: &site.files[0], missing: &missing };
+    assert_eq!(site.at(0).share_unread(before, "", 9), (Vec::new(), None));
+    site.files[0] = file("lamp 1");
+    site.write(site.pass(0, &file(""), &missing));
+    assert_eq!(site.at(1).names("", 9), ["lamp"]);
+}
+
+#[test]
 fn all_short_series_of_edits_settle_with_a_key_of_some_file() {
     for series in 0..9_usize.pow(4) {
         let (mut site, mut in_files) = (Site::new(), ['-'; 3]);

@@ -66,6 +66,26 @@ async fn a_restored_backup_revives_no_key_and_loses_no_device() {
 }
 
 #[e2e]
+async fn a_new_machine_that_restarts_without_a_device_file_deletes_no_device() {
+    let site = Site::new();
+    let (a, first) = member(&site, "a", &[]).await;
+    let (b, node) = member(&site, "b", &[&first]).await;
+    b.write(line("lamp", "one"));
+    expect(&[&a], "lamp", "one", true).await;
+    node.stop().await;
+    fs::remove_dir_all(&b.config.node.data_dir).unwrap();
+    fs::remove_file(&b.devices).unwrap();
+
+    let node = b.start().await;
+    until("the line has no owner", async || !a.run("show lamp").await.contains("file of b")).await;
+    node.stop().await;
+    let _node = b.start().await;
+    b.write(line("pump", "two"));
+    expect(&[&a], "pump", "two", true).await;
+    assert!(a.admits("lamp", "one").await && b.admits("lamp", "one").await);
+}
+
+#[e2e]
 async fn a_renamed_node_keeps_its_devices_and_withdraws_deleted_lines() {
     let site = Site::new();
     let (a, first) = member(&site, "a", &[]).await;

@@ -72,13 +72,18 @@ impl Sharing {
     }
 
     async fn pass(&mut self) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let Some(file) = self.devices.content() else { return Ok(()) };
+        let Some(file) = self.devices.content() else {
+            if self.devices.node().is_some() {
+                self.share_lines(None).await?;
+            }
+            return Ok(());
+        };
         self.record_changes(&file).await?;
         for ids in file.revoked().chunks(DEVICES_PAGE_MAX) {
             self.write(self.devices.with_file(&file, |fleet| fleet.revoke(ids))).await?;
         }
         if let Some(node) = self.devices.node() {
-            self.share_lines(&file).await?;
+            self.share_lines(Some(&file)).await?;
             if !self.is_owner_stored && !file.is_empty() {
                 self.store.submit(vec![Op::Put(
                     Space::Meta,
@@ -106,12 +111,15 @@ impl Sharing {
         Ok(())
     }
 
-    async fn share_lines(&self, file: &DeviceFile) -> Result<(), RegistryError> {
+    /// `None`: the file could not be read since the start.
+    async fn share_lines(&self, file: Option<&DeviceFile>) -> Result<(), RegistryError> {
+        let empty = DeviceFile::default();
         let before = Before { file: &self.shared, missing: &self.missing };
         let mut next = Some(String::new());
         while let Some(after) = next.take() {
-            let changes = self.devices.with_file(file, |fleet| {
-                let (changes, last) = fleet.share(before, &after, DEVICES_PAGE_MAX);
+            let changes = self.devices.with_file(file.unwrap_or(&empty), |fleet| {
+                let share = if file.is_some() { Fleet::share } else { Fleet::share_unread };
+                let (changes, last) = share(fleet, before, &after, DEVICES_PAGE_MAX);
                 next = last.map(str::to_owned);
                 changes
             });
