@@ -10,7 +10,7 @@ use crate::fleet::alarms;
 use crate::sinks::webhook::Hook;
 use crate::support::api::{Caller, add_key, run};
 use crate::support::client::{Client, Options};
-use crate::support::leaves::{Fleet, HUB, Stopped, cluster};
+use crate::support::leaves::{Fleet, Stopped, cluster};
 use crate::support::outpost::{Running, command};
 use crate::support::port::free_port;
 use crate::support::{http, until};
@@ -201,29 +201,26 @@ async fn a_site_has_its_own_history_and_sink_and_a_rule_of_the_cloud_names_its_c
 }
 
 #[e2e]
-async fn a_site_that_restarts_without_a_link_still_reports_its_dropped_messages() {
+async fn a_site_that_is_killed_without_a_link_still_reports_its_dropped_messages() {
     let fleet = Fleet::start().await;
-    let limit = |site: &mut Config| site.limits.outbox_messages_max = Some(10);
-    let site = fleet.leaf_with("site-7", json!({}), limit).await;
-    let mut cloud = Client::connect(fleet.hub.mqtt(), Options::v5("cloud").kept(600)).await;
-    cloud.subscribe("site-7/level", 1).await;
-    let pump = Client::connect(site.mqtt(), Options::v5("site-7-pump")).await;
-    until("the site has the filter", async || {
-        pump.publish("site-7/level", "first", 1).await;
-        cloud.next_soon().await.is_some()
-    })
-    .await;
-    until("the outbox is empty", async || site.figure("peers", "outbox").await == 0).await;
+    let site = fleet.leaf("site-7").await;
     reaches(fleet.hub.http(), "site-7", "ok").await;
-
+    let (site, file) = (site.stop().await, fleet.path("site-7/outpost.toml"));
     let hub = fleet.hub.stop().await;
-    until("the link is down", async || !site.is_linked_to(HUB).await).await;
+
+    let mut config = site.0.clone();
+    (config.listen.mqtt.bind, config.limits.outbox_messages_max) = (free_port(), Some(10));
+    fs::write(&file, config.to_toml()).expect("written");
+    let mut node = command();
+    node.args(["node", "-c"]).arg(&file);
+    let mut running = Running::start(node);
+    running.logs("the node is up").await;
+    let pump = Client::connect(config.listen.mqtt.bind, Options::v5("site-7-pump")).await;
     for level in 0..25 {
         pump.publish("site-7/level", &level.to_string(), 1).await;
     }
-    // With more room, the drops are the only problem of the site.
-    let mut site = site.stop().await;
-    site.0.limits.outbox_messages_max = None;
+    running.kill_9().await;
+
     let (_site, hub) = (site.start().await, hub.start().await);
     let cause = async || reaches(hub.http(), "site-7", "failing").await["cause"].to_string();
     until("the hub shows the drops", async || {

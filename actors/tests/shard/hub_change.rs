@@ -564,4 +564,5 @@ fn qos_0_readings_push_no_acknowledged_message_out() {
     send_all(&mut world, LEAF, "a/t", 0, &["1", "2", "3", "4", "5"]);
     world.relink(LEAF, &[OLD]);
     assert_eq!(world.drain(reader), ["kept", "1"]);
+    assert_eq!(world.shard(LEAF).dropped_for_hub(), 4);
 }

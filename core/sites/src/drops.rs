@@ -23,14 +23,14 @@ pub struct Drops {
 impl Drops {
     /// Continues from the [`Drops::row`] of the last run.
     pub fn new(row: Option<&[u8]>, now_ms: u64) -> Self {
-        let stored = row.and_then(|row| serde_json::from_slice::<(u64, u64)>(row).ok());
-        let (recent, left_ms) = stored.unwrap_or_default();
-        Self { seen: 0, recent, until_ms: now_ms + left_ms.min(SHOWN_MS) }
+        let stored = row.and_then(|row| serde_json::from_slice::<(u64, u64, u64)>(row).ok());
+        let (seen, recent, left_ms) = stored.unwrap_or_default();
+        Self { seen, recent, until_ms: now_ms + left_ms.min(SHOWN_MS) }
     }
 
-    /// Takes the outbox's count of drops, which begins again at a start and with another hub.
+    /// Takes the outbox's count of drops, which goes on over restarts.
     pub fn count(&mut self, count: u64, now_ms: u64) {
-        let new = count.checked_sub(std::mem::replace(&mut self.seen, count)).unwrap_or(count);
+        let new = count.saturating_sub(std::mem::replace(&mut self.seen, count));
         if new > 0 {
             let earlier = if now_ms < self.until_ms { self.recent } else { 0 };
             (self.recent, self.until_ms) = (earlier.saturating_add(new), now_ms + SHOWN_MS);
@@ -45,10 +45,10 @@ impl Drops {
         (now_ms < self.until_ms).then(|| report::problem("outbox", &cause))
     }
 
-    /// What the next start needs: the count and the remaining milliseconds, such as `[50,600000]`.
-    pub fn row(&self, now_ms: u64) -> Option<Vec<u8>> {
+    /// What the next start needs: all drops, the recent ones and the remaining milliseconds, such as `[80,50,600000]`.
+    pub fn row(&self, now_ms: u64) -> Vec<u8> {
         let left_ms = self.until_ms.saturating_sub(now_ms).next_multiple_of(STEP_MS);
-        (left_ms > 0).then(|| format!("[{},{left_ms}]", self.recent).into_bytes())
+        format!("[{},{},{left_ms}]", self.seen, self.recent).into_bytes()
     }
 }
 
@@ -66,23 +66,23 @@ mod tests {
     fn restarted_20_hours_after_50_drops() -> Drops {
         let mut drops = Drops::new(None, 0);
         drops.count(50, HOUR_MS);
-        Drops::new(drops.row(21 * HOUR_MS).as_deref(), 0)
+        Drops::new(Some(&drops.row(21 * HOUR_MS)), 0)
     }
 
     #[test]
     fn a_restart_keeps_the_count_and_the_remaining_time() {
         let mut drops = restarted_20_hours_after_50_drops();
-        drops.count(0, 1);
+        drops.count(50, 1);
         assert_eq!(shown(&drops, 4 * HOUR_MS - 1), Some(50));
-        assert_eq!((shown(&drops, 4 * HOUR_MS), drops.row(4 * HOUR_MS)), (None, None));
+        assert_eq!(shown(&drops, 4 * HOUR_MS), None);
     }
 
     #[test]
     fn drops_add_up_until_a_day_has_had_none() {
         let mut drops = restarted_20_hours_after_50_drops();
-        drops.count(7, HOUR_MS);
+        drops.count(57, HOUR_MS);
         assert_eq!(shown(&drops, 24 * HOUR_MS), Some(57));
-        drops.count(9, 25 * HOUR_MS);
+        drops.count(59, 25 * HOUR_MS);
         assert_eq!(shown(&drops, 25 * HOUR_MS), Some(2));
     }
 

@@ -17,7 +17,6 @@ use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_api::features::sites::SiteState;
 use outpost_model::Meter;
-use outpost_sites::Drops;
 use outpost_store::DiskStore;
 use parking_lot::Mutex;
 
@@ -51,7 +50,6 @@ struct Sites {
     audit: Audit,
     reads: Mutex<requests::Reads>,
     store: Weak<DiskStore>,
-    drops: Mutex<Drops>,
 }
 
 impl Configured for SitesFeature {}
@@ -71,7 +69,6 @@ impl SitesFeature {
             audit: node.audit.clone(),
             reads: Mutex::default(),
             store: Arc::downgrade(node.store),
-            drops: Mutex::new(reporting::stored_drops(node.store)),
         });
         node.peers.serve(figures::SUBJECT, Arc::<Sites>::downgrade(&sites));
         let (tasks, counted) = Default::default();
@@ -99,12 +96,7 @@ impl Feature for SitesFeature {
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            self.tasks.stop().await;
-            if self.sites.leaves.is_leaf() {
-                self.sites.count_drops().await;
-            }
-        })
+        Box::pin(self.tasks.stop())
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

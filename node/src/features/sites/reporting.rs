@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use outpost_api::features::sites::{SiteItem, SiteReport};
 use outpost_membership::leaf::LEAF_PREFIX;
 use outpost_sites::{Drops, REPORT_ROWS, report};
-use outpost_store::{DiskStore, Op, Space, Store as _};
+use outpost_store::{Op, Space, Store as _};
 use tokio::time::sleep;
-use tracing::warn;
 
 use super::Sites;
 use crate::feature::Feature;
@@ -23,26 +23,18 @@ const LAST_LOOK: Duration = Duration::from_secs(15);
 /// The key of a leaf's [`Drops`] in `Space::Meta`.
 const DROPS_ROW: &str = "leaf-drops";
 
-pub(super) fn stored_drops(store: &DiskStore) -> Drops {
-    let row = store.get(Space::Meta, DROPS_ROW.as_bytes()).unwrap_or_else(|why| {
-        warn!("cannot read the count of messages that were dropped before this start: {why}");
-        None
-    });
-    Drops::new(row.as_deref(), clock::now().mono_ms)
-}
-
 impl Sites {
     pub(super) async fn report(&self, features: &[Arc<dyn Feature>]) {
         let (key, mut wait) = (report::key(&self.node), FIRST_LOOK);
         let watch = |prefix| self.registry.watch(prefix);
         let (mut rules, mut releases) = (watch(outpost_sites::RULE_ROWS), watch("firmware/"));
         let mut settings = watch("config/");
+        let mut drops = Drops::new(self.stored_drops().as_deref(), clock::now().mono_ms);
         loop {
             sleep(FIRST_LOOK).await;
             let Some(problems) = self.leaves.own_problems() else { continue };
             let mut own = self.own_report(features, problems).await;
-            self.count_drops().await;
-            own.items.extend(self.drops.lock().problem(clock::now().mono_ms));
+            own.items.extend(self.dropped(&mut drops).await);
             let row = Some(report::encode(own).into());
             if self.registry.get(&key) != row {
                 // The registry logs a failure, and the next look tries again.
@@ -80,22 +72,23 @@ impl Sites {
         }
     }
 
-    /// Takes the new drops of the outbox, and stores their count for the next start.
-    pub(super) async fn count_drops(&self) {
-        let links = self.data_thread.with(|shard, _| shard.leaves()).await.unwrap_or_default();
-        let (Some(hub), Some(store)) = (links.first(), self.store.upgrade()) else { return };
-        let (now_ms, mut drops) = (clock::now().mono_ms, self.drops.lock());
-        drops.count(hub.dropped, now_ms);
-        let (row, stored) = (drops.row(now_ms), store.get(Space::Meta, DROPS_ROW.as_bytes()));
-        if stored.is_ok_and(|stored| stored.as_deref() == row.as_deref()) {
-            return;
+    /// Without this row, all drops of the store count as recent.
+    fn stored_drops(&self) -> Option<Bytes> {
+        self.store.upgrade()?.get(Space::Meta, DROPS_ROW.as_bytes()).ok()?
+    }
+
+    async fn dropped(&self, drops: &mut Drops) -> Option<SiteItem> {
+        let count = self.data_thread.with(|shard, _| shard.dropped_for_hub()).await;
+        let now_ms = clock::now().mono_ms;
+        if let Ok(count) = count {
+            drops.count(count, now_ms);
         }
-        let change = match row {
-            Some(row) => Op::Put(Space::Meta, DROPS_ROW.into(), row.into()),
-            None => Op::Delete(Space::Meta, DROPS_ROW.into()),
-        };
-        // A store that cannot write is a problem of its own, and the next look tries again.
-        _ = store.submit(vec![change]);
+        let row = Bytes::from(drops.row(now_ms));
+        if self.stored_drops().as_ref() != Some(&row) {
+            // A store that cannot write is a problem of its own, and the next look tries again.
+            _ = self.store.upgrade()?.submit(vec![Op::Put(Space::Meta, DROPS_ROW.into(), row)]);
+        }
+        drops.problem(now_ms)
     }
 
     async fn own_report(

@@ -66,6 +66,11 @@ impl Shard {
         self.peers.leaves()
     }
 
+    /// At a leaf: the messages for any hub that were dropped since the store was created.
+    pub fn dropped_for_hub(&self) -> u64 {
+        self.peers.dropped_for_hub()
+    }
+
     /// The outbox of each member, or of a leaf's hub, linked or not. Reads at most one row for each.
     pub fn backlogs(&self) -> Vec<PeerBacklog> {
         self.peers.backlogs(&self.clocks, &self.journal, &self.config)

@@ -196,12 +196,6 @@ impl Peers {
         may_go.find(|owed| owed.message.as_ref().is_some_and(|m| !refuses(m))).map(|owed| owed.seq)
     }
 
-    fn count_leaf_drop(&mut self, id: NodeId) {
-        if let Some(link) = self.leaf_link_mut(id) {
-            link.dropped += 1;
-        }
-    }
-
     /// Changes the share groups of a message in an outbox.
     pub(super) fn change_target(
         &mut self,
@@ -289,7 +283,7 @@ impl Outboxes<'_> {
         if (!is_part && !self.make_outbox_room(id, &message.topic))
             || (is_leaf && !self.make_room_among_leaves(id, &message.topic))
         {
-            self.peers.count_leaf_drop(id);
+            self.peers.count_leaf_drop(id, self.journal);
             self.spans().span_dropped(
                 Step::Forward(id),
                 Subject::of(&message),
@@ -424,7 +418,7 @@ impl Outboxes<'_> {
 
     /// Drops a message from an outbox: it cannot be read, or makes room for a newer one.
     pub(super) fn drop_owed(&mut self, id: NodeId, seq: u64, why: DropReason) {
-        self.peers.count_leaf_drop(id);
+        self.peers.count_leaf_drop(id, self.journal);
         self.remove_from_outbox(id, seq, Some(why));
     }
 

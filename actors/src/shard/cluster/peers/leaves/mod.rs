@@ -12,6 +12,7 @@
 mod budget;
 mod copies;
 mod cursors;
+mod drops;
 mod figures;
 mod fill;
 mod gaps;
@@ -68,6 +69,7 @@ pub(crate) struct Leaves {
     routes: interest::Routes,
     lengths: budget::Lengths,
     totals: LeafTotals,
+    dropped_for_hub: u64,
     /// The names of the leaves of all hubs.
     names: BTreeMap<NodeId, String>,
     /// Links with events that wait for room here.

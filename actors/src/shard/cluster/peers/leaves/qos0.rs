@@ -90,6 +90,10 @@ impl Outboxes<'_> {
         let has_room =
             hub.quota.messages() < limits.messages / 2 && hub.quota.bytes() < limits.bytes / 2;
         if !has_room {
+            // On a link, the message goes out at once instead.
+            if !hub.is_up() {
+                self.peers.count_leaf_drop(id, self.journal);
+            }
             let limit = "half of limits.outbox_messages_max or outbox_bytes_max";
             self.events.log_limit(
                 limit,
