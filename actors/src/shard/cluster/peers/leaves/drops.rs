@@ -1,6 +1,7 @@
 //! Counts the messages that are dropped on the way between a leaf and its hub.
 //!
-//! A leaf writes its count in the same batch as the drop, so that a power cut cannot hide a loss from the cloud.
+//! A leaf writes its count in the same batch as the drop, so that a power cut cannot hide the loss of an acknowledged message.
+//! A QoS 0 message causes no sync, so a crash can take the count of the latest ones.
 
 use outpost_model::NodeId;
 use outpost_store::{ReadError, Space};
