@@ -535,34 +535,3 @@ fn the_copies_of_a_backlog_are_released_at_once_and_deleted_as_fast_as_the_disk_
     settle(&mut world);
     assert_eq!(copies(&world), 0);
 }
-
-#[test]
-fn qos_0_readings_outlast_a_cut_that_is_noticed_late() {
-    let mut world = fleet();
-    let reader = subscriber(&mut world, THIRD, "a/#", 0);
-    send_all(&mut world, LEAF, "a/t", 0, &["confirmed"]);
-    settle(&mut world);
-    send_all(&mut world, LEAF, "a/t", 0, &["arrived"]);
-    world.hold_lane(LEAF, OLD, outpost_membership::Lane::Express);
-    send_all(&mut world, LEAF, "a/t", 0, &["in the cut"]);
-    world.lose_link(LEAF, OLD);
-    world.release_events();
-    send_all(&mut world, LEAF, "a/t", 0, &["offline"]);
-    world.relink(LEAF, &[OLD]);
-    send_all(&mut world, LEAF, "a/t", 0, &["live"]);
-    assert_eq!(world.drain(reader), ["confirmed", "arrived", "in the cut", "offline", "live"]);
-}
-
-#[test]
-fn qos_0_readings_push_no_acknowledged_message_out() {
-    let mut world = fleet();
-    world.restart_alone(LEAF, |world| world.limit(LEAF, |config| config.outbox_messages_max = 4));
-    world.attach(LEAF, &share(), OLD);
-    let reader = subscriber(&mut world, OLD, "a/#", 1);
-    world.unlink(OLD, LEAF);
-    send_all(&mut world, LEAF, "a/t", 1, &["kept"]);
-    send_all(&mut world, LEAF, "a/t", 0, &["1", "2", "3", "4", "5"]);
-    world.relink(LEAF, &[OLD]);
-    assert_eq!(world.drain(reader), ["kept", "1"]);
-    assert_eq!(world.shard(LEAF).dropped_for_hub(), 4);
-}

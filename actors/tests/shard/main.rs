@@ -29,6 +29,7 @@ mod idle_memory;
 mod large_messages;
 mod late_parts;
 mod leaf_distrust;
+mod leaf_qos0;
 mod leaf_retained;
 mod leave;
 mod leaves;

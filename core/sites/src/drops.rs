@@ -39,7 +39,7 @@ impl Drops {
 
     pub fn problem(&self, now_ms: u64) -> Option<SiteItem> {
         let cause = format!(
-            "{} messages for the hub were dropped; see limits.outbox_messages_max and outbox_bytes_max",
+            "{} messages for the hub were dropped; see limits.outbox_messages_max and outbox_bytes_max, and the site's disk",
             self.recent
         );
         (now_ms < self.until_ms).then(|| report::problem("outbox", &cause))

@@ -110,6 +110,7 @@ impl Shard {
             return;
         }
         self.events.log(LogLevel::Warn, "store.resumed: everything is accepted again".to_owned());
+        self.peers.write_drops(&mut self.journal);
         self.connections.retry_held_publishes();
         self.connections.resume_all(&mut self.events);
         self.read_again();

@@ -7,7 +7,7 @@ use outpost_model::NodeId;
 use outpost_store::{ReadError, Space};
 
 use crate::record;
-use crate::shard::{Peers, ShardJournal};
+use crate::shard::{Events, LogLevel, Peers, ShardJournal};
 
 /// In `Space::Meta` of a leaf: the drops for all hubs, since the store was created.
 const KEY: &[u8] = b"dropped_for_hub";
@@ -18,10 +18,22 @@ impl Peers {
         id: NodeId,
         journal: &mut ShardJournal,
     ) {
-        let Some(link) = self.leaf_link_mut(id) else { return };
+        if self.count_drop_in_memory(id) {
+            self.write_drops(journal);
+        }
+    }
+
+    /// Returns whether the peer is this leaf's hub.
+    pub(super) fn count_drop_in_memory(&mut self, id: NodeId) -> bool {
+        let Some(link) = self.leaf_link_mut(id) else { return false };
         link.dropped += 1;
-        if link.is_hub {
-            self.leaves.dropped_for_hub += 1;
+        let is_hub = link.is_hub;
+        self.leaves.dropped_for_hub += u64::from(is_hub);
+        is_hub
+    }
+
+    pub(crate) fn write_drops(&self, journal: &mut ShardJournal) {
+        if self.leaves.dropped_for_hub > 0 {
             journal.put_lazily(Space::Meta, KEY, record::encode(&self.leaves.dropped_for_hub));
         }
     }
@@ -30,10 +42,18 @@ impl Peers {
         self.leaves.dropped_for_hub
     }
 
-    pub(super) fn recover_drops(&mut self, journal: &ShardJournal) -> Result<(), ReadError> {
-        let row = journal.store().get(Space::Meta, KEY)?;
-        let count = row.and_then(|row| record::decode("count of drops", &row).ok());
-        self.leaves.dropped_for_hub = count.unwrap_or(0);
+    pub(super) fn recover_drops(
+        &mut self,
+        journal: &ShardJournal,
+        events: &mut Events,
+    ) -> Result<(), ReadError> {
+        let Some(row) = journal.store().get(Space::Meta, KEY)? else { return Ok(()) };
+        if let Ok(count) = record::decode("count of drops", &row) {
+            self.leaves.dropped_for_hub = count;
+        } else {
+            let text = "the count of dropped messages for the hub cannot be read, and starts at 0";
+            events.log(LogLevel::Warn, text.to_owned());
+        }
         Ok(())
     }
 }

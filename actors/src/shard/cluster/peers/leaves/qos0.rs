@@ -82,7 +82,14 @@ impl Outboxes<'_> {
         let Some(hub) = self.peers.all.get(&id).filter(|_| is_to_hub) else { return false };
         let must_wait = !hub.phase.has_received_hello()
             || (hub.owed() > 0 && hub.owes(TopicId::of(&message.topic), u64::MAX, self.journal));
-        if !must_wait || self.journal.stalled().is_some() {
+        if !must_wait {
+            return false;
+        }
+        if self.journal.stalled().is_some() {
+            // A row for each drop would pile up in memory, so the count is written when the store resumes.
+            if !hub.is_up() {
+                self.peers.count_drop_in_memory(id);
+            }
             return false;
         }
         // The other half is for messages that were acknowledged.

@@ -116,7 +116,7 @@ impl Peers {
             }
         })?;
         retained.index_shares();
-        self.recover_drops(journal)?;
+        self.recover_drops(journal, events)?;
         self.recover_origins(journal)?;
         self.recover_leaf_names(journal)
     }
