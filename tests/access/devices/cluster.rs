@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use outpost_store::{DiskStore, Op, Options, Space, Store as _};
+
 use super::{Machine, expect, line};
 use crate::clusters::messages::{Member, Site};
 use crate::support::port::free_port;
@@ -83,6 +85,27 @@ async fn a_new_machine_that_restarts_without_a_device_file_deletes_no_device() {
     b.write(line("pump", "two"));
     expect(&[&a], "pump", "two", true).await;
     assert!(a.admits("lamp", "one").await && b.admits("lamp", "one").await);
+}
+
+#[e2e]
+async fn a_new_machine_that_is_killed_as_its_old_lines_arrive_deletes_no_device() {
+    let site = Site::new();
+    let (a, first) = member(&site, "a", &[]).await;
+    let (b, node) = member(&site, "b", &[&first]).await;
+    b.write(line("lamp", "one"));
+    expect(&[&a], "lamp", "one", true).await;
+    node.stop().await;
+    // Such a machine has the copy under its own name, and has never shared a line.
+    let store = DiskStore::open(&b.config.node.data_dir, Options::default()).unwrap();
+    assert_eq!(store.get(Space::Meta, b"devices/owner").unwrap().unwrap(), "b");
+    store.submit(vec![Op::Delete(Space::Meta, "devices/owner".into())]).unwrap();
+    store.sync_all().unwrap();
+    drop(store);
+
+    b.write(line("pump", "two"));
+    let _node = b.start().await;
+    expect(&[&a], "pump", "two", true).await;
+    assert!(b.admits("lamp", "one").await && a.admits("lamp", "one").await);
 }
 
 #[e2e]

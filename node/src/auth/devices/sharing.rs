@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use outpost_devices::{Before, Change, Fleet};
 use outpost_security::devices::DeviceFile;
-use outpost_store::{DiskStore, Op, Space, Store as _};
+use outpost_store::{DiskStore, Op, Space, Store as _, SubmitError};
 use tokio::task::JoinError;
 use tracing::warn;
 
@@ -29,7 +29,8 @@ pub(crate) struct Sharing {
     /// The file of the last complete pass.
     shared: Arc<DeviceFile>,
     missing: BTreeSet<String>,
-    is_owner_stored: bool,
+    /// The value of [`OWNER_KEY`].
+    owner: Option<String>,
     audit: Audit,
     /// The file as the audit log has it.
     audited: Arc<DeviceFile>,
@@ -49,10 +50,11 @@ impl Sharing {
             store: Arc::clone(store),
             audit: audit.clone(),
             audited: Arc::clone(&file),
-            missing: stored.or(node).map(missing).unwrap_or_default(),
+            // A store that has never shared a line has these copies from its peers, so nobody has deleted the lines.
+            missing: stored.map(missing).unwrap_or_default(),
             // After a rename all lines count as new, and so get their new owner.
             shared: if is_renamed { Arc::default() } else { file },
-            is_owner_stored: stored == node,
+            owner: stored.map(str::to_owned),
         }
     }
 
@@ -82,18 +84,27 @@ impl Sharing {
         for ids in file.revoked().chunks(DEVICES_PAGE_MAX) {
             self.write(self.devices.with_file(&file, |fleet| fleet.revoke(ids))).await?;
         }
-        if let Some(node) = self.devices.node() {
-            self.share_lines(Some(&file)).await?;
-            if !self.is_owner_stored && !file.is_empty() {
-                self.store.submit(vec![Op::Put(
-                    Space::Meta,
-                    OWNER_KEY.into(),
-                    node.to_owned().into(),
-                )])?;
-                self.is_owner_stored = true;
+        if self.devices.node().is_some() {
+            // The first owner is stored before any line. After a rename, the old owner stays until no line has that owner.
+            if self.owner.is_none() {
+                self.store_owner(&file)?;
             }
+            self.share_lines(Some(&file)).await?;
+            self.store_owner(&file)?;
         }
         (self.shared, self.missing) = (file, BTreeSet::new());
+        Ok(())
+    }
+
+    fn store_owner(&mut self, file: &DeviceFile) -> Result<(), SubmitError> {
+        if let Some(node) = self.devices.node()
+            && self.owner.as_deref() != Some(node)
+            && !file.is_empty()
+        {
+            let row = Op::Put(Space::Meta, OWNER_KEY.into(), node.to_owned().into());
+            self.store.submit(vec![row])?;
+            self.owner = Some(node.to_owned());
+        }
         Ok(())
     }
 
