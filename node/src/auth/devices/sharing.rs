@@ -50,7 +50,7 @@ impl Sharing {
             store: Arc::clone(store),
             audit: audit.clone(),
             audited: Arc::clone(&file),
-            // A store that has never shared a line has these copies from its peers, so nobody has deleted the lines.
+            // Without a stored owner, all copies have come from peers, and so none stands for a deleted line.
             missing: stored.map(missing).unwrap_or_default(),
             // After a rename all lines count as new, and so get their new owner.
             shared: if is_renamed { Arc::default() } else { file },
