@@ -39,7 +39,9 @@ pub(crate) struct Sharing {
 impl Sharing {
     /// Must precede the first link, see [`Fleet::missing_lines`].
     pub fn new(devices: &Devices, store: &Arc<DiskStore>, audit: &Audit) -> Self {
-        let stored = store.get(Space::Meta, OWNER_KEY).ok().flatten();
+        let row = store.get(Space::Meta, OWNER_KEY);
+        let has_shared = !matches!(row, Ok(None));
+        let stored = row.ok().flatten();
         let stored = stored.as_deref().and_then(|name| str::from_utf8(name).ok());
         let (file, node) = (devices.content().unwrap_or_default(), devices.node());
         let missing =
@@ -51,7 +53,7 @@ impl Sharing {
             audit: audit.clone(),
             audited: Arc::clone(&file),
             // Without a stored owner, all copies have come from peers, and so none stands for a deleted line.
-            missing: stored.map(missing).unwrap_or_default(),
+            missing: stored.or(node).filter(|_| has_shared).map(missing).unwrap_or_default(),
             // After a rename all lines count as new, and so get their new owner.
             shared: if is_renamed { Arc::default() } else { file },
             owner: stored.map(str::to_owned),
