@@ -132,6 +132,8 @@ pub struct Ledger {
     pub panics: u64,
     /// How often a publisher was made to wait by its pace.
     pub paced: u64,
+    /// Times that a connection has waited for the answers to its shadow requests.
+    pub shadow_waits: u64,
     /// Publishes that no receiver could take: each was slow or full.
     pub in_vain: u64,
     /// QoS 0 deliveries whose publisher was made to wait for the receiver, by the topic's policy.

@@ -6,13 +6,11 @@
 //! After each change call [`ShadowDriver::write`] and [`ShadowDriver::release`], then carry out every action.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::Arc;
 
 use outpost_model::{NodeId, Now};
 use outpost_mqtt::packet::ReasonCode;
 use outpost_shadow::{
-    Effect, Event, Hub, InFlight, Output, PeerError, RequestKind, ShadowKey, ShadowsLeft,
-    parse_topic,
+    Effect, Event, Hub, Output, PeerError, RequestKind, ShadowKey, ShadowsLeft, parse_topic,
 };
 use outpost_store::{Batch, Lsn, Op, Space, Store, SubmitError};
 use tracing::warn;
@@ -25,6 +23,9 @@ const HTTP_CLIENT: &str = "(http)";
 /// The shard's request for [`Hub::catch_up`], with the peer's id and a number as payload. A client's message on this topic is
 /// no request.
 pub(crate) const CATCH_UP_TOPIC: &str = "$shadows/catch-up";
+
+/// The shard's request for [`Hub::handle_foreign`] has this before the topic of the message.
+pub(crate) const FOREIGN_TOPICS: &str = "$shadows/foreign/";
 
 #[derive(Debug)]
 pub enum Action {
@@ -67,8 +68,6 @@ enum Requester {
     Client {
         /// 0 when no acknowledgement waits.
         request_id: u64,
-        /// Present while the request counts among those in flight.
-        counted: Option<Arc<str>>,
     },
     Http,
 }
@@ -89,8 +88,6 @@ struct Unwritten {
 /// The hub with its open requests and its commits that are not durable yet.
 pub struct ShadowDriver {
     hub: Hub,
-    in_flight_max: usize,
-    in_flight: InFlight,
     requesters: HashMap<u64, Requester>,
     next_id: u64,
     unwritten: Option<Unwritten>,
@@ -103,12 +100,10 @@ pub struct ShadowDriver {
 }
 
 impl ShadowDriver {
-    /// Drives a hub that has loaded its rows. A client may have `in_flight_max` requests unanswered.
-    pub fn new(hub: Hub, in_flight_max: usize) -> Self {
+    /// Drives a hub that has loaded its rows.
+    pub fn new(hub: Hub) -> Self {
         Self {
             hub,
-            in_flight_max,
-            in_flight: InFlight::default(),
             requesters: HashMap::new(),
             next_id: 1,
             unwritten: None,
@@ -120,7 +115,6 @@ impl ShadowDriver {
     }
 
     pub fn reconfigure(&mut self, config: outpost_shadow::HubConfig) {
-        self.in_flight_max = config.limits.in_flight_max;
         self.hub.reconfigure(config);
     }
 
@@ -137,7 +131,7 @@ impl ShadowDriver {
         self.waiting.is_empty() && self.unwritten.is_none()
     }
 
-    /// Takes a request that a client published. `client` is empty for the node itself, `request_id` is 0 at QoS 0.
+    /// Takes a request that a client published. `client` is empty for the node itself. A `request_id` of 0 gets no acknowledgement.
     pub fn request(
         &mut self,
         topic: &str,
@@ -150,6 +144,10 @@ impl ShadowDriver {
             let peer = NodeId(u64::from_be_bytes(*peer));
             return self.hub.catch_up(peer, u64::from_be_bytes(*number), now);
         }
+        if let Some(topic) = topic.strip_prefix(FOREIGN_TOPICS) {
+            self.hub.handle_foreign(client, topic, payload, now);
+            return self.ack_request(request_id, ReasonCode::Success);
+        }
         let Some((key, kind)) = parse_topic(topic) else {
             // An ordinary message on a topic that resembles a request.
             return self.ack_request(request_id, ReasonCode::Success);
@@ -157,18 +155,9 @@ impl ShadowDriver {
         if kind == RequestKind::Update && *client == *key.thing {
             self.hub.device_here(&key, now);
         }
-        if client.is_empty() {
-            let id = self.new_request(Requester::Client { request_id, counted: None });
-            return self.hub.handle_request(key, kind, payload, id, None, now);
-        }
-        let name = Arc::<str>::from(client);
-        if self.in_flight.enter(&name, self.in_flight_max) {
-            let id = self.new_request(Requester::Client { request_id, counted: Some(name) });
-            self.hub.handle_request(key, kind, payload, id, Some(client.to_owned()), now);
-        } else {
-            let id = self.new_request(Requester::Client { request_id, counted: None });
-            self.hub.refuse_busy(&key, kind, payload, id, now);
-        }
+        let id = self.new_request(Requester::Client { request_id });
+        let client = (!client.is_empty()).then(|| client.to_owned());
+        self.hub.handle_request(key, kind, payload, id, client, now);
     }
 
     /// Takes a request by HTTP. [`Action::HttpResponse`] has the returned number.
@@ -292,8 +281,8 @@ impl ShadowDriver {
     fn refuse(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             let Output::Reply { id, .. } = output else { continue };
-            match self.settle(id) {
-                Some(Requester::Client { request_id, .. }) => {
+            match self.requesters.remove(&id) {
+                Some(Requester::Client { request_id }) => {
                     self.ack_request(request_id, ReasonCode::UnspecifiedError)
                 }
                 Some(Requester::Http) => {
@@ -317,10 +306,14 @@ impl ShadowDriver {
                 ..LocalPublish::new(topic, payload)
             }),
             Output::ToPeer { peer, frame } => Action::ToPeer(peer, frame),
+            Output::Event(Event::ForDevice { client, topic, payload }) => {
+                let only_to = Some(client.into());
+                Action::Publish(LocalPublish { only_to, ..LocalPublish::new(topic, payload) })
+            }
             Output::Event(event) => Action::Event(event),
-            Output::Reply { id, status, body } => match self.settle(id) {
+            Output::Reply { id, status, body } => match self.requesters.remove(&id) {
                 // A rejected request is acknowledged too; the reason is on the `rejected` topic.
-                Some(Requester::Client { request_id, .. }) => {
+                Some(Requester::Client { request_id }) => {
                     return self.ack_request(request_id, ReasonCode::Success);
                 }
                 Some(Requester::Http) => Action::HttpResponse { id, status, body },
@@ -328,14 +321,6 @@ impl ShadowDriver {
             },
         };
         self.actions.push_back(action);
-    }
-
-    fn settle(&mut self, id: u64) -> Option<Requester> {
-        let requester = self.requesters.remove(&id)?;
-        if let Requester::Client { counted: Some(client), .. } = &requester {
-            self.in_flight.leave(client);
-        }
-        Some(requester)
     }
 
     fn ack_request(&mut self, request_id: u64, reason: ReasonCode) {
@@ -366,7 +351,7 @@ mod tests {
     const UPDATE: &str = "$aws/things/lamp/shadow/update";
     const ON: &[u8] = br#"{"state":{"reported":{"on":true}}}"#;
 
-    fn driver(in_flight_max: usize) -> ShadowDriver {
+    fn driver() -> ShadowDriver {
         let config = HubConfig {
             node: NodeId::from_name("edge"),
             node_name: "edge".to_owned(),
@@ -374,7 +359,7 @@ mod tests {
             hlc_ahead_ms_max: 60_000,
             rules: Rules::default(),
         };
-        ShadowDriver::new(Hub::new(config, 1, Hlc::default()), in_flight_max)
+        ShadowDriver::new(Hub::new(config, 1, Hlc::default()))
     }
 
     /// The acknowledgements and the last levels of published topics, in order.
@@ -393,7 +378,7 @@ mod tests {
 
     #[test]
     fn an_update_is_answered_after_its_sync() {
-        let (mut driver, store) = (driver(10), MemoryStore::new(1));
+        let (mut driver, store) = (driver(), MemoryStore::new(1));
         driver.request(UPDATE, ON, "lamp", 7, NOW);
         assert_eq!(driver.write(&store), Written::All);
         driver.release(store.synced());
@@ -410,7 +395,7 @@ mod tests {
     fn a_busy_store_gets_the_rows_again_in_order() {
         let busy_submits = BTreeSet::from([1, 2]);
         let store = MemoryStore::with_faults(1, FaultPlan { busy_submits, ..FaultPlan::default() });
-        let mut driver = driver(10);
+        let mut driver = driver();
         driver.request(UPDATE, ON, "lamp", 1, NOW);
         driver.request(UPDATE, ON, "lamp", 2, NOW);
         assert_eq!(driver.write(&store), Written::Busy);
@@ -424,7 +409,7 @@ mod tests {
 
     #[test]
     fn a_stopped_store_refuses_open_and_later_updates() {
-        let (mut driver, store) = (driver(10), MemoryStore::new(1));
+        let (mut driver, store) = (driver(), MemoryStore::new(1));
         driver.request(UPDATE, ON, "lamp", 1, NOW);
         driver.write(&store);
         driver.fail("the disk is gone");
@@ -436,24 +421,8 @@ mod tests {
     }
 
     #[test]
-    fn a_client_has_a_limit_of_unanswered_requests() {
-        let (mut driver, store) = (driver(1), MemoryStore::new(1));
-        driver.request(UPDATE, ON, "lamp", 1, NOW);
-        driver.request(UPDATE, ON, "lamp", 2, NOW);
-        driver.write(&store);
-        driver.release(store.sync_all());
-        let mut done = actions(&mut driver);
-        assert!(done.contains(&"rejected".to_owned()), "{done:?}");
-        driver.request(UPDATE, ON, "lamp", 3, NOW);
-        driver.write(&store);
-        driver.release(store.sync_all());
-        done = actions(&mut driver);
-        assert!(!done.contains(&"rejected".to_owned()), "{done:?}");
-    }
-
-    #[test]
     fn an_ordinary_message_is_acknowledged_at_once() {
-        let mut driver = driver(10);
+        let mut driver = driver();
         driver.request("$aws/things/lamp/shadow/other", ON, "lamp", 9, NOW);
         assert_eq!(actions(&mut driver), ["9 Success"]);
     }

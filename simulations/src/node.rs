@@ -174,7 +174,6 @@ impl Node {
             hlc_ahead_ms_max: 300_000,
             rules: outpost_shadow::Rules::default(),
         };
-        let in_flight_max = config.limits.in_flight_max;
         let mut hub = Hub::new(config, random, Hlc::default());
         hub.read_rows_from(Box::new(StoredRows(self.disk.clone())));
         for ((space, key), value) in self.disk.rows() {
@@ -186,7 +185,7 @@ impl Node {
         }
         self.process = Some(Process {
             shard,
-            shadows: ShadowDriver::new(hub, in_flight_max),
+            shadows: ShadowDriver::new(hub),
             conns: BTreeMap::new(),
             by_link: BTreeMap::new(),
             queued,

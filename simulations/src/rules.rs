@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use outpost_actors::shard::{FeedSpec, Shard};
 use outpost_model::Now;
 use outpost_rule_engine::{
-    Action, Commit, Definition, Engine, History, Input, Program, Settings, ShadowsDown,
+    Action, Commit, Definition, Engine, History, Input, Program, Settings, ShadowError,
     Surroundings,
 };
 use outpost_rule_sql::{Dialect, StateLimits};
@@ -141,7 +141,7 @@ impl Phase {
 }
 
 impl Surroundings for Dice {
-    fn shadow(&mut self, _: &str, _: Option<&str>) -> Result<Option<Vec<u8>>, ShadowsDown> {
+    fn shadow(&mut self, _: &str, _: Option<&str>) -> Result<Option<Vec<u8>>, ShadowError> {
         Ok(None)
     }
 

@@ -60,11 +60,9 @@ async fn certificates_by_outpost_cert_open_a_listener_to_a_device() {
 }
 
 #[e2e]
-async fn requests_beyond_those_a_connection_may_have_under_way_are_429() {
-    const ASKED: usize = 300;
-    let node =
-        TestNode::start_with(|config| config.limits.shadow_in_flight_max = 1, Hooks::default())
-            .await;
+async fn requests_beyond_those_a_connection_may_have_under_way_wait_their_turn() {
+    const ASKED: usize = 1_500; // more than the queue of the shadow hub takes
+    let node = TestNode::start().await;
     let mut listener = Client::connect(node.mqtt(), Options::v5("listener")).await;
     listener.subscribe("$aws/things/lamp/shadow/update/accepted", 1).await;
     listener.subscribe("$aws/things/lamp/shadow/update/rejected", 1).await;
@@ -77,26 +75,12 @@ async fn requests_beyond_those_a_connection_may_have_under_way_are_429() {
     };
     let mut lamp = Wire::connected(node.mqtt(), "lamp").await;
     lamp.send(&(0..ASKED).flat_map(request).collect::<Vec<u8>>()).await;
-    let (mut accepted, mut busy) = (0, 0);
-    let mut tokens = std::collections::BTreeSet::new();
-    for _ in 0..ASKED {
-        let message = listener.next().await;
-        let body: Value = serde_json::from_str(&message.payload).expect("JSON");
-        tokens.insert(body["clientToken"].as_str().expect("a token").to_owned());
-        if message.topic.ends_with("accepted") {
-            accepted += 1;
-        } else {
-            assert_eq!(body["code"], 429, "{body}");
-            busy += 1;
-        }
+    for number in 0..ASKED {
+        let body: Value = serde_json::from_str(&listener.next().await.payload).expect("JSON");
+        assert_eq!(body["state"]["reported"]["n"], number, "{body}");
     }
-    assert_eq!(tokens.len(), ASKED, "each is answered once");
-    assert!(accepted > 0 && busy > 0, "{accepted} accepted, {busy} refused");
     let (_, found) = http::get(node.http(), "/things/lamp/shadow").await;
-    assert_eq!(found["version"], accepted, "what was refused changed nothing");
-    lamp.send(&request(7)).await;
-    let last = listener.next().await;
-    assert!(last.topic.ends_with("accepted"), "there is room again: {}", last.payload);
+    assert_eq!(found["state"]["reported"]["n"], ASKED - 1);
     node.stop().await;
 }
 

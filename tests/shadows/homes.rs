@@ -20,7 +20,7 @@ const LAMP: &str = "/things/lamp/shadow";
 /// Of each 1,024 versions, the home uses those below this, and partitioned nodes the rest.
 const OWNERS_BELOW: u64 = 960;
 
-async fn post(at: &Member, state: Value) -> (u16, Value) {
+pub async fn post(at: &Member, state: Value) -> (u16, Value) {
     http::post(at.http(), LAMP, &json!({ "state": state }).to_string()).await
 }
 
@@ -28,14 +28,14 @@ async fn read(at: &Member) -> Value {
     http::get(at.http(), LAMP).await.1
 }
 
-async fn lost(at: &Member, other: &str) {
+pub async fn lost(at: &Member, other: &str) {
     until("the cut is noticed", async || {
         at.sees().await.iter().all(|(name, _, linked)| name != other || !linked)
     })
     .await;
 }
 
-async fn the_same_on(members: [&Member; 2]) -> Value {
+pub async fn the_same_on(members: [&Member; 2]) -> Value {
     let mut both = (Value::Null, Value::Null);
     until("both nodes have one state and one version", async || {
         both = (read(members[0]).await, read(members[1]).await);
@@ -147,6 +147,7 @@ async fn the_home_of_a_shadow_is_killed_and_its_device_goes_on_at_another_node()
     until("b knows the lamp", async || http::get(b.http, LAMP).await.0 == 200).await;
     let (status, wished) = http::post(b.http, LAMP, r#"{"state":{"desired":{"on":true}}}"#).await;
     assert_eq!((status, version(&wished)), (200, newest + 1), "the home decides");
+    assert_eq!(lamp.hear("update/accepted").await, wished);
     for n in 1..20 {
         let next =
             report(&mut lamp, json!({ "at": "a", "n": n, format!("only_at_a_{n}"): n })).await;

@@ -2,7 +2,9 @@
 
 pub mod aws_api;
 pub mod cluster;
+pub mod cuts;
 pub mod documents;
+pub mod fleet;
 pub mod homes;
 pub mod leaves;
 pub mod people;

@@ -73,6 +73,8 @@ pub struct ShardConfig {
     pub backlog_after_ms: u64,
     /// Longest wait of a SUBACK for peers; 0: none.
     pub subscribe_wait_ms: u64,
+    /// Unanswered shadow requests of one connection, at which its next PUBLISH waits.
+    pub shadow_in_flight_max: usize,
     /// Filters that peers are sent. Peers reject more than the default.
     pub peer_filters_max: usize,
     pub fixed_interest: Vec<FixedInterest>,
@@ -194,6 +196,7 @@ impl ShardConfig {
             peer_window_bytes: PEER_WINDOW_BYTES_MIN..=PEER_WINDOW_BYTES_MAX,
             backlog_after_ms: 1_000,
             subscribe_wait_ms: 1_000,
+            shadow_in_flight_max: 10,
             peer_filters_max: PEER_FILTERS_MAX,
             fixed_interest: Vec::new(),
             relays: true,

@@ -300,6 +300,9 @@ impl Shard {
     /// Publishes a message of the node itself (HTTP, hardware, shadows). With a `job` other than 0 an
     /// [`Event::Published`] follows when it is durable or refused.
     pub fn publish(&mut self, local: LocalPublish, job: u64, now: Now) {
+        if local.only_to.is_some() {
+            return self.publish_to_device(local, now);
+        }
         let audience = if local.here_only { Audience::ThisNode } else { Audience::All };
         let audience = local.shadow_origin.map_or(audience, Audience::Shadow);
         self.publish_local(local, audience, job, now);
@@ -552,21 +555,6 @@ impl Shard {
 
     pub fn flushes_waiting(&self) -> usize {
         self.connections.flushes_waiting()
-    }
-
-    /// A service has settled a request that came as [`Event::Request`].
-    pub fn ack_request(&mut self, request_id: u64, reason: ReasonCode, now: Now) {
-        self.set_now(now);
-        if let Some(ack_to) = self.acks.end_request(request_id) {
-            if reason.is_error() {
-                self.answer(ack_to, reason); // a refusal promises nothing about the disk
-            } else if self.journal.is_settled() {
-                self.settle_ack(ack_to, reason);
-            } else {
-                self.sessions.hold_ack(ack_to, reason, &mut self.journal);
-            }
-            self.settle();
-        }
     }
 
     /// Counts a QoS 0 message that the driver had to drop ([`Event::Peer`], [`Event::Local`]).

@@ -84,7 +84,7 @@ fn measure_shadows(section: &str, keys: usize, hot_max: usize) -> (usize, usize)
     };
     let mut hub = Hub::new(config, 1, Hlc::default());
     hub.read_rows_from(Box::new(StoredRows(Arc::clone(&store))));
-    let mut driver = ShadowDriver::new(hub, 10);
+    let mut driver = ShadowDriver::new(hub);
     let values: Vec<String> = (0..keys).map(|key| format!(r#""sensor_{key}":21.5"#)).collect();
     let update = format!(r#"{{"state":{{"{section}":{{{}}}}}}}"#, values.join(","));
     for number in 0..COUNT {

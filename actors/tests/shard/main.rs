@@ -64,6 +64,7 @@ mod rng;
 mod salvage;
 mod sessions;
 mod shadow_notifications;
+mod shadow_requests;
 mod share_groups;
 mod share_groups_cluster;
 mod stop;

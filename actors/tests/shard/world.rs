@@ -70,6 +70,8 @@ pub struct World {
     /// QoS 2 packet ids each client remembers, by client id: it survives its connections.
     taken: BTreeMap<String, BTreeSet<PacketId>>,
     pub logs: Vec<String>,
+    /// The numbers and payloads of the requests to services.
+    pub requests: VecDeque<(u64, bytes::Bytes)>,
     pub audits: Vec<Incident>,
     /// The nodes that have asked for new links after a correction of their clocks.
     pub corrected: Vec<usize>,
@@ -106,6 +108,7 @@ impl World {
             frames: 0,
             taken: BTreeMap::new(),
             logs: Vec::new(),
+            requests: VecDeque::new(),
             audits: Vec::new(),
             corrected: Vec::new(),
             next_id: 30_000,
@@ -522,6 +525,9 @@ impl World {
             }
             Event::Renewed(_) => drop(self.links.ends.insert(node)),
             Event::Log(_, text) | Event::PeerFailed(_, text) => self.logs.push(text),
+            Event::Request { request_id, payload, .. } => {
+                self.requests.push_back((request_id, payload))
+            }
             Event::Audit(incident) => self.audits.push(*incident),
             Event::ClockCorrected => self.corrected.push(node),
             _ => {}

@@ -308,6 +308,9 @@ pub enum InterestSync {
     },
     /// Durable filters of a third node, of which the receiver has an older version.
     Filters(NodeFilters),
+    /// From a hub: all filters by which the cloud reads the requests and answers of the leaf's shadows. The leaf sends the
+    /// frame back when the filters are in force.
+    ShadowTopics(crate::leaf::ShadowTopics),
 }
 
 /// The durable filters of a node, or a part of them.

@@ -169,6 +169,12 @@ impl PeerInterest {
         self.wanted.get(name).map(announced).or(fixed)
     }
 
+    /// The announced and the fixed filters.
+    pub fn filters(&self) -> impl Iterator<Item = &str> {
+        let fixed = self.fixed.iter().flat_map(|fixed| fixed.wanted.keys());
+        self.wanted.keys().chain(fixed).map(|filter| &**filter)
+    }
+
     /// All interest, sorted by filter, to be saved for the peer's absence.
     pub fn all(&self) -> Vec<Interest> {
         self.wanted

@@ -12,11 +12,13 @@ mod custody;
 pub mod enrolment;
 mod origins;
 pub mod placement;
+mod shadow_topics;
 #[cfg(test)]
 mod tests;
 
 pub use custody::{CustodyNote, LeafCursors, NOTE_LEAVES};
 pub use origins::{ORIGIN_IDS_MAX, Origins};
+pub use shadow_topics::{Added, ShadowTopics};
 
 /// Prefix of the rows of leaves in the registry. Only members hold them.
 pub const LEAF_PREFIX: &str = "leaf/";
@@ -27,7 +29,7 @@ pub const SITE_CA_PREFIX: &str = "leaf-ca/";
 /// Labels of one leaf. Higher: each member holds more bytes for each leaf.
 pub const LEAF_LABELS_MAX: usize = 32;
 /// Bytes of the row of a leaf. The largest share and all labels fit.
-pub const LEAF_ROW_BYTES_MAX: usize = 256 << 10;
+pub const LEAF_ROW_BYTES_MAX: usize = 1 << 20;
 /// Longest name, label key and label value.
 const WORD_BYTES: usize = 63;
 /// The first topic levels that the default share of every leaf reads.
@@ -194,7 +196,11 @@ pub fn crosses(frame: &PeerFrame) -> bool {
         | PeerFrame::InterestAll(_)
         | PeerFrame::InterestAdd(_)
         | PeerFrame::InterestRemove(_)
-        | PeerFrame::InterestSync(InterestSync::Check { .. } | InterestSync::Stored { .. })
+        | PeerFrame::InterestSync(
+            InterestSync::Check { .. }
+            | InterestSync::Stored { .. }
+            | InterestSync::ShadowTopics(_),
+        )
         | PeerFrame::EventAck { .. }
         | PeerFrame::Custody(CustodyNote::KeepsQos0 | CustodyNote::Released { .. })
         | PeerFrame::Retained { .. }

@@ -80,11 +80,12 @@ const HELLO: u8 = 1;
 const INTEREST_ALL: u8 = 2;
 const INTEREST_ADD: u8 = 3;
 const INTEREST_REMOVE: u8 = 4;
-/// These four: older nodes skip them.
+/// These five: older nodes skip them.
 const INTEREST_CHECK: u8 = 50;
 const INTEREST_STORED: u8 = 51;
 const INTEREST_VERSIONS: u8 = 52;
 const INTEREST_FILTERS: u8 = 53;
+const SHADOW_TOPICS: u8 = 54;
 const EVENT: u8 = 5;
 const EVENT_ACK: u8 = 6;
 const RETAINED: u8 = 7;
@@ -325,7 +326,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
             let gone: Vec<&str> = read(kind, body)?;
             PeerFrame::InterestRemove(gone.into_iter().map(str::to_owned).collect())
         }
-        INTEREST_CHECK..=INTEREST_FILTERS => PeerFrame::InterestSync(interest::sync(kind, body)?),
+        INTEREST_CHECK..=SHADOW_TOPICS => PeerFrame::InterestSync(interest::sync(kind, body)?),
         EVENT => {
             let EventBody { seq, message: written } = read(kind, body)?;
             let message = Arc::new(message(kind, body, written)?);

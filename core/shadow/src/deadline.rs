@@ -9,6 +9,7 @@ use outpost_model::{NodeId, Now};
 
 use crate::forward::Request;
 use crate::hub::Hub;
+use crate::sync::ForwardedKind;
 
 /// A request is too old, by this estimate of its sender's clock.
 pub(crate) struct Late {
@@ -73,6 +74,32 @@ impl Hub {
     /// Whether a peer would refuse the request as late.
     pub(crate) fn would_be_late(&self, request: &Request, now: Now) -> bool {
         request.deadline_ms <= now.mono_ms + self.margin_ms()
+    }
+
+    /// Whether the answer of a peer would come after the deadline. Both nodes would then execute the request, and a device would
+    /// get its command twice. Only the home executes a handover.
+    pub(crate) fn would_answer_late(&self, request: &Request, to: NodeId, now: Now) -> bool {
+        let round_trip_ms = self.peer(to).map_or(0, |peer| peer.round_trip_ms);
+        !matches!(request.kind, ForwardedKind::SetHome(_))
+            && request.deadline_ms <= now.mono_ms + round_trip_ms + self.margin_ms() / 4
+    }
+
+    /// The peers for which [`Hub::handle_link_quality`] matters now.
+    pub fn links_to_measure(&self) -> impl Iterator<Item = NodeId> {
+        let is_wanted =
+            |node: &NodeId| self.peer(*node).is_some_and(|it| it.is_linked() && !it.is_behind());
+        self.pending.to_measure.iter().copied().filter(is_wanted).chain(self.behind())
+    }
+
+    pub(crate) fn note_round_trip(&mut self, peer: NodeId, round_trip_ms: u64) {
+        // The figures of a circuit are not measured again.
+        let known = self.peer_mut(peer);
+        known.round_trip_ms = if known.relayed { 0 } else { round_trip_ms };
+        if round_trip_ms > self.config.limits.forward_timeout_ms / 2 {
+            self.pending.to_measure.insert(peer);
+        } else {
+            self.pending.to_measure.remove(&peer);
+        }
     }
 
     /// Whether the peer that has forwarded the request has executed the request itself by now, as after a pause of this node.

@@ -7,6 +7,10 @@ use crate::stamp::Stamp;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
+    /// Give this message to this client only, see [`crate::Hub::handle_foreign`].
+    ForDevice { client: String, topic: String, payload: Vec<u8> },
+    /// A message of another node had no room to wait for the merge.
+    ForeignDropped { key: ShadowKey },
     /// A write was accepted here.
     Written {
         key: ShadowKey,

@@ -83,6 +83,7 @@ impl Hub {
         self.forget_if_due(peer, now);
         self.advance_pending(now);
         self.continue_fetches(Some(peer), now);
+        self.release_foreign(now);
         self.finish();
     }
 
@@ -121,6 +122,7 @@ impl Hub {
             return Ok(());
         }
         self.record_contact(peer, now);
+        self.pending.to_measure.insert(peer);
         match frame {
             Frame::Hello(hello) => self.handle_hello(peer, &hello, now),
             Frame::Items { number, range, settles, items } => {
@@ -155,7 +157,9 @@ impl Hub {
             Frame::CaughtUp(number) => self.report_caught_up(peer, number),
             Frame::Answer { id, status, body } => self.handle_answer(peer, id, status, body, now),
         }
+        self.review_first_sync(peer);
         self.advance_pending(now);
+        self.release_foreign(now);
         Ok(())
     }
 

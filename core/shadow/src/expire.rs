@@ -17,6 +17,7 @@ impl Hub {
         self.keep_time(now);
         self.advance_pending(now);
         self.continue_fetches(None, now);
+        self.release_foreign(now);
         self.expire_sketches(now);
         self.wake_leaves(now);
         self.end_overrides(now);
@@ -46,6 +47,7 @@ impl Hub {
         [
             self.pending.deadline_ms(),
             self.fetch_deadline_ms(),
+            self.foreign.due_ms,
             sweep,
             part,
             override_ends,

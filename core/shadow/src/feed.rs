@@ -28,6 +28,7 @@ impl Hub {
         self.mono_ms = now.mono_ms;
         if let Some(known) = self.try_peer_mut(peer).filter(|known| known.up) {
             known.pace.handle_link_quality(quality);
+            self.note_round_trip(peer, quality.rtt_ms);
         }
         self.finish();
     }

@@ -18,6 +18,11 @@ pub struct HubStats {
     /// Accepted writes.
     pub accepted: u64,
     pub rejected: u64,
+    /// Requests that got 503, because their shadow may exist elsewhere.
+    pub unknown: u64,
+    pub is_in_first_sync: bool,
+    /// Messages of other nodes that a device got in part, or not at all.
+    pub outdated: u64,
     /// Writes accepted without contact to their home node.
     pub partitioned: u64,
     /// Merges that changed the visible state.
@@ -57,6 +62,9 @@ impl Observe for HubStats {
         meter.set("shadows.reads_total", self.reads);
         meter.set("shadows.accepted_total", self.accepted);
         meter.set("shadows.rejected_total", self.rejected);
+        meter.set("shadows.unknown_total", self.unknown);
+        meter.set("shadows.first_sync", u64::from(self.is_in_first_sync));
+        meter.set("shadows.outdated_total", self.outdated);
         meter.set("shadows.merged_total", self.merged);
         meter.set("shadows.conflicts_total", self.conflicts);
         meter.set("shadows.frames_refused_total", self.frames_refused);

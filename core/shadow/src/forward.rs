@@ -135,7 +135,8 @@ impl Hub {
         let to = self.next_hop(decider);
         let is_in_vain = request.tries >= TRIES_MAX
             || request.declined.contains(&to)
-            || self.would_be_late(request, now);
+            || self.would_be_late(request, now)
+            || self.would_answer_late(request, to, now);
         if is_in_vain || !self.can_reach(decider) {
             return Route::Here(Standing::Partitioned);
         }
@@ -174,6 +175,9 @@ impl Hub {
             // An older release would pass the new status on to its client. It tries again, and then accepts the request itself.
             let can_ask_another = self.peer_mut(from).supports_shared_work;
             (if can_ask_another { DECLINED } else { NOT_RESPONSIBLE }, Vec::new())
+        } else if self.peer_mut(from).relayed && self.is_unknown(key) {
+            // Only over a link does the sender put its copy of the shadow ahead of the request.
+            (NOT_RESPONSIBLE, Vec::new())
         } else if is_substitute || self.decider(key, &[]) == self.config.node {
             self.settle_for(from, key, kind, &payload, now)
         } else {
@@ -234,7 +238,7 @@ impl Hub {
         }
     }
 
-    fn decider(&self, key: &ShadowKey, declined: &[NodeId]) -> NodeId {
+    pub(crate) fn decider(&self, key: &ShadowKey, declined: &[NodeId]) -> NodeId {
         if let Some(home) = self.home(key).filter(|_| !self.sites.is_local(key)) {
             return home.node;
         }
@@ -271,6 +275,7 @@ impl Hub {
         now: Now,
     ) -> u64 {
         self.stats.forwarded += 1;
+        self.pending.to_measure.insert(to);
         self.pending.last_number += 1;
         let number = self.request_number(to, self.pending.last_number);
         let frame = Frame::Forward {

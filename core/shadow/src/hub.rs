@@ -17,7 +17,10 @@ use crate::cache::{ShadowCache, ShadowRows, read_row, read_row_key, row_key};
 use crate::document::Shadow;
 use crate::event::Event;
 use crate::feed_numbers::Feed;
+use crate::fetch::Fetch;
 pub use crate::figures::HubStats;
+use crate::first_sync::{FirstSync, ROW_FIRST_SYNC};
+use crate::foreign::Foreign;
 use crate::history::History;
 use crate::home::Home;
 use crate::key::ShadowKey;
@@ -30,7 +33,6 @@ use crate::pending::Pending;
 use crate::policy::Policies;
 use crate::quarantine::Quarantine;
 use crate::restored_disk::RestoredDisk;
-use crate::room::Fetch;
 use crate::sites::{ROW_CURSORS, ROW_HUB, ROW_LEAF, Sites};
 use crate::sync::PEERS_MAX;
 use crate::version::SLOTS;
@@ -44,9 +46,6 @@ pub struct Limits {
     /// Levels of nesting in a section. AWS IoT documents 5, 6 and 8 in different places, and its error message says
     /// "6".
     pub depth_max: usize,
-    /// Simultaneous requests of one connection, for [`crate::InFlight`]. AWS IoT: 10; further ones are refused with
-    /// 429.
-    pub in_flight_max: usize,
     /// Shadows on this node; further ones are refused with 429. A part is reserved for this node's own clients.
     /// Lower: devices are refused; higher: about a kilobyte each.
     pub shadows_max: usize,
@@ -90,7 +89,6 @@ impl Default for Limits {
         Self {
             state_bytes_max: 8 << 10,
             depth_max: 6,
-            in_flight_max: 10,
             shadows_max: 200_000,
             leaf_shadows_max: 20_000,
             hot_shadows_max: 2_048,
@@ -236,8 +234,10 @@ pub struct Hub {
     pub(crate) restored_disk: RestoredDisk,
     pub(crate) lost_homes: LostHomes,
     pub(crate) leaving: Option<Leaving>,
-    /// Shadows that this node had no room for, and that its clients wait for now.
+    /// Shadows that this node lacks, and that its clients wait for now.
     pub(crate) fetches: BTreeMap<ShadowKey, Fetch>,
+    pub(crate) first_sync: FirstSync,
+    pub(crate) foreign: Foreign,
     pub(crate) sweep_after: Option<ShadowKey>,
     pub(crate) sweep_at_ms: Option<u64>,
     /// No search for the oldest deleted shadows begins before this time.
@@ -296,6 +296,8 @@ impl Hub {
             lost_homes: LostHomes::default(),
             leaving: None,
             fetches: BTreeMap::new(),
+            first_sync: FirstSync::default(),
+            foreign: Foreign::default(),
             sweep_after: None,
             sweep_at_ms: None,
             next_forgetting_ms: 0,
@@ -376,6 +378,7 @@ impl Hub {
                 peer.supports_shared_work = from.left() > 0 && from.flag()?;
                 self.peers.insert(node, peer);
             }
+            Some((&ROW_FIRST_SYNC, rest)) => self.first_sync.load(rest, value)?,
             Some((&ROW_FORGOTTEN, node)) => self.lost_homes.load(node, value)?,
             Some((&kind @ (ROW_HUB | ROW_LEAF | ROW_CURSORS), id)) => {
                 self.load_site_row(kind, id, value)?;
@@ -463,6 +466,7 @@ impl Hub {
             reads: self.shadows.reads(),
             bytes: self.shadows.memory_bytes() + self.history.bytes(),
             pace_bytes_s: self.slowest_pace(),
+            is_in_first_sync: self.is_in_first_sync(),
             ..self.stats
         }
     }

@@ -3,6 +3,8 @@
 //! ```text
 //!  hub ─┬─ serve ──── request (parsing of requests), document (answers)
 //!       ├─ forward ── the node that decides a request; room (a node that is full)
+//!       ├─ fetch ──── a shadow that is not known here yet; first_sync
+//!       ├─ foreign ── the answers of other nodes, for a device
 //!       ├─ pending ── the order of requests that wait for another node; deadline (their time)
 //!       ├─ home ───── the node that assigns a shadow's version numbers; lost_home, leave
 //!       ├─ notify ─── `delta` and `documents`
@@ -10,7 +12,7 @@
 //!       ├─ feed ───── pace (speed of a backlog)
 //!       ├─ reconcile ─ sketch (difference of two sets)
 //!       ├─ sites ──── a leaf and its hub, which exchange only a share
-//!       ├─ quarantine (faulty peers), history
+//!       ├─ quarantine (faulty peers), history, fleet (forecasts and open deltas)
 //!       ├─ cache (an index of all shadows, and those used recently)
 //!       ├─ expire ─── overrides (manual changes at a device), policy (precedence of the sections)
 //!       └─ document ─ desired (automerge in epochs), leaves (registers), version
@@ -34,11 +36,14 @@ mod exchange;
 mod expire;
 mod feed;
 mod feed_numbers;
+mod fetch;
 mod figures;
+mod first_sync;
+mod fleet;
+mod foreign;
 mod forward;
 mod history;
 mod home;
-mod in_flight;
 mod leave;
 mod leaves;
 mod lost_home;
@@ -70,16 +75,18 @@ mod wire;
 
 pub use cache::ShadowRows;
 pub use event::Event;
+pub use fleet::{Forecast, OpenDelta, OpenValue};
+pub use foreign::Statement;
 pub use history::{Change, Entry, Reason, What};
 pub use home::{Home, PreviousHome};
 pub use hub::{Effect, Hub, HubConfig, HubStats, Limits, LoadError, Output, PeerError, Rules};
-pub use in_flight::InFlight;
 pub use key::{RequestKind, ShadowKey, parse_topic};
 pub use leave::ShadowsLeft;
 pub use notify::{ChangeOrigin, is_notification, notification_id, resent_delta};
 pub use pace::{LOSSY_FRAME_BYTES_MAX, LinkQuality, PACE_BYTES_S_MAX, WINDOW_BYTES_MAX};
 pub use policy::{POLICIES_MAX, Policies, Policy, PolicyError, PolicyRule};
 pub use quarantine::Quarantine;
+pub use request::{Reject, Update};
 pub use sites::LeafShare;
 pub use stamp::Stamp;
 

@@ -46,6 +46,8 @@ pub struct Peer {
     pub refused: BTreeSet<ShadowKey>,
     pub sending: Sending,
     pub pace: Pace,
+    /// The round trip of this link; 0: not measured.
+    pub round_trip_ms: u64,
     /// Requested shadows; [`Peer::read`] does not move before they arrive.
     missing: BTreeSet<ShadowKey>,
     /// More shadows are missing than can be remembered: [`Peer::read`] does not move before the next greeting.
@@ -230,7 +232,7 @@ impl Peer {
         self.hello_received = false;
         self.their_greeting = None;
         self.refused.clear();
-        self.pace = Pace::default();
+        (self.pace, self.round_trip_ms) = (Pace::default(), 0);
         self.begin_reading(false);
         self.restart_sending();
     }
@@ -283,11 +285,24 @@ impl Peer {
 
     /// Whether the peer's backlog has arrived on this link, and this shadow with it.
     pub fn has_sent_backlog(&self, key: &ShadowKey) -> bool {
+        self.has_reached_head() && !self.is_missing(key)
+    }
+
+    /// Whether the peer's backlog has arrived on this link, except the missing shadows.
+    pub fn has_reached_head(&self) -> bool {
         let floor = self.floor.max(self.floor_then.unwrap_or(0));
         let is_reading = self.begun && self.sketch.is_none() && !self.settling;
-        is_reading
-            && !self.missing.contains(key)
-            && self.their_greeting.is_some_and(|greeting| floor >= greeting.head)
+        is_reading && self.their_greeting.is_some_and(|greeting| floor >= greeting.head)
+    }
+
+    /// Whether this shadow came in part, or had no room.
+    pub fn is_missing(&self, key: &ShadowKey) -> bool {
+        self.missing.contains(key)
+    }
+
+    /// Whether the peer may have more of this shadow than has arrived.
+    pub fn may_have_more(&self, key: &ShadowKey) -> bool {
+        !self.has_sent_backlog(key) || self.missing_more
     }
 
     /// Sets the id of the feed; in a new feed nothing was read.

@@ -9,7 +9,7 @@
 //! 3. When a request is executed out of its turn, the requests that were sent behind it are executed again. A peer that has
 //!    refused a request refuses those too, so that they are executed once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use outpost_model::{NodeId, Now};
 
@@ -27,6 +27,8 @@ pub(crate) struct Pending {
     queues: BTreeMap<QueueId, VecDeque<Entry>>,
     /// The number of the last request that was sent.
     pub last_number: u64,
+    /// Peers whose link is slow, or has carried a frame since its last measurement.
+    pub to_measure: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -49,7 +51,7 @@ struct Sent {
 
 impl Pending {
     pub fn new(last_number: u64) -> Self {
-        Self { queues: BTreeMap::new(), last_number }
+        Self { queues: BTreeMap::new(), last_number, to_measure: BTreeSet::new() }
     }
 
     pub fn len(&self) -> usize {

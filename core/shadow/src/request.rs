@@ -44,11 +44,6 @@ impl Reject {
         Self::new(400, "Invalid version")
     }
 
-    pub(crate) fn busy() -> Self {
-        Self::new(429, "Too many requests of this connection are under way")
-            .at_limit("limits.shadow_in_flight_max")
-    }
-
     pub(crate) fn too_large() -> Self {
         Self::new(413, "The payload exceeds the maximum size allowed")
             .at_limit("limits.shadow_bytes_max")

@@ -1,16 +1,12 @@
 //! The room for shadows on a node. Peers cannot fill its last part, which is reserved for the node's own clients.
-//!
-//! A node that has left out shadows of peers may lack the one that a client asks for. The request then waits while the
-//! node fetches that shadow from its peers.
+//! [`crate::fetch`] gets a shadow that was left out, when a client asks for it.
 
-use std::collections::BTreeSet;
-
-use outpost_model::{NodeId, Now};
+use outpost_model::Now;
 
 use crate::event::Event;
 use crate::home::Home;
 use crate::hub::{Hub, Output};
-use crate::key::{RequestKind, ShadowKey};
+use crate::key::ShadowKey;
 
 /// Room that is reserved for shadows of this node's own clients: a quarter of `limits.shadows_max`, and at most this
 /// many. Lower: peers crowd out more of a site's devices; higher: a node stops storing shadows of peers earlier.
@@ -22,24 +18,6 @@ const FORGOTTEN_AT_ONCE: usize = 1_024;
 
 /// Pause after a search that has found too few records which all peers have.
 const SEARCH_EVERY_MS: u64 = 1_000;
-
-/// A shadow that was requested from peers.
-#[derive(Debug)]
-pub(crate) struct Fetch {
-    /// Peers that have not answered.
-    asked: BTreeSet<NodeId>,
-    deadline_ms: u64,
-    requests: Vec<Waiting>,
-}
-
-/// The arguments of [`Hub::handle_request`].
-#[derive(Debug)]
-pub(crate) struct Waiting {
-    pub kind: RequestKind,
-    pub payload: Vec<u8>,
-    pub id: u64,
-    pub client: Option<String>,
-}
 
 impl Hub {
     /// Whether there is no room even for a shadow of this node's own clients.
@@ -93,58 +71,5 @@ impl Hub {
     /// Whether peers may have shadows for which this node had no room.
     pub(crate) fn may_lack_shadows(&self) -> bool {
         self.stats.not_stored > 0 || !self.has_room_for_peers()
-    }
-
-    /// Whether a request has to wait for its shadow.
-    pub(crate) fn should_fetch(&self, key: &ShadowKey) -> bool {
-        let waiting = || self.fetches.values().map(|fetch| fetch.requests.len()).sum::<usize>();
-        (self.may_lack_shadows() || self.awaits_from_hub(key))
-            && !self.sites.is_local(key)
-            && self.shadows.facts(key).is_none()
-            && key.is_valid()
-            && !self.is_full()
-            && self.peers.values().any(crate::peer::Peer::is_linked)
-            && waiting() < self.config.limits.forwards_max
-    }
-
-    pub(crate) fn fetch_first(&mut self, key: ShadowKey, request: Waiting, now: Now) {
-        if let Some(fetch) = self.fetches.get_mut(&key) {
-            return fetch.requests.push(request);
-        }
-        let linked = self.peers.iter().filter(|(_, peer)| peer.is_linked());
-        let asked: BTreeSet<NodeId> = linked.map(|(node, _)| *node).collect();
-        for peer in &asked {
-            self.ask_for(*peer, std::slice::from_ref(&key));
-        }
-        let deadline_ms = now.mono_ms + self.config.limits.forward_timeout_ms;
-        self.fetches.insert(key, Fetch { asked, deadline_ms, requests: vec![request] });
-    }
-
-    /// A peer has sent all that it has of a shadow, which may be nothing.
-    pub(crate) fn note_fetched(&mut self, peer: NodeId, key: &ShadowKey) {
-        if let Some(fetch) = self.fetches.get_mut(key) {
-            fetch.asked.remove(&peer);
-        }
-    }
-
-    /// Serves the requests whose shadow has arrived or will not arrive in time. The peer `gone` will not answer.
-    pub(crate) fn continue_fetches(&mut self, gone: Option<NodeId>, now: Now) {
-        let shadows = &self.shadows;
-        let is_over = |key: &ShadowKey, fetch: &mut Fetch| {
-            fetch.asked.retain(|peer| Some(*peer) != gone);
-            fetch.asked.is_empty()
-                || fetch.deadline_ms <= now.mono_ms
-                || shadows.facts(key).is_some()
-        };
-        let over: Vec<(ShadowKey, Fetch)> = self.fetches.extract_if(.., is_over).collect();
-        for (key, fetch) in over {
-            for Waiting { kind, payload, id, client } in fetch.requests {
-                self.serve(key.clone(), kind, &payload, id, client, now);
-            }
-        }
-    }
-
-    pub(crate) fn fetch_deadline_ms(&self) -> Option<u64> {
-        self.fetches.values().map(|fetch| fetch.deadline_ms).min()
     }
 }

@@ -5,6 +5,7 @@ use outpost_model::{NodeId, Now};
 use crate::desired::WriteContext;
 use crate::document::Shadow;
 use crate::event::Event;
+use crate::fetch::Waiting;
 use crate::forward::Request;
 use crate::home::Home;
 use crate::hub::{Hub, Output};
@@ -14,7 +15,6 @@ use crate::mutations::{Mutation, is_active};
 use crate::notify::ChangeOrigin;
 use crate::policy::Policy;
 use crate::request::{Reject, Update, parse_bare, parse_update, token_of};
-use crate::room::Waiting;
 use crate::stamp::Stamp;
 use crate::sync::ForwardedKind;
 use crate::version::Class;
@@ -52,20 +52,6 @@ impl Hub {
         } else {
             self.serve(key, kind, payload, id, client, now);
         }
-        self.finish();
-    }
-
-    /// Rejects a request without parsing it: its connection has too many in progress.
-    pub fn refuse_busy(
-        &mut self,
-        key: &ShadowKey,
-        kind: RequestKind,
-        payload: &[u8],
-        id: u64,
-        now: Now,
-    ) {
-        let refused = (Reject::busy(), token_of(payload));
-        self.respond(key, kind, id, Err(refused), now);
         self.finish();
     }
 
@@ -303,7 +289,7 @@ impl Hub {
     }
 
     /// Rejects writes to `desired` for values that only the device may set.
-    fn check_policies(&self, key: &ShadowKey, update: &Update) -> Result<(), Reject> {
+    pub(crate) fn check_policies(&self, key: &ShadowKey, update: &Update) -> Result<(), Reject> {
         let policies = &self.config.rules.policies;
         let refused = |(path, value): &&(String, Option<String>)| {
             value.is_some() && policies.of(&key.thing, path) == Policy::ReportedOnly
@@ -366,7 +352,14 @@ impl Hub {
         }
     }
 
-    fn respond(&mut self, key: &ShadowKey, kind: RequestKind, id: u64, outcome: Outcome, now: Now) {
+    pub(crate) fn respond(
+        &mut self,
+        key: &ShadowKey,
+        kind: RequestKind,
+        id: u64,
+        outcome: Outcome,
+        now: Now,
+    ) {
         let (status, body) = match outcome {
             Ok(body) => (200, body),
             Err((reject, token)) => {

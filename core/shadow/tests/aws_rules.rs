@@ -361,21 +361,6 @@ fn names_that_are_not_allowed_are_400_on_their_own_topic() {
 }
 
 #[test]
-fn a_request_beyond_those_allowed_under_way_is_429() {
-    let mut net = Net::new(1, &Limits::default());
-    let (key, now) = (ShadowKey::classic("lamp"), net.now(0));
-    let payload = br#"{"state":{"reported":{"a":1}},"clientToken":"t"}"#;
-    net.nodes[0].hub.refuse_busy(&key, RequestKind::Update, payload, 7, now);
-    net.drain(0);
-    net.settle();
-    let (id, status, body) = net.nodes[0].replies.remove(0);
-    assert_eq!((id, status), (7, 429));
-    fits(&body, &json!({"code": 429, "clientToken": "t"}), "the reply");
-    assert_eq!(net.take_published(0, "update/rejected"), [body]);
-    assert!(net.document(0, &key).is_none(), "nothing was written");
-}
-
-#[test]
 fn a_deleted_shadow_is_remembered_for_48_hours_and_then_begins_anew() {
     let hours = |hours: u64| hours * 3_600_000;
     for (later_ms, version) in [(hours(48) - 1, 5), (hours(48), 1)] {

@@ -5,8 +5,13 @@
 //!                 └─ B, with the things `b-*`
 //! ```
 
+mod fleet;
+mod foreign;
 mod hostile;
+mod large_share;
 mod schedules;
+mod slow_line;
+mod unknown;
 
 use outpost_model::Share;
 use outpost_shadow::{ChangeOrigin, Event, LeafShare, Limits, RequestKind, Rules, ShadowKey};

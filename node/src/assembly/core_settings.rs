@@ -43,6 +43,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         connect_timeout_ms: u64::from(limits.connect_timeout_s) * 1000,
         retained_max: limits.retained_max,
         directory_max: limits.directory_max,
+        shadow_in_flight_max: limits.shadow_in_flight_max,
         subscribe_wait_ms: cluster.map_or(0, |cluster| cluster.subscribe_wait_ms.into()),
         fixed_interest: cluster
             .filter(|cluster| cluster.hub.is_none())
@@ -128,7 +129,6 @@ pub(crate) fn hub_config(config: &Config, node: NodeId) -> HubConfig {
             depth_max: config.limits.shadow_depth_max,
             history_max: config.limits.shadow_history_max,
             history_each_max: config.limits.shadow_history_each_max,
-            in_flight_max: config.limits.shadow_in_flight_max,
             deleted_keep_ms: u64::from(config.limits.shadow_deleted_keep_h) * 3_600_000,
             ..outpost_shadow::Limits::default()
         },

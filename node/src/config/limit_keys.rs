@@ -194,9 +194,9 @@ section! {
         /// Levels of objects and arrays in `desired` or `reported`, the section itself included (AWS documents 5, 6 and
         /// 8). Deeper updates are rejected with 400. Metric: `outpost_shadows_rejected_total`.
         pub shadow_depth_max: usize = 6, if Range(1, 64);
-        /// Unanswered shadow requests of one connection (AWS: 10). Further ones are rejected with 429. Lower: devices
-        /// that do not wait for answers are refused; higher: one client can occupy the shadow service. Metric:
-        /// `outpost_shadows_rejected_total`.
+        /// Unanswered shadow requests of one connection (AWS: 10). At the limit the connection's next publish waits. Lower: a
+        /// burst of requests takes longer; higher: one client can occupy the shadow service. Metric:
+        /// `outpost_shadows_waits_total`.
         pub shadow_in_flight_max: usize = 10, if Range(1, 10_000);
         /// Entries in the history of all shadows together; 0 keeps none. Lower: `outpost shadow why` can explain less;
         /// higher: about 600 bytes each, in memory and on disk, and at most an eighth of `memory_bytes_max` together.

@@ -72,6 +72,9 @@ pub trait Backend: Send + Sync + 'static {
         gone: bool,
     ) -> BoxFuture<'_, Result<Option<(NodeId, bool)>, ShadowsDown>>;
 
+    /// Whether the first sync may still bring shadows of this key's thing.
+    fn awaits_shadows_of(&self, key: ShadowKey) -> BoxFuture<'_, Result<bool, ShadowsDown>>;
+
     /// Up to `limit` shadows with their versions. Their things begin with `prefix`, and they come after `after` in the
     /// order of thing and name. A thing's classic, unnamed shadow comes first.
     fn shadow_list(

@@ -12,11 +12,16 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::changes::{Changes, Glance, Look};
+use super::reading::Reader;
 use crate::mqtt::data_thread::{NewLink, Request};
 use crate::registry::OutsideShare;
 
 /// The answer to an HTTP request: status and body.
 pub type HttpResponse = (u16, Vec<u8>);
+
+/// The shadow may exist, but has not reached this node.
+#[derive(Debug, Clone, Copy)]
+pub struct NotKnownYet;
 
 /// A peer whose shadow frames are ignored for a while.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,11 +67,15 @@ pub enum ShadowCommand {
         reply: oneshot::Sender<HttpResponse>,
     },
     /// From a rule: the local replica of a shadow. Unlike a request, this publishes nothing.
-    Document(ShadowKey, oneshot::Sender<Option<Vec<u8>>>),
+    Document(ShadowKey, oneshot::Sender<Result<Option<Vec<u8>>, NotKnownYet>>),
+    /// From HTTP: whether the first sync may still bring shadows of this key's thing.
+    IsAwaited(ShadowKey, oneshot::Sender<bool>),
     /// From a rule: an update, with the name for the shadow's history.
     Update { client: String, key: ShadowKey, payload: Bytes, reply: oneshot::Sender<HttpResponse> },
     /// From the health of devices: the states and deltas of shadows.
     Look(Look, oneshot::Sender<Vec<Glance>>),
+    /// From [`ShadowHandle::read`].
+    Read(Reader),
     /// From HTTP: list shadows.
     List {
         prefix: String,

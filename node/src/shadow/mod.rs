@@ -4,13 +4,14 @@ mod actor;
 mod changes;
 mod handle;
 mod links;
+mod reading;
 mod resend;
 mod rows;
 mod thread;
 
 pub use actor::{ShadowActor, ShadowMsg, ShadowSpec};
 pub use changes::{Changes, Glance, Look};
-pub use handle::{HttpResponse, QuarantinedPeer, ShadowCommand, ShadowHandle, Sites};
+pub use handle::{HttpResponse, NotKnownYet, QuarantinedPeer, ShadowCommand, ShadowHandle, Sites};
 pub use links::HubLinks;
 pub use outpost_shadow::{LeafShare, ShadowsLeft};
 pub use resend::Resent;

@@ -13,6 +13,7 @@ pub enum Resent {
     /// The device reports all that is desired.
     NoDelta,
     NoShadow,
+    NotKnownYet,
     /// A full queue or a full disk.
     Refused,
 }
@@ -22,6 +23,7 @@ impl ShadowHandle {
     pub async fn resend_delta(&self, key: ShadowKey, shard: &DataThreadHandle) -> Option<Resent> {
         let topic = key.topic("update/delta");
         let document = self.ask(|reply| ShadowCommand::Document(key, reply)).await?;
+        let Ok(document) = document else { return Some(Resent::NotKnownYet) };
         let Some(document) = document else { return Some(Resent::NoShadow) };
         let Some(delta) = resent_delta(&document) else { return Some(Resent::NoDelta) };
         let reason = shard.publish(LocalPublish::new(topic, delta)).await.ok()?;

@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 
 use super::actor::ShadowSpec;
 use super::changes::mentions_reported;
-use super::handle::{HttpResponse, QuarantinedPeer, ShadowCommand, Sites};
+use super::handle::{HttpResponse, NotKnownYet, QuarantinedPeer, ShadowCommand, Sites};
 use super::rows::StoredRows;
 use crate::mqtt::data_thread::{Command, Request};
 use crate::system::clock::now;
@@ -34,7 +34,7 @@ pub const REQUESTS_MAX: usize = 1_024;
 /// Waiting requests whose rows go to the store together. Higher: fewer wake-ups of the store, and later answers to the first.
 const REQUESTS_IN_A_BATCH: usize = 32;
 
-/// Interval between measurements of a link that carries a backlog.
+/// Interval between measurements of a link that is slow, or carries shadows.
 const MEASURE_LINKS_EVERY: Duration = Duration::from_millis(250);
 
 /// Interval between measurements of the shadows' memory, while there are requests. Shorter: needless wake-ups; longer: the
@@ -124,7 +124,7 @@ impl HubThread {
             }
         };
         spec.store.visit(Space::Shadows, &[], &mut load).map_err(|error| error.to_string())?;
-        let driver = ShadowDriver::new(hub, spec.hub.limits.in_flight_max);
+        let driver = ShadowDriver::new(hub);
         Ok(Self {
             spec,
             driver,
@@ -160,7 +160,8 @@ impl HubThread {
         let due = due.map(|ms| at + Duration::from_millis(ms.saturating_sub(now.mono_ms)));
         let measure_memory =
             (!self.is_memory_measured).then(|| self.memory_measured + MEASURE_MEMORY_EVERY);
-        let measure_link = hub.behind().next().map(|_| self.links_measured + MEASURE_LINKS_EVERY);
+        let measure_link =
+            hub.links_to_measure().next().map(|_| self.links_measured + MEASURE_LINKS_EVERY);
         [due, measure_memory, measure_link].into_iter().flatten().min()
     }
 
@@ -174,8 +175,8 @@ impl HubThread {
             (self.is_memory_measured, self.memory_measured) = (true, at);
         }
         if at >= self.links_measured + MEASURE_LINKS_EVERY {
-            let behind: Vec<NodeId> = self.driver.hub().behind().collect();
-            behind.into_iter().for_each(|peer| self.measure_link(peer));
+            let peers: Vec<NodeId> = self.driver.hub().links_to_measure().collect();
+            peers.into_iter().for_each(|peer| self.measure_link(peer));
             self.links_measured = at;
         }
     }
@@ -217,7 +218,11 @@ impl HubThread {
                 let id = self.driver.http_request(key, kind, &payload, now);
                 self.replies.insert(id, reply);
             }
-            ShadowCommand::Document(key, reply) => _ = reply.send(hub.document(&key, now)),
+            ShadowCommand::Document(key, reply) => {
+                let known = (!hub.is_unknown(&key)).then(|| hub.document(&key, now));
+                let _ = reply.send(known.ok_or(NotKnownYet));
+            }
+            ShadowCommand::IsAwaited(key, reply) => _ = reply.send(hub.awaits_shadows_of(&key)),
             ShadowCommand::Update { client, key, payload, reply } => {
                 let id = self.driver.request_as(&client, key, RequestKind::Update, &payload, now);
                 self.replies.insert(id, reply);
@@ -230,6 +235,7 @@ impl HubThread {
                 let _ = reply.send(list);
             }
             ShadowCommand::Look(look, reply) => _ = reply.send(look.take(hub)),
+            ShadowCommand::Read(reader) => reader.0(hub),
             ShadowCommand::History { key, limit, reply } => {
                 let _ = reply.send(hub.history(&key, limit));
             }
@@ -371,6 +377,15 @@ impl HubThread {
                     warn!(
                         "limits.shadows_max is nearly reached, and the rest is reserved for this node's own clients: \
                          shadows of other nodes are not stored, such as that of thing {:?}",
+                        key.thing
+                    );
+                }
+            }
+            Event::ForeignDropped { key } => {
+                if self.limit_notices.admit("FOREIGN_BYTES_MAX", now().mono_ms) {
+                    warn!(
+                        "FOREIGN_BYTES_MAX is reached: devices such as {:?} get only delta and documents for the changes of other \
+                         nodes, until the shadows are merged",
                         key.thing
                     );
                 }

@@ -21,7 +21,7 @@ const LOG_LINES: usize = 8;
 /// The node around the engine.
 pub trait Surroundings {
     /// The local replica of a shadow, as the JSON of `get/accepted`.
-    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowsDown>;
+    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowError>;
 
     fn random(&mut self) -> u64;
 
@@ -30,7 +30,12 @@ pub trait Surroundings {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct ShadowsDown;
+pub enum ShadowError {
+    /// The shadow hub is restarting. The message is tried again.
+    HubDown,
+    /// The shadow may exist at another node. A cut can last for days, so the rule fails for this message and goes on.
+    NotKnownYet,
+}
 
 pub(crate) struct Judge<'a> {
     pub settings: &'a Settings,
@@ -226,9 +231,14 @@ impl EventHost<'_> {
 
 impl Host for EventHost<'_> {
     fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, EvalError> {
-        self.surroundings.shadow(thing, name).map_err(|ShadowsDown| {
-            self.is_unavailable = true;
-            EvalError::Rule("the shadow hub does not answer".to_owned())
+        self.surroundings.shadow(thing, name).map_err(|error| match error {
+            ShadowError::HubDown => {
+                self.is_unavailable = true;
+                EvalError::Rule("the shadow hub does not answer".to_owned())
+            }
+            ShadowError::NotKnownYet => {
+                EvalError::Rule(format!("the shadow of {thing:?} has not reached this node yet"))
+            }
         })
     }
 

@@ -39,7 +39,7 @@ pub use definition::{
 };
 pub use engine::{Engine, Settings};
 pub use history::{History, Version};
-pub use judge::{ShadowsDown, Surroundings};
+pub use judge::{ShadowError, Surroundings};
 pub use outpost_actors::shard::RULE_FEEDS;
 pub use program::Program;
 pub use remedy::Remedy;

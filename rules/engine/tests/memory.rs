@@ -7,7 +7,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use outpost_rule_engine::{Engine, Program, Sample, Settings, ShadowsDown, Surroundings};
+use outpost_rule_engine::{Engine, Program, Sample, Settings, ShadowError, Surroundings};
 use outpost_rule_sql::{Dialect, Event, NoHost, Plan, StateLimits, function_names};
 use serde_json::json;
 
@@ -186,7 +186,7 @@ fn check(what: &str, payload: &str, work: impl FnOnce()) {
 struct Still;
 
 impl Surroundings for Still {
-    fn shadow(&mut self, _: &str, _: Option<&str>) -> Result<Option<Vec<u8>>, ShadowsDown> {
+    fn shadow(&mut self, _: &str, _: Option<&str>) -> Result<Option<Vec<u8>>, ShadowError> {
         Ok(None)
     }
 

@@ -14,6 +14,7 @@ use crate::shard::connection::held_publishes::HeldPublishes;
 use crate::shard::connection::slot::Phase;
 use crate::shard::diagnostics::incident::canonical;
 use crate::shard::diagnostics::refusals;
+use crate::shard::routing::requests::Asker;
 use crate::shard::{ConnId, Event, Kicked, Shard};
 
 impl Shard {
@@ -41,6 +42,11 @@ impl Shard {
             Phase::Open(_) if self.journal.is_busy() => self.connections.touch(conn, self.now),
             // Its publishes are held back, so that its packets are not read.
             Phase::Open(_) if connection.extras.blocks(|held| !held.is_empty()) => {
+                self.connections.touch(conn, self.now)
+            }
+            Phase::Open(_)
+                if connection.paused && self.acks.requests_of(Asker::Connection(conn)) > 0 =>
+            {
                 self.connections.touch(conn, self.now)
             }
             Phase::Open(_) if !connection.welcomed => self.close(conn, ReasonCode::Success, ""),

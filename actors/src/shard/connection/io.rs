@@ -383,6 +383,10 @@ impl Shard {
                 &self.config,
                 self.now,
             ) > 0;
+        let awaits_answers = is_publish && self.awaits_shadow_answers(conn);
+        if awaits_answers {
+            self.note_shadow_wait(conn);
+        }
         let part = if self.budget.pressure() >= Pressure::Slow { SHED_DIVISOR } else { 1 };
         let Some(connection) = self.connections.get_mut(conn) else { return false };
         let waits = match connection.phase {
@@ -393,6 +397,7 @@ impl Shard {
         // While publishes are held back, other packets are read: acknowledgements may make room.
         let waits = waits
             || paced
+            || awaits_answers
             || connection.extras.blocks(|held| {
                 held.is_full(part) && is_publish && next.first().is_some_and(|b| b & QOS_BITS != 0)
             });

@@ -6,6 +6,7 @@ use outpost_model::{MessageId, QoS};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::shard::durability::after_sync::{AckTo, AfterSync};
+use crate::shard::routing::requests::Asker;
 use crate::shard::routing::service::Service;
 use crate::shard::{Retained, Scheduler, Sessions, ShardJournal, Takeover};
 
@@ -17,7 +18,9 @@ pub(crate) struct Acks {
     /// Messages of this turn on which a cell panicked.
     pub(super) crashed: Vec<MessageId>,
     /// Requests that services work on, by number.
-    requests: BTreeMap<u64, (Service, AckTo)>,
+    requests: BTreeMap<u64, (Service, AckTo, Option<Asker>)>,
+    /// The number of requests of each asker that has any.
+    asked: BTreeMap<Asker, usize>,
     last_request_id: u64,
     under_way: [usize; Service::ALL.len()],
 }
@@ -50,17 +53,40 @@ impl Acks {
     }
 
     /// Number of a new request to a service.
-    pub(crate) fn begin_request(&mut self, service: Service, ack_to: AckTo) -> u64 {
+    pub(crate) fn begin_request(
+        &mut self,
+        service: Service,
+        ack_to: AckTo,
+        asker: Option<Asker>,
+    ) -> u64 {
+        if let Some(asker) = asker {
+            *self.asked.entry(asker).or_default() += 1;
+        }
         self.last_request_id += 1;
-        self.requests.insert(self.last_request_id, (service, ack_to));
+        self.requests.insert(self.last_request_id, (service, ack_to, asker));
         self.under_way[service.index()] += 1;
         self.last_request_id
     }
 
-    pub(crate) fn end_request(&mut self, request_id: u64) -> Option<AckTo> {
-        let (service, ack_to) = self.requests.remove(&request_id)?;
+    pub(crate) fn end_request(&mut self, request_id: u64) -> Option<(AckTo, Option<Asker>)> {
+        let (service, ack_to, asker) = self.requests.remove(&request_id)?;
         self.under_way[service.index()] -= 1;
-        Some(ack_to)
+        if let Some(asker) = asker {
+            match self.asked.get_mut(&asker) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => _ = self.asked.remove(&asker),
+            }
+        }
+        Some((ack_to, asker))
+    }
+
+    /// Whether the sender of a request learns of its refusal.
+    pub(crate) fn is_acknowledged(&self, request_id: u64) -> bool {
+        self.requests.get(&request_id).is_some_and(|(_, ack_to, _)| *ack_to != AckTo::None)
+    }
+
+    pub(crate) fn requests_of(&self, asker: Asker) -> usize {
+        self.asked.get(&asker).copied().unwrap_or(0)
     }
 
     pub(crate) fn requests(&self, service: Service) -> usize {

@@ -136,6 +136,11 @@ impl Shard {
             }
             recipients = &chosen.recipients;
         }
+        if matches!(to.source, Source::Peer | Source::Leaf(_))
+            && let Some(others) = self.divert_for_devices(message, recipients)
+        {
+            return self.deliver_to_all(message, from, waits, &others);
+        }
         let lacking = message
             .retain
             .then(|| self.replica().route_retained(message, from, recipients))

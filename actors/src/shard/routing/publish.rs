@@ -20,12 +20,8 @@ use crate::shard::bridge::{Kind, Taken};
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::routing::service::{SERVICE_REQUESTS_MAX, Service};
-use crate::shard::session::slot::SessionSlot;
-use crate::shard::{
-    Access, Acks, ConnId, Event, Events, Peers, Retained, Room, Router, Sessions, Shard,
-    ShardConfig,
-};
+use crate::shard::routing::service::SERVICE_REQUESTS_MAX;
+use crate::shard::{Access, ConnId, Peers, Retained, Room, Router, Sessions, Shard, ShardConfig};
 
 /// The receivers a message may reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +53,8 @@ pub struct LocalPublish {
     pub here_only: bool,
     /// Present for a shadow's `delta` and `documents`, whose receivers depend on it.
     pub shadow_origin: Option<ChangeOrigin>,
+    /// The client id of the only receiver, for another node's message that the shadow hub has checked.
+    pub only_to: Option<Box<str>>,
     /// `None`: never.
     pub expiry_s: Option<u32>,
     pub properties: Option<Box<MessageProperties>>,
@@ -72,6 +70,7 @@ impl LocalPublish {
             retain: false,
             here_only: false,
             shadow_origin: None,
+            only_to: None,
             expiry_s: None,
             properties: None,
         }
@@ -136,25 +135,6 @@ impl Sessions {
     fn is_noted(&self, session: u32) -> bool {
         let slot = self.get(session);
         slot.is_none_or(|slot| slot.durable || slot.will_kept)
-    }
-
-    fn request(
-        &self,
-        service: Service,
-        message: &Arc<Message>,
-        from: Option<u32>,
-        ack_to: AckTo,
-        acks: &mut Acks,
-        events: &mut Events,
-    ) {
-        let mut request_id = 0;
-        if ack_to != AckTo::None {
-            request_id = acks.begin_request(service, ack_to);
-        }
-        let (topic, payload) = (message.topic.clone(), message.payload.clone());
-        let from = from.and_then(|session| self.get(session));
-        let client = from.map(SessionSlot::client_id).unwrap_or_default();
-        events.push_back(Event::Request { service, topic, payload, client, request_id });
     }
 }
 
@@ -479,14 +459,7 @@ impl Shard {
             self.replica().retain(&message, connected);
         }
         if let Some(service) = service {
-            self.sessions.request(
-                service,
-                &message,
-                from,
-                ack_to,
-                &mut self.acks,
-                &mut self.events,
-            );
+            self.request(service, &message, from, ack_to);
         } else {
             let has_no_subscribers = recipients.is_empty()
                 && self.peers.may_report_no_subscribers(ack_to)

@@ -16,6 +16,7 @@ use crate::session::SessionMsg;
 use crate::shard::access::Coverage;
 use crate::shard::access::service::WaitingPacket;
 use crate::shard::cluster::peers::interest::UNWIDENED_LIMIT;
+use crate::shard::cluster::peers::subacks::Needs;
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::memory::subscription_bytes;
 use crate::shard::retained::replay::Replay;
@@ -196,6 +197,7 @@ impl Subscribing<'_> {
         }
         self.diagnostics.count_sys_subscription(filter.pattern(), true);
         self.feeds.watch_events(session, &name);
+        self.peers.add_cloud_filter(&name, self.events, self.now);
         self.router.receivers_changed();
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
@@ -253,6 +255,7 @@ impl Subscribing<'_> {
             }
         }
         self.scheduler.stop(cell);
+        self.peers.remove_cloud_filter(filter, self.now);
         self.router.receivers_changed();
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
@@ -302,7 +305,7 @@ impl Shard {
         request: Subscribe,
         refusals: &[Option<Arc<str>>],
     ) {
-        let (mut retained, mut announcement) = (Vec::new(), 0);
+        let (mut retained, mut needs) = (Vec::new(), Needs::default());
         let mut reasons = Vec::with_capacity(request.filters.len());
         let mut added = Vec::new();
         for (filter, options) in request.filters {
@@ -328,7 +331,8 @@ impl Shard {
             );
             reasons.push(match outcome {
                 Ok((filter, is_new)) => {
-                    announcement = announcement.max(self.peers.announcement_of(filter.as_str()));
+                    needs.number = needs.number.max(self.peers.announcement_of(filter.as_str()));
+                    needs.leaves |= self.peers.awaits_leaves_for(filter.as_str());
                     if filter.share_group().is_none()
                         && wants_retained(options.retain_handling, is_new)
                     {
@@ -354,7 +358,7 @@ impl Shard {
         let Some(slot) = self.sessions.get(session) else { return };
         let unanswered = slot.conn.map(|_| request.packet_id);
         let suback = SessionMsg::Subscribed(request.packet_id, reasons, false);
-        self.answer_when_confirmed(session, suback, announcement);
+        self.answer_when_confirmed(session, suback, needs);
         if retained.iter().any(|(filter, ..)| is_sys(filter.pattern())) {
             self.sys_tree().refresh_sys_for_subscriber();
         }
@@ -389,7 +393,7 @@ impl Shard {
         }
         self.raising().raise_subscriptions(session, &removed, false);
         let unsuback = SessionMsg::Subscribed(request.packet_id, reasons, true);
-        self.answer_when_confirmed(session, unsuback, 0);
+        self.answer_when_confirmed(session, unsuback, Needs::default());
     }
 
     /// A subscription of the node itself: matching messages come as [`crate::shard::Event::Local`] with this number.
@@ -405,6 +409,7 @@ impl Shard {
             &mut self.events,
             self.now,
         );
+        self.peers.add_cloud_filter(&pattern, &mut self.events, self.now);
         self.router.node_filters.push(pattern);
     }
 
@@ -416,6 +421,7 @@ impl Shard {
         };
         let pattern = filters.remove(index);
         self.router.table.remove(&pattern, &Route::Local(number));
+        self.peers.remove_cloud_filter(&pattern, self.now);
         self.router.receivers_changed();
         self.peers.announce_interest(
             &pattern,

@@ -6,10 +6,11 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use super::{
     FrameError, INTEREST_CHECK, INTEREST_FILTERS, INTEREST_STORED, INTEREST_VERSIONS,
-    VERSION_SHARED, read, written, written_as,
+    SHADOW_TOPICS, VERSION_SHARED, read, written, written_as,
 };
 use crate::codec::NAME_BYTES_MAX;
 use crate::frame::{Interest, InterestSync, NodeFilters};
+use crate::leaf::ShadowTopics;
 
 #[derive(SchemaWrite, SchemaRead)]
 pub(super) struct InterestBody<'a> {
@@ -91,6 +92,9 @@ pub(super) fn written_sync(sync: &InterestSync) -> Result<Bytes, FrameError> {
             let versions = versions.iter().map(|(node, version)| (node.0, *version)).collect();
             written(INTEREST_VERSIONS, &VersionsBody { is_all, versions })
         }
+        InterestSync::ShadowTopics(ref topics) => {
+            written(SHADOW_TOPICS, &topics.filters().collect::<Vec<&str>>())
+        }
         InterestSync::Filters(ref list) => {
             let NodeFilters { node, ref name, store_id, version, ref filters, is_last } = *list;
             let (name, filters) = (name.as_deref(), filters.iter().map(String::as_str).collect());
@@ -114,6 +118,13 @@ pub(super) fn sync(kind: u8, body: &[u8]) -> Result<InterestSync, FrameError> {
             let VersionsBody { is_all, versions } = read(kind, body)?;
             let versions = versions.into_iter().map(|(node, version)| (NodeId(node), version));
             InterestSync::Versions { is_all, versions: versions.collect() }
+        }
+        SHADOW_TOPICS => {
+            let filters: Vec<&str> = read(kind, body)?;
+            if filters.iter().any(|filter| TopicFilter::new(*filter).is_err()) {
+                return Err(FrameError::Invalid { kind, field: "filter" });
+            }
+            InterestSync::ShadowTopics(ShadowTopics::of(filters))
         }
         _ => InterestSync::Filters(node_filters(kind, body)?),
     })

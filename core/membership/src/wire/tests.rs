@@ -107,6 +107,9 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::StateSeen { feed_seq: 11 },
         PeerFrame::Barrier { number: 3 },
         PeerFrame::BarrierPassed { number: 3 },
+        PeerFrame::InterestSync(InterestSync::ShadowTopics(crate::leaf::ShadowTopics::of([
+            "$aws/#",
+        ]))),
         PeerFrame::Custody(crate::leaf::CustodyNote::KeepsQos0),
         PeerFrame::Custody(crate::leaf::CustodyNote::AskCursors(NodeId(4))),
         PeerFrame::Custody(crate::leaf::CustodyNote::Cursors(

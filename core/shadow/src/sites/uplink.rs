@@ -21,8 +21,8 @@ impl Hub {
     /// former member drops the shadows outside the share, except those of its own devices.
     pub fn set_hub(&mut self, hub: Option<(NodeId, &Share)>, now: Now) {
         self.mono_ms = now.mono_ms;
-        let present = self.sites.uplink.as_ref().map(|up| (up.hub, up.scope.share.things()));
-        if present == hub.map(|(hub, share)| (hub, share.things())) {
+        let present = self.sites.uplink.as_ref().map(|up| (up.hub, up.scope.share.things_digest()));
+        if present == hub.map(|(hub, share)| (hub, share.things_digest())) {
             return;
         }
         if hub.is_some() {
@@ -35,6 +35,10 @@ impl Hub {
         }
         // These rows follow the drops, so that a crash in between repeats the drops.
         peers.into_iter().for_each(|peer| self.drop_member(peer));
+        if let Some((hub, share)) = hub {
+            let before = self.sites.uplink.take().map(|uplink| uplink.scope.share);
+            self.await_share(hub, before.as_ref(), share);
+        }
         self.sites.uplink = hub.map(|(hub, share)| Uplink {
             hub,
             scope: self.new_scope(things_of(share)),
@@ -47,12 +51,6 @@ impl Hub {
         self.rename_feed();
         self.save_uplink();
         self.finish();
-    }
-
-    /// Whether the hub may have this shadow, although it has not arrived yet.
-    pub(crate) fn awaits_from_hub(&self, key: &ShadowKey) -> bool {
-        let hub = self.sites.own_hub().and_then(|hub| self.peer(hub));
-        hub.is_some_and(|hub| hub.is_linked() && !hub.has_sent_backlog(key))
     }
 
     fn drop_foreign(&mut self, share: &Share, now: Now) {

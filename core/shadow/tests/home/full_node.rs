@@ -58,6 +58,9 @@ fn peers_leave_room_for_the_nodes_own_devices() {
         assert_eq!(report(&mut net, 1, &thing("later", n), &json!({"v": 1})).1["version"], 1);
     }
     assert_eq!(net.nodes[SMALL].hub.stats().records, 12);
+    for (name, status) in [("large", 503), ("none", 404)] {
+        assert_eq!(answer(&mut net, SMALL, &thing(name, 38), RequestKind::Get, "").0, status);
+    }
 }
 
 #[test]
@@ -85,7 +88,7 @@ fn a_home_that_is_handed_to_a_full_node_arrives_whole() {
 }
 
 #[test]
-fn a_device_is_served_when_the_peers_do_not_answer() {
+fn a_shadow_that_was_left_out_is_not_absent_when_the_peers_do_not_answer() {
     for is_cut in [false, true] {
         let mut net = crowded();
         net.ask(SMALL, &thing("large", 38), RequestKind::Get, b"", Some(1));
@@ -96,7 +99,8 @@ fn a_device_is_served_when_the_peers_do_not_answer() {
             net.tick(SMALL);
         }
         while net.sync_one(SMALL) {}
-        assert_eq!(net.nodes[SMALL].replies.pop().map(|(_, status, _)| status), Some(404));
+        assert_eq!(net.nodes[SMALL].replies.pop().map(|(_, status, _)| status), Some(503));
+        assert!(net.nodes[SMALL].hub.is_unknown(&thing("large", 38)));
     }
 }
 

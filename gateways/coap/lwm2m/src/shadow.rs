@@ -133,6 +133,12 @@ impl<W> ShadowClient<W> {
                 self.finish();
                 Some(ShadowEvent::State(document.state))
             }
+            // The shadow may stay unknown during a long cut, and the reports must not wait for that.
+            ("get/rejected", 503) if self.requests.len() > 1 => {
+                self.finish();
+                self.requests.push_back((None, Vec::new()));
+                None
+            }
             (_, 429 | 500..) => {
                 self.handle_busy(now_ms);
                 None

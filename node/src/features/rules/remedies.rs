@@ -53,6 +53,7 @@ impl RuleFeature {
                     let why = match self.0.shadows.resend_delta(key, &self.0.data_thread).await? {
                         Resent::Sent | Resent::NoDelta => continue,
                         Resent::NoShadow => "has no such shadow",
+                        Resent::NotKnownYet => "may have a shadow that has not reached this node",
                         Resent::Refused => "has a full queue, or the disk is full",
                     };
                     self.count_failure(entry, format!("resend_delta: {thing:?} {why}")).await;

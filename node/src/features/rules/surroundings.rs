@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
-use outpost_rule_engine::{ShadowsDown, Surroundings};
+use outpost_rule_engine::{ShadowError, Surroundings};
 use outpost_shadow::ShadowKey;
 use tokio::runtime::Handle;
 
 use super::Shared;
-use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::shadow::{NotKnownYet, ShadowCommand, ShadowHandle};
 use crate::system::{cpu, random};
 
 /// Shadows that one round reads only once. A round with more reads them again.
@@ -26,7 +26,7 @@ impl<'a> NodeSurroundings<'a> {
 }
 
 impl Surroundings for NodeSurroundings<'_> {
-    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowsDown> {
+    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowError> {
         let key =
             name.map_or_else(|| ShadowKey::classic(thing), |name| ShadowKey::named(thing, name));
         if !key.is_valid() {
@@ -36,7 +36,8 @@ impl Surroundings for NodeSurroundings<'_> {
             return Ok(document.clone());
         }
         let asked = self.shadows.ask(|reply| ShadowCommand::Document(key.clone(), reply));
-        let document = Handle::current().block_on(asked).ok_or(ShadowsDown)?;
+        let document = Handle::current().block_on(asked).ok_or(ShadowError::HubDown)?;
+        let document = document.map_err(|NotKnownYet| ShadowError::NotKnownYet)?;
         if self.cache.len() == CACHED_SHADOWS {
             self.cache.clear();
         }

@@ -178,6 +178,12 @@ impl Backend for NodeBackend {
         })
     }
 
+    fn awaits_shadows_of(&self, key: ShadowKey) -> BoxFuture<'_, Result<bool, ShadowsDown>> {
+        Box::pin(async move {
+            self.shadows.ask(|reply| ShadowCommand::IsAwaited(key, reply)).await.ok_or(ShadowsDown)
+        })
+    }
+
     fn shadow_list(
         &self,
         prefix: String,

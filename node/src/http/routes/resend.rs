@@ -37,6 +37,7 @@ async fn resend(
     let thing = key.thing.clone();
     match within(handles.0.resend_delta(key, &handles.1)).await?.ok_or(ShadowsDown)? {
         Resent::NoShadow => Err(ApiError::new(404, format!("{thing:?} has no such shadow"))),
+        Resent::NotKnownYet => Err(ApiError::unavailable(super::shadows::NOT_KNOWN_YET)),
         Resent::Refused => Err(ApiError::unavailable("a queue or the disk is full; try again")),
         done => Ok(answer::<ResendDelta>(&DeltaResent { sent: done == Resent::Sent })),
     }

@@ -29,6 +29,9 @@ pub const NAMED_PAGE_MAX: usize = 100;
 /// The default page of AWS IoT Greengrass.
 const NAMED_PAGE_DEFAULT: usize = 25;
 
+pub(super) const NOT_KNOWN_YET: &str =
+    "the shadows of this thing have not reached this node yet; try again, or ask another node";
+
 /// `GET /things/{thing}/shadow?name=&form=`.
 pub(super) async fn get(
     backend: Data<Shared>,
@@ -136,6 +139,9 @@ pub(super) async fn list_named(
     }
     let paging = Paging { after: query.into_inner().next_token, limit: size };
     let after = checked_key(thing.clone(), paging.after.clone())?;
+    if within(backend.awaits_shadows_of(after.clone())).await?? {
+        return Err(ApiError::unavailable(NOT_KNOWN_YET));
+    }
     let found = within(backend.shadow_list(thing.clone(), Some(after), size + 1)).await??;
     let keys = found.into_iter().map(|(key, _)| key).take_while(|key| key.thing == thing);
     let Page { items, next } = paging.cut(keys.filter_map(|key| key.name), String::clone);

@@ -90,6 +90,10 @@ impl Backend for SmallNode {
         })
     }
 
+    fn awaits_shadows_of(&self, _: ShadowKey) -> BoxFuture<'_, Result<bool, ShadowsDown>> {
+        Box::pin(async { Ok(false) })
+    }
+
     fn shadow_list(
         &self,
         prefix: String,

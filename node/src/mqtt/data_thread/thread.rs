@@ -350,17 +350,12 @@ impl DataThread {
         let request_id = request.request_id;
         let number = if request_id == 0 { 0 } else { self.handle.new_request_id() };
         request.request_id = number;
-        let is_taken = self.ports.request(service, request);
-        if request_id == 0 {
-            let lost = u64::from(!is_taken);
+        if !self.ports.request(service, request) {
+            let lost = u64::from(!self.shard.borrow_mut().refuse_request(request_id, now()));
             self.handle.drops().requests[service.index()].fetch_add(lost, Ordering::Relaxed);
-            return;
-        }
-        if is_taken {
-            self.requests.borrow_mut().insert(number, (service, request_id));
-        } else {
-            self.shard.borrow_mut().ack_request(request_id, ReasonCode::QuotaExceeded, now());
             self.schedule_turn();
+        } else if request_id != 0 {
+            self.requests.borrow_mut().insert(number, (service, request_id));
         }
     }
 

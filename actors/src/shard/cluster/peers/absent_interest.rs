@@ -182,6 +182,7 @@ impl AbsentFilters<'_> {
         let changes = self.peers.get(node).map(|peer| peer.changes_to(filters));
         for frame in changes.into_iter().flatten() {
             self.peers.apply_interest(node, &frame, self.router, self.connections, self.journal)?;
+            self.peers.note_member_filters(node, &frame, self.events, self.now);
         }
         self.peers.store_version(node, version, self.journal);
         self.peers.own.lists_learned += 1;

@@ -8,6 +8,7 @@ use outpost_model::{Message, NodeId};
 
 use crate::session::SessionMsg;
 use crate::shard::cluster::peers::nodes::NodesView;
+use crate::shard::cluster::peers::subacks::Needs;
 use crate::shard::{LeafStats, PeerBacklog, Shard};
 
 impl Shard {
@@ -108,6 +109,7 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         peer.exchange.confirmation.handle_support();
         match sync {
+            InterestSync::Check { .. } if self.peers.holds_check(id, &sync) => {}
             InterestSync::Check { number, sent_ms, version } => {
                 self.replica().handle_check(id, number, sent_ms, version);
             }
@@ -125,14 +127,15 @@ impl Shard {
                 self.absent_filters().peer_versions(id, is_all, versions)
             }
             InterestSync::Filters(part) => self.absent_filters().peer_filters(id, part)?,
+            InterestSync::ShadowTopics(_) => return Err("a frame for leaves".to_owned()),
         }
         Ok(())
     }
 
-    pub(crate) fn answer_when_confirmed(&mut self, session: u32, answer: SessionMsg, number: u64) {
+    pub(crate) fn answer_when_confirmed(&mut self, session: u32, answer: SessionMsg, needs: Needs) {
         let Self { peers, sessions, events, config, now, .. } = self;
         if let Some((cell, answer)) =
-            peers.hold_answer((session, answer), number, sessions, events, config, *now)
+            peers.hold_answer((session, answer), needs, sessions, events, config, *now)
         {
             self.send(cell, answer);
         }

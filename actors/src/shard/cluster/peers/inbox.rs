@@ -286,7 +286,7 @@ impl Shard {
 
     fn has_room_for(&mut self, id: NodeId, event: &Arrived) -> bool {
         let message = &event.message;
-        if self.departures.holds_events() {
+        if self.departures.holds_events() || self.awaits_checks(message) {
             return false;
         }
         if message.qos == QoS::AtMostOnce {

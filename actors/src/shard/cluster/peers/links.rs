@@ -248,6 +248,7 @@ impl Shard {
         let wanted = peer.interest.all().into_iter().filter(|interest| interest.durable);
         let rows: Vec<Vec<u8>> = wanted.map(|i| interest_key(id, &i.pattern)).collect();
         self.node_forgotten(id);
+        self.peers.plan_review(self.now);
         let before = self.ledger.dropped_all();
         if id == self.config.node {
             self.outboxes().drop_outbox(id); // in a copy of another node's store; that node sends these messages
@@ -353,6 +354,7 @@ impl Shard {
                     &mut self.connections,
                     &mut self.journal,
                 )?;
+                self.peers.note_member_filters(id, &frame, &mut self.events, self.now);
             }
             PeerFrame::InterestSync(sync) => self.peer_interest_sync(id, sync)?,
             PeerFrame::TopicCursors(_) if peer.phase.has_received_hello() => {

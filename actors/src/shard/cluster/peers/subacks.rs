@@ -34,9 +34,17 @@ struct Waiting {
     session: u32,
     conn: ConnId,
     answer: SessionMsg,
-    /// The announcement that peers must confirm.
-    number: u64,
+    needs: Needs,
     due_ms: u64,
+}
+
+/// The confirmations that a SUBACK waits for.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Needs {
+    /// The announcement that peers must confirm.
+    pub number: u64,
+    /// Leaves of this hub are being sent a filter for the topics of their shadows.
+    pub leaves: bool,
 }
 
 impl Subacks {
@@ -92,12 +100,12 @@ impl Peers {
         events.log_limit("cluster.subscribe_wait_ms", None, &effect, now);
     }
 
-    /// Holds a SUBACK until peers have confirmed the announcement `number`. An UNSUBACK has the number 0, and only
+    /// Holds a SUBACK until peers have confirmed its filters. An UNSUBACK needs nothing, and only
     /// keeps its place behind the SUBACKs of its connection. Returns an answer that need not wait.
     pub(crate) fn hold_answer(
         &mut self,
         (session, answer): (u32, SessionMsg),
-        number: u64,
+        needs @ Needs { number, leaves }: Needs,
         sessions: &Sessions,
         events: &mut Events,
         config: &ShardConfig,
@@ -105,7 +113,9 @@ impl Peers {
     ) -> Option<(CellId, SessionMsg)> {
         let slot = sessions.get(session)?;
         let (cell, wait_ms) = (slot.cell, config.subscribe_wait_ms);
-        let Some(conn) = slot.conn.filter(|_| wait_ms > 0 && self.counts_interest()) else {
+        let Some(conn) =
+            slot.conn.filter(|_| wait_ms > 0 && (self.counts_interest() || self.has_leaf_links()))
+        else {
             return Some((cell, answer));
         };
         self.own.request_check(number);
@@ -113,11 +123,11 @@ impl Peers {
         if ahead >= SUBACKS_WAITING_MAX {
             let effect = "further SUBACKs do not wait for other nodes";
             events.log_limit("SUBACKS_WAITING_MAX", sessions.client_id(session), effect, now);
-        } else if ahead > 0 || self.is_delayed(number) {
+        } else if ahead > 0 || leaves || self.is_delayed(number) {
             let due_ms = now.mono_ms + wait_ms;
             let subacks = &mut self.subacks;
             subacks.of_connection.insert(conn, ahead + 1);
-            subacks.waiting.push_back(Waiting { session, conn, answer, number, due_ms });
+            subacks.waiting.push_back(Waiting { session, conn, answer, needs, due_ms });
             return None;
         }
         self.count_unconfirmed(number);
@@ -132,10 +142,12 @@ impl Peers {
         events: &mut Events,
         now: Now,
     ) -> Option<(CellId, SessionMsg)> {
-        while let Some(&Waiting { number, due_ms, .. }) = self.subacks.waiting.front() {
+        while let Some(&Waiting { needs: Needs { number, leaves }, due_ms, .. }) =
+            self.subacks.waiting.front()
+        {
             if due_ms <= now.mono_ms {
                 self.give_up_waiting(number, events, now);
-            } else if self.is_delayed(number) {
+            } else if self.is_delayed(number) || (leaves && self.awaits_leaves()) {
                 break;
             }
             let Some(Waiting { session, conn, answer, .. }) = self.subacks.pop() else {

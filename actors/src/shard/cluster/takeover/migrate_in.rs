@@ -417,7 +417,7 @@ impl Shard {
         part: (&DeliveryRecord, bool),
         message: &Arc<Message>,
     ) {
-        let (record, _) = part;
+        let (record, was_queued) = part;
         let Some(delivery) = delivery_of(0, record, message).filter(|_| !record.released) else {
             // The client has the message, and the connection for the PUBREL is gone.
             self.ledger.owed += 1;
@@ -430,6 +430,9 @@ impl Shard {
         }
         if !self.replica().admit_late_retained(session, part, message) {
             self.takeover.absences.repeats += 1;
+            return;
+        }
+        if was_queued && record.share.is_none() && self.divert_moved(session, message) {
             return;
         }
         self.takeover.reserve_next_seq(session, &mut self.sessions);

@@ -34,3 +34,16 @@ fn a_burst_is_merged_and_keeps_the_newest_value() {
         "waiting messages are bounded"
     );
 }
+
+#[test]
+fn reports_pass_the_read_of_a_shadow_that_is_not_known_yet() {
+    let mut client = ShadowClient::<()>::new(0);
+    client.start(0);
+    client.report(level(1), None).unwrap();
+    assert_eq!(client.poll_request(0).unwrap().0, "get");
+    let unknown = br#"{"clientToken":"1","code":503}"#;
+    assert_eq!(client.handle_message("get/rejected", unknown, 0), None);
+    assert_eq!(client.poll_request(0).unwrap().0, "update");
+    client.handle_message("update/accepted", br#"{"clientToken":"2"}"#, 0);
+    assert_eq!(client.poll_request(0).unwrap().0, "get");
+}

@@ -48,6 +48,10 @@ impl Peer {
     }
 
     fn shadow_filters(&self, share: &Share) -> Vec<(String, bool)> {
+        // A standby keeps no messages of these topics, and the hub would take the filters for those of a reader in the cloud.
+        if self.leaf.as_ref().is_some_and(|link| link.standby_for.is_some()) {
+            return Vec::new();
+        }
         let all = self.interest.all().into_iter();
         let of_things = all.filter(|one| share.filter_meets_things(&one.pattern));
         of_things
@@ -60,7 +64,7 @@ impl Peers {
     /// Adds the leaves that want a topic, or the hub if the topic goes up.
     pub(crate) fn find_leaf_links(&self, topic: &str, found: &mut Vec<Recipient>) {
         if let Some(hub) = self.leaves.hub {
-            let goes_up = self.share_of(hub).is_some_and(|share| share.goes_up(topic));
+            let goes_up = self.leaf_link(hub).is_some_and(|link| link.sends_up(topic));
             return found
                 .extend(goes_up.then_some(Recipient::LeafLink { peer: hub, durable: true }));
         }
@@ -106,7 +110,7 @@ impl Peers {
     }
 
     /// The leaves whose share lets a topic go down.
-    fn leaves_of(&self, topic: &str) -> BTreeSet<NodeId> {
+    pub(super) fn leaves_of(&self, topic: &str) -> BTreeSet<NodeId> {
         let (routes, mut found) = (&self.leaves.routes, BTreeSet::new());
         routes.down.matches(topic, |id| _ = found.insert(*id));
         if let Some(thing) = thing_of_crossing_topic(topic).filter(|_| !routes.things.is_empty()) {

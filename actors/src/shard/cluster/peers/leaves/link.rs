@@ -38,6 +38,7 @@ impl Peers {
         }
         self.send_to_peer(id, PeerFrame::Hello(hello), events);
         if self.hub().is_none() {
+            self.send_shadow_topics(id, events);
             let first = CustodyNote::Released { seq: 0, qos0: 0 };
             return self.send_to_peer(id, PeerFrame::Custody(first), events);
         }
@@ -150,6 +151,9 @@ impl Shard {
             return false;
         }
         self.leaf_link_down(id);
+        if self.peers.leaf_link(id).is_some_and(|link| link.shadow_topics.is_none()) {
+            self.review_shadow_topics();
+        }
         self.peers.hurry_qos0(&mut self.journal);
         self.retained.write_repeated(&mut self.journal);
         self.peers.links += 1;
@@ -157,7 +161,7 @@ impl Shard {
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return false };
         peer.begin_link(link, now.mono_ms, false);
         peer.exchange = Exchange::default();
-        peer.leaf.iter_mut().for_each(|link| link.fetch = None);
+        peer.leaf.iter_mut().for_each(|link| (link.fetch, link.unconfirmed_lists) = (None, 0));
         let hello = Hello {
             store_id,
             your_store_id: peer.record.store_id,
@@ -271,6 +275,10 @@ impl Shard {
                     &mut self.events,
                 );
             }
+            PeerFrame::InterestSync(InterestSync::ShadowTopics(_)) => {
+                self.peers.confirm_shadow_topics(id);
+                self.end_wait_for_leaves();
+            }
             PeerFrame::Custody(CustodyNote::KeepsQos0) => {
                 if let Some(link) = self.peers.leaf_link_mut(id) {
                     link.release.qos0 = Some(0);
@@ -302,6 +310,9 @@ impl Shard {
         match frame {
             PeerFrame::InterestSync(stored @ InterestSync::Stored { .. }) => {
                 self.peer_interest_sync(id, stored)?;
+            }
+            PeerFrame::InterestSync(InterestSync::ShadowTopics(topics)) => {
+                self.set_shadow_topics(id, topics);
             }
             PeerFrame::Custody(CustodyNote::Released { seq, qos0 }) => {
                 self.peers.leaves.copies.hub_releases = true;

@@ -24,13 +24,14 @@ mod qos0;
 mod release;
 mod rows;
 mod seen;
+mod shadow_topics;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_membership::interest::LocalInterest;
-use outpost_membership::leaf::Origins;
+use outpost_membership::leaf::{Origins, ShadowTopics};
 use outpost_model::{MessageId, NodeId, Now, Share};
 use outpost_store::Space;
 
@@ -87,6 +88,9 @@ pub(crate) struct Leaves {
     /// Leaves that may be due a release.
     releasing: BTreeSet<NodeId>,
     due_ms: Option<u64>,
+    /// The time of the next [`Shard::review_shadow_topics`].
+    review_ms: Option<u64>,
+    awaited: shadow_topics::Awaited,
 }
 
 impl Leaves {
@@ -115,6 +119,10 @@ pub(crate) struct LeafLink {
     ahead_ms: u64,
     /// The leaf's filters for shadow topics, which the hub announces to members. `true`: durable.
     shadow_filters: Vec<(String, bool)>,
+    /// The requests and answers of shadows that go up. `None`: not known yet. Only the leaf stores the list.
+    shadow_topics: Option<ShadowTopics>,
+    /// The lists of this link that the leaf has not sent back.
+    unconfirmed_lists: u64,
     /// Messages and bytes of the outbox, as counted in the totals.
     counted: [u64; 2],
     outside: u64,
@@ -157,6 +165,8 @@ impl LeafLink {
             ahead_ms: 0,
             needs_list: !is_hub,
             shadow_filters: Vec::new(),
+            shadow_topics: None,
+            unconfirmed_lists: 0,
             counted: [0; 2],
             outside: 0,
             dropped: 0,
@@ -215,7 +225,9 @@ impl Peers {
     }
 
     pub(crate) fn leaves_due_ms(&self) -> Option<u64> {
-        self.leaves.due_ms
+        let Leaves { due_ms, review_ms, ref awaited, .. } = self.leaves;
+        due_ms.or(review_ms).or(awaited.due_ms)?;
+        [due_ms, review_ms, awaited.due_ms].into_iter().flatten().min()
     }
 
     /// Whether a message with this first id has been here, through whichever hub. A repeat is counted.
@@ -373,6 +385,10 @@ impl Shard {
     /// One step of the work on second copies.
     pub(crate) fn leaves_timeout(&mut self) {
         let now_ms = self.now.mono_ms;
+        self.end_wait_for_leaves();
+        if self.peers.leaves.review_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+            self.review_shadow_topics();
+        }
         if self.peers.leaves.due_ms.take_if(|due_ms| *due_ms <= now_ms).is_none() {
             return;
         }
@@ -434,7 +450,7 @@ impl Shard {
                         link.lack = new.lack;
                     }
                 }
-                link.standby_for = new.standby_for;
+                (link.standby_for, link.shadow_topics) = (new.standby_for, None);
                 link.lacks_filters |= new.lacks_filters;
                 link.has_linked &= new.standby_for.is_none();
             }

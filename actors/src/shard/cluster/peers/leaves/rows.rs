@@ -1,6 +1,7 @@
 //! The stored row of a leaf or a hub.
 
 use minicbor::{Decode, Encode};
+use outpost_membership::leaf::ShadowTopics;
 use outpost_model::{NodeId, Now, Share};
 use outpost_store::{ReadError, Space};
 
@@ -41,6 +42,8 @@ struct LinkRecord {
     can_move: Option<bool>,
     #[n(13)]
     routed: Option<cursors::RoutedRecord>,
+    #[n(14)]
+    shadow_topics: Option<Vec<String>>,
 }
 
 impl Peers {
@@ -50,6 +53,7 @@ impl Peers {
         journal: &mut ShardJournal,
     ) {
         let Some(link) = self.leaf_link(id) else { return };
+        let shadow_topics = link.shadow_topics.as_ref().filter(|_| link.is_hub);
         let record = LinkRecord {
             name: link.name.clone(),
             up: link.share.up().to_vec(),
@@ -62,6 +66,7 @@ impl Peers {
             lacks_filters: Some(link.lacks_filters),
             gateway: Some(link.gateway),
             is_gap: link.lack.map(|lack| lack.is_gap),
+            shadow_topics: shadow_topics.map(|it| it.filters().map(str::to_owned).collect()),
             can_move: Some(link.can_move),
             routed: self.routed(id).map(cursors::Routed::record),
             lack: link.lack.map(|lack| (lack.source.map(|id| id.0), lack.after)),
@@ -85,6 +90,8 @@ impl Peers {
         let mut link = LeafLink { restarts, needs_list, ..LeafLink::new(name, share, is_hub) };
         link.standby_for = record.standby_for.map(NodeId);
         link.lacks_filters = record.lacks_filters == Some(true);
+        link.shadow_topics =
+            record.shadow_topics.map(|all| ShadowTopics::of(all.iter().map(String::as_str)));
         link.release.is_recovered = true;
         link.gateway = record.gateway.unwrap_or(0);
         link.can_move = record.can_move == Some(true);

@@ -1,0 +1,192 @@
+//! Requests and answers of shadows: their turns, and their way between a leaf and its hub. The tests play the shadow hubs.
+
+use outpost_actors::shard::{FeedSpec, LocalPublish};
+use outpost_membership::Lane;
+use outpost_model::{Share, TopicFilter};
+use outpost_mqtt::packet::{Packet, ReasonCode, Subscribe, SubscribeOptions};
+
+use crate::leaves::{A, B, HUB, MEMBER, fleet, subscriber};
+use crate::takeover::numbers;
+use crate::world::{Client, World, id, publish, v4, v5};
+
+const UPDATE: &str = "$aws/things/a-1/shadow/update";
+const ACCEPTED: &str = "$aws/things/a-1/shadow/update/accepted";
+const GOT: &str = "$aws/things/a-1/shadow/get/accepted";
+
+#[test]
+fn queued_reports_wait_in_their_order_and_delay_no_other_client() {
+    for (connect, qos) in [(v5("a-1"), 1), (v4("a-1"), 1), (v5("a-1"), 0)] {
+        let mut world = World::new();
+        let (device, other) = (world.connect(connect), world.connect(v5("other")));
+        burst(&mut world, device, 200, qos);
+        assert_eq!(world.requests.len(), 10);
+        world.publish(other, publish(UPDATE, "other", 1, 1));
+        assert_eq!(world.requests.pop_back().expect("a request").1, "other");
+        assert_eq!(answer_all(&mut world, 0, 10), numbers(1, 200));
+        let is_good = |it: &Packet| matches!(it, Packet::Puback(ack) if !ack.reason.is_error());
+        assert_eq!(world.take(device).into_iter().filter(is_good).count(), 200 * usize::from(qos));
+        assert!(world.logs.iter().any(|line| line.contains("limits.shadow_in_flight_max")));
+    }
+}
+
+#[test]
+fn the_backlogs_of_many_devices_fit_into_the_queue_of_the_hub() {
+    let mut world = World::new();
+    for number in 0..150 {
+        let device = world.connect(v5(&format!("a-{number}")));
+        burst(&mut world, device, 12, 0);
+    }
+    assert_eq!(answer_all(&mut world, 0, 256 + 150).len(), 150 * 12);
+}
+
+#[test]
+fn a_full_disk_lets_the_live_messages_of_a_waiting_client_pass() {
+    let mut world = World::new();
+    let (device, reader) = (world.connect(v5("a-1")), subscriber(&mut world, 0, "live", 0));
+    burst(&mut world, device, 10, 0);
+    world.publish(device, publish("live", "21.5", 0, 0));
+    assert_eq!(world.drain(reader), [""; 0]);
+    let now = world.now();
+    world.shard_mut(0).store_stalled("the disk is full", now);
+    world.pump();
+    assert_eq!(world.drain(reader), ["21.5"]);
+}
+
+#[test]
+fn a_backlog_for_a_device_reaches_the_shadow_hub_in_portions() {
+    let mut world = fleet(|_| {});
+    let device = subscriber(&mut world, A, ACCEPTED, 1);
+    let logger = subscriber(&mut world, A, "$aws/things/+/shadow/#", 1);
+    world.unlink(HUB, A);
+    numbers(1, 300).iter().for_each(|number| answer(&mut world, HUB, ACCEPTED, number));
+    world.relink(HUB, &[A]);
+    assert_eq!(answer_all(&mut world, A, 128), numbers(1, 300));
+    assert_eq!((world.drain(device), world.drain(logger)), (vec![], numbers(1, 300)));
+    world.check_ledgers();
+}
+
+#[test]
+fn another_nodes_request_is_checked_only_when_it_has_waited() {
+    let mut world = fleet(|_| {});
+    let device = subscriber(&mut world, A, UPDATE, 1);
+    answer(&mut world, HUB, UPDATE, "live");
+    world.unlink(HUB, A);
+    answer(&mut world, HUB, UPDATE, "late");
+    world.requests.clear();
+    world.pass(3_000);
+    world.relink(HUB, &[A]);
+    assert_eq!(answer_all(&mut world, A, 1), ["late"]);
+    assert_eq!(world.drain(device), ["live"]);
+}
+
+#[test]
+fn only_topics_with_a_reader_in_the_cloud_go_up_also_after_a_restart_in_a_cut() {
+    let shared = "$share/g/$aws/things/+/shadow/update/accepted";
+    for (node, filter) in [(HUB, ACCEPTED), (MEMBER, ACCEPTED), (HUB, shared), (MEMBER, shared)] {
+        let mut world = fleet(|_| {});
+        subscriber(&mut world, A, GOT, 1);
+        subscriber(&mut world, B, "$aws/#", 1);
+        subscriber(&mut world, node, "$aws/things/a-2/shadow/#", 1);
+        let reader = subscriber(&mut world, node, filter, 1);
+        world.pass(11_000);
+        world.sync();
+        world.crash_now(&[A]);
+        answer(&mut world, A, ACCEPTED, "wanted");
+        answer(&mut world, A, GOT, "unwanted");
+        answer(&mut world, A, UPDATE, "unwanted");
+        assert_eq!(world.leaf(A, HUB).messages, 1, "{filter} at {node}");
+        world.relink(HUB, &[A]);
+        assert_eq!(world.drain(reader), ["wanted"]);
+
+        world.unsubscribe(reader, filter);
+        world.pass(11_000);
+        assert!(!goes_up(&mut world, HUB, ACCEPTED), "{filter} at {node}");
+    }
+}
+
+#[test]
+fn a_suback_in_the_cloud_waits_for_the_leaf_but_not_for_long() {
+    for (node, is_answered) in [(HUB, true), (HUB, false), (MEMBER, true), (MEMBER, false)] {
+        let mut world = fleet(|_| {});
+        let reader = world.connect_to(node, v5("reader"));
+        world.hold_lane(HUB, A, Lane::Control);
+        let filters = vec![(GOT.into(), SubscribeOptions::default())];
+        let subscribe =
+            Subscribe { packet_id: id(1), subscription_id: None, filters, user: Vec::new() };
+        world.send(reader, Packet::Subscribe(subscribe));
+        world.sync();
+        assert!(!world.has_packets(reader), "at {node}");
+        if is_answered {
+            world.release_events();
+        } else {
+            world.pass(600);
+        }
+        world.sync();
+        assert!(matches!(world.take(reader)[..], [Packet::Suback(_)]), "at {node}");
+    }
+}
+
+#[test]
+fn rules_sinks_and_the_history_count_as_readers() {
+    let filters = vec![TopicFilter::new(ACCEPTED).expect("a filter")];
+    for (node, name, cluster) in [(HUB, "rule/r", false), (MEMBER, "sink/all", true)] {
+        let mut world = fleet(|_| {});
+        assert!(!goes_up(&mut world, HUB, ACCEPTED));
+        let (filters, now) = (filters.clone(), world.now());
+        let spec = FeedSpec { filters, cluster, stores_qos0: false, overtakes: false };
+        world.shard_mut(node).open_feed(name, &spec, now);
+        assert!(goes_up(&mut world, HUB, ACCEPTED), "{name}");
+        world.crash_now(&[HUB]);
+        world.relink(HUB, &[A]);
+        assert!(goes_up(&mut world, HUB, ACCEPTED), "{name} after a restart of the hub");
+    }
+    let mut world = fleet(|config| config.recorded.clone_from(&filters));
+    assert_eq!([ACCEPTED, GOT].map(|topic| goes_up(&mut world, HUB, topic)), [true, false]);
+}
+
+#[test]
+fn the_filters_of_a_leaf_at_its_former_hub_are_no_readers() {
+    let (mut world, share) = (World::with(3, |_| {}), Share::of_site("a").expect("a share"));
+    world.relink(HUB, &[MEMBER]);
+    subscriber(&mut world, A, GOT, 1);
+    for hub in [HUB, MEMBER] {
+        world.place(A, &share, hub, &[HUB, MEMBER]);
+        world.attach(A, &share, hub);
+        assert!(!goes_up(&mut world, hub, GOT));
+        world.unlink(hub, A);
+    }
+}
+
+fn burst(world: &mut World, client: Client, count: u16, qos: u8) {
+    let report = |n: u16| Packet::Publish(Box::new(publish(UPDATE, &n.to_string(), qos, n)));
+    world.send_all(client, (1..=count).map(report));
+}
+
+/// Settles requests until none is left, and returns their payloads.
+fn answer_all(world: &mut World, node: usize, open_max: usize) -> Vec<String> {
+    let mut payloads = Vec::new();
+    while let Some((id, payload)) = world.requests.pop_front() {
+        assert!(world.requests.len() < open_max);
+        payloads.push(String::from_utf8_lossy(&payload).into_owned());
+        let now = world.now();
+        world.shard_mut(node).ack_request(id, ReasonCode::Success, now);
+        world.sync();
+    }
+    payloads
+}
+
+fn answer(world: &mut World, node: usize, topic: &str, payload: &str) {
+    let now = world.now();
+    world.shard_mut(node).publish(LocalPublish::new(topic, payload.to_owned()), 0, now);
+    world.sync();
+}
+
+/// Whether leaf A keeps a message for its hub during a cut.
+fn goes_up(world: &mut World, hub: usize, topic: &str) -> bool {
+    world.sync();
+    world.unlink(hub, A);
+    answer(world, A, topic, "{}");
+    let is_kept = world.leaf(A, hub).messages > 0;
+    world.relink(hub, &[A]);
+    is_kept
+}
