@@ -13,6 +13,7 @@ export const SECTIONS = [
     view("alarms", "Alarms"),
     view("watches", "Watches"),
     view("shadows", "Shadows"),
+    view("deltas", "Deltas"),
     view("hardware", "Hardware"),
     view("device", "Device", false),
   ),

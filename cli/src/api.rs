@@ -16,7 +16,7 @@ use super::https;
 
 /// Longer than the node's own time limit, so that its error message arrives.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// For requests that carry firmware, make the node read a whole image, or wait for an LwM2M device.
+/// For requests that carry firmware, make the node read a whole image or the shadows of a fleet, or wait for an LwM2M device.
 const LONG_TIMEOUT: Duration = Duration::from_mins(5);
 /// For the rows of a backup, which may go to a slow line.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_hours(24);
@@ -140,7 +140,9 @@ impl Endpoint {
         token: Option<String>,
     ) -> Result<Answer, Failure> {
         let url = format!("{}{path}", self.url);
-        let is_long = path.starts_with("/api/v1/firmware/") || path.starts_with("/api/v1/lwm2m/");
+        let is_long = ["/api/v1/firmware/", "/api/v1/lwm2m/", "/api/v1/shadows/"]
+            .iter()
+            .any(|start| path.starts_with(start));
         let timeout = match method {
             Method::Download(_) => DOWNLOAD_TIMEOUT,
             _ if is_long => LONG_TIMEOUT,

@@ -86,6 +86,7 @@ mod run;
 mod service_user;
 mod shadow;
 mod shadow_diff;
+mod shadow_fleet;
 mod shadow_input;
 mod shadow_past;
 #[cfg(feature = "tools")]

@@ -13,6 +13,7 @@ use super::failure::Failure;
 use super::input::stdin_text;
 use super::output;
 use super::shadow_diff::Diff;
+use super::shadow_fleet::{Deltas, Many};
 use super::shadow_input::{from_pairs, is_document, whole};
 use super::shadow_past::{History, Why};
 
@@ -33,6 +34,7 @@ enum Verb {
     #[command(alias = "delete")]
     Rm(Rm),
     Ls(Ls),
+    Deltas(Deltas),
     #[cfg(feature = "tools")]
     Watch(Box<super::shadow_watch::Watch>),
     History(History),
@@ -90,7 +92,7 @@ struct Move {
     api: Api,
 }
 
-/// Merge values into a shadow
+/// Merge values into a shadow, or into the shadows of many devices
 ///
 /// A value is JSON or plain text. Values that only resemble JSON, such as True, 007 or [1,2 are refused without --text.
 #[derive(Debug, Args)]
@@ -98,12 +100,13 @@ struct Move {
   outpost shadow set lamp desired.on=true desired.colour=red
   outpost shadow set lamp --text reported.serial=007 reported.firmware=1.10
   outpost shadow set lamp '{\"desired\": {\"on\": null}}'     null takes a key away
+  outpost shadow set --where \"labels.room = 'yard'\" desired.interval=60 --dry-run
   echo '{\"state\": {\"reported\": {\"on\": true}}}' | outpost shadow set lamp -")]
 struct Set {
     #[command(flatten)]
     which: Which,
     /// path=value pairs, or one JSON document, or - for standard input
-    #[arg(required = true, value_name = "VALUES")]
+    #[arg(required_unless_present = "condition", value_name = "VALUES")]
     values: Vec<String>,
     /// Store the value of each pair as a string
     #[arg(long)]
@@ -111,6 +114,8 @@ struct Set {
     /// Only if the shadow still has this version
     #[arg(long, value_name = "NUMBER")]
     version: Option<u64>,
+    #[command(flatten)]
+    many: Many,
     #[command(flatten)]
     api: Api,
 }
@@ -140,6 +145,7 @@ impl Shadow {
             }
             Verb::Set(set) => set.run(),
             Verb::Ls(ls) => ls.run(),
+            Verb::Deltas(deltas) => deltas.run(),
             #[cfg(feature = "tools")]
             Verb::Watch(watch) => watch.run(),
             Verb::History(history) => history.run(),
@@ -165,12 +171,20 @@ impl Move {
 }
 
 impl Set {
-    fn run(self) -> Result<(), Failure> {
+    fn run(mut self) -> Result<(), Failure> {
+        let is_for_many = self.many.condition.is_some();
+        if is_for_many {
+            // No thing is named, so the first word is a value too.
+            self.values.insert(0, std::mem::take(&mut self.which.thing));
+        }
         let mut document = match self.values.as_slice() {
             [dash] if dash == "-" => whole(&stdin_text()?)?,
             [text] if is_document(text) => whole(text)?,
             pairs => json!({ "state": from_pairs(pairs, self.text)? }),
         };
+        if is_for_many {
+            return self.many.run(&self.api, self.which.name, document);
+        }
         if let Some(version) = self.version {
             document["version"] = json!(version);
         }

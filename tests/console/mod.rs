@@ -1,6 +1,7 @@
 //! The console in a real Chromium, and its streams over plain sockets.
 
 mod alarms;
+mod deltas;
 mod devices;
 mod hostile;
 mod lab;

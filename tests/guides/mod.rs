@@ -23,7 +23,7 @@ guides! {
     console stolen_node three_nodes tracing upgrade
     drivers dtls mqtt_sn heartbeats lwm2m
     commissioning edgex exporters modbus
-    modules
+    modules fleet_settings
     sinks kafka
     history
     login_service single_sign_on

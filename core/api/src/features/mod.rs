@@ -24,6 +24,7 @@ pub mod bridges;
 pub mod devices;
 pub mod esp;
 pub mod firmware;
+pub mod fleet_shadows;
 pub mod hardware;
 pub mod hawkbit;
 pub mod heartbeats;
@@ -44,6 +45,7 @@ use crate::Group;
 pub const GROUPS: &[Group] = &[
     devices::GROUP,
     things::GROUP,
+    fleet_shadows::GROUP,
     sites::GROUP,
     heartbeats::GROUP,
     bridges::GROUP,

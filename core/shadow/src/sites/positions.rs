@@ -82,6 +82,11 @@ impl Hub {
         self.feed.id.wrapping_add(self.site(peer).map_or(0, |site| site.positions.salt)).max(1)
     }
 
+    /// The sequence number of the last position that a leaf was sent. `None`: the node is no leaf of this node.
+    pub(crate) fn last_position_seq(&self, leaf: NodeId) -> Option<u64> {
+        self.site(leaf).map(|site| site.positions.last_seq())
+    }
+
     /// The number of a new link to this peer, and the head of the feed as the peer counts it.
     pub(crate) fn begin_link(&mut self, peer: NodeId) -> (u64, u64) {
         self.links += 1;

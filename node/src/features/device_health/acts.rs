@@ -128,7 +128,7 @@ impl Supervisor {
         Ok(changed)
     }
 
-    async fn selected(
+    pub(super) async fn selected(
         self: &Arc<Self>,
         names: Option<Vec<String>>,
         condition: Option<String>,
@@ -192,6 +192,6 @@ fn check_text(what: &str, text: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn wrong(why: &str) -> ApiError {
+pub(super) fn wrong(why: &str) -> ApiError {
     ApiError::bad_request(format!("{why}; nothing was changed"))
 }

@@ -12,6 +12,7 @@ use tracing::{debug, warn};
 
 use super::Supervisor;
 use super::alarms::ALARMS_LISTED_MAX;
+use super::deltas::SiteWrites;
 use crate::cluster::links::LinkPart;
 use crate::cluster::queries::Responder;
 use crate::leaves::{Leaf, Role};
@@ -32,6 +33,8 @@ pub(super) enum Question {
     Detail(String),
     /// For each name: its stored changes.
     Events(Vec<String>),
+    /// For each entry: whether the site has the writes, or null.
+    Writes(Vec<SiteWrites>),
 }
 
 impl Supervisor {
@@ -171,6 +174,7 @@ impl Responder for Supervisor {
                     let events = |name: &String| self.failures(name, Kind::Device);
                     json!(names.iter().take(ALARMS_LISTED_MAX).map(events).collect::<Vec<_>>())
                 }
+                Ok(Question::Writes(asked)) => json!(self.sites_have(asked).await),
                 Err(_) => Value::Null,
             }
         })

@@ -5,14 +5,16 @@
 //!  shard (signs) ─ rounds ───┐            ┌─ writer ─▶ shard: rows and `$events/device_health` in one batch
 //!  shadow hub ──── shadows ──┤            ├─ links ──▶ nodes with an overview
 //!  registry ────── profiles ─┼─▶ Health ──┤
-//!  other features ─ Things ──┘            └─ list, detail, acts ◀─ HTTP
+//!  other features ─ Things ──┘            └─ list, detail, acts, fleet_update, deltas ◀─ HTTP
 //! ```
 
 mod acts;
 mod alarms;
+mod deltas;
 mod descriptions;
 mod detail;
 mod export;
+mod fleet_update;
 mod links;
 mod list;
 mod messages;
@@ -44,7 +46,7 @@ use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_model::{Meter, NodeId, Observe, TopicTable};
 use outpost_store::disk::DiskStore;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::auth::devices::Devices;
 use crate::cluster::links::LinkPart;
@@ -93,6 +95,7 @@ struct Supervisor {
     profiles: profiles::Progress,
     reading: shadows::Reading,
     writer: writer::Writer,
+    fleet_writes: Semaphore,
     round_ended: Notify,
     signs_lost: AtomicU64,
     signs_left_out: AtomicU64,
@@ -131,6 +134,7 @@ impl DeviceHealthFeature {
             profiles: profiles::Progress::following(node.registry),
             reading: shadows::Reading::default(),
             writer: writer::Writer::default(),
+            fleet_writes: Semaphore::new(fleet_update::FLEET_WRITES_MAX),
             round_ended: Notify::new(),
             signs_lost: AtomicU64::new(0),
             signs_left_out: AtomicU64::new(0),

@@ -1,17 +1,22 @@
 //! The HTTP routes for the health of devices.
 
+use std::sync::Arc;
+
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
+use outpost_api::features::fleet_shadows::{DeltasQuery, FleetUpdate, ListDeltas, UpdateShadows};
 use outpost_api::features::things::{
     AdoptDescriptions, Adoption, GetThing, ListAlarms, ListThings, ListWatches, PauseThings,
     PutWatch, RemoveWatch, ThingQuery, ThingsChanged, ThingsExport, ThingsQuery,
 };
+use outpost_shadow::json::{parse_exact, without_bom};
 use serde::de::DeserializeOwned;
 
 use super::Supervisor;
-use crate::http::AuditDetail;
+use super::acts::wrong;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::http::typed::{self, answer};
+use crate::http::{AuditDetail, Backend};
 
 type Answer = Result<HttpResponse, ApiError>;
 
@@ -30,6 +35,8 @@ pub(super) fn all(api: &mut ServiceConfig) {
         .service(
             web::resource("/api/v1/descriptions/adopt").post(adopt).default_service(only("POST")),
         )
+        .service(web::resource("/api/v1/shadows/update").post(update).default_service(only("POST")))
+        .service(web::resource("/api/v1/shadows/deltas").get(deltas).default_service(only("GET")))
         .service(web::resource("/api/v1/thing").get(by_query).default_service(only("GET")))
         .service(web::resource("/api/v1/things/pause").post(pause).default_service(only("POST")))
         .service(web::resource("/api/v1/things/resume").post(resume).default_service(only("POST")))
@@ -74,6 +81,46 @@ async fn adopt(supervisor: Data<Supervisor>, body: Body, bytes_max: Data<BodyMax
     let mut response = answer::<AdoptDescriptions>(&within(supervisor.adopt(adoption)).await??);
     response.extensions_mut().insert(detail);
     Ok(response)
+}
+
+async fn update(
+    supervisor: Data<Supervisor>,
+    backend: Data<Arc<dyn Backend>>,
+    body: Body,
+    bytes_max: Data<BodyMax>,
+) -> Answer {
+    let body = error::body(body, **bytes_max)?;
+    let update: FleetUpdate = typed::json(&body)?;
+    // Reading has rounded the numbers that a shadow cannot keep.
+    parse_exact(&String::from_utf8_lossy(without_bom(&body)))
+        .map_err(|why| wrong(&why.to_string()))?;
+    let object = audited_object(&update);
+    let done = supervisor.update_shadows(backend.get_ref().as_ref(), update).await?;
+    let verb = if done.dry_run { "would write" } else { "wrote" };
+    let detail = format!("{verb} {} of {} devices: {object}", done.written.len(), done.matched);
+    let mut response = answer::<UpdateShadows>(&done);
+    response.extensions_mut().insert(AuditDetail(detail));
+    Ok(response)
+}
+
+/// The keys and the selection. The values may be secrets.
+fn audited_object(FleetUpdate { names, condition, state, .. }: &FleetUpdate) -> String {
+    let mut keys = Vec::new();
+    for (section, values) in state.as_object().into_iter().flatten() {
+        match values.as_object() {
+            Some(values) => keys.extend(values.keys().map(|key| format!("{section}.{key}"))),
+            None => keys.push(section.clone()),
+        }
+    }
+    let selection = match condition {
+        Some(condition) => format!("where {condition}"),
+        None => format!("of {}", names.as_deref().unwrap_or_default().join(", ")),
+    };
+    format!("{:.100} {selection:.200}", keys.join(", "))
+}
+
+async fn deltas(supervisor: Data<Supervisor>, query: Query<DeltasQuery>) -> Answer {
+    Ok(answer::<ListDeltas>(&supervisor.deltas(query.into_inner()).await?))
 }
 
 async fn by_path(supervisor: Data<Supervisor>, name: Path<String>) -> Answer {

@@ -15,7 +15,7 @@ use super::watches::Occasion;
 use crate::shadow::{Glance, Look, ShadowCommand};
 
 /// Shadows in one look. The hub serves devices between two looks.
-const LOOK_SHADOWS: usize = 256;
+pub(super) const LOOK_SHADOWS: usize = 256;
 
 /// The least time between two looks at a shadow that keeps changing.
 const GATHER: Duration = Duration::from_millis(250);

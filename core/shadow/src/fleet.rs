@@ -1,0 +1,173 @@
+//! Questions about the shadows of a fleet: the effect that an update would have, open deltas, and whether a site has a write.
+//!
+//! Nothing here changes the hub. All answers come from the shadows and from the positions in the feed.
+
+use std::collections::BTreeSet;
+
+use outpost_model::NodeId;
+use serde_json::{Map, Value};
+
+use crate::document::Shadow;
+use crate::hub::Hub;
+use crate::key::ShadowKey;
+use crate::leaves::{Leaf, SEPARATOR};
+use crate::request::{Reject, Update, parse_update};
+
+/// The effect that an update would have on this node's copy of a shadow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Forecast {
+    Changes,
+    Unchanged,
+    Refused(Reject),
+}
+
+/// A desired value that the device has not applied.
+#[derive(Debug, Clone, PartialEq)]
+pub struct OpenValue {
+    /// The levels below `desired`, joined by dots.
+    pub key: String,
+    pub desired: Value,
+    /// Null: the device has not reported the key.
+    pub reported: Value,
+}
+
+/// The part of a delta that lies at and below a key. Without values, the device has applied that part of `desired`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct OpenDelta {
+    pub values: Vec<OpenValue>,
+    /// The logical times of the writes of these values. They name the writes on all nodes.
+    pub writes: BTreeSet<u64>,
+    /// See [`Hub::site_has`].
+    pub site_has: Option<bool>,
+}
+
+impl Hub {
+    /// Applies the checks of an update that do not depend on a shadow.
+    pub fn check_update(&self, payload: &[u8]) -> Result<Update, Reject> {
+        parse_update(payload, &self.config.limits).map_err(|(reject, _)| reject)
+    }
+
+    /// The shadow's home may decide otherwise, because it has its own copy and its own limits.
+    pub fn forecast(&self, key: &ShadowKey, update: &Update) -> Forecast {
+        if let Some(why) = key.wrong_name() {
+            return Forecast::Refused(Reject::new(400, why));
+        }
+        if let Err(reject) = self.check_policies(key, update) {
+            return Forecast::Refused(reject);
+        }
+        let state = self.shadows.get(key).filter(|it| it.exists()).map(|it| it.state());
+        let before = state.and_then(|state| merged(None, &state));
+        let after = merged(before.clone(), &update.state);
+        let bytes = |state: &Option<Value>| -> usize {
+            let sections = state.iter().filter_map(Value::as_object).flat_map(Map::values);
+            sections.map(|section| section.to_string().len()).sum()
+        };
+        // A copy that is still being fetched may lack a key that the update removes.
+        if after == before && !self.should_fetch(key) {
+            Forecast::Unchanged
+        } else if bytes(&after) > self.config.limits.state_bytes_max.max(bytes(&before)) {
+            Forecast::Refused(Reject::too_large())
+        } else {
+            Forecast::Changes
+        }
+    }
+
+    /// The node for whose answer an update of this shadow waits.
+    pub fn deciding_node(&self, key: &ShadowKey) -> NodeId {
+        self.decider(key, &[])
+    }
+
+    /// The delta at and below a dotted key, or all of it for an empty key. `None`: nothing is desired there.
+    pub fn open_delta(
+        &self,
+        key: &ShadowKey,
+        below: &str,
+        site: Option<NodeId>,
+    ) -> Option<OpenDelta> {
+        let shadow = self.shadows.get(key).filter(|shadow| shadow.exists())?;
+        let is_asked = |leaf: &&Leaf| {
+            let is_below = |rest: &str| rest.is_empty() || rest.starts_with('.');
+            below.is_empty() || dotted(leaf).strip_prefix(below).is_some_and(is_below)
+        };
+        shadow.desired.leaves().live().find(is_asked)?;
+        let open: Vec<&Leaf> = shadow.delta_leaves().filter(is_asked).collect();
+        let state = if open.is_empty() { Value::Null } else { shadow.state() };
+        let value = |leaf: &&Leaf| OpenValue {
+            key: dotted(leaf),
+            desired: leaf.json(),
+            reported: levels(leaf).fold(&state["reported"], |value, key| &value[key]).clone(),
+        };
+        let writes = open.iter().map(|leaf| leaf.stamp.hlc.0).collect();
+        let site_has = site.and_then(|site| self.site_has_all(site, &shadow, &writes));
+        Some(OpenDelta { values: open.iter().map(value).collect(), writes, site_has })
+    }
+
+    /// Whether the node `site` has stored these writes of `desired`. `None`: this node cannot know. Ask the site itself or its
+    /// hub, because a write that this node lacks counts as one that the site lacks.
+    pub fn site_has(&self, site: NodeId, key: &ShadowKey, writes: &BTreeSet<u64>) -> Option<bool> {
+        self.site_has_all(site, &self.shadows.get(key).unwrap_or_default(), writes)
+    }
+
+    fn site_has_all(&self, site: NodeId, shadow: &Shadow, writes: &BTreeSet<u64>) -> Option<bool> {
+        let (mut found, mut is_sure) = (BTreeSet::new(), true);
+        for leaf in shadow.desired.leaves().live().filter(|it| writes.contains(&it.stamp.hlc.0)) {
+            found.insert(leaf.stamp.hlc.0);
+            match self.site_has_value(site, leaf) {
+                Some(false) => return Some(false),
+                answer => is_sure &= answer.is_some(),
+            }
+        }
+        if found == *writes { is_sure.then_some(true) } else { Some(false) }
+    }
+
+    fn site_has_value(&self, site: NodeId, leaf: &Leaf) -> Option<bool> {
+        if site == self.config.node || is_accepted_by(leaf, site) {
+            return Some(true);
+        }
+        let peer = self.peer(site)?;
+        if leaf.seq <= peer.seen {
+            return Some(true);
+        }
+        let is_unsent = match self.last_position_seq(site) {
+            // The leaf may have the write from its former hub, or a comparison has found the write there.
+            Some(0) if peer.feed == 0 || peer.read > 0 => false,
+            Some(last) => leaf.seq > last.max(peer.sending.sent),
+            // A member gets the writes of other nodes also on other ways.
+            None => {
+                !peer.up
+                    && is_accepted_by(leaf, self.config.node)
+                    && leaf.stamp.hlc.ms() > peer.last_contact_ms
+            }
+        };
+        is_unsent.then_some(false)
+    }
+}
+
+fn is_accepted_by(leaf: &Leaf, node: NodeId) -> bool {
+    leaf.stamp.node == node.0
+}
+
+fn levels(leaf: &Leaf) -> impl Iterator<Item = &str> {
+    leaf.path.split(SEPARATOR).skip(1)
+}
+
+fn dotted(leaf: &Leaf) -> String {
+    levels(leaf).collect::<Vec<_>>().join(".")
+}
+
+/// The state after an update: null deletes, objects merge, and an empty object is absent.
+fn merged(state: Option<Value>, change: &Value) -> Option<Value> {
+    let Value::Object(changes) = change else {
+        return (!change.is_null()).then(|| change.clone());
+    };
+    let mut members = match state {
+        Some(Value::Object(members)) => members,
+        _ => Map::new(),
+    };
+    for (key, change) in changes {
+        if let Some(value) = merged(members.remove(key), change) {
+            members.insert(key.clone(), value);
+        }
+    }
+    (!members.is_empty()).then_some(Value::Object(members))
+}
