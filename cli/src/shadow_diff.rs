@@ -5,7 +5,9 @@ use std::fmt::Write;
 
 use clap::Args;
 use outpost_api::Route;
+use outpost_api::leaves::ShowLeaf;
 use outpost_api::shadows::{GetShadow, GetShadowQuery, Shadow};
+use outpost_model::Share;
 use serde_json::Value;
 
 use super::api::Api;
@@ -17,7 +19,8 @@ use super::shadow::pages;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost shadow diff http://127.0.0.1:18080 http://127.0.0.1:18081
-  outpost shadow diff edge:18080 cloud:18080 --prefix plant- --token-file token")]
+  outpost shadow diff edge:18080 cloud:18080 --prefix plant- --token-file token
+  outpost shadow diff edge:18080 cloud:18080 --share site-7 --token-file edge.token --other-token-file cloud.token")]
 pub struct Diff {
     /// HTTP address of one node
     #[arg(value_name = "NODE")]
@@ -28,12 +31,21 @@ pub struct Diff {
     /// Only things with this prefix
     #[arg(long, default_value = "")]
     prefix: String,
+    /// Only the things of this leaf, to compare the leaf with a member
+    #[arg(long, value_name = "LEAF")]
+    share: Option<String>,
     /// File with the token of both nodes, if they require one
     #[arg(long, value_name = "FILE", env = "OUTPOST_TOKEN_FILE", hide_env_values = true)]
     token_file: Option<std::path::PathBuf>,
     /// Trusted CA certificates for https://; left out: those of the system
     #[arg(long, value_name = "FILE", env = "OUTPOST_CAFILE", hide_env_values = true)]
     cafile: Option<std::path::PathBuf>,
+    /// File with the token of the second node; left out: --token-file
+    #[arg(long, value_name = "FILE")]
+    other_token_file: Option<std::path::PathBuf>,
+    /// Trusted CA certificates for the second node; left out: --cafile
+    #[arg(long, value_name = "FILE")]
+    other_cafile: Option<std::path::PathBuf>,
 }
 
 /// Thing and name of a shadow.
@@ -42,9 +54,13 @@ type Key = (String, Option<String>);
 impl Diff {
     /// Also fails when shadows differ.
     pub fn run(self) -> Result<(), Failure> {
-        let (one, other) = (self.api(&self.one), self.api(&self.other));
+        let (one, mut other) = (self.api(&self.one), self.api(&self.other));
+        other.token_file = self.other_token_file.or(other.token_file);
+        other.cafile = self.other_cafile.or(other.cafile);
+        let share = self.share.map(|leaf| things_of(&one, &leaf)).transpose()?;
         let (here, there) = (versions(&one, &self.prefix)?, versions(&other, &self.prefix)?);
         let mut keys: Vec<&Key> = here.keys().chain(there.keys()).collect();
+        keys.retain(|(thing, _)| share.as_ref().is_none_or(|share| share.has_thing(thing)));
         keys.sort();
         keys.dedup();
         let paint = Paint::for_stdout();
@@ -74,6 +90,12 @@ impl Diff {
             ..Api::default()
         }
     }
+}
+
+fn things_of(api: &Api, leaf: &str) -> Result<Share, Failure> {
+    let things = api.call(ShowLeaf::call().at(leaf))?.things;
+    Share::new(Vec::new(), Vec::new(), things)
+        .map_err(|why| Failure::new(format!("cannot read the share of {leaf}: {why}")))
 }
 
 fn versions(api: &Api, prefix: &str) -> Result<BTreeMap<Key, u64>, Failure> {

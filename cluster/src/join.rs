@@ -36,7 +36,8 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::ca::{self, CA_FILE, Ca, CaError, Issued};
 use crate::cluster::{Context, transport};
 use crate::dial::{self, SEED_ADDRESSES_MAX};
-use crate::leaf::join::RequestWithCa;
+use crate::leaf::join::{LEAF_VERSION, ONLY_FIRST_VERSION, RequestWithCa};
+use crate::leaf::link::SHARE_WAIT;
 use crate::leaf::site_ca::SiteCa;
 use crate::proxy::{self, Proxied};
 use crate::sink::{CLOSED_BY_NODE, CLOSED_SHUTDOWN};
@@ -54,7 +55,7 @@ pub const JOIN_BYTES_MAX: usize = 64 * 1024;
 pub const REFUSED_MAX: usize = 10;
 /// See [`REFUSED_MAX`].
 pub const REFUSED_WINDOW: Duration = Duration::from_mins(1);
-const EXCHANGE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const EXCHANGE_MAX: Duration = Duration::from_secs(10);
 /// Time for an answer over UDP, before TLS is tried.
 const UDP_WAIT: Duration = Duration::from_secs(3);
 
@@ -261,18 +262,23 @@ pub async fn join_through(
     let key = KeyPair::generate().map_err(CaError::from)?;
     let csr = CertificateParams::default().serialize_request(&key).map_err(CaError::from)?;
     let mut offer = request.site_ca.as_ref().map(SiteCa::encode);
+    let is_leaf = request.kind() == IdentityKind::Leaf;
+    let (mut version, wait) =
+        if is_leaf { (LEAF_VERSION, SHARE_WAIT) } else { (VERSION, EXCHANGE_MAX) };
     let answer = loop {
-        let bytes = encode_request(&request, csr.der(), offer.as_deref())?;
+        let bytes = encode_request(&request, version, csr.der(), offer.as_deref())?;
         let (endpoint, connection, _tunnel) =
             connect(&request, dialer, addr, Some(ca_der.clone())).await?;
-        let answer = ask(&request.at, &connection, &bytes).await;
+        let answer = ask(&request.at, &connection, &bytes, wait).await;
         connection.close(CLOSED_SHUTDOWN, b"thank you");
         let _ = timeout(Duration::from_secs(1), endpoint.wait_idle()).await;
         let answer = answer?;
-        let plain = granted(request.split(&answer).1);
-        let is_unread = matches!(plain, Err(JoinError::Refused(why)) if why == UNREADABLE);
-        if offer.take_if(|_| is_unread).is_none() {
-            break answer;
+        match granted(request.split(&answer).1) {
+            Err(JoinError::Refused(why)) if why == UNREADABLE && offer.is_some() => offer = None,
+            Err(JoinError::Refused(why)) if why == ONLY_FIRST_VERSION && version != VERSION => {
+                version = VERSION;
+            }
+            _ => break answer,
         }
     };
     let (row, answer) = request.split(&answer);
@@ -288,11 +294,12 @@ pub async fn join_through(
 
 fn encode_request(
     request: &JoinRequest,
+    version: u8,
     csr_der: &[u8],
     site_ca: Option<&[u8]>,
 ) -> Result<Vec<u8>, JoinError> {
     let (token, name) = (request.token.trim(), &*request.name);
-    let request = Request { version: VERSION, token, name, csr_der };
+    let request = Request { version, token, name, csr_der };
     let written = match site_ca {
         Some(site_ca) => wire::write_plain(&RequestWithCa { request, site_ca }),
         None => wire::write_plain(&request),
@@ -434,6 +441,7 @@ pub(crate) async fn ask(
     at: &str,
     connection: &Connection,
     request: &[u8],
+    wait: Duration,
 ) -> Result<Vec<u8>, JoinError> {
     let broken = |why: String| JoinError::Unreachable { at: at.to_owned(), why };
     let exchange = async {
@@ -444,9 +452,7 @@ pub(crate) async fn ask(
             .await
             .map_err(|e| broken(e.to_string()))
     };
-    timeout(EXCHANGE_MAX, exchange)
-        .await
-        .map_err(|_| broken("no answer to the request".to_owned()))?
+    timeout(wait, exchange).await.map_err(|_| broken("no answer to the request".to_owned()))?
 }
 
 fn granted(answer: &[u8]) -> Result<(String, String), JoinError> {

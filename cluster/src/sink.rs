@@ -13,7 +13,7 @@ use outpost_membership::leaf::{self, Leaf, Role};
 use outpost_membership::wire;
 use outpost_membership::{Lane, PeerFrame};
 use outpost_mesh::{BUNDLED_FRAME_BYTES_MAX, DIRECT, Label, Refused, SendQueue};
-use outpost_model::NodeId;
+use outpost_model::{NodeId, Share};
 
 use crate::circuit::CircuitEnd;
 use crate::config::LinkLimits;
@@ -62,6 +62,11 @@ pub trait PeerSink: Send + Sync + 'static {
     /// At a leaf: the first words on a connection.
     fn greeting(&self) -> Greeting {
         Greeting::default()
+    }
+
+    /// At a leaf: its present share, whose things the hub need not send again. Without one, the hub sends no large share.
+    fn own_share(&self) -> Option<Share> {
+        None
     }
 
     /// At a leaf: `host:port` of the members that take leaves. They are dialled like seeds.

@@ -68,6 +68,25 @@ async fn a_full_hub_refuses_the_next_leaf_and_still_links_to_members() {
     until("the member is linked", || at_hub.linked("member")).await;
 }
 
+/// The greeting of this test's leaf names no things, like that of release 0.2.0.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leaf_that_reads_no_large_share_gets_the_reason_and_links_when_the_share_is_small() {
+    let plant = Plant::new("plant");
+    let (hub, at_hub) = start(plant.config("hub", &[])).await;
+    let row = add(&[&at_hub], "site");
+    let set_things = |count: u8| {
+        let share = Share::new(Vec::new(), Vec::new(), (0..count).map(|n| n.to_string()).collect());
+        *at_hub.leaves.lock().unwrap() =
+            vec![Arc::new(Leaf { share: share.unwrap(), ..Leaf::clone(&row) })];
+    };
+    set_things(65);
+    let (leaf, at_leaf) = start(config(&plant, "site", "hub", hub.local_addr())).await;
+    let is_reason = |why: &String| why.contains("reads 64; upgrade the gateway");
+    until("it has the reason", || leaf.failing_seeds().values().any(is_reason)).await;
+    set_things(64);
+    until("it links", || at_leaf.linked("hub")).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn leaves_without_a_turn_wait_on_their_connections() {
     let plant = Plant::new("plant");

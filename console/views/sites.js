@@ -87,10 +87,11 @@ function one(site) {
     Yesterday: bytes(site.bytes_yesterday),
     "Sent outside its share": number(site.outside_share),
   });
+  const more = site.things_left_out > 0 && `and ${number(site.things_left_out)} more`;
   const share = ui.pairs([
     ["Topics up", codes(site.up)],
     ["Topics down", codes(site.down)],
-    ["Things", codes(site.things)],
+    ["Things", [codes(site.things), more]],
     ["Labels", labels(site)],
   ]);
   const items = ui.table("rules, settings or releases", report.items, {

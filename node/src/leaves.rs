@@ -188,9 +188,10 @@ impl Leaves {
 
     pub(crate) fn set_table(&self, table: LeafTable) {
         self.0.outside.lock().retain(|id, _| table.contains_key(id));
-        let mut owners = ThingOwners::default();
+        let (before, mut owners) = (self.all(), self.0.owners.lock());
+        before.keys().filter(|id| !table.contains_key(id)).for_each(|id| owners.remove(*id));
         table.iter().for_each(|(id, leaf)| owners.insert(*id, &leaf.share));
-        *self.0.owners.lock() = owners;
+        drop(owners);
         self.0.table.send_replace(Arc::new(table));
     }
 

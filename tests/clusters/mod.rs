@@ -5,6 +5,7 @@ mod enrolment;
 pub mod eviction;
 mod failing_path;
 mod hub_change;
+mod large_share;
 pub mod leaf_messages;
 mod leaf_setup;
 pub mod messages;

@@ -128,8 +128,8 @@ impl Join {
                 "another source overrides {DROP_INS}/{DROP_IN}; remove node.name and [cluster] there, and start the node"
             )));
         }
-        let [up, down, things] =
-            [leaf.share.up(), leaf.share.down(), leaf.share.things()].map(|list| list.join(" "));
+        let (up, down) = (leaf.share.up().join(" "), leaf.share.down().join(" "));
+        let things = super::share::things(&leaf.name, leaf.share.things(), 0);
         output::print(&format!(
             "{} is a leaf of {}, in cluster {}.\n\n  up      {up}\n  down    {down}\n  things  {things}\n\n",
             leaf.name, leaf.hub, joined.cluster

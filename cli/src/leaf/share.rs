@@ -3,20 +3,22 @@
 //! Standard output has only the line for the gateway, so that a script can pass it on.
 
 use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use outpost_api::Route;
 use outpost_api::features::sites::ShowSite;
 use outpost_api::leaves::{
-    AddLeaf, AssignDevice, LeafChange, LeafChanged, LeafInfo, NewLeafLine, NewLine, RemoveLeaf,
-    RemoveLeafQuery, SetLeaf, ShowLeaf,
+    AddLeaf, AssignDevice, AssignDevices, DevicesToAssign, LeafChange, LeafChanged, LeafInfo,
+    NewLeafLine, NewLine, RemoveLeaf, RemoveLeafQuery, SetLeaf, ShowLeaf,
 };
+use outpost_model::share::FEW_THINGS;
 use outpost_node::system::clock::utc;
 
 use crate::api::Api;
 use crate::call::Reply;
 use crate::failure::Failure;
-use crate::{output, sites};
+use crate::{input, output, sites};
 
 /// Add a leaf, and print the line that sets up its gateway
 ///
@@ -53,16 +55,25 @@ pub(super) struct Set {
     change: Change,
 }
 
-/// Assign a device to another site
+/// Assign a device, or a list of devices, to a site
 ///
 /// The key, the shadows and the updates of the device then go to that site. The former site refuses the key after its next link.
 #[derive(Debug, Args)]
-#[command(after_help = "Example:\n  outpost leaf assign site-7-pump site-8")]
+#[command(
+    allow_missing_positional = true,
+    after_help = "Example:
+  outpost leaf assign site-7-pump site-8
+  outpost leaf assign --file meters.txt site-8"
+)]
 pub(super) struct Assign {
     /// Name of the device, as the cloud lists it
-    device: String,
+    #[arg(conflicts_with = "file")]
+    device: Option<String>,
     /// Name of its new leaf
     site: String,
+    /// File with the name of a device on each line, or - for standard input; all of them are assigned, or none
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
     #[command(flatten)]
     api: Api,
 }
@@ -172,7 +183,31 @@ impl Set {
 
 impl Assign {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let assigned = self.api.call(AssignDevice::call().at(&self.site).at(&self.device))?;
+        match (&self.device, &self.file) {
+            (Some(device), _) => self.assign_one(device),
+            (None, Some(file)) => self.assign_all(file),
+            (None, None) => {
+                Err(Failure::usage("name a device and its site, or pass --file and a site"))
+            }
+        }
+    }
+
+    fn assign_all(&self, file: &Path) -> Result<(), Failure> {
+        let text =
+            if file == Path::new("-") { input::stdin_text() } else { input::file_text(file) }?;
+        let names = text.lines().map(str::trim).filter(|name| !name.is_empty());
+        let request = DevicesToAssign { devices: names.map(str::to_owned).collect() };
+        let done = self.api.call(AssignDevices::call().at(&self.site).json(&request))?;
+        warn(&done.warnings);
+        let mut out = format!("devices assigned to {}: {}\n", done.to, done.assigned);
+        for (site, count) in &done.from {
+            let _ = writeln!(out, "  {count} from {site}");
+        }
+        output::print(&out)
+    }
+
+    fn assign_one(&self, device: &str) -> Result<(), Failure> {
+        let assigned = self.api.call(AssignDevice::call().at(&self.site).at(device))?;
         warn(&assigned.warnings);
         let was = assigned
             .from
@@ -256,7 +291,8 @@ impl LineOptions {
 
 /// The share of a leaf on one line.
 pub(crate) fn describe(leaf: &LeafInfo) -> String {
-    let [up, down, things] = [&leaf.up, &leaf.down, &leaf.things].map(|list| words(list));
+    let (up, down) = (words(&leaf.up), words(&leaf.down));
+    let things = things(&leaf.name, &leaf.things, leaf.things_left_out);
     format!("up {up}; down {down}; things {things}")
 }
 
@@ -274,7 +310,7 @@ fn table(leaf: &LeafInfo) -> String {
         ("state", next.or(link)),
         ("up", Some(words(&leaf.up))),
         ("down", Some(words(&leaf.down))),
-        ("things", Some(words(&leaf.things))),
+        ("things", Some(things(&leaf.name, &leaf.things, leaf.things_left_out))),
         ("alike", leaf.alike.then(|| format!("the topics of devices lie below {}/", leaf.name))),
         ("labels", Some(words(&labels))),
         ("dropped", outside.map(|count| format!("{count} outside the share; see `outpost audit`"))),
@@ -286,6 +322,17 @@ fn table(leaf: &LeafInfo) -> String {
         }
     }
     out
+}
+
+/// Of a large share, only three entries and the number of the others.
+pub(super) fn things(site: &str, listed: &[String], left_out: usize) -> String {
+    match listed.split_at_checked(3).filter(|_| listed.len() + left_out > FEW_THINGS) {
+        Some((first, others)) => {
+            let (first, more) = (words(first), others.len() + left_out);
+            format!("{first} and {more} more (outpost leaf show {site} --json)")
+        }
+        None => words(listed),
+    }
 }
 
 fn words(list: &[String]) -> String {

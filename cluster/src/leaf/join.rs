@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use wincode::{SchemaRead, SchemaWrite};
 
+use super::link::SHARE_WAIT;
 use super::site_ca::SiteCa;
 use crate::ca;
 use crate::cluster::Context;
@@ -28,7 +29,11 @@ use crate::tokens::LEAF_TOKEN_PREFIX;
 pub const LEAF_JOINS_MAX: usize = 64;
 /// The file beside a leaf's certificate with the row that the leaf got when it joined.
 pub const LEAF_FILE: &str = "leaf.json";
-/// Time for the request, and again for the answer.
+/// The version in the request of a gateway that reads a large share.
+pub(crate) const LEAF_VERSION: u8 = 2;
+/// A hub of release 0.2.0 refuses [`LEAF_VERSION`] with these words, and does not use up the token.
+pub(crate) const ONLY_FIRST_VERSION: &str = "this node supports version 1 of joining";
+/// Time for the request, and again for a refusal.
 const TRANSFER_TIME: Duration = Duration::from_secs(10);
 
 /// The request of a gateway. Its JSON form is part of the wire between members.
@@ -41,6 +46,8 @@ pub struct LeafRequest {
     /// It stays at the member that the gateway has reached.
     #[serde(skip)]
     pub site_ca: Option<SiteCa>,
+    #[serde(skip)]
+    pub reads_large_share: bool,
 }
 
 /// A hub of release 0.1 refuses this form with [`UNREADABLE`], and does not use up the token.
@@ -135,7 +142,7 @@ async fn exchange(context: &Context, connection: &Connection) -> Option<()> {
         connection.closed().await;
         Some(())
     };
-    timeout(TRANSFER_TIME, write).await.ok()?
+    timeout(if decided.is_ok() { SHARE_WAIT } else { TRANSFER_TIME }, write).await.ok()?
 }
 
 fn parse(request: &[u8], from: IpAddr) -> Result<LeafRequest, String> {
@@ -143,12 +150,20 @@ fn parse(request: &[u8], from: IpAddr) -> Result<LeafRequest, String> {
         Ok(both) => (both.request, Some(SiteCa::decode(both.site_ca).ok_or(UNREADABLE)?)),
         Err(_) => (wire::read_plain::<Request<'_>>(request).map_err(|_| UNREADABLE)?, None),
     };
-    if request.version != VERSION {
-        return Err(format!("this node supports version {VERSION} of joining"));
+    if ![VERSION, LEAF_VERSION].contains(&request.version) {
+        return Err(format!("this node supports versions {VERSION} and {LEAF_VERSION} of joining"));
     }
     if !is_node_name(request.name) {
         return Err("the name of a leaf is 1 to 63 of a-z, 0-9 and -".to_owned());
     }
     let (name, token) = (request.name.to_owned(), request.token.to_owned());
-    Ok(LeafRequest { name, token, csr_der: request.csr_der.to_vec(), from, site_ca })
+    let reads_large_share = request.version == LEAF_VERSION;
+    Ok(LeafRequest {
+        name,
+        token,
+        csr_der: request.csr_der.to_vec(),
+        from,
+        site_ca,
+        reads_large_share,
+    })
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use outpost_flow::redial::Search;
 use outpost_membership::Lane;
-use outpost_membership::leaf::placement::{Greeting, Welcome};
+use outpost_membership::leaf::placement::{Greeting, Welcome, needs_upgrade};
 use outpost_membership::leaf::{Leaf, Role};
 use outpost_membership::wire::{DUPLICATE, EVICTION};
 use outpost_mesh::SIGNAL;
@@ -36,8 +36,10 @@ const CLOSED_LEAF_WAITS: VarInt = VarInt::from_u32(21);
 const GREETING_BYTES: usize = 16 << 10;
 /// Longest wait of a leaf for its turn. Then the hub closes the connection, and the leaf dials again.
 pub(super) const TURN_WAIT: Duration = Duration::from_mins(1);
-/// Time for the row to reach the leaf.
+/// Time for a greeting, or for a row with few things, to cross.
 pub(super) const ROW_WAIT: Duration = Duration::from_secs(10);
+/// Time for a large share to reach the leaf. The largest one takes about that long at 56 kbit/s.
+pub(crate) const SHARE_WAIT: Duration = Duration::from_mins(2);
 /// A turn ends after this time, also when the leaf has more to exchange. A slow line thus delays the others only briefly.
 const TURN_TIME: Duration = Duration::from_secs(5);
 /// A turn ends when the lane of shadows and retained messages was silent for this long, or for three round trips.
@@ -189,30 +191,40 @@ async fn welcome(
     })?;
     let has_greeting = tls::has_greeting(connection);
     let greeting = if has_greeting { Some(greeting(peer, connection).await?) } else { None };
-    let taken = context.sink.take_leaf(tls::node_id(peer), greeting).await;
+    let taken = context.sink.take_leaf(tls::node_id(peer), greeting.clone()).await;
     taken.map_err(|why| Refused(CLOSED_LEAF_WAITS, why))?;
     own_leaf(context, peer)?;
     let turn = wait_for_turn(context, connection).await?;
     // Read again, because the row may have changed during the wait.
     let row = own_leaf(context, peer)?;
+    if greeting.as_ref().is_none_or(|greeting| greeting.things.is_none())
+        && let Some(why) = needs_upgrade(&row)
+    {
+        return Err(why.into());
+    }
     if context.leaves.table.peer(row.id(), &row.name).is_none() {
         let (hub, max) = (&row.hub, context.config.limits.leaves_max);
         return Err(format!("hub {hub} is full with {max} leaves (cluster.leaves_max)").into());
     }
     connection.set_send_window(SEND_WINDOW_BYTES);
-    let answer = if has_greeting {
+    let (answer, is_large) = if let Some(greeting) = &greeting {
         let wall_ms = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
-        let welcome = Welcome { row: Leaf::clone(&row), wall_ms };
-        serde_json::to_vec(&welcome).expect("texts and numbers")
+        let welcome = Welcome::new(&row, greeting, wall_ms);
+        (serde_json::to_vec(&welcome).expect("texts and numbers"), welcome.row.share.is_large())
     } else {
-        row.encode()
+        (row.encode(), false)
     };
     let send = async {
         let (mut to, _) = connection.open_bi().await.ok()?;
         to.write_all(&answer).await.ok()?;
-        to.finish().ok()
+        to.finish().ok()?;
+        if is_large {
+            // The leaf opens its lanes only when it has the row, so their time-outs must not begin earlier.
+            to.stopped().await.ok()?;
+        }
+        Some(())
     };
-    let sent = timeout(ROW_WAIT, send).await.ok().flatten();
+    let sent = timeout(if is_large { SHARE_WAIT } else { ROW_WAIT }, send).await.ok().flatten();
     sent.ok_or_else(|| format!("leaf {} does not take its share", peer.name))?;
     Ok(Admitted { role: Role::Leaf(row), turn: Some(turn), claim: None })
 }

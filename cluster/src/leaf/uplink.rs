@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::link::{REFUSED_PAUSE, ROW_WAIT, TURN_WAIT};
+use super::link::{REFUSED_PAUSE, ROW_WAIT, SHARE_WAIT, TURN_WAIT};
 use crate::cluster::Context;
 use crate::{dial, tls};
 
@@ -94,8 +94,13 @@ pub(super) async fn greet(
 ) -> Result<(Arc<Leaf>, Claim), String> {
     let claim = claim(context, tls::node_id(member)).await.ok_or("this leaf has another hub")?;
     let has_greeting = tls::has_greeting(connection);
+    let share = context.sink.own_share();
     if has_greeting {
-        let greeting = serde_json::to_vec(&context.sink.greeting()).expect("texts and numbers");
+        let mut greeting = context.sink.greeting();
+        if let Some(share) = &share {
+            greeting = greeting.with_share(share);
+        }
+        let greeting = serde_json::to_vec(&greeting).expect("texts and numbers");
         let send = async {
             let (mut to, _) = connection.open_bi().await.ok()?;
             to.write_all(&greeting).await.ok()?;
@@ -103,15 +108,16 @@ pub(super) async fn greet(
         };
         timeout(ROW_WAIT, send).await.ok().flatten().ok_or("the hub takes no greeting")?;
     }
-    let bytes = receive(connection).await.ok_or("the hub has sent no share")?;
+    let (bytes, began) = receive(connection).await.ok_or("the hub has sent no share")?;
     let welcome = if has_greeting {
         let welcome = serde_json::from_slice::<Welcome>(&bytes).map_err(|why| why.to_string());
         welcome.and_then(|it| it.row.check().map(|()| it).map_err(|why| why.to_string()))
     } else {
         let row = Leaf::decode(&bytes).map_err(|why| why.to_string());
-        row.map(|row| Welcome { row, wall_ms: 0 })
+        row.map(|row| Welcome { row, wall_ms: 0, omits_things: false })
     };
     let welcome = welcome.map_err(|why| format!("the share from the hub cannot be used: {why}"))?;
+    let welcome = welcome.completed(&share.unwrap_or_default(), began.elapsed().as_millis() as u64);
     let row = Arc::new(welcome.row.clone());
     if row.name != context.config.name || row.hub != member.name {
         return Err(format!("{} has sent the share of {} at {}", member.name, row.name, row.hub));
@@ -140,10 +146,12 @@ async fn claim(context: &Context, member: NodeId) -> Option<Claim> {
     timeout(REFUSED_PAUSE, wait).await.ok()?
 }
 
-async fn receive(connection: &Connection) -> Option<Vec<u8>> {
+/// The hub's answer, and the time at which it began to arrive.
+async fn receive(connection: &Connection) -> Option<(Vec<u8>, Instant)> {
     let receive = async {
         let (_, mut from) = connection.accept_bi().await.ok()?;
-        from.read_to_end(LEAF_ROW_BYTES_MAX).await.ok()
+        let first_byte = Instant::now();
+        Some((from.read_to_end(LEAF_ROW_BYTES_MAX).await.ok()?, first_byte))
     };
     let (mut receive, began) = (std::pin::pin!(receive), Instant::now());
     loop {
@@ -157,7 +165,7 @@ async fn receive(connection: &Connection) -> Option<Vec<u8>> {
         if let Ok(bytes) = timeout(REFUSED_PAUSE, &mut receive).await {
             return bytes;
         }
-        if received() == before || began.elapsed() > TURN_WAIT + ROW_WAIT {
+        if received() == before || began.elapsed() > TURN_WAIT + SHARE_WAIT {
             return None;
         }
     }

@@ -131,7 +131,7 @@ async fn visit(context: &Context, current: &Credentials, at: &str, bytes: &[u8])
         }
         let visited = join::visit(at, addr, config.tls_port, &config.dialer, tls.clone()).await;
         let Ok((endpoint, connection, _tunnel)) = visited else { continue };
-        let answer = join::ask(at, &connection, bytes).await;
+        let answer = join::ask(at, &connection, bytes, join::EXCHANGE_MAX).await;
         connection.close(CLOSED_SHUTDOWN, b"thank you");
         let _ = timeout(Duration::from_secs(1), endpoint.wait_idle()).await;
         match answer.map(|bytes| request::read_answer(&bytes)) {

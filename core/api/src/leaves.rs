@@ -45,6 +45,13 @@ routes! {
         answer: DeviceAssigned,
         errors: [404, 409],
     }
+    /// Assign many devices to a site.
+    /// The site keeps its other devices. A refusal changes nothing.
+    AssignDevices = POST "/api/v1/leaves/{name}/devices" for Admin {
+        body: DevicesToAssign,
+        answer: DevicesAssigned,
+        errors: [404, 409],
+    }
     /// List the enrolments.
     ListEnrolments = GET "/api/v1/enrolments" for Viewer {
         answer: Enrolments,
@@ -98,6 +105,11 @@ requests! {
         pub valid_h: Option<u32>,
     }
 
+    pub struct DevicesToAssign {
+        /// Their names, as the cloud lists them.
+        pub devices: Vec<String>,
+    }
+
     pub struct NewEnrolment {
         /// Gateways that may use the line.
         pub count: u32,
@@ -128,6 +140,9 @@ answers! {
         pub up: Vec<String>,
         pub down: Vec<String>,
         pub things: Vec<String>,
+        /// Further entries of `things`. The status of a cluster lists the first 64, and `/api/v1/leaves/{name}` lists all.
+        #[serde(default)]
+        pub things_left_out: usize,
         pub labels: BTreeMap<String, String>,
         pub added_wall_ms: u64,
         /// The gateway puts `NAME/` before the topics of devices.
@@ -157,6 +172,17 @@ answers! {
         /// Null for a device that was in no share.
         pub from: Option<String>,
         pub to: String,
+        pub warnings: Vec<String>,
+    }
+
+    pub struct DevicesAssigned {
+        /// The number of different names in the request.
+        pub assigned: usize,
+        /// The number of devices that each other site has given up.
+        pub from: BTreeMap<String, usize>,
+        pub to: String,
+        /// The new names by the former ones. A name changes when one of the two sites is an alike site.
+        pub renamed: BTreeMap<String, String>,
         pub warnings: Vec<String>,
     }
 

@@ -10,24 +10,32 @@
 //!
 //! No other topic that begins with `$` is ever part of a share.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::topic::{TopicError, TopicFilter, pattern_matches};
 
 #[cfg(test)]
 mod tests;
+mod things;
 
-/// Entries in each of the three lists of a share. Fewer: a site with scattered names does not fit; more: the hub compares each
+use things::{EXCEPT, Things};
+pub use things::{SHARE_THINGS_BYTES_MAX, SHARE_THINGS_MAX};
+
+/// Filters in `up`, and in `down`, of a share. Fewer: a site with scattered topics does not fit; more: the hub compares each
 /// message of a leaf with more filters.
 pub const SHARE_ENTRIES_MAX: usize = 64;
 
 /// Bytes of one filter or pattern of a share. Fewer: deep topics do not fit; more: a share takes more room in each registry.
 pub const SHARE_ENTRY_BYTES_MAX: usize = 256;
 
+/// The entries of `things` that release 0.2.0 reads. Overviews show as many.
+pub const FEW_THINGS: usize = 64;
+
 pub(crate) const THINGS: &str = "$aws/things/";
-const EXCEPT: char = '!';
 
 /// A checked share. Each list is sorted and has no repeats.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -35,7 +43,8 @@ const EXCEPT: char = '!';
 pub struct Share {
     up: Vec<String>,
     down: Vec<String>,
-    things: Vec<String>,
+    #[serde(serialize_with = "write_things")]
+    things: Arc<Things>,
 }
 
 /// A share as it was written, before the check.
@@ -54,6 +63,10 @@ struct Lists {
 pub enum ShareError {
     #[error("`{list}` has {count} entries, more than {SHARE_ENTRIES_MAX}; use wider patterns")]
     TooMany { list: &'static str, count: usize },
+    #[error(
+        "`things` has {count} entries of {bytes} bytes, and holds {SHARE_THINGS_MAX} (SHARE_THINGS_MAX) of {SHARE_THINGS_BYTES_MAX} bytes (SHARE_THINGS_BYTES_MAX); use wider patterns, or a second site"
+    )]
+    TooManyThings { count: usize, bytes: usize },
     #[error("an entry of `{list}` has {bytes} bytes, more than {SHARE_ENTRY_BYTES_MAX}")]
     TooLong { list: &'static str, bytes: usize },
     #[error("the filter {filter:?} of `{list}` {error}")]
@@ -66,6 +79,8 @@ pub enum ShareError {
         "{0:?} is no pattern of things; write a name of a-z A-Z 0-9 : _ - . @, the beginning of a name and one final *, or ! and a name"
     )]
     Thing(String),
+    #[error("{0:.80?} is no name of a thing; use a-z A-Z 0-9 : _ - . @")]
+    Name(String),
 }
 
 /// Two entries of two shares that would let both leaves write the same data.
@@ -99,11 +114,7 @@ impl Share {
         things: Vec<String>,
     ) -> Result<Self, ShareError> {
         let (up, down) = (filters("up", up)?, filters("down", down)?);
-        let things = sorted("things", things)?;
-        match things.iter().find(|pattern| !is_thing_pattern(pattern)) {
-            Some(pattern) => Err(ShareError::Thing(pattern.clone())),
-            None => Ok(Self { up, down, things }),
-        }
+        Ok(Self { up, down, things: Arc::new(Things::new(things)?) })
     }
 
     /// The default share of a site: up `site-7/#`, down `all/#` and `cmd/site-7/#`, things `site-7-*` and `site-7:*`.
@@ -124,31 +135,60 @@ impl Share {
 
     /// Names of things. A final `*` stands for any rest, and a `!` before a name excepts that name.
     pub fn things(&self) -> &[String] {
-        &self.things
+        &self.things.entries
+    }
+
+    /// The first [`FEW_THINGS`] entries of `things`, and the number of the others.
+    pub fn first_things(&self) -> (&[String], usize) {
+        let (first, others) = self.things().split_at(self.things().len().min(FEW_THINGS));
+        (first, others.len())
+    }
+
+    /// Whether `things` has more entries than a node of release 0.2.0 reads.
+    pub fn is_large(&self) -> bool {
+        self.things().len() > FEW_THINGS
+    }
+
+    /// Equal for equal `things`, at every node.
+    pub fn things_digest(&self) -> u128 {
+        self.things.digest
+    }
+
+    /// The topics of this share with the things of another one.
+    #[must_use]
+    pub fn with_things_of(&self, other: &Self) -> Self {
+        Self { things: Arc::clone(&other.things), ..self.clone() }
     }
 
     /// The entries of `things` without the exceptions.
     pub fn thing_patterns(&self) -> impl Iterator<Item = &str> + Clone {
-        self.things.iter().map(String::as_str).filter(|entry| !entry.starts_with(EXCEPT))
+        self.things.patterns().iter().map(String::as_str)
+    }
+
+    /// The widest pattern with a `*` that matches this name.
+    pub(crate) fn open_pattern_of(&self, thing: &str) -> Option<&str> {
+        self.things.open_pattern_of(thing)
     }
 
     /// The names that the share does not have, although a pattern may match them.
     pub fn excepted_things(&self) -> impl Iterator<Item = &str> {
-        self.things.iter().filter_map(|entry| entry.strip_prefix(EXCEPT))
+        self.things.exceptions().iter().filter_map(|entry| entry.strip_prefix(EXCEPT))
     }
 
-    /// This share with or without one thing. An entry is added only where the patterns do not give that result already.
-    pub fn with_thing(&self, thing: &str, is_within: bool) -> Result<Self, ShareError> {
-        let excepted = format!("{EXCEPT}{thing}");
-        if thing.starts_with(EXCEPT) || !is_thing_pattern(&excepted) {
-            return Err(ShareError::Thing(thing.to_owned()));
+    /// This share with (`true`) or without each of these things. An entry is added only where the patterns do not give that result
+    /// already.
+    pub fn with_things(&self, changes: &BTreeMap<&str, bool>) -> Result<Self, ShareError> {
+        let stays = |entry: &&String| !changes.contains_key(entry.trim_start_matches(EXCEPT));
+        let mut entries: Vec<String> = self.things().iter().filter(stays).cloned().collect();
+        for (&thing, &is_within) in changes {
+            if !things::is_name(thing) {
+                return Err(ShareError::Name(thing.to_owned()));
+            }
+            if self.open_pattern_of(thing).is_some() != is_within {
+                entries.push(if is_within { thing.to_owned() } else { format!("{EXCEPT}{thing}") });
+            }
         }
-        let mut share = self.clone();
-        share.things.retain(|entry| *entry != thing && *entry != excepted);
-        if share.has_thing(thing) != is_within {
-            share.things.push(if is_within { thing.to_owned() } else { excepted });
-        }
-        Self::new(share.up, share.down, share.things)
+        Ok(Self { things: Arc::new(Things::new(entries)?), ..self.clone() })
     }
 
     /// Whether a topic matches `up`.
@@ -162,8 +202,21 @@ impl Share {
     }
 
     pub fn has_thing(&self, thing: &str) -> bool {
-        self.thing_patterns().any(|pattern| thing_matches(pattern, thing))
-            && self.excepted_things().all(|name| name != thing)
+        self.things.entry_of(thing).is_some()
+    }
+
+    pub(crate) fn excepts(&self, thing: &str) -> bool {
+        self.things.excepts(thing)
+    }
+
+    /// Whether this very name is an entry of `things`.
+    pub fn names_thing(&self, thing: &str) -> bool {
+        self.things.named(thing).is_some()
+    }
+
+    /// Whether a pattern of `things` matches some name that begins with this text.
+    pub fn may_have_thing_from(&self, start: &str) -> bool {
+        self.open_pattern_of(start).is_some() || self.things.beginning_with(start).next().is_some()
     }
 
     /// Whether the leaf may send a message on this topic to its hub.
@@ -197,7 +250,7 @@ impl Share {
     pub fn filter_meets_things(&self, filter: &str) -> bool {
         let pattern = TopicFilter::pattern_of(filter);
         let has_thing = match pattern.split('/').nth(2) {
-            None | Some("+" | "#") => !self.things.is_empty(),
+            None | Some("+" | "#") => !self.things().is_empty(),
             Some(thing) => self.has_thing(thing),
         };
         has_thing && filters_overlap("$aws/things/+/shadow/#", pattern) && !is_notification(pattern)
@@ -206,15 +259,17 @@ impl Share {
     /// The first pair of entries by which two leaves could write the same topic or thing. `down` may overlap with anything:
     /// that is how one site reads the messages of another site.
     pub fn overlap(&self, other: &Self) -> Option<Overlap> {
-        let is_in_both = |name: &str| self.has_thing(name) && other.has_thing(name);
-        let things_overlap = |a: &str, b: &str| match (a.strip_suffix('*'), b.strip_suffix('*')) {
-            _ if a.starts_with(EXCEPT) || b.starts_with(EXCEPT) => false,
-            (Some(a), Some(b)) => a.starts_with(b) || b.starts_with(a),
-            (None, _) => thing_matches(b, a) && is_in_both(a),
-            (_, None) => thing_matches(a, b) && is_in_both(b),
+        let found = |list, ours: &str, theirs: &str| Overlap {
+            list,
+            ours: ours.into(),
+            theirs: theirs.into(),
         };
-        first_overlap("things", &self.things, &other.things, things_overlap)
-            .or_else(|| first_overlap("up", &self.up, &other.up, filters_overlap))
+        if let Some((ours, theirs)) = self.things.overlap(&other.things) {
+            return Some(found("things", ours, theirs));
+        }
+        self.up.iter().find_map(|ours| {
+            Some(found("up", ours, other.up.iter().find(|theirs| filters_overlap(ours, theirs))?))
+        })
     }
 
     fn has_shadow_topic(&self, topic: &str) -> bool {
@@ -254,19 +309,14 @@ fn is_notification(topic: &str) -> bool {
     topic.ends_with("/update/delta") || topic.ends_with("/update/documents")
 }
 
-fn first_overlap(
-    list: &'static str,
-    ours: &[String],
-    theirs: &[String],
-    overlap: impl Fn(&str, &str) -> bool,
-) -> Option<Overlap> {
-    ours.iter().find_map(|one| {
-        let other = theirs.iter().find(|other| overlap(one, other))?;
-        Some(Overlap { list, ours: one.clone(), theirs: other.clone() })
-    })
+fn write_things<S: Serializer>(things: &Things, to: S) -> Result<S::Ok, S::Error> {
+    things.entries.serialize(to)
 }
 
 fn filters(list: &'static str, all: Vec<String>) -> Result<Vec<String>, ShareError> {
+    if all.len() > SHARE_ENTRIES_MAX {
+        return Err(ShareError::TooMany { list, count: all.len() });
+    }
     let all = sorted(list, all)?;
     for filter in all.iter().cloned() {
         if filter.starts_with('$') {
@@ -280,20 +330,10 @@ fn filters(list: &'static str, all: Vec<String>) -> Result<Vec<String>, ShareErr
 }
 
 fn sorted(list: &'static str, mut all: Vec<String>) -> Result<Vec<String>, ShareError> {
-    if all.len() > SHARE_ENTRIES_MAX {
-        return Err(ShareError::TooMany { list, count: all.len() });
-    }
     if let Some(long) = all.iter().find(|entry| entry.len() > SHARE_ENTRY_BYTES_MAX) {
         return Err(ShareError::TooLong { list, bytes: long.len() });
     }
     all.sort_unstable();
     all.dedup();
     Ok(all)
-}
-
-fn is_thing_pattern(pattern: &str) -> bool {
-    let (excepted, open) = (pattern.strip_prefix(EXCEPT), pattern.strip_suffix('*'));
-    let start = excepted.or(open).unwrap_or(pattern);
-    !excepted.unwrap_or(pattern).is_empty()
-        && start.bytes().all(|b| b.is_ascii_alphanumeric() || b":_-.@".contains(&b))
 }

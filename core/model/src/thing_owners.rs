@@ -1,69 +1,72 @@
 //! Finds the leaves whose share has a thing, without visiting every share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::NodeId;
-use crate::share::{Share, thing_matches};
+use crate::share::Share;
 
 /// The `things` of many shares.
 #[derive(Debug, Clone, Default)]
 pub struct ThingOwners {
-    /// Each pattern without its `*`, whether it had one, and its leaf. Sorted.
-    patterns: Vec<(Box<str>, bool, NodeId)>,
-    /// The lengths that a pattern has had, sorted. A fleet's names have few different lengths.
-    lengths: Vec<usize>,
-    /// The leaves that except a name.
-    excepted: BTreeMap<Box<str>, Vec<NodeId>>,
+    shares: BTreeMap<NodeId, Share>,
+    /// The leaves of each whole name.
+    names: Index,
+    /// The leaves of each pattern, without its `*`.
+    starts: Index,
+    /// The lengths that a key of `starts` has had. A fleet's patterns have few different lengths.
+    lengths: BTreeSet<usize>,
 }
 
+/// The leaves of each key are sorted.
+type Index = BTreeMap<Box<str>, Vec<NodeId>>;
+
 impl ThingOwners {
+    /// Sets the things of a leaf. That takes no time if they are unchanged.
     pub fn insert(&mut self, leaf: NodeId, share: &Share) {
-        for name in share.excepted_things() {
-            self.excepted.entry(name.into()).or_default().push(leaf);
+        if self.shares.get(&leaf).is_some_and(|it| it.things_digest() == share.things_digest()) {
+            return;
         }
+        self.remove(leaf);
         for pattern in distinct_patterns(share) {
-            let start = pattern.trim_end_matches('*');
-            let entry = (Box::from(start), start != pattern, leaf);
-            if let Err(at) = self.patterns.binary_search(&entry) {
-                self.patterns.insert(at, entry);
-            }
-            if let Err(at) = self.lengths.binary_search(&start.len()) {
-                self.lengths.insert(at, start.len());
-            }
+            self.lengths.extend(pattern.strip_suffix('*').map(str::len));
+            let (index, key) = self.place_of(pattern);
+            let leaves = index.entry(key.into()).or_insert_with(|| Vec::with_capacity(1));
+            leaves.insert(leaves.partition_point(|other| *other < leaf), leaf);
         }
+        self.shares.insert(leaf, Share::default().with_things_of(share));
     }
 
     pub fn remove(&mut self, leaf: NodeId) {
-        self.patterns.retain(|(_, _, owner)| *owner != leaf);
-        self.excepted.retain(|_, leaves| {
+        let Some(share) = self.shares.remove(&leaf) else { return };
+        for pattern in distinct_patterns(&share) {
+            let (index, key) = self.place_of(pattern);
+            let Some(leaves) = index.get_mut(key) else { continue };
             leaves.retain(|other| *other != leaf);
-            !leaves.is_empty()
-        });
+            if leaves.is_empty() {
+                index.remove(key);
+            }
+        }
     }
 
     /// The leaves that have this thing, each once. There are two only if two members have added overlapping shares at once.
     pub fn of<'a>(&'a self, thing: &'a str) -> impl Iterator<Item = NodeId> + 'a {
-        self.lengths.iter().filter_map(move |length| thing.get(..*length)).flat_map(move |start| {
-            let first = self.patterns.partition_point(|(other, ..)| **other < *start);
-            let equal =
-                self.patterns[first..].iter().take_while(move |(other, ..)| **other == *start);
-            equal
-                .filter(move |(_, is_open, _)| *is_open || start == thing)
-                .map(|(_, _, leaf)| *leaf)
-                .filter(move |leaf| self.excepted.get(thing).is_none_or(|all| !all.contains(leaf)))
-        })
+        let open = self.lengths.iter().filter_map(|end| self.starts.get(thing.get(..*end)?));
+        let found = open.chain(self.names.get(thing)).flatten().copied();
+        found.filter(|leaf| self.shares.get(leaf).is_some_and(|share| !share.excepts(thing)))
+    }
+
+    fn place_of<'a>(&mut self, pattern: &'a str) -> (&mut Index, &'a str) {
+        match pattern.strip_suffix('*') {
+            Some(start) => (&mut self.starts, start),
+            None => (&mut self.names, pattern),
+        }
     }
 }
 
 /// The patterns of `things` that no other pattern of the share includes. A name matches one of them at most, and may
 /// still be an exception.
 pub fn distinct_patterns(share: &Share) -> impl Iterator<Item = &str> {
-    let all = share.thing_patterns();
-    all.clone().filter(move |pattern| {
-        let start = pattern.trim_end_matches('*');
-        !all.clone()
-            .any(|other| other != *pattern && other.ends_with('*') && thing_matches(other, start))
-    })
+    share.thing_patterns().filter(|it| share.open_pattern_of(it).is_none_or(|widest| widest == *it))
 }
 
 #[cfg(test)]

@@ -202,7 +202,7 @@ mod tests {
         items.push(rule("last", "1", Some(&"\"é".repeat(5_000))));
         let quotes = "\"".repeat(999);
         let (version, config_sha256) = (quotes.clone(), quotes);
-        let row = encode(SiteReport { items, version, config_sha256, left_out: 0 });
+        let row = encode(SiteReport { items, version, config_sha256, ..SiteReport::default() });
         let report = decode(&row);
         assert!(row.len() <= REPORT_BYTES_MAX);
         assert_eq!(report.items.len() as u64 + report.left_out, 2_001);

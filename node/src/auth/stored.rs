@@ -13,7 +13,6 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use outpost_membership::leaf::LEAF_PREFIX;
-use outpost_model::share::thing_matches;
 use outpost_registry::{Row, Table};
 use outpost_security::acl::{self, RULES_MAX};
 use outpost_security::api::ApiRole;
@@ -199,10 +198,7 @@ fn may_apply_at(site: &Site, row: &Row, table: &Table) -> bool {
 /// In `name` a `*` matches any characters.
 fn can_be_thing(site: &Site, name: &str) -> bool {
     let Some((start, _)) = name.split_once('*') else { return site.share.has_thing(name) };
-    site.share
-        .things()
-        .iter()
-        .any(|things| things.starts_with(start) || thing_matches(things, start))
+    site.share.may_have_thing_from(start)
 }
 
 fn password_key(name: &str, basis: &str) -> String {

@@ -470,6 +470,10 @@ impl PeerSink for NodeSink {
         self.admin.follower().greeting()
     }
 
+    fn own_share(&self) -> Option<outpost_model::Share> {
+        self.leaves().own().map(|own| own.share.clone())
+    }
+
     fn hub_addresses(&self) -> Vec<String> {
         self.admin.follower().hub_addresses()
     }

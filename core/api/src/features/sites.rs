@@ -112,8 +112,11 @@ answers! {
         pub up: Vec<String>,
         /// Topic filters whose messages the site may get.
         pub down: Vec<String>,
-        /// Patterns of the names of its devices.
+        /// Patterns of the names of its devices: the first 64.
         pub things: Vec<String>,
+        /// Further entries of `things`. `/api/v1/leaves/{name}` lists all.
+        #[serde(default)]
+        pub things_left_out: usize,
         pub report: SiteReport,
     }
 
@@ -126,6 +129,9 @@ answers! {
         pub items: Vec<SiteItem>,
         /// Items that did not fit into the report.
         pub left_out: u64,
+        /// Its release reads a share with more than 64 entries in `things`.
+        #[serde(default)]
+        pub reads_large_share: bool,
     }
 
     pub struct SiteItem {

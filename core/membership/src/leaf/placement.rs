@@ -3,8 +3,9 @@
 //! A leaf has one link, so no vote is needed: the member that takes the link writes itself into the leaf's [`Placement`]. If two
 //! members do so during a cut, the registry keeps one of the writes, and the leaf is taken again where it links next.
 
-use outpost_model::Now;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
+use outpost_model::share::FEW_THINGS;
+use outpost_model::{Now, Share};
 use serde::{Deserialize, Serialize};
 
 use super::Leaf;
@@ -57,6 +58,8 @@ pub struct Greeting {
     pub hub: String,
     /// The members that were hubs or standbys at the leaf's last link, with the ids of their stores.
     pub known: Vec<(String, u64)>,
+    /// The digest of the leaf's `things`. A leaf of release 0.2.0 has none, and reads no large share.
+    pub things: Option<String>,
 }
 
 /// The hub's answer to a [`Greeting`].
@@ -66,6 +69,9 @@ pub struct Welcome {
     /// The hub's clock.
     #[serde(default)]
     pub wall_ms: u64,
+    /// The row lacks its `things`, because they are those of the greeting.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omits_things: bool,
 }
 
 /// A member, as the member at which a leaf knocks sees it.
@@ -159,7 +165,48 @@ impl Placement {
     }
 }
 
+impl Welcome {
+    pub fn new(row: &Leaf, greeting: &Greeting, wall_ms: u64) -> Self {
+        let (mut row, omits_things) = (row.clone(), greeting.things == Some(digest(&row.share)));
+        if omits_things {
+            row.share = row.share.with_things_of(&Share::default());
+        }
+        Self { row, wall_ms, omits_things }
+    }
+
+    /// At the leaf: the welcome with its whole row, and with the hub's clock after a transfer that may have taken minutes. `greeted`
+    /// is the share that the greeting has named.
+    #[must_use]
+    pub fn completed(mut self, greeted: &Share, transfer_ms: u64) -> Self {
+        if self.wall_ms > 0 {
+            self.wall_ms = self.wall_ms.saturating_add(transfer_ms);
+        }
+        if std::mem::take(&mut self.omits_things) {
+            self.row.share = self.row.share.with_things_of(greeted);
+        }
+        self
+    }
+}
+
+/// The reason why a gateway of release 0.2.0 cannot take this row.
+pub fn needs_upgrade(row: &Leaf) -> Option<String> {
+    let (name, count) = (&row.name, row.share.things().len());
+    row.share.is_large().then(|| format!(
+        "`things` of {name} has {count} entries, and the release of its gateway reads {FEW_THINGS}; upgrade the gateway"
+    ))
+}
+
+fn digest(share: &Share) -> String {
+    format!("{:x}", share.things_digest())
+}
+
 impl Greeting {
+    /// The greeting of a leaf that has this share.
+    #[must_use]
+    pub fn with_share(self, share: &Share) -> Self {
+        Self { things: Some(digest(share)), ..self }
+    }
+
     /// Whether a member has kept the messages for this leaf since the leaf's last link. A new or rebuilt member has not.
     pub fn knows(&self, member: &Candidate) -> bool {
         self.known.iter().any(|(name, store)| *name == member.name && *store == member.store)
@@ -202,8 +249,6 @@ pub fn successor<'a>(leaf: &Leaf, others: &'a [Candidate]) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use outpost_model::Share;
-
     use super::*;
 
     fn member(name: &str, store: u64) -> Candidate {
@@ -213,7 +258,7 @@ mod tests {
     /// The leaf knows `a` and `b` with the store 1, and was last at `a`.
     fn decide(me: &Candidate, other: Candidate, is_hub_gone: bool, since_ms: u64) -> Admission {
         let known = vec![("a".to_owned(), 1), ("b".to_owned(), 1)];
-        let greeting = &Greeting { hub: "a".to_owned(), known };
+        let greeting = &Greeting { hub: "a".to_owned(), known, things: None };
         Knock { me, others: &[other], hub: "a", is_hub_gone, greeting, since_ms }.decide()
     }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
+use super::placement::{Greeting, Welcome};
 use super::*;
 
 #[test]
@@ -13,6 +14,37 @@ fn a_row_is_read_as_it_was_written_and_later_fields_are_skipped() {
     assert_eq!(Leaf::decode(&leaf.encode()), Ok(leaf));
     let later = br#"{"name":"a","hub":"b","share":{"up":["a/#"]},"colour":1}"#;
     assert_eq!(Leaf::decode(later).expect("a row").share.up(), ["a/#"]);
+}
+
+#[test]
+fn the_largest_share_fits_a_row_and_crosses_only_to_a_leaf_that_lacks_it() {
+    use outpost_model::share::{SHARE_THINGS_BYTES_MAX, SHARE_THINGS_MAX};
+
+    // JSON takes six bytes for each of these characters.
+    let filters: Vec<String> = (0..64).map(|n| format!("{n:\u{1}>256}")).collect();
+    let width = |n| (SHARE_THINGS_BYTES_MAX + n) / SHARE_THINGS_MAX;
+    let things = (0..SHARE_THINGS_MAX).map(|n| format!("{n:00$}", width(n))).collect();
+    let share = Share::new(filters.clone(), filters, things).expect("within the limits");
+    let labels = (0..LEAF_LABELS_MAX).map(|n| (format!("{n:063}"), "v".repeat(63))).collect();
+    let row = Leaf { share, labels, ..site("site-7") };
+    assert_eq!(Leaf::decode(&row.encode()).as_ref(), Ok(&row));
+    for (has, sent) in [(site("site-7").share, SHARE_THINGS_MAX), (row.share.clone(), 0)] {
+        let welcome = Welcome::new(&row, &Greeting::default().with_share(&has), u64::MAX);
+        let bytes = serde_json::to_vec(&welcome).unwrap();
+        assert!(bytes.len() <= LEAF_ROW_BYTES_MAX);
+        let welcome: Welcome = serde_json::from_slice(&bytes).unwrap();
+        assert_eq!(welcome.row.share.things().len(), sent);
+        assert_eq!(welcome.completed(&has, 1).row, row);
+    }
+}
+
+#[test]
+fn a_slow_welcome_does_not_set_the_clock_back_and_gives_no_time_to_a_hub_without_one() {
+    let after_a_minute = |wall_ms| {
+        let welcome = Welcome::new(&site("site-7"), &Greeting::default(), wall_ms);
+        welcome.completed(&Share::default(), 60_000).wall_ms
+    };
+    assert_eq!([5, 0].map(after_a_minute), [60_005, 0]);
 }
 
 #[test]

@@ -105,15 +105,53 @@ fn share(up: &[&str], down: &[&str], things: &[&str]) -> Result<Share, ShareErro
 #[test]
 fn a_thing_moves_to_another_share_and_back() {
     let (one, other) = (Share::of_site("a").unwrap(), Share::of_site("b").unwrap());
-    let taken = other.with_thing("a-pump", true).unwrap();
+    let taken = other.with_things(&[("a-pump", true)].into()).unwrap();
     assert!(one.overlap(&taken).is_some() && taken.overlap(&one).is_some());
-    let given = one.with_thing("a-pump", false).unwrap();
+    let given = one.with_things(&[("a-pump", false)].into()).unwrap();
     assert_eq!(given.things(), ["!a-pump", "a-*", "a:*"]);
     assert!(!given.has_thing("a-pump") && given.has_thing("a-pump2") && taken.has_thing("a-pump"));
     assert_eq!((given.overlap(&taken), taken.overlap(&given)), (None, None));
-    assert_eq!(given.with_thing("a-pump", true), Ok(one.clone()));
-    assert_eq!(taken.with_thing("a-pump", false), Ok(other));
+    assert_eq!(given.with_things(&[("a-pump", true)].into()), Ok(one.clone()));
+    assert_eq!(taken.with_things(&[("a-pump", false)].into()), Ok(other));
     for wrong in ["", "a*", "!a", "a b"] {
-        assert!(one.with_thing(wrong, true).is_err(), "{wrong:?}");
+        assert!(one.with_things(&[(wrong, true)].into()).is_err(), "{wrong:?}");
+    }
+}
+
+#[test]
+fn things_are_limited_by_number_and_by_bytes() {
+    let of = |count: usize, width: usize| {
+        Share::new(Vec::new(), Vec::new(), (0..count).map(|n| format!("{n:0width$}")).collect())
+    };
+    assert!(!of(64, 8).unwrap().is_large() && of(65, 8).unwrap().is_large());
+    assert!(of(SHARE_THINGS_MAX, 36).is_ok() && of(10_000, 73).is_ok());
+    for refused in [of(SHARE_THINGS_MAX + 1, 8), of(10_000, 74)] {
+        assert!(matches!(refused, Err(ShareError::TooManyThings { .. })));
+    }
+    assert_eq!(of(0, 0), Ok(Share::default()));
+}
+
+proptest::proptest! {
+    #[test]
+    fn searching_the_things_agrees_with_scanning_them(
+        lists in proptest::array::uniform2(proptest::collection::vec(r"!?[a-]{1,3}|[a-]{0,3}\*", 0..6)),
+    ) {
+        // The longest names are in no list, so they stand for all that only patterns match.
+        let name = |bits: u32| format!("{bits:b}")[1..].replace('0', "a").replace('1', "-");
+        let names: Vec<String> = (2..32).map(name).collect();
+        let matches = |at: usize, name: &str| lists[at].iter().any(|it| thing_matches(it, name));
+        let has = |at: usize, name: &str| matches(at, name) && !lists[at].contains(&format!("!{name}"));
+        let [one, other] = lists.clone().map(|it| Share::new(Vec::new(), Vec::new(), it).unwrap());
+        let mut owners = crate::ThingOwners::default();
+        owners.insert(crate::NodeId(1), &other);
+        owners.insert(crate::NodeId(1), &one);
+        for name in &names {
+            assert_eq!(one.has_thing(name), has(0, name), "{name}");
+            assert_eq!(owners.of(name).count(), usize::from(has(0, name)), "{name}");
+            let begins = names.iter().any(|it| it.starts_with(name) && matches(0, it));
+            assert_eq!(one.may_have_thing_from(name), begins, "{name}");
+        }
+        assert_eq!(one.overlap(&other).is_some(), names.iter().any(|it| has(0, it) && has(1, it)));
+        assert_eq!(one == other, one.things() == other.things());
     }
 }

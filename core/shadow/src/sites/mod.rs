@@ -259,6 +259,5 @@ impl Hub {
 
 /// The share without its topics, whose changes do not concern shadows.
 fn things_of(share: &Share) -> Share {
-    Share::new(Vec::new(), Vec::new(), share.things().to_vec())
-        .expect("these patterns were checked")
+    Share::default().with_things_of(share)
 }

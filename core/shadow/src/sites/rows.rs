@@ -1,5 +1,6 @@
 //! The rows of leaves and of a leaf's hub. Their keys sort before those of shadows, so a start loads the shares first.
 
+use outpost_model::share::{SHARE_THINGS_BYTES_MAX, SHARE_THINGS_MAX};
 use outpost_model::{NodeId, Share};
 
 use super::{Positions, Scope, Site, Uplink};
@@ -13,6 +14,9 @@ pub(crate) const ROW_HUB: u8 = b'b';
 pub(crate) const ROW_LEAF: u8 = b'l';
 /// At a hub, before a leaf's id: the positions of both in the other's feed.
 pub(crate) const ROW_CURSORS: u8 = b'm';
+/// At a leaf, behind [`ROW_CURSORS`]: the numbers of [`ROW_HUB`] as they have changed since, so that an acknowledgement does not
+/// write the share again. Release 0.2.0 skips this row, like that of any unknown leaf.
+const OWN_CURSORS: NodeId = NodeId(u64::MAX);
 
 impl Hub {
     pub(crate) fn load_site_row(
@@ -36,11 +40,16 @@ impl Hub {
             self.sites.owners.insert(leaf, &scope.share);
             let site = Site::new(hub, scope, self.new_salt(leaf));
             self.sites.leaves.insert(leaf, site);
+        } else if let Some(uplink) = self.sites.uplink.as_mut().filter(|_| leaf == OWN_CURSORS) {
+            uplink.seen = uplink.seen.max(from.varint()?);
+            uplink.scope.head = uplink.scope.head.max(from.varint()?);
         } else if let Some(site) = self.site_mut(leaf) {
             let (feed, read) = (from.u64()?, from.varint()?);
             let peer = Peer::kept(feed, read, from.number(read, "floor")?, from.varint()?);
             (site.peer, site.positions) = (peer, Positions::decode(from)?);
             site.scope.head = site.positions.last_seq();
+            // The rows of earlier releases end before this number.
+            site.peer.seen = if from.left() > 0 { from.varint()? } else { 0 };
         }
         Ok(())
     }
@@ -49,13 +58,16 @@ impl Hub {
     pub(crate) fn save_site(&mut self, node: NodeId) -> bool {
         if let (Some(uplink), Some(hub)) = (&mut self.sites.uplink, self.peers.get(&node)) {
             uplink.seen = uplink.seen.max(hub.seen);
-            self.save_uplink();
+            let mut out = Writer::default();
+            write_cursors(uplink, &mut out);
+            self.save_row(row_key(ROW_CURSORS, OWN_CURSORS), Some(out.0));
         }
         let Some(Site { peer, positions, .. }) = self.site(node) else { return false };
         let mut out = Writer::default();
         out.u64(peer.feed);
         [peer.read, peer.floor, peer.last_contact_ms].into_iter().for_each(|one| out.varint(one));
         positions.encode(&mut out);
+        out.varint(peer.seen);
         self.save_row(row_key(ROW_CURSORS, node), Some(out.0));
         true
     }
@@ -70,16 +82,21 @@ impl Hub {
     pub(super) fn save_uplink(&mut self) {
         let row = self.sites.uplink.as_ref().map(|uplink| {
             let mut out = write_share(uplink.hub, &uplink.scope);
-            out.varint(uplink.seen);
-            out.varint(uplink.scope.head);
+            write_cursors(uplink, &mut out);
             out.0
         });
         self.save_row(vec![ROW_HUB], row);
+        self.save_row(row_key(ROW_CURSORS, OWN_CURSORS), None);
     }
 }
 
 fn row_key(kind: u8, node: NodeId) -> Vec<u8> {
     [&[kind], &node.0.to_be_bytes()[..]].concat()
+}
+
+fn write_cursors(uplink: &Uplink, out: &mut Writer) {
+    out.varint(uplink.seen);
+    out.varint(uplink.scope.head);
 }
 
 fn write_share(hub: NodeId, scope: &Scope) -> Writer {
@@ -91,7 +108,8 @@ fn write_share(hub: NodeId, scope: &Scope) -> Writer {
 
 fn read_share(from: &mut Reader<'_>) -> Result<(NodeId, Scope), WireError> {
     let hub = from.node()?;
-    let things = from.text(usize::from(u16::MAX))?.split_whitespace().map(str::to_owned).collect();
+    let things = from.text(SHARE_THINGS_BYTES_MAX + SHARE_THINGS_MAX)?;
+    let things = things.split_whitespace().map(str::to_owned).collect();
     let share =
         Share::new(Vec::new(), Vec::new(), things).map_err(|_| WireError::Range("share"))?;
     Ok((hub, Scope { share, ..Scope::default() }))

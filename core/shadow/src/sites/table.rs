@@ -29,9 +29,8 @@ impl Hub {
             self.note_forgotten(leaf, last_contact_ms);
         }
         for one in leaves {
-            let is_same = |site: &Site| {
-                site.hub == one.hub && site.scope.share.things() == one.share.things()
-            };
+            let is_same =
+                |site: &Site| site.hub == one.hub && site.scope.share == things_of(&one.share);
             if one.leaf != self.config.node
                 && !self.sites.leaves.get(&one.leaf).is_some_and(is_same)
             {

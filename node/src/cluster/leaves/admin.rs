@@ -94,17 +94,32 @@ impl LeafAdmin {
 
     /// A leaf shows only itself.
     pub fn show(&self, name: &str) -> Result<LeafInfo, Refusal> {
+        self.info(name, |share| (share.things(), 0))
+    }
+
+    /// Like [`Self::show`], with only the first things of a large share.
+    pub fn show_briefly(&self, name: &str) -> Result<LeafInfo, Refusal> {
+        self.info(name, Share::first_things)
+    }
+
+    fn info(
+        &self,
+        name: &str,
+        listed: fn(&Share) -> (&[String], usize),
+    ) -> Result<LeafInfo, Refusal> {
         let own = self.leaves.own().filter(|own| own.name == name);
         let (present, next) = (own.or_else(|| self.leaves.get(name)), self.next(name));
         let leaf = present.as_deref().or(next.as_ref());
         let leaf = leaf.ok_or_else(|| Refusal::Unknown(name.to_owned()))?;
         let is_own = self.leaves.is_hub_of(name);
+        let (things, things_left_out) = listed(&leaf.share);
         Ok(LeafInfo {
             name: leaf.name.clone(),
             hub: leaf.hub.clone(),
             up: leaf.share.up().to_vec(),
             down: leaf.share.down().to_vec(),
-            things: leaf.share.things().to_vec(),
+            things: things.to_vec(),
+            things_left_out,
             labels: leaf.labels.clone(),
             added_wall_ms: leaf.added_wall_ms,
             alike: leaf.alike,
@@ -128,7 +143,7 @@ impl LeafAdmin {
         self.check_releases(&survey, change.force)?;
         check_alike(&survey, &leaf)?;
         self.check_hub(&survey, &leaf)?;
-        self.check_exceptions(&leaf).await?;
+        self.check_readers(std::slice::from_ref(&leaf)).await?;
         let waits = survey.has(name) && !change.force;
         if survey.has(name) {
             self.check_member(&survey, name)?;
@@ -155,7 +170,7 @@ impl LeafAdmin {
         let leaf =
             self.changed(latest.ok_or_else(|| Refusal::Unknown(name.to_owned()))?, change)?;
         if change.things.is_some() {
-            self.check_exceptions(&leaf).await?;
+            self.check_readers(std::slice::from_ref(&leaf)).await?;
         }
         let present_hub = present.as_ref().map(|present| present.hub.as_str());
         let (mut changed, mut waits) =

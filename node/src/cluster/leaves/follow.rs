@@ -162,7 +162,7 @@ impl Follower {
     pub fn greeting(&self) -> Greeting {
         let hub = self.leaves.own().map(|own| own.hub.clone()).unwrap_or_default();
         let known = self.other_hubs().map(|(name, row)| (name, row.store));
-        Greeting { hub, known: known.collect() }
+        Greeting { hub, known: known.collect(), things: None }
     }
 
     /// At a leaf: the addresses of the members that take leaves.

@@ -41,6 +41,8 @@ pub(super) enum Question {
     Revoke(String),
     /// The kept CA of this site.
     SiteCa(String),
+    /// To a hub: the names of its leaves that have a link.
+    Linked,
     /// To a hub: pass a query on to this leaf, and wait so many milliseconds.
     ForLeaf(String, Value, u16),
 }
@@ -69,6 +71,7 @@ pub(super) struct About {
     pub has_replicated_disk: bool,
     /// Its release reads a share that excepts a thing, and keeps `alike` when it changes a leaf.
     pub is_after_0_1: bool,
+    pub reads_large_share: bool,
 }
 
 /// The members of the cluster, with this node.
@@ -257,6 +260,12 @@ impl LeafAdmin {
             _ if self.leaves.is_leaf() => None,
             Question::SiteCa(name) => Some(json!(self.site_ca(&name))),
             Question::About => Some(json!(self.about())),
+            Question::Linked => {
+                let all = self.leaves.all();
+                let linked =
+                    all.iter().filter(|(id, _)| self.leaves.link(**id).is_some_and(|it| it.linked));
+                Some(linked.map(|(_, leaf)| leaf.name.as_str()).collect())
+            }
             Question::ForLeaf(leaf, query, time_ms) => {
                 self.leaves.is_hub_of(&leaf).then_some(())?;
                 Some(self.peers.ask_one(&leaf, query, Duration::from_millis(time_ms.into())).await)
@@ -319,6 +328,7 @@ impl LeafAdmin {
             refusing: refusing.map(|rule| rule.filter.clone()).collect(),
             has_replicated_disk: cluster.replicated_disk,
             is_after_0_1: true,
+            reads_large_share: true,
         }
     }
 }

@@ -14,6 +14,7 @@ mod hubs;
 mod line;
 mod members;
 mod pace;
+mod releases;
 
 pub(crate) use admin::{LeafAdmin, Refusal};
 pub(crate) use follow::{Follower, own_row};

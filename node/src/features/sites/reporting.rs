@@ -110,6 +110,6 @@ impl Sites {
             }
         }
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        SiteReport { version, config_sha256, items, left_out: 0 }
+        SiteReport { version, config_sha256, items, left_out: 0, reads_large_share: true }
     }
 }

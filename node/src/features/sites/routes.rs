@@ -58,9 +58,9 @@ async fn show(sites: Data<Sites>, name: Path<String>) -> Result<HttpResponse, Ap
     let leaf = sites.find(&name)?;
     let figures = within(sites.figures(&[&*leaf])).await?;
     let (summary, report) = sites.describe(&leaf, figures.get(&leaf.id().0));
-    let share = &leaf.share;
-    let (up, down, things) = (share.up().to_vec(), share.down().to_vec(), share.things().to_vec());
-    Ok(answer::<ShowSite>(&SiteDetails { summary, up, down, things, report }))
+    let (share, (things, things_left_out)) = (&leaf.share, leaf.share.first_things());
+    let (up, down, things) = (share.up().to_vec(), share.down().to_vec(), things.to_vec());
+    Ok(answer::<ShowSite>(&SiteDetails { summary, up, down, things, things_left_out, report }))
 }
 
 impl Sites {

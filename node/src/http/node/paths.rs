@@ -35,7 +35,7 @@ impl NodeBackend {
         let (all, linked) = (leaves.count_own(), leaves.count_linked());
         status.leaves = (all > 0).then_some(LeafTally { all, linked });
         let Some(own) = leaves.own() else { return };
-        status.leaf = self.leaf_admin.show(&own.name).ok();
+        status.leaf = self.leaf_admin.show_briefly(&own.name).ok();
         let id = own.hub_id();
         status.members.retain(|member| member.name == own.hub);
         if status.members.is_empty() {

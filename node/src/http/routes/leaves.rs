@@ -5,8 +5,9 @@ use std::sync::Arc;
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
 use outpost_api::leaves::{
-    AddEnrolment, AddLeaf, AssignDevice, Enrolments, LeafChange, LeafChanged, ListEnrolments,
-    NewEnrolment, NewLine, RemoveLeaf, RemoveLeafQuery, RevokeEnrolment, ShowLeaf,
+    AddEnrolment, AddLeaf, AssignDevice, AssignDevices, DevicesToAssign, Enrolments, LeafChange,
+    LeafChanged, ListEnrolments, NewEnrolment, NewLine, RemoveLeaf, RemoveLeafQuery,
+    RevokeEnrolment, ShowLeaf,
 };
 
 use crate::cluster::leaves::{LeafAdmin, Refusal};
@@ -30,6 +31,11 @@ pub(in crate::http) fn routes(api: &mut ServiceConfig, admin: &Arc<LeafAdmin>) {
         .service(
             web::resource("/api/v1/leaves/{name}/line")
                 .post(line)
+                .default_service(method_not_allowed("POST")),
+        )
+        .service(
+            web::resource("/api/v1/leaves/{name}/devices")
+                .post(assign_all)
                 .default_service(method_not_allowed("POST")),
         )
         .service(
@@ -87,6 +93,19 @@ async fn line(
 async fn assign(admin: Data<LeafAdmin>, path: Path<(String, String)>) -> Answer {
     let (site, device) = &*path;
     Ok(answer::<AssignDevice>(&within(admin.assign(device, site)).await??))
+}
+
+async fn assign_all(
+    admin: Data<LeafAdmin>,
+    site: Path<String>,
+    body: Body,
+    max: Data<BodyMax>,
+) -> Answer {
+    let DevicesToAssign { devices } = typed::json(&error::body(body, **max)?)?;
+    let done = within(admin.assign_all(&devices, &site)).await??;
+    let mut response = answer::<AssignDevices>(&done);
+    response.extensions_mut().insert(AuditDetail(format!("{} devices", done.assigned)));
+    Ok(response)
 }
 
 async fn enrolments(admin: Data<LeafAdmin>) -> Answer {

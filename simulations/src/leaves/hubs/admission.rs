@@ -81,7 +81,8 @@ impl World {
         let row = self.site(member).leaf(self.nodes[leaf].id);
         let Some(row) = row.filter(|_| self.can_connect(member, leaf)) else { return };
         let known = self.offers_at(leaf).into_iter().map(|one| (one.name, one.store)).collect();
-        let greeting = &Greeting { hub: self.site(leaf).last_hub().to_owned(), known };
+        let greeting =
+            &Greeting { hub: self.site(leaf).last_hub().to_owned(), known, things: None };
         let (me, others): (Vec<_>, Vec<_>) =
             self.offers_at(member).into_iter().partition(|one| one.name == self.name(member));
         let Some(me) = me.first() else { return };
