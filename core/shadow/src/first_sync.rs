@@ -97,7 +97,8 @@ impl Hub {
             if has_all && source.is_none_or(suffices) {
                 self.end_first_sync();
             }
-        } else if peer.floor == 0
+        } else if peer.own_greeting.your_feed == 0
+            && peer.floor == 0
             && self.sites.own_hub().is_none()
             && theirs > source.map_or(own, |(_, records)| records)
         {

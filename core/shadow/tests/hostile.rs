@@ -205,11 +205,13 @@ fn quiet_panics() {
 fn still_works(net: &mut Net) {
     net.drain(0);
     net.ask(0, &ShadowKey::classic("other"), RequestKind::Get, b"", Some(1));
-    while net.sync_one(0) {}
-    assert_eq!(net.nodes[0].replies.pop().map(|reply| reply.1), Some(404));
     let now = net.now(0);
     let peer = net.nodes[1].id;
     net.nodes[0].hub.peer_down(peer, now);
+    // The read has waited if the peer seemed to have a backlog.
+    net.drain(0);
+    while net.sync_one(0) {}
+    assert_eq!(net.nodes[0].replies.pop().map(|reply| reply.1), Some(404));
     net.ask(
         0,
         &ShadowKey::classic("lamp"),
