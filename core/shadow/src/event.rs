@@ -64,7 +64,7 @@ pub enum Event {
     LeafFull { leaf: NodeId, key: ShadowKey },
     /// The records of the oldest deleted shadows were forgotten before their time, because `limits.shadows_max` of them were kept.
     DeletedForgotten,
-    /// A shadow differed between a leaf and its hub after all changes had arrived. It is sent whole.
+    /// A shadow differed between two nodes after all changes had arrived. It is sent whole.
     Repaired { key: ShadowKey, peer: NodeId },
     /// This leaf has dropped a shadow that has left its share.
     Dropped { key: ShadowKey },

@@ -309,6 +309,30 @@ fn a_write_that_lost_against_a_delete_does_not_return_from_a_leaf() {
     }
 }
 
+#[test]
+fn the_sync_ends_when_a_leaf_brings_a_removed_key_to_another_hub() {
+    let mut net = fleet(&Limits::default(), &Rules::default());
+    let key = ShadowKey::classic("a-1");
+    net.update(A, &key, &json!({"state": {"reported": {"error": "E7", "n": 1}}}));
+    net.settle();
+    net.cut(HUB, A);
+    net.update(HUB, &key, &json!({"state": {"reported": {"error": null}}}));
+    pass(&mut net, 200_000);
+    let (leaf, hub, now) = (net.nodes[A].id, net.nodes[MEMBER].id, net.now(A));
+    let table = [LeafShare { leaf, hub, share: share(&["a-*"]) }];
+    net.nodes[A].hub.set_hub(Some((hub, &table[0].share)), now);
+    for member in [HUB, MEMBER] {
+        net.nodes[member].hub.set_leaves(&table, now);
+        net.drain(member);
+    }
+    net.connect(MEMBER, A);
+    net.settle();
+    assert_eq!(net.state(HUB, &key).0, json!({"reported": {"n": 1}}));
+    for node in [MEMBER, A] {
+        assert_eq!(net.state(node, &key), net.state(HUB, &key));
+    }
+}
+
 fn fleet(limits: &Limits, rules: &Rules) -> Net {
     let mut net = Net::with_rules(4, limits, rules);
     set_shares(&mut net, &["a-*"], &["b-*"]);

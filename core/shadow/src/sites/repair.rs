@@ -1,7 +1,7 @@
-//! Repairs a shadow that differs between a leaf and its hub although each has sent all its changes.
+//! Repairs a shadow that differs between two nodes although each has sent all its changes.
 //!
-//! That happens when a disk was put back unnoticed. Each side would answer the other's state with a new version number, without
-//! end. Between members a third node usually brings the missing writes, but a leaf has no other peer.
+//! That happens when a disk was put back unnoticed, or when a removed key returns to a node that has dropped the tombstone. Each
+//! side would answer the other's state with a new version number, without end.
 
 use outpost_model::NodeId;
 
@@ -14,7 +14,7 @@ use crate::peer::FeedRange;
 impl Hub {
     /// Call this after the merge of these items, before their range is recorded.
     pub(crate) fn repair(&mut self, peer: NodeId, range: FeedRange, items: &[(ShadowKey, Item)]) {
-        let known = self.peer(peer).filter(|_| self.is_scoped(peer));
+        let known = self.peer(peer);
         let Some(known) = known.filter(|known| known.begun && range.after <= known.read) else {
             return;
         };
