@@ -24,11 +24,21 @@ pub use disk::{DiskStore, OpenError, OpenReport, Options, RESERVE_BYTES_DEFAULT}
 pub use memory::{FaultPlan, MemoryStore};
 
 /// Version of the stored rows. When older nodes cannot read them any more, it must rise above [`FORMAT_WITH_PACKS`].
-pub const FORMAT: u64 = 1;
+pub const FORMAT: u64 = 3;
 
-/// A disk store with rows of [`FORMAT`], some of which are only in packs. Earlier releases would miss those rows. A store has
+/// A disk store with rows of [`FORMAT`], some of which are only in packs. A store has
 /// this format while it is in use and after a crash; see `disk/recent/mod.rs`.
-pub const FORMAT_WITH_PACKS: u64 = 2;
+pub const FORMAT_WITH_PACKS: u64 = 4;
+
+/// The format that a store gets when it is opened. The releases of the formats 1 and 2 would skip today's rows of shadows, so
+/// those releases must refuse the store from then on.
+fn upgraded(format: u64) -> u64 {
+    match format {
+        1 => FORMAT,
+        2 => FORMAT_WITH_PACKS,
+        other => other,
+    }
+}
 
 /// In [`Space::Meta`]: the store's [`FORMAT`], 8 bytes big endian. Keys with the prefix `store/` belong to the store.
 pub const FORMAT_KEY: &[u8] = b"store/format";

@@ -4,8 +4,8 @@
 //!  get, fetch ─▶ index ─▶ in memory? ─▶ return it
 //!                            └─ no ───▶ ShadowRows: read the row from the store ─▶ decode; fetch caches the result
 //! ```
-//! The index holds the facts needed for many shadows at once: existence, digest, version, home, sequence number in
-//! the feed, and tombstones. They are stored at the beginning of each row, so a start decodes no shadow.
+//! The index holds the facts needed for many shadows at once: existence, digest, version, home and sequence number
+//! in the feed. They are stored at the beginning of each row, so a start decodes no shadow.
 //!
 //! A shadow leaves memory only when the commit with its row is durable ([`ShadowCache::synced`]), so a row that is
 //! read again is never outdated. Without [`ShadowRows`] all shadows stay in memory.
@@ -34,6 +34,7 @@ const HOT_BYTES: usize = 224;
 const LET_GO: usize = 8;
 
 const EXISTS: u8 = 1;
+/// Only earlier releases set this flag.
 const TOMBSTONES: u8 = 1 << 1;
 const MARKS: u8 = 1 << 2;
 
@@ -53,8 +54,8 @@ pub(crate) struct Facts {
     pub home: Option<Home>,
     pub digest: [u8; 16],
     pub exists: bool,
-    /// Whether any leaf is a tombstone.
-    pub tombstones: bool,
+    /// Whether an earlier release wrote the row. The digest then equals no digest of this release.
+    pub is_earlier: bool,
 }
 
 /// Facts from a row loaded at the start.
@@ -110,15 +111,14 @@ impl Loaded {
             home: shadow.home,
             digest: shadow.full_digest(),
             exists: shadow.exists(),
-            tombstones: shadow.desired.leaves().tombstones() + shadow.reported.tombstones() > 0,
+            is_earlier: false,
         };
         Self { facts, latest: shadow.latest(), marks: !shadow.marks.is_empty() }
     }
 
     /// Encodes the facts that are not at the beginning of the shadow's own row.
     fn encode(&self, out: &mut Writer) {
-        let flags =
-            [(EXISTS, self.facts.exists), (TOMBSTONES, self.facts.tombstones), (MARKS, self.marks)];
+        let flags = [(EXISTS, self.facts.exists), (MARKS, self.marks)];
         out.byte(ROW_WITH_FACTS);
         out.byte(flags.into_iter().filter(|(_, on)| *on).map(|(bit, _)| bit).sum());
         out.fixed(&self.facts.digest);
@@ -129,9 +129,8 @@ impl Loaded {
     fn decode(row: &[u8]) -> Result<Option<Self>, WireError> {
         let Some((flags, mut from)) = split(row)? else { return Ok(None) };
         let (digest, latest) = (from.array()?, Hlc(from.u64()?));
-        let (seq, version, home) = Shadow::read_facts(&mut from)?;
-        let (exists, tombstones) = (flags & EXISTS != 0, flags & TOMBSTONES != 0);
-        let facts = Facts { seq, version, home, digest, exists, tombstones };
+        let (seq, version, home, is_earlier) = Shadow::read_facts(&mut from)?;
+        let facts = Facts { seq, version, home, digest, exists: flags & EXISTS != 0, is_earlier };
         Ok(Some(Self { facts, latest, marks: flags & MARKS != 0 }))
     }
 }

@@ -1,4 +1,4 @@
-//! The bytes of a stored automerge document: a saved document, and behind it the changes that were appended since.
+//! The bytes of a stored automerge document: a saved document or the base change, and behind it the changes that were appended since.
 //!
 //! Both are *chunks* of automerge's binary format, and `Automerge::load` reads them in one go.
 //!
@@ -11,21 +11,22 @@ use automerge::Change;
 use crate::wire::Reader;
 
 const MAGIC: [u8; 4] = [0x85, 0x6f, 0x4a, 0x83];
+/// A kind of chunk.
+const SAVED_DOCUMENT: u8 = 0;
 
-/// The chunks behind the saved document. Empty if the bytes are damaged.
-pub fn appended(document: &[u8]) -> Vec<&[u8]> {
+/// Empty if the bytes are damaged.
+pub fn split(document: &[u8]) -> Vec<&[u8]> {
     let (mut rest, mut chunks) = (document, Vec::new());
     while !rest.is_empty() {
         let Some(chunk) = take_chunk(&mut rest) else { return Vec::new() };
         chunks.push(chunk);
     }
-    chunks.drain(..chunks.len().min(1));
     chunks
 }
 
-/// May panic inside automerge for damaged bytes: call under `catch_unwind`.
+/// `None` for a saved document. May panic inside automerge for damaged bytes: call under `catch_unwind`.
 pub fn change_in(chunk: &[u8]) -> Option<Change> {
-    Change::from_bytes(chunk.to_vec()).ok()
+    (chunk.get(8) != Some(&SAVED_DOCUMENT)).then(|| Change::from_bytes(chunk.to_vec()).ok())?
 }
 
 fn take_chunk<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {

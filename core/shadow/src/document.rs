@@ -5,22 +5,22 @@ use std::borrow::Cow;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::change::WireChange;
-use crate::desired::{Desired, Merged, Part, Unsound, WriteContext};
-use crate::home::{Home, NodeSlot};
-use crate::leaves::{Leaf, Leaves, tree};
+use crate::desired::{Desired, WriteContext};
+use crate::home::Home;
+use crate::leaves::{EXISTS, Leaf, Write, tree};
 use crate::mutations::{Mutation, is_active};
 use crate::overrides::Marks;
 use crate::request::Update;
+use crate::section::Section;
 use crate::stamp::Stamp;
 use crate::version::{self, Class, Known, StateDigest, VERSION_MAX};
 use crate::wire::{Reader, WireError, Writer};
 
-/// A path and its new value; `None` deletes.
-type Write = (String, Option<String>);
-
 /// The first byte of a row: increase it when the format changes.
-const ROW_FORMAT: u8 = 2;
+const ROW_FORMAT: u8 = 3;
+
+/// Format of [`crate::earlier`] releases, with registers.
+const ROW_FORMAT_REGISTERS: u8 = 2;
 
 /// Format of older releases: without [`Home::sure`], when every home had the owner's numbers, and without marks.
 const ROW_FORMAT_FIRST: u8 = 1;
@@ -29,13 +29,13 @@ const ROW_FORMAT_FIRST: u8 = 1;
 pub struct Shadow {
     /// The requested state, written by any client.
     pub desired: Desired,
-    /// The state reported by the device: last-writer-wins registers.
-    pub reported: Leaves,
+    /// The state reported by the device.
+    pub reported: Section,
     /// Increases with every accepted update, see [`version`].
     pub version: u64,
     /// Stamp of the last accepted update.
     pub touched: Stamp,
-    /// Stamp of the last accepted delete. The shadow exists if `touched` is later.
+    /// Stamp of the last accepted delete.
     pub deleted: Stamp,
     /// `None` when it was created without contact to the node that appoints homes.
     pub home: Option<Home>,
@@ -47,25 +47,11 @@ pub struct Shadow {
     digest: StateDigest,
 }
 
-/// The part of a shadow that is sent to a peer: changes above a sequence number in the feed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Item {
-    pub version: u64,
-    /// Digest of the sender's visible state.
-    pub digest: StateDigest,
-    pub touched: Stamp,
-    pub deleted: Stamp,
-    pub home: Option<Home>,
-    pub reported: Vec<Leaf>,
-    pub desired: Part,
-    pub marks: Marks,
-}
-
 impl Default for Shadow {
     fn default() -> Self {
         let mut shadow = Self {
             desired: Desired::default(),
-            reported: Leaves::default(),
+            reported: Section::default(),
             version: 0,
             touched: Stamp::default(),
             deleted: Stamp::default(),
@@ -80,9 +66,14 @@ impl Default for Shadow {
 }
 
 impl Shadow {
-    /// Whether it was created and not deleted since.
+    /// Whether there is an update that no delete has seen. A delete has a higher stamp than all updates that it has seen.
     pub fn exists(&self) -> bool {
-        self.touched > self.deleted
+        self.touched > self.deleted || self.sections().iter().any(|it| !it.values.is_empty())
+    }
+
+    /// `desired` and `reported`.
+    pub fn sections(&self) -> [&Section; 2] {
+        [self.desired.leaves(), &self.reported]
     }
 
     pub fn known(&self) -> Known {
@@ -92,21 +83,22 @@ impl Shadow {
     /// Applies a checked update. `class` determines the version numbers it may use.
     pub fn update(&mut self, update: &Update, context: &WriteContext, class: Class) {
         let desired = with_emptied(&update.desired, &update.emptied, self.desired.leaves());
-        if !desired.is_empty() {
-            self.desired.write(&desired, context);
+        self.desired.write(&desired, context);
+        let mut reported = with_emptied(&update.reported, &update.emptied, &self.reported);
+        if desired.iter().chain(&*reported).all(|(_, value)| value.is_none()) {
+            reported.to_mut().push((EXISTS.to_owned(), Some("true".to_owned())));
         }
-        let reported = with_emptied(&update.reported, &update.emptied, &self.reported);
         self.report(&reported, context);
         self.touched = self.touched.max(context.stamp);
         self.finish_write(context, class);
     }
 
-    /// Deletes both sections and sets `deleted`, so that only later writes restore the shadow.
+    /// Drops all values, and keeps what was seen.
     pub fn delete(&mut self, context: &WriteContext, class: Class) {
-        self.desired.write(&[("d".to_owned(), None)], context);
-        self.report(&[("r".to_owned(), None)], context);
+        // A new epoch, so that the record keeps no document with the former values.
+        self.desired.write(&[("d".to_owned(), None)], &WriteContext { rebase_at: 0, ..*context });
+        self.report(&[("r".to_owned(), None), (EXISTS.to_owned(), None)], context);
         self.deleted = self.deleted.max(context.stamp);
-        self.reported.delete_until(self.deleted, context.seq);
         self.finish_write(context, class);
     }
 
@@ -115,12 +107,16 @@ impl Shadow {
         self.home.map_or(0, |home| home.term)
     }
 
-    fn report(&mut self, writes: &[(String, Option<String>)], context: &WriteContext) {
+    fn report(&mut self, writes: &[Write], context: &WriteContext) {
+        if writes.is_empty() {
+            return;
+        }
         let term = if is_active(Mutation::TermLeftOut) { 0 } else { self.term() };
         let stamp = context.stamp.with_term(term);
-        for (path, value) in writes {
-            self.reported.join(path, stamp, value.as_deref(), context.seq);
-        }
+        let dot = self.reported.seen.next_dot(context.writer, stamp.hlc.0);
+        let before = self.marked_reports();
+        self.reported.write(writes, stamp, dot, context.seq);
+        self.note_changed_reports(before, stamp.hlc);
     }
 
     fn finish_write(&mut self, context: &WriteContext, class: Class) {
@@ -129,60 +125,7 @@ impl Shadow {
         self.update_digest();
     }
 
-    /// Merges a peer's item. The home may change, and with it the version numbers available to this node. Call this
-    /// only on a scratch copy.
-    pub fn merge(&mut self, item: &Item, me: NodeSlot, seq: u64) -> Result<Merged, Unsound> {
-        let before = self.known();
-        let (touched, deleted, home) = (self.touched, self.deleted, self.home);
-        let part = self.desired.merge(&item.desired, seq)?;
-        if part == Merged::Incomplete {
-            return Ok(part);
-        }
-        let mut changed = part != Merged::Unchanged;
-        for leaf in &item.reported {
-            changed |= self.reported.join(&leaf.path, leaf.stamp, leaf.value.as_deref(), seq);
-        }
-        self.touched = touched.max(item.touched);
-        if !is_active(Mutation::DeleteMarkLost) {
-            self.deleted = deleted.max(item.deleted);
-        }
-        changed |= self.reported.delete_until(self.deleted, seq);
-        self.home = me.join(home, item.home);
-        changed |= self.join_marks(&item.marks);
-        self.update_digest();
-        let theirs = Known { digest: item.digest, version: item.version };
-        self.version = version::merged(before, self.digest, theirs, me.class(self.home));
-        changed |= (touched, deleted, home, before)
-            != (self.touched, self.deleted, self.home, self.known());
-        if changed {
-            self.seq = seq;
-        }
-        let as_theirs = (self.known(), self.touched, self.deleted, self.home)
-            == (theirs, item.touched, item.deleted, item.home);
-        let as_theirs = as_theirs && self.marks.satisfied().eq(item.marks.satisfied());
-        Ok(match (changed, as_theirs && part != Merged::Extended) {
-            (false, _) => Merged::Unchanged,
-            (true, true) => Merged::Taken,
-            (true, false) => Merged::Extended,
-        })
-    }
-
-    /// Changes made here at sequence numbers above `since`.
-    pub fn item_since(&self, since: u64) -> Item {
-        Item {
-            version: self.version,
-            digest: self.digest,
-            touched: self.touched,
-            deleted: self.deleted,
-            home: self.home,
-            reported: self.reported.iter().filter(|leaf| leaf.seq > since).cloned().collect(),
-            desired: self.desired.part_since(since),
-            marks: self.marks.clone(),
-        }
-    }
-
-    /// A digest that is equal on two nodes exactly when visible state, version, marks, home, epoch and automerge
-    /// heads are.
+    /// A digest that is equal on two nodes exactly when all that they exchange of the shadow is.
     pub fn full_digest(&self) -> [u8; 16] {
         let mut out = Writer::default();
         out.fixed(&self.digest);
@@ -190,11 +133,13 @@ impl Shadow {
         out.stamp(&self.touched);
         out.stamp(&self.deleted);
         encode_home(&mut out, self.home);
-        out.varint(self.desired.epoch().number);
-        self.desired.heads().iter().for_each(|head| out.fixed(head));
-        for (path, stamp) in self.marks.satisfied() {
+        out.fixed(&self.desired.epoch().base);
+        self.desired.heads().iter().for_each(|head| out.fixed(&head.0));
+        self.reported.describe(&mut out, |leaf| !leaf.is_shown);
+        for (path, satisfied) in self.marks.satisfied() {
             out.bytes(path.as_bytes());
-            out.stamp(&stamp);
+            out.stamp(&satisfied.write);
+            out.u64(satisfied.changed.0);
         }
         digest_of(&out.0)
     }
@@ -217,18 +162,13 @@ impl Shadow {
     /// Whether the state has at most `bytes_max` bytes, without creating its JSON.
     pub fn fits_in(&self, bytes_max: usize) -> bool {
         // A separator becomes `"":{},`; a character or digit takes at most six bytes.
-        let most =
-            |leaf: &Leaf| 32 + 6 * (leaf.path.len() + leaf.value.as_deref().map_or(0, str::len));
+        let most = |leaf: &Leaf| 32 + 6 * leaf.text_bytes();
         let live = self.desired.leaves().live().chain(self.reported.live());
         64 + live.map(most).sum::<usize>() <= bytes_max || self.state_bytes() <= bytes_max
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let leaves = self.desired.leaves().iter().chain(self.reported.iter());
-        let text: usize = leaves
-            .map(|l| size_of::<Leaf>() + l.path.len() + l.value.as_deref().map_or(0, str::len))
-            .sum();
-        size_of::<Self>() + self.desired.document_bytes() + text
+        size_of::<Self>() + self.desired.memory_bytes() + self.reported.memory_bytes()
     }
 
     /// `{desired?, reported?}`.
@@ -259,46 +199,35 @@ impl Shadow {
         out.byte(ROW_FORMAT);
         out.varint(self.seq);
         encode_facts(&mut out, self.version, &self.touched, &self.deleted, self.home);
-        Leaves::encode(&mut out, self.reported.iter(), true);
+        self.reported.encode(&mut out);
         self.desired.encode(&mut out);
         self.marks.encode(&mut out);
         out.0
     }
 
-    /// Reads sequence number, version and home from the beginning of a row.
-    pub fn read_facts(from: &mut Reader<'_>) -> Result<(u64, u64, Option<Home>), WireError> {
-        if from.byte()? != ROW_FORMAT {
-            return Err(WireError::Range("row format"));
-        }
+    /// Reads sequence number, version and home from the beginning of a row, and whether an earlier release wrote the row.
+    pub fn read_facts(from: &mut Reader<'_>) -> Result<(u64, u64, Option<Home>, bool), WireError> {
+        let format = decode_format(from)?;
         let seq = from.varint()?;
-        let (version, _, _, home) = decode_facts(from, false)?;
-        Ok((seq, version, home))
+        let (version, _, _, home) = decode_facts(from, format == ROW_FORMAT_FIRST)?;
+        Ok((seq, version, home, format <= ROW_FORMAT_REGISTERS))
     }
 
     pub fn from_row(row: &[u8]) -> Result<Self, WireError> {
-        let mut from = Reader::new(row);
-        let is_first = match from.byte()? {
-            ROW_FORMAT => false,
-            ROW_FORMAT_FIRST => true,
-            _ => return Err(WireError::Range("row format")),
-        };
-        let seq = from.varint()?;
-        let (version, touched, deleted, home) = decode_facts(&mut from, is_first)?;
-        let reported = Leaves::from_sorted(Leaves::decode(&mut from, 'r', true)?)?;
-        let desired = Desired::decode(&mut from)?;
-        let marks = if is_first { Marks::default() } else { Marks::decode(&mut from)? };
+        let from = &mut Reader::new(row);
+        let (format, seq) = (decode_format(from)?, from.varint()?);
+        let (version, touched, deleted, home) = decode_facts(from, format == ROW_FORMAT_FIRST)?;
+        let mut shadow = Self { version, touched, deleted, home, seq, ..Self::default() };
+        if format == ROW_FORMAT {
+            (shadow.reported, shadow.desired) =
+                (Section::decode(from, 'r')?, Desired::decode(from)?);
+        } else {
+            shadow.decode_registers(from)?;
+        }
+        if format != ROW_FORMAT_FIRST {
+            shadow.marks = Marks::decode(from, format == ROW_FORMAT)?;
+        }
         from.end()?;
-        let mut shadow = Self {
-            desired,
-            reported,
-            version,
-            touched,
-            deleted,
-            home,
-            seq,
-            marks,
-            digest: StateDigest::default(),
-        };
         shadow.update_digest();
         Ok(shadow)
     }
@@ -309,27 +238,11 @@ impl Shadow {
     }
 }
 
-impl Item {
-    /// Approximate size in a frame, before compression.
-    pub fn weight(&self) -> usize {
-        let leaves = self.reported.iter().chain(self.desired.base.iter().flatten());
-        let text = |leaf: &Leaf| 24 + leaf.path.len() + leaf.value.as_deref().map_or(0, str::len);
-        let changes = self.desired.changes.iter().map(WireChange::weight);
-        96 + leaves.map(text).sum::<usize>() + changes.sum::<usize>()
-    }
-
-    pub fn latest(&self) -> u64 {
-        let stamps = self.reported.iter().map(|leaf| leaf.stamp).chain(self.desired.stamps());
-        let stamps = stamps.chain([self.touched, self.deleted]).map(|s| s.hlc.0.max(s.term));
-        stamps.chain(self.home.map(|home| home.term)).max().unwrap_or(0)
-    }
-}
-
 /// The writes, with a deletion for each leaf that an empty object replaces.
-fn with_emptied<'a>(writes: &'a [Write], emptied: &[String], leaves: &Leaves) -> Cow<'a, [Write]> {
+fn with_emptied<'a>(writes: &'a [Write], emptied: &[String], leaves: &Section) -> Cow<'a, [Write]> {
     let gone: Vec<Write> = emptied
         .iter()
-        .filter(|path| leaves.is_live(path))
+        .filter(|path| leaves.get(path).is_some())
         .map(|path| (path.clone(), None))
         .collect();
     if gone.is_empty() { Cow::Borrowed(writes) } else { Cow::Owned([writes, &gone].concat()) }
@@ -352,6 +265,13 @@ fn encode_home(out: &mut Writer, home: Option<Home>) {
     out.varint(home.map_or(0, |home| home.term));
     out.u64(home.map_or(0, |home| home.node.0));
     out.byte(u8::from(home.is_some_and(|home| home.sure)));
+}
+
+fn decode_format(from: &mut Reader<'_>) -> Result<u8, WireError> {
+    match from.byte()? {
+        format @ ROW_FORMAT_FIRST..=ROW_FORMAT => Ok(format),
+        _ => Err(WireError::Range("row format")),
+    }
 }
 
 fn decode_facts(

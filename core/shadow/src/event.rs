@@ -3,7 +3,6 @@
 use outpost_model::NodeId;
 
 use crate::key::ShadowKey;
-use crate::stamp::Stamp;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
@@ -15,8 +14,6 @@ pub enum Event {
     Written {
         key: ShadowKey,
         version: u64,
-        /// The stamp of the write, with the term of its `reported` leaves.
-        stamp: Stamp,
         /// It was accepted without contact to its home node.
         partitioned: bool,
     },
@@ -30,7 +27,7 @@ pub enum Event {
         /// Both sides had changes the other lacked.
         conflict: bool,
     },
-    /// After a merge the state exceeds the size limit; further updates must shrink it.
+    /// After a merge the state exceeds the size limit; further updates must not enlarge it.
     Oversize { key: ShadowKey, bytes: usize },
     /// A request was rejected at the limit with this configuration key.
     LimitReached { key: ShadowKey, limit: &'static str },
@@ -64,8 +61,6 @@ pub enum Event {
     LeafFull { leaf: NodeId, key: ShadowKey },
     /// The records of the oldest deleted shadows were forgotten before their time, because `limits.shadows_max` of them were kept.
     DeletedForgotten,
-    /// A shadow differed between two nodes after all changes had arrived. It is sent whole.
-    Repaired { key: ShadowKey, peer: NodeId },
     /// This leaf has dropped a shadow that has left its share.
     Dropped { key: ShadowKey },
     /// Shadows have left the share of this leaf. Those that were kept exist only here from now on.

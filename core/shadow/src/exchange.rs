@@ -8,10 +8,11 @@ use sha2::{Digest, Sha256};
 
 use crate::cache::ShadowCache;
 use crate::desired::Merged;
-use crate::document::{Item, Shadow};
+use crate::document::Shadow;
 use crate::event::Event;
 use crate::forward::NOT_RESPONSIBLE;
 use crate::hub::{Hub, Output, PeerError};
+use crate::item::Item;
 use crate::key::ShadowKey;
 use crate::mutations::{Mutation, is_active};
 use crate::notify::ChangeOrigin;
@@ -170,12 +171,15 @@ impl Hub {
         // Over a circuit the own slot is enough: the peer has the others from its neighbours.
         // A leaf needs no slot of a member.
         let is_apart = self.peer_mut(peer).relayed || self.is_scoped(peer);
-        let others = if is_apart { 0 } else { HELLO_SLOTS_MAX - 1 };
+        let others = if is_apart { 0 } else { HELLO_SLOTS_MAX - 2 };
         let me = self.config.node;
-        let slots =
-            self.slots.iter().map(|(node, slot)| (*node, *slot)).filter(|(node, _)| *node != me);
+        let slots = self
+            .slots
+            .iter()
+            .map(|(node, slot)| (*node, *slot))
+            .filter(|(node, _)| *node != me && *node != peer);
         let slots = slots.take(others).chain([(me, self.slot())]).collect();
-        let hello = Hello { greeting, slots }.with_own_flags(self.config.node);
+        let hello = Hello { greeting, slots }.with_own_flags(me, peer);
         let hello = self.frame_to(peer, &Frame::Hello(hello));
         self.then.push(hello);
     }
@@ -209,11 +213,12 @@ impl Hub {
         if is_renamed && hello.greeting.your_feed == 0 && self.sites.own_hub().is_none() {
             self.lost_homes.note_lost_disk(peer); // it has a new feed, and has never met this node
         }
+        let format = hello.format(peer, self.config.node);
         let known = self.peer_mut(peer);
         known.set_feed(greeting.feed);
         known.supports_shared_work = hello.supports_shared_work(peer);
         (known.hello_received, known.their_greeting) = (true, Some(greeting));
-        known.supports_separate_hashes = hello.supports_separate_hashes(peer);
+        known.format = format;
         known.restart_sending();
         if !known.relayed {
             self.begin_reading(peer, now);
@@ -288,7 +293,7 @@ impl Hub {
         items.iter().for_each(|(key, _)| self.give_up_home(key, now));
         let (mut merged, mut missing) = (BTreeMap::new(), Vec::new());
         for (key, item) in items {
-            match self.merge_item(peer, key, item, &mut merged)? {
+            match self.merge_item(peer, key, item, range.is_none(), &mut merged)? {
                 Merged::Incomplete if range.is_none() => {
                     return Err(PeerError::Unsound {
                         peer,
@@ -302,13 +307,10 @@ impl Hub {
         }
         // Nothing fails from here on.
         self.clock = clock;
-        if range.is_some() {
-            items.iter().for_each(|(key, item)| self.remember_kept(key, item, peer, now));
-        }
         let full = self.install_merged(peer, merged, range.is_none(), &mut missing, now);
         self.ask_for(peer, &missing);
-        if let Some(range) = range.filter(|_| missing.is_empty()) {
-            self.repair(peer, range, items);
+        if range.is_none() {
+            items.iter().for_each(|(key, item)| self.answer_registers(peer, key, item));
         }
         if self.is_own_leaf(peer) {
             // A leaf cannot see whether all members have its takeover.
@@ -340,8 +342,12 @@ impl Hub {
         peer: NodeId,
         key: &ShadowKey,
         item: &Item,
+        is_whole: bool,
         merged: &mut BTreeMap<ShadowKey, Scratch>,
     ) -> Result<Merged, PeerError> {
+        if !is_whole && self.peer_mut(peer).is_missing(key) && self.shadows.facts(key).is_some() {
+            return Ok(Merged::Incomplete); // the item follows one that was not merged
+        }
         let (me, seq) = (self.node_slot(), self.feed.head + 1 + merged.len() as u64);
         let twice = merged.get(key).map(|scratch| scratch.shadow.clone());
         let seq = twice.as_ref().map_or(seq, |shadow| shadow.seq);
@@ -351,7 +357,7 @@ impl Hub {
         let version_before = scratch.version.max(item.version);
         let work = AssertUnwindSafe(|| {
             let mut scratch = scratch;
-            scratch.merge(item, me, seq).map(|outcome| (scratch, outcome))
+            scratch.merge(item, is_whole, me, seq).map(|outcome| (scratch, outcome))
         });
         let unsound = |what| PeerError::Unsound { peer, key: key.clone(), what };
         let (shadow, outcome) = catch_unwind(work)
@@ -361,7 +367,7 @@ impl Hub {
             if self.is_own_leaf(peer) {
                 Self::check_merged(key, item, &shadow).map_err(unsound)?;
             }
-            let is_all = shadow.desired.is_all_of(&item.desired);
+            let is_all = shadow.is_all_in(item);
             let outcome = if is_twice { Merged::Extended } else { outcome };
             let is_new_version = shadow.version > version_before;
             merged.insert(key.clone(), Scratch { shadow, outcome, is_all, is_new_version });
@@ -431,12 +437,15 @@ impl Hub {
         origin: ChangeOrigin,
         now: Now,
     ) {
-        let nothing = Shadow::default();
-        if previous.unwrap_or(&nothing).known().digest == shadow.known().digest {
-            return;
+        self.remember_merge(key, shadow, from, now);
+        let before = match previous {
+            Some(previous) => previous,
+            None => &Shadow::default(),
+        };
+        if before.known().digest == shadow.known().digest {
+            return self.announce_ended_override(key, before, shadow, now);
         }
         let conflict = outcome == Merged::Extended;
-        self.remember_merge(key, shadow, from, now);
         self.stats.merged += 1;
         self.stats.conflicts += u64::from(conflict);
         if !is_active(Mutation::MergeIsSilent) {

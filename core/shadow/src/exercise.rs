@@ -8,6 +8,7 @@ use outpost_model::{Hlc, HlcClock, NodeId, Now};
 use crate::desired::WriteContext;
 use crate::document::Shadow;
 use crate::request::{Update, parse_update};
+use crate::seen::WriterId;
 use crate::stamp::Stamp;
 use crate::version::Class;
 use crate::{Effect, Hub, HubConfig, Limits, Output, RequestKind, Rules, ShadowKey};
@@ -62,11 +63,15 @@ impl Written {
         Self { update: read(update), ..written }
     }
 
-    /// Stamps the write, joins its registers, increases the version and updates the digest. Returns the version.
+    /// Stamps the write, stores its values, increases the version and updates the digest. Returns the version.
     pub fn write(&mut self, now: Now) -> u64 {
         let stamp = Stamp::new(self.clock.tick(now), NodeId(1));
-        let context =
-            WriteContext { stamp, actor: [1; 16], seq: self.shadow.seq + 1, rebase_at: 64 };
+        let context = WriteContext {
+            stamp,
+            writer: WriterId { node: 1, start: 1 },
+            seq: self.shadow.seq + 1,
+            rebase_at: 64,
+        };
         self.shadow.update(&self.update, &context, Class::Owner);
         self.shadow.version
     }

@@ -1,14 +1,11 @@
-//! Timeouts: waiting requests, and tombstones that no peer can need any more.
+//! Timeouts: waiting requests, and the records of deleted shadows.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
 use outpost_model::Now;
 
-use crate::document::Shadow;
 use crate::hub::Hub;
 use crate::key::ShadowKey;
-use crate::leaves::Leaf;
-use crate::mutations::{Mutation, is_active};
 
 impl Hub {
     /// Handles elapsed time, see [`Hub::next_tick_ms`].
@@ -68,7 +65,7 @@ impl Hub {
         let (mut keys, mut seen, mut last) = (Vec::new(), 0, None);
         for (key, facts) in range {
             (seen, last) = (seen + 1, Some(key));
-            if facts.tombstones || !facts.exists {
+            if facts.is_earlier || !facts.exists {
                 keys.push(key.clone());
             }
         }
@@ -82,15 +79,23 @@ impl Hub {
 
     fn sweep_one(&mut self, key: &ShadowKey, now: Now) {
         self.forget_deleted(key, now);
-        let Some(mut shadow) = self.shadows.copy(key) else { return };
-        if self.collect_tombstones(key, &mut shadow, now) > 0 {
+        if self.shadows.facts(key).is_some_and(|facts| facts.is_earlier)
+            && let Some(shadow) = self.shadows.copy(key)
+        {
             self.install_in_place(key.clone(), shadow);
         }
     }
 
     /// Deletes the record of a deleted shadow after its time; the next shadow of that name starts again.
+    ///
+    /// Only the record keeps a peer with an older disk from bringing the shadow back. So a node with peers keeps the record until
+    /// it needs the room.
     pub(crate) fn forget_deleted(&mut self, key: &ShadowKey, now: Now) {
-        if self.shadows.facts(key).is_none_or(|facts| facts.exists) {
+        let has_room =
+            self.shadows.len() - self.shadows.existing() < self.config.limits.shadows_max;
+        if self.shadows.facts(key).is_none_or(|facts| facts.exists)
+            || (has_room && !self.is_alone_with(key))
+        {
             return;
         }
         let Some(shadow) = self.shadows.get(key) else { return };
@@ -98,45 +103,9 @@ impl Hub {
         let limits = &self.config.limits;
         let seen = shadow.seq <= self.seen_by_all(key) && age_ms >= limits.deleted_keep_ms;
         let may_expire = shadow.seq <= self.seen_within_share(key);
-        if seen || (may_expire && age_ms >= limits.tombstone_grace_ms) {
+        if seen || (may_expire && age_ms >= limits.deleted_grace_ms) {
             self.forget(key);
         }
-    }
-
-    /// Removes tombstones that every known peer has stored, those past the grace period, and the oldest when there
-    /// are too many. A peer with the tombstone has no older write at or below its path, so none returns.
-    ///
-    /// Between a leaf and its hub the grace period does not apply, because an absent leaf holds back only its own share.
-    pub(crate) fn collect_tombstones(
-        &mut self,
-        key: &ShadowKey,
-        shadow: &mut Shadow,
-        now: Now,
-    ) -> usize {
-        let (seen, limits) = (self.seen_by_all(key), &self.config.limits);
-        let seen_within_share = self.seen_within_share(key);
-        let time_ms = self.time_ms(now);
-        let mut collected = 0;
-        for leaves in [shadow.desired.leaves_mut(), &mut shadow.reported] {
-            let tombstones = leaves.tombstones();
-            if tombstones == 0 {
-                continue;
-            }
-            let mut moments: Vec<u64> =
-                leaves.iter().filter(|l| l.value.is_none()).map(|l| l.stamp.hlc.0).collect();
-            moments.sort_unstable();
-            let too_many = tombstones.saturating_sub(limits.tombstones_max);
-            let oldest = too_many.checked_sub(1).map_or(0, |last| moments[last]);
-            collected += leaves.forget_tombstones(|leaf: &Leaf| {
-                let age_ms = time_ms.saturating_sub(leaf.stamp.hlc.ms());
-                is_active(Mutation::TombstonesGoAtOnce)
-                    || leaf.seq <= seen
-                    || leaf.stamp.hlc.0 <= oldest
-                    || (leaf.seq <= seen_within_share && age_ms >= limits.tombstone_grace_ms)
-            });
-        }
-        self.stats.tombstones_collected += collected as u64;
-        collected
     }
 
     /// Every known peer that gets this shadow has stored this node's feed up to here.

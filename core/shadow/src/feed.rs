@@ -5,15 +5,15 @@ use std::collections::btree_map::Entry;
 
 use outpost_model::{NodeId, Now};
 
-use crate::document::Item;
 use crate::hub::{Hub, Output};
+use crate::item::Item;
 use crate::key::ShadowKey;
 use crate::pace::{LinkQuality, PACE_BYTES_S_MAX};
 use crate::peer::{FeedRange, Peer};
 use crate::sync::{FRAME_BYTES_AIM, Frame};
 
 /// Items created in one round of sending, so that two peers at the same position do not load a document twice.
-pub(crate) type Made = BTreeMap<(u64, ShadowKey), Item>;
+pub(crate) type Made = BTreeMap<(u64, bool, ShadowKey), Item>;
 
 #[derive(Default)]
 struct Collected {
@@ -125,7 +125,8 @@ impl Hub {
         while bytes < FRAME_BYTES_AIM {
             let Some(key) = self.peer_mut(peer).sending.wanted.pop_first() else { break };
             // A deleted one is answered with an empty item, so that the peer stops waiting.
-            let item = self.shadows.get(&key).unwrap_or_default().item_since(0);
+            let shadow = self.shadows.get(&key).unwrap_or_default();
+            let item = self.peer_mut(peer).item_of(&shadow, 0);
             bytes += item.weight() + key.thing.len();
             if bytes > bytes_max && !items.is_empty() {
                 self.peer_mut(peer).sending.wanted.insert(key);
@@ -146,7 +147,8 @@ impl Hub {
         if sending.is_all_sent(shadow.seq) || sending.known_there.contains(&shadow.seq) {
             return;
         }
-        let (number, items) = (sending.next_number(), vec![(key.clone(), shadow.item_since(0))]);
+        let number = sending.next_number();
+        let items = vec![(key.clone(), self.peer_mut(peer).item_of(&shadow, 0))];
         let frame = Frame::Items { number, range: None, settles: false, items };
         let frame = self.windowed(peer, number, frame);
         self.then.push(frame);
@@ -241,13 +243,13 @@ impl Hub {
                 continue;
             }
             // Differing shadows are sent whole; the peer has the state of the others at the time of the comparison.
-            let is_whole = differs || sending.wanted.contains(key);
+            let is_whole = differs || sending.deferred_ms.is_some() || sending.wanted.contains(key);
             let above = if is_whole { 0 } else { only.map_or(sending.floor, |only| only.upto) };
-            let item = match made.entry((above, key.clone())) {
+            let item = match made.entry((above, known.is_earlier(), key.clone())) {
                 Entry::Occupied(made) => made.get().clone(),
                 Entry::Vacant(empty) => {
                     let Some(shadow) = self.shadows.get(key) else { continue };
-                    empty.insert(shadow.item_since(above)).clone()
+                    empty.insert(known.item_of(&shadow, above)).clone()
                 }
             };
             bytes += item.weight() + key.thing.len();
@@ -282,6 +284,9 @@ impl Hub {
 
     pub(crate) fn windowed(&mut self, peer: NodeId, number: u64, mut frame: Frame) -> Output {
         self.put_positions(peer, &mut frame);
+        if let Frame::Items { items, .. } = &mut frame {
+            self.peer_mut(peer).sending.owed.attach(items);
+        }
         let output = self.frame_to(peer, &frame);
         if let Output::ToPeer { frame, .. } = &output {
             self.peer_mut(peer).sending.note_sent(number, frame.len());
@@ -290,8 +295,7 @@ impl Hub {
     }
 
     pub(crate) fn frame_to(&mut self, peer: NodeId, frame: &Frame) -> Output {
-        let separate_hashes = self.peer(peer).is_some_and(|known| known.supports_separate_hashes);
-        let frame = frame.encode(separate_hashes);
+        let frame = frame.encode(self.peer(peer).map(|known| known.format).unwrap_or_default());
         self.stats.frames_sent += 1;
         self.stats.bytes_sent += frame.len() as u64;
         Output::ToPeer { peer, frame }

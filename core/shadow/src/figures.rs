@@ -35,7 +35,6 @@ pub struct HubStats {
     pub forwards_timed_out: u64,
     /// New epochs of desired documents caused by local writes.
     pub epochs: u64,
-    pub tombstones_collected: u64,
     pub frames_sent: u64,
     pub bytes_sent: u64,
     pub frames_received: u64,

@@ -2,16 +2,16 @@
 //!
 //! It influences no decision. Its rows are committed with the write they describe.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use outpost_model::{Hlc, NodeId, Now};
 use serde::{Deserialize, Serialize};
 
-use crate::change::WireChange;
-use crate::document::{Item, Shadow};
+use crate::document::Shadow;
 use crate::hub::Hub;
 use crate::key::ShadowKey;
-use crate::leaves::{Leaf, Leaves, SEPARATOR};
+use crate::leaves::{Leaf, SEPARATOR};
+use crate::section::Section;
 use crate::stamp::Stamp;
 use crate::wire::WireError;
 
@@ -19,6 +19,9 @@ use crate::wire::WireError;
 pub const VALUE_SHOWN_BYTES_MAX: usize = 256;
 /// Changes listed in one entry; the rest is counted. Higher: entries of large updates grow as much.
 pub const CHANGES_SHOWN_MAX: usize = 32;
+
+/// Stands for the node of a removal that was merged together with other writes. A section keeps nothing of a removal.
+const UNKNOWN_NODE: &str = "unknown";
 
 /// Entries deleted at once above the configured limit. Higher: larger commits; lower: they stay for longer.
 const TRIMMED_AT_ONCE: usize = 1_024;
@@ -63,27 +66,12 @@ pub struct Change {
     pub value: Option<String>,
     /// Time of the write in milliseconds since 1970.
     pub written_ms: u64,
-    /// The node that accepted it.
+    /// The node that accepted it, or `unknown`.
     pub node: String,
     /// The replaced value as JSON text, if any; for [`What::Kept`] the losing one.
     pub replaced: Option<String>,
     /// Both values were written concurrently.
     pub conflict: bool,
-}
-
-/// A value and its origin.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Reason {
-    /// `desired` or `reported` and the keys below it.
-    pub path: Vec<String>,
-    /// JSON text; `None`: it was deleted.
-    pub value: Option<String>,
-    /// Time of the write in milliseconds since 1970.
-    pub written_ms: u64,
-    /// The node that accepted it.
-    pub node: String,
-    /// Its history on this node, newest first.
-    pub history: Vec<Entry>,
 }
 
 #[derive(Debug, Default)]
@@ -156,7 +144,7 @@ impl History {
         }
     }
 
-    fn entries_of<'a>(&'a self, key: &ShadowKey) -> impl Iterator<Item = &'a Entry> {
+    pub fn entries_of<'a>(&'a self, key: &ShadowKey) -> impl Iterator<Item = &'a Entry> {
         let seqs = self.of.get(key).into_iter().flat_map(|seqs| seqs.iter().rev());
         seqs.filter_map(|seq| self.entries.get(seq))
     }
@@ -178,29 +166,6 @@ impl Hub {
         self.history.entries_of(key).take(limit).cloned().collect()
     }
 
-    /// The values at and below a path (empty: all) with their origin.
-    pub fn why(&self, key: &ShadowKey, path: &[String], limit: usize) -> Vec<Reason> {
-        let Some(shadow) = self.shadows.get(key) else { return Vec::new() };
-        let leaves = shadow.desired.leaves().iter().chain(shadow.reported.iter());
-        let reasons = leaves.map(|leaf| (aws_name(&leaf.path), leaf));
-        reasons
-            .filter(|(at, _)| at.starts_with(path))
-            .take(limit)
-            .map(|(at, leaf)| Reason {
-                history: self
-                    .history
-                    .entries_of(key)
-                    .filter(|entry| entry.changes.iter().any(|change| change.path == at))
-                    .cloned()
-                    .collect(),
-                value: leaf.value.as_deref().map(cut),
-                written_ms: leaf.stamp.hlc.ms(),
-                node: node_of(leaf.stamp),
-                path: at,
-            })
-            .collect()
-    }
-
     /// Records a write of a client of this node, or of the node `from`.
     pub(crate) fn remember_write(
         &mut self,
@@ -217,14 +182,15 @@ impl Hub {
             (true, true) => What::WrittenApart,
             (true, false) => What::Written,
         };
-        let at = shadow.touched.max(shadow.deleted).hlc;
-        let changes = changes(self.shadows.get(key).as_deref(), shadow, |_| false);
+        let stamp = shadow.touched.max(shadow.deleted);
+        let (at, before) = (stamp.hlc, self.shadows.get(key).unwrap_or_default());
+        let changes = changes(&before, shadow, (at, &node_of(stamp)));
         let from = from.filter(|node| *node != self.config.node);
         let client = self.history.asking.clone().filter(|_| from.is_none());
         self.remember(key, shadow.version, what, at, client, from, changes);
     }
 
-    /// Records a merge that changed the visible state. Call this before the shadow is stored.
+    /// Records the changed values and the new conflicts of a merge. Call this before the shadow is stored.
     pub(crate) fn remember_merge(
         &mut self,
         key: &ShadowKey,
@@ -235,41 +201,16 @@ impl Hub {
         if self.config.limits.history_max == 0 {
             return;
         }
-        // A relayed peer sends only the results of requests, which are no conflicts.
-        let seen =
-            self.peer(from).map_or(0, |peer| if peer.relayed { u64::MAX } else { peer.seen });
-        let changes = changes(self.shadows.get(key).as_deref(), shadow, |old| old.seq > seen);
-        let at = Hlc::from_ms(self.time_ms(now));
+        let (before, at) =
+            (self.shadows.get(key).unwrap_or_default(), Hlc::from_ms(self.time_ms(now)));
+        let last = shadow.touched.max(shadow.deleted);
+        let is_one_write =
+            shadow.version == before.version + 1 && last > before.touched.max(before.deleted);
+        let (removed_at, by) =
+            if is_one_write { (last.hlc, node_of(last)) } else { (at, UNKNOWN_NODE.to_owned()) };
+        self.remember(key, before.version, What::Kept, at, None, Some(from), kept(&before, shadow));
+        let changes = changes(&before, shadow, (removed_at, &by));
         self.remember(key, shadow.version, What::Merged, at, None, Some(from), changes);
-    }
-
-    /// Records concurrent values of a peer that lose to newer ones here. Call this before the merge.
-    pub(crate) fn remember_kept(&mut self, key: &ShadowKey, item: &Item, from: NodeId, now: Now) {
-        if self.config.limits.history_max == 0 {
-            return;
-        }
-        let seen = self.peer(from).map_or(0, |peer| peer.seen);
-        let Some(shadow) = self.shadows.get(key) else { return };
-        let superseded = |leaves: &Leaves, path: &str, stamp: Stamp, value: Option<&str>| {
-            let mine = leaves.get(path)?;
-            let is_new = mine.seq > seen
-                && mine.stamp > stamp
-                && stamp.node != self.config.node.0
-                && mine.value.as_deref() != value;
-            is_new.then(|| Change { replaced: value.map(cut), ..change(mine, true) })
-        };
-        let reported = item.reported.iter().filter_map(|leaf| {
-            superseded(&shadow.reported, &leaf.path, leaf.stamp, leaf.value.as_deref())
-        });
-        let changes = item.desired.changes.iter().filter(|change| !shadow.desired.contains(change));
-        let writes = changes.flat_map(WireChange::writes);
-        let desired = writes.filter_map(|(path, stamp, value)| {
-            superseded(shadow.desired.leaves(), path, stamp, value)
-        });
-        let (version, changes): (_, Vec<Change>) =
-            (shadow.version, desired.chain(reported).collect());
-        let at = Hlc::from_ms(self.time_ms(now));
-        self.remember(key, version, What::Kept, at, None, Some(from), changes);
     }
 
     /// A home accepted a request of this node's client; the change arrived before the answer.
@@ -364,31 +305,40 @@ impl Entry {
     }
 }
 
-fn changes(before: Option<&Shadow>, after: &Shadow, is_new: impl Fn(&Leaf) -> bool) -> Vec<Change> {
-    let nothing = Leaves::default();
+/// The visible values that differ. The last argument has the time and the node of removals.
+fn changes(before: &Shadow, after: &Shadow, (at, node): (Hlc, &str)) -> Vec<Change> {
     let mut all = Vec::new();
-    for (before, after) in [
-        (before.map_or(&nothing, |s| s.desired.leaves()), after.desired.leaves()),
-        (before.map_or(&nothing, |s| &s.reported), &after.reported),
-    ] {
-        for leaf in after.iter() {
-            let old = before.get(&leaf.path);
-            if old.and_then(|old| old.value.as_deref()) != leaf.value.as_deref() {
-                let conflict = old.is_some_and(|old| old.stamp != leaf.stamp && is_new(old));
-                let replaced = old.and_then(|old| old.value.as_deref()).map(cut);
-                all.push(Change { replaced, ..change(leaf, conflict) });
+    for (before, after) in before.sections().into_iter().zip(after.sections()) {
+        let in_conflict: BTreeSet<&str> =
+            after.conflicts().flat_map(|(a, b)| [&*a.path, &*b.path]).collect();
+        let change = |leaf: &Leaf| change(leaf, in_conflict.contains(&*leaf.path));
+        for leaf in after.live() {
+            let old = before.get(&leaf.path).and_then(|old| old.value.as_deref());
+            if old != leaf.value.as_deref() {
+                all.push(Change { replaced: old.map(cut), ..change(leaf) });
             }
         }
-        // A leaf removed by a write above it has no leaf of its own any more.
-        let wiped = before.live().filter(|old| after.get(&old.path).is_none());
-        all.extend(wiped.filter_map(|old| {
-            let by = after.above(&old.path)?;
-            let replaced = old.value.as_deref().map(cut);
-            let path = aws_name(&old.path);
-            Some(Change { path, value: None, replaced, ..change(by, is_new(old)) })
+        all.extend(before.live().filter(|old| after.get(&old.path).is_none()).map(|old| {
+            let (replaced, node) = (old.value.as_deref().map(cut), node.to_owned());
+            Change { value: None, replaced, written_ms: at.ms(), node, ..change(old) }
         }));
     }
     all
+}
+
+/// The values that have stayed against a new rival.
+fn kept(before: &Shadow, after: &Shadow) -> Vec<Change> {
+    let of_section = |(before, after): (&Section, &Section)| {
+        let new = after
+            .conflicts()
+            .filter(|(winner, loser)| before.holds(winner) && !before.holds(loser));
+        new.map(|(winner, loser)| Change {
+            replaced: loser.value.as_deref().map(cut),
+            ..change(winner, true)
+        })
+        .collect::<Vec<_>>()
+    };
+    before.sections().into_iter().zip(after.sections()).flat_map(of_section).collect()
 }
 
 fn change(leaf: &Leaf, conflict: bool) -> Change {
@@ -402,18 +352,18 @@ fn change(leaf: &Leaf, conflict: bool) -> Change {
     }
 }
 
-fn aws_name(path: &str) -> Vec<String> {
+pub(crate) fn aws_name(path: &str) -> Vec<String> {
     let mut keys: Vec<String> = path.split(SEPARATOR).map(str::to_owned).collect();
     let section = if path.starts_with('d') { "desired" } else { "reported" };
     section.clone_into(&mut keys[0]);
     keys
 }
 
-fn node_of(stamp: Stamp) -> String {
+pub(crate) fn node_of(stamp: Stamp) -> String {
     NodeId(stamp.node).to_string()
 }
 
-fn cut(text: &str) -> String {
+pub(crate) fn cut(text: &str) -> String {
     if text.len() <= VALUE_SHOWN_BYTES_MAX {
         return text.to_owned();
     }

@@ -37,6 +37,7 @@ use crate::sites::{ROW_CURSORS, ROW_HUB, ROW_LEAF, Sites};
 use crate::sync::PEERS_MAX;
 use crate::version::SLOTS;
 use crate::wire::{Reader, WireError, Writer};
+use crate::writing::Writing;
 
 #[derive(Debug, Clone)]
 pub struct Limits {
@@ -66,19 +67,16 @@ pub struct Limits {
     /// Changes in a desired document before a write starts a new epoch. Lower: a rebase (0.2 ms) and a new base on
     /// the wire more often; higher: larger documents that load more slowly.
     pub rebase_changes: usize,
-    /// Tombstones of one section; the oldest are dropped first. Lower: a node that was away for long may bring
-    /// deleted keys back; higher: shadows with changing keys grow.
-    pub tombstones_max: usize,
     /// History entries of all shadows; 0: no history. Each takes some 300 bytes, in memory and on disk.
     pub history_max: usize,
     /// History entries of one shadow; the oldest are dropped first. Higher: one busy shadow displaces others.
     pub history_each_max: usize,
     /// Minimum time for which a deleted shadow's version is remembered (AWS: 48 h), so that a new one continues it.
     pub deleted_keep_ms: u64,
-    /// Tombstones and deleted shadows are dropped after this time, even if a known peer has not seen them. Lower: a
-    /// node that was away longer brings deleted keys back; higher: a lost node costs memory.
-    pub tombstone_grace_ms: u64,
-    /// Interval of searches for tombstones.
+    /// A node without room forgets a deleted shadow after this time, even if a member lacks the delete. Lower: a member that
+    /// was away longer brings the shadow back; higher: a lost member blocks the room.
+    pub deleted_grace_ms: u64,
+    /// Interval of searches for deleted shadows, and for rows of earlier releases.
     pub sweep_every_ms: u64,
     /// Shadows visited in one search; the next one continues behind them.
     pub sweep_shadows: usize,
@@ -96,11 +94,10 @@ impl Default for Limits {
             forwards_max: 1024,
             forward_timeout_ms: 2_000,
             rebase_changes: 64,
-            tombstones_max: 512,
             history_max: 0,
             history_each_max: 32,
             deleted_keep_ms: 48 * 3_600_000,
-            tombstone_grace_ms: 30 * 24 * 3_600_000,
+            deleted_grace_ms: 30 * 24 * 3_600_000,
             sweep_every_ms: 60_000,
             sweep_shadows: 2_000,
         }
@@ -205,8 +202,7 @@ pub enum PeerError {
 pub struct Hub {
     pub(crate) config: HubConfig,
     pub(crate) clock: HlcClock,
-    /// The automerge actor of this process: node and incarnation.
-    pub(crate) actor: [u8; 16],
+    pub(crate) writing: Writing,
     pub(crate) incarnation: u64,
     pub(crate) feed: Feed,
     pub(crate) shadows: ShadowCache,
@@ -269,13 +265,10 @@ impl Hub {
     /// `incarnation` is random for each start; `hlc_floor` is the highest saved stamp (loaded rows
     /// raise it).
     pub fn new(config: HubConfig, incarnation: u64, hlc_floor: Hlc) -> Self {
-        let mut actor = [0; 16];
-        actor[..8].copy_from_slice(&config.node.0.to_be_bytes());
-        actor[8..].copy_from_slice(&incarnation.to_be_bytes());
         let slots = BTreeMap::from([(config.node, (config.node.0 % u64::from(SLOTS)) as u8)]);
         let mut hub = Self {
             clock: HlcClock::new(hlc_floor),
-            actor,
+            writing: Writing::default(),
             incarnation,
             feed: Feed::new(incarnation),
             shadows: ShadowCache::default(),
@@ -485,6 +478,7 @@ impl Hub {
 
     /// Like [`Self::install`], for a state that a peer has too.
     pub(crate) fn install_copy(&mut self, key: ShadowKey, shadow: Shadow) {
+        self.owe_removals(&key, &shadow);
         self.feed.head = self.feed.head.max(shadow.seq);
         let old = self.shadows.facts(&key).map(|old| old.seq);
         if let Some(old) = old {
@@ -562,6 +556,7 @@ impl Hub {
         }
         self.send_pending();
         for key in self.shadows.take_damaged() {
+            self.writing.end();
             self.then.push(Output::Event(Event::Damaged { key }));
         }
         let last = std::mem::take(&mut self.last);

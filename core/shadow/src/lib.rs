@@ -12,10 +12,11 @@
 //!       ├─ feed ───── pace (speed of a backlog)
 //!       ├─ reconcile ─ sketch (difference of two sets)
 //!       ├─ sites ──── a leaf and its hub, which exchange only a share
-//!       ├─ quarantine (faulty peers), history, fleet (forecasts and open deltas)
+//!       ├─ quarantine (faulty peers), history, why (origins and conflicts), fleet (forecasts and open deltas)
+//!       ├─ earlier ── the rows and the peers of earlier releases
 //!       ├─ cache (an index of all shadows, and those used recently)
 //!       ├─ expire ─── overrides (manual changes at a device), policy (precedence of the sections)
-//!       └─ document ─ desired (automerge in epochs), leaves (registers), version
+//!       └─ document ─ section (the rule of merges), seen, desired (automerge in epochs), item, version
 //! ```
 //! Start reading at [`hub`].
 
@@ -31,6 +32,7 @@ mod chunks;
 mod deadline;
 mod desired;
 mod document;
+mod earlier;
 mod event;
 mod exchange;
 mod expire;
@@ -44,6 +46,7 @@ mod foreign;
 mod forward;
 mod history;
 mod home;
+mod item;
 mod leave;
 mod leaves;
 mod lost_home;
@@ -64,6 +67,8 @@ mod reconfigure;
 mod request;
 mod restored_disk;
 mod room;
+mod section;
+mod seen;
 mod serve;
 mod set_back;
 mod sites;
@@ -71,13 +76,15 @@ mod sketch;
 mod sync;
 mod time;
 mod version;
+mod why;
 mod wire;
+mod writing;
 
 pub use cache::ShadowRows;
 pub use event::Event;
 pub use fleet::{Forecast, OpenDelta, OpenValue};
 pub use foreign::Statement;
-pub use history::{Change, Entry, Reason, What};
+pub use history::{Change, Entry, What};
 pub use home::{Home, PreviousHome};
 pub use hub::{Effect, Hub, HubConfig, HubStats, Limits, LoadError, Output, PeerError, Rules};
 pub use key::{RequestKind, ShadowKey, parse_topic};
@@ -89,6 +96,7 @@ pub use quarantine::Quarantine;
 pub use request::{Reject, Update};
 pub use sites::LeafShare;
 pub use stamp::Stamp;
+pub use why::{Reason, Rival};
 
 #[cfg(test)]
 extern crate self as outpost_shadow;
@@ -102,3 +110,7 @@ mod hostile_frames;
 #[cfg(test)]
 #[path = "../tests/schedules/mod.rs"]
 mod schedules;
+
+#[cfg(test)]
+#[path = "../tests/judge/mod.rs"]
+mod judge;

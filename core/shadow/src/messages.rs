@@ -230,7 +230,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::leaves::Leaves;
+    use crate::section::Section;
+    use crate::seen::Dot;
 
     #[test]
     fn the_text_of_random_leaves_is_their_tree() {
@@ -242,13 +243,15 @@ mod tests {
             (dice >> 33) as usize % limit
         };
         for _ in 0..2_000 {
-            let mut leaves = Leaves::default();
+            let mut leaves = Section::default();
             for moment in 1..=below(9) as u64 {
                 let mut path = "d".to_owned();
                 for _ in 0..below(4) {
                     path.extend(["\u{1f}", keys[below(keys.len())]]);
                 }
-                leaves.join(&path, Stamp::new(Hlc(moment), NodeId(1)), values[below(4)], 0);
+                let (stamp, dot) =
+                    (Stamp::new(Hlc(moment), NodeId(1)), Dot { start: 1, count: moment });
+                leaves.write(&[(path, values[below(4)].map(str::to_owned))], stamp, dot, 0);
             }
             let mut text = Vec::new();
             write_tree(&mut text, leaves.live(), write_value);

@@ -6,13 +6,20 @@ pub enum Mutation {
     TakeoverUsesOwnersNumbers,
     /// A merge takes the higher of two numbers in every case.
     MergeTakesHigherNumber,
-    /// Writes of an old epoch are not replayed.
+    /// Writes of a lower epoch are not merged.
     LateWritesLost,
-    /// A later write above a path does not stop an earlier one below it.
-    AncestorIgnored,
-    /// At one path the write that arrives last wins.
-    ArrivalDecides,
-    TombstonesGoAtOnce,
+    /// A merge drops a value that the peer lacks, although the peer has never seen it.
+    UnseenValuesGo,
+    /// A merge takes a value that was removed here.
+    SeenValuesReturn,
+    /// A removal does not make a node send the whole section.
+    RemovalsStayHere,
+    /// A delta is merged although the receiver lacks what it leaves out.
+    DeltaUnchecked,
+    /// The puts of `desired` replace no operation.
+    PutsReplaceNothing,
+    /// All starts of a node are one writer.
+    WriterIsTheNode,
     /// A delete on another node has no effect.
     DeleteMarkLost,
     /// `reported` is stamped without the home's term.

@@ -3,10 +3,13 @@
 //!
 //! A mark records that one write of `desired` is satisfied. A new write, even of the same value, is a new request.
 //! Marks are replicated with the shadow and merged as a set; a mark for an outdated write is dropped.
+//!
+//! An override ends a set time after the reported value last changed. A report that repeats the value does not prolong it.
 
 use std::collections::BTreeMap;
 
-use outpost_model::Now;
+use outpost_model::{Hlc, Now};
+use serde_json::Value;
 
 use crate::document::{Shadow, same};
 use crate::hub::Hub;
@@ -14,6 +17,7 @@ use crate::key::ShadowKey;
 use crate::leaves::{LEAVES_MAX, Leaf, PATH_BYTES_MAX, check_path};
 use crate::policy::{Policies, Policy};
 use crate::stamp::Stamp;
+use crate::version;
 use crate::wire::{Reader, WireError, Writer};
 
 /// Approximate memory of a mark without its path.
@@ -23,10 +27,19 @@ pub const MARK_MEMORY: usize = 2 * size_of::<(Box<str>, Mark)>();
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Marks(BTreeMap<Box<str>, Mark>);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The part of a mark that nodes exchange.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Satisfied {
+    /// Stamp of the write.
+    pub write: Stamp,
+    /// When the reported value last changed after that; 0: never, or not known.
+    pub changed: Hlc,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Mark {
-    /// Stamp of the write; the default stamp when none was satisfied and the leaf is never in the delta.
-    satisfied: Stamp,
+    /// The default when no write was satisfied and the leaf is never in the delta.
+    satisfied: Satisfied,
     /// Currently left out of the delta.
     muted: bool,
 }
@@ -40,38 +53,51 @@ impl Marks {
         self.0.is_empty()
     }
 
-    pub fn satisfied(&self) -> impl Iterator<Item = (&str, Stamp)> {
-        let real = self.0.iter().filter(|(_, mark)| mark.satisfied != Stamp::default());
+    pub fn satisfied(&self) -> impl Iterator<Item = (&str, Satisfied)> {
+        let real = self.0.iter().filter(|(_, mark)| mark.satisfied != Satisfied::default());
         real.map(|(path, mark)| (&**path, mark.satisfied))
     }
 
     /// `true` when it is new.
-    pub fn satisfy(&mut self, path: &str, stamp: Stamp) -> bool {
-        let muted = self.is_muted(path);
-        let old = self.0.insert(path.into(), Mark { satisfied: stamp, muted });
-        old.is_none_or(|old| old.satisfied != stamp)
+    pub fn satisfy(&mut self, path: &str, satisfied: Satisfied) -> bool {
+        let known = &mut self.0.entry(path.into()).or_default().satisfied;
+        let is_new = known.write != satisfied.write || known.changed < satisfied.changed;
+        if is_new {
+            *known = satisfied;
+        }
+        is_new
     }
 
-    pub fn restamp(&mut self, change: impl Fn(&mut Stamp)) {
-        self.0.values_mut().for_each(|mark| change(&mut mark.satisfied));
+    pub fn latest(&self) -> Hlc {
+        self.satisfied().map(|(_, satisfied)| satisfied.changed).max().unwrap_or_default()
+    }
+
+    pub fn restamp(&mut self, corrected: impl Fn(Hlc) -> Hlc) {
+        for Mark { satisfied: Satisfied { write, changed }, .. } in self.0.values_mut() {
+            (write.hlc, *changed) = (corrected(write.hlc), corrected(*changed));
+        }
     }
 
     pub fn encode(&self, out: &mut Writer) {
         out.varint(self.0.len() as u64);
         for (path, mark) in &self.0 {
             out.bytes(path.as_bytes());
-            out.stamp(&mark.satisfied);
+            out.stamp(&mark.satisfied.write);
+            out.varint(mark.satisfied.changed.0);
             out.byte(u8::from(mark.muted));
         }
     }
 
-    pub fn decode(from: &mut Reader<'_>) -> Result<Self, WireError> {
+    /// The rows of earlier releases lack [`Satisfied::changed`].
+    pub fn decode(from: &mut Reader<'_>, has_changed: bool) -> Result<Self, WireError> {
         let count = from.count(LEAVES_MAX, MARK_MEMORY)?;
         let mut marks = BTreeMap::new();
         for _ in 0..count {
             let path = check_path(from.bytes(PATH_BYTES_MAX)?, 'd')?;
             from.charge(path.len())?;
-            let (satisfied, muted) = (from.stamp()?, from.flag()?);
+            let (write, changed) =
+                (from.stamp()?, Hlc(if has_changed { from.varint()? } else { 0 }));
+            let (satisfied, muted) = (Satisfied { write, changed }, from.flag()?);
             marks.insert(path.into(), Mark { satisfied, muted });
         }
         Ok(Self(marks))
@@ -82,12 +108,29 @@ impl Shadow {
     /// Merges a peer's marks for the writes in force here. `true` when any is new.
     pub fn join_marks(&mut self, theirs: &Marks) -> bool {
         let mut changed = false;
-        for (path, stamp) in theirs.satisfied() {
-            if self.desired.leaves().shows(path, stamp) {
-                changed |= self.marks.satisfy(path, stamp);
+        for (path, satisfied) in theirs.satisfied() {
+            if self.desired.leaves().shows(path, satisfied.write) {
+                changed |= self.marks.satisfy(path, satisfied);
             }
         }
         changed
+    }
+
+    /// The reported values of the satisfied writes, for [`Self::note_changed_reports`].
+    pub fn marked_reports(&self) -> Vec<(Box<str>, Value)> {
+        let report = |path| self.shown(path).map(Leaf::json).unwrap_or_default();
+        self.marks.satisfied().map(|(path, _)| (path.into(), report(path))).collect()
+    }
+
+    /// Notes the time of each report that has changed one of these values. A removed value has changed at `time`.
+    pub fn note_changed_reports(&mut self, before: Vec<(Box<str>, Value)>, time: Hlc) {
+        for (path, before) in before {
+            let (value, time) =
+                self.shown(&path).map_or((Value::Null, time), |it| (it.json(), it.stamp.hlc));
+            if let Some(mark) = self.marks.0.get_mut(&path).filter(|_| !same(&value, &before)) {
+                mark.satisfied.changed = time.max(mark.satisfied.changed);
+            }
+        }
     }
 
     /// Marks writes satisfied by now, and determines the leaves of the delta. `true` when a write became satisfied.
@@ -98,30 +141,27 @@ impl Shadow {
         }
         let (mut changed, mut marks) = (false, Marks::default());
         for leaf in self.desired.leaves().live() {
-            let policy = policies.of(thing, &leaf.path);
-            if policy == Policy::Controlled {
-                continue;
-            }
-            let shown = self.shown(leaf);
-            let is_shown = shown.is_some_and(|shown| same(&shown.json(), &leaf.json()));
-            let known = self.marks.0.get(&leaf.path).map(|mark| mark.satisfied);
-            let was = known == Some(leaf.stamp);
-            let satisfied = if was || is_shown { leaf.stamp } else { Stamp::default() };
-            let muted = match policy {
-                Policy::Controlled => false,
-                Policy::ReportedOnly => true,
+            let mark = match policies.of(thing, &leaf.path) {
+                Policy::Controlled => continue,
+                Policy::ReportedOnly => Mark { muted: true, ..Mark::default() },
                 Policy::LocalOverride { expiry_ms } => {
-                    let since_ms = shown.map_or(self.touched, |shown| shown.stamp).hlc.ms();
-                    let over = expiry_ms.is_some_and(|ms| now.wall_ms >= since_ms + ms);
-                    (was || is_shown) && !over
+                    let known = self.marks.0.get(&leaf.path).map(|mark| mark.satisfied);
+                    let known = known.filter(|known| known.write == leaf.stamp);
+                    let is_met = self.is_met(leaf);
+                    let new = is_met.then_some(Satisfied { write: leaf.stamp, changed: Hlc(0) });
+                    let Some(mut satisfied) = known.or(new) else { continue };
+                    if !is_met && satisfied.changed == Hlc(0) {
+                        // The node of the report did not have the mark.
+                        satisfied.changed =
+                            self.shown(&leaf.path).map_or(self.touched, |it| it.stamp).hlc;
+                    }
+                    changed |= known != Some(satisfied);
+                    let is_over =
+                        expiry_ms.is_some_and(|ms| now.wall_ms >= satisfied.changed.ms() + ms);
+                    Mark { satisfied, muted: is_met || !is_over }
                 }
             };
-            let is_override = matches!(policy, Policy::LocalOverride { .. });
-            changed |= is_override && is_shown && !was;
-            let satisfied = if is_override { satisfied } else { Stamp::default() };
-            if muted || satisfied != Stamp::default() {
-                marks.0.insert(leaf.path.clone(), Mark { satisfied, muted });
-            }
+            marks.0.insert(leaf.path.clone(), mark);
         }
         self.marks = marks;
         changed
@@ -132,18 +172,26 @@ impl Shadow {
         let muted = self.desired.leaves().live().filter(|leaf| self.marks.is_muted(&leaf.path));
         let ends = muted.filter_map(|leaf| match policies.of(thing, &leaf.path) {
             Policy::LocalOverride { expiry_ms: Some(ms) } => {
-                let shown = self.shown(leaf)?;
-                let differs = !same(&shown.json(), &leaf.json());
-                differs.then(|| shown.stamp.hlc.ms() + ms)
+                let changed = self.marks.0.get(&leaf.path)?.satisfied.changed;
+                (!self.is_met(leaf)).then(|| changed.ms() + ms)
             }
             _ => None,
         });
         ends.min()
     }
 
-    /// The reported value for a leaf of `desired`.
-    fn shown(&self, leaf: &Leaf) -> Option<&Leaf> {
-        self.reported.get(&format!("r{}", &leaf.path[1..]))
+    /// The number of overrides whose time is over, and whose values are in the delta again.
+    fn ended_overrides(&self) -> usize {
+        self.marks.satisfied().filter(|(path, _)| !self.marks.is_muted(path)).count()
+    }
+
+    fn is_met(&self, desired: &Leaf) -> bool {
+        self.shown(&desired.path).is_some_and(|shown| same(&shown.json(), &desired.json()))
+    }
+
+    /// The reported value for a path of `desired`.
+    fn shown(&self, path: &str) -> Option<&Leaf> {
+        self.reported.get(&format!("r{}", &path[1..]))
     }
 }
 
@@ -163,6 +211,23 @@ impl Hub {
         changed
     }
 
+    /// Publishes the delta after a merge that has changed no value, if the merge has ended an override or has brought the
+    /// version for that end.
+    pub(crate) fn announce_ended_override(
+        &mut self,
+        key: &ShadowKey,
+        before: &Shadow,
+        shadow: &Shadow,
+        now: Now,
+    ) {
+        let known = if shadow.version > before.version { 0 } else { before.ended_overrides() };
+        if shadow.ended_overrides() > known
+            && let Some(delta) = shadow.delta_message(now.wall_s(), None)
+        {
+            self.publish_delta_again(key, delta);
+        }
+    }
+
     /// Returns expired manual changes to the delta, and publishes it.
     pub(crate) fn end_overrides(&mut self, now: Now) {
         let time_ms = self.time_ms(now);
@@ -173,15 +238,31 @@ impl Hub {
         let due: Vec<ShadowKey> =
             due.map(|(key, _)| key.clone()).take(self.config.limits.sweep_shadows).collect();
         for key in due {
+            self.give_up_home(&key, now);
             let Some(mut shadow) = self.shadows.copy(&key) else {
                 self.overrides.remove(&key);
                 continue;
             };
-            self.update_marks(&key, &mut shadow, now);
+            let ended_before = shadow.ended_overrides();
+            let mut is_for_peers = self.update_marks(&key, &mut shadow, now);
+            // SDKs ignore a delta whose version they have had. The home takes a new number for all nodes that it reaches.
+            let other_home = shadow.home.map(|it| it.node).filter(|it| *it != self.config.node);
+            if shadow.ended_overrides() > ended_before
+                && !other_home.is_some_and(|it| self.can_reach(it))
+            {
+                let class = self.node_slot().class(shadow.home);
+                shadow.version = version::next(shadow.version, self.widened(&key, class));
+                is_for_peers = true;
+            }
             if let Some(delta) = shadow.delta_message(now.wall_s(), None) {
                 self.publish_delta_again(&key, delta);
             }
-            self.install_in_place(key, shadow);
+            if is_for_peers {
+                shadow.seq = self.feed.head + 1;
+                self.install(key, shadow);
+            } else {
+                self.install_in_place(key, shadow);
+            }
         }
         self.overrides_due_ms = self.overrides.values().copied().min().unwrap_or(u64::MAX);
     }

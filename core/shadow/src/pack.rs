@@ -1,9 +1,11 @@
 //! Compact encoding of shadows in a frame: values shared by several items are written once.
 //!
-//! Nodes, actors and paths are numbered at their first use. Times are differences from the latest one in the frame.
+//! Nodes, writers and paths are numbered at their first use. Times are differences from the latest one in the frame.
 //! Names of things omit the prefix shared with the previous one. The result is deflated if that makes it shorter;
 //! hashes, which are incompressible, precede it. Older peers get the hashes in place. The inflated size of a frame is
 //! checked first, and the [`Reader`] limits the memory of its contents.
+
+mod sections;
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -13,14 +15,13 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use outpost_model::{Hlc, NodeId};
 
-use crate::change::{ACTOR_BYTES, WireChange};
-use crate::desired::{Epoch, MERGED_CHANGES_MAX, Part};
-use crate::document::Item;
 use crate::home::Home;
+use crate::item::Item;
 use crate::key::ShadowKey;
-use crate::leaves::{LEAVES_MAX, Leaf, PATH_BYTES_MAX, VALUE_BYTES_MAX, check_path, check_value};
+use crate::leaves::{LEAVES_MAX, Leaf, PATH_BYTES_MAX, check_path};
 use crate::mutations::{Mutation, is_active};
-use crate::overrides::{MARK_MEMORY, Marks};
+use crate::overrides::{MARK_MEMORY, Marks, Satisfied};
+use crate::seen::WriterId;
 use crate::stamp::Stamp;
 use crate::sync::FRAME_BYTES_MAX;
 use crate::version::VERSION_MAX;
@@ -40,41 +41,65 @@ const REPORTED: u8 = 1 << 5;
 const SURE: u8 = 1 << 6;
 const MARKS: u8 = 1 << 7;
 
+/// The first byte of a frame.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Format {
+    /// Registers, see [`crate::earlier`].
+    #[default]
+    HashesInPlace = 2,
+    /// Registers, with the hashes before the deflated bytes.
+    HashesApart = 3,
+    /// Values and what was seen, with the hashes apart.
+    Sections = 4,
+}
+
+impl Format {
+    pub fn from_byte(byte: u8) -> Option<Self> {
+        [Self::HashesInPlace, Self::HashesApart, Self::Sections]
+            .into_iter()
+            .find(|it| *it as u8 == byte)
+    }
+}
+
 /// Encodes references to earlier values.
 #[derive(Debug, Default)]
 pub struct Packer {
     pub out: Writer,
+    pub format: Format,
     /// The output for hashes; `None` for a peer that reads them in place.
     hashes: Option<Writer>,
     latest_ms: u64,
     /// Time of the previous home.
     home_ms: u64,
     nodes: BTreeMap<u64, u64>,
-    actors: BTreeMap<[u8; ACTOR_BYTES], u64>,
+    writers: BTreeMap<WriterId, u64>,
     paths: BTreeMap<Box<str>, u64>,
-    bases: BTreeMap<[u8; 32], u64>,
+    /// In an earlier format: the base of an epoch was written.
+    pub has_base: bool,
     thing: String,
 }
 
 #[derive(Debug)]
 pub struct Unpacker<'a> {
     pub from: Reader<'a>,
+    pub format: Format,
     /// The input for hashes, see [`Packer`].
     hashes: Option<Reader<'a>>,
     latest_ms: u64,
     home_ms: u64,
     nodes: Vec<u64>,
-    actors: Vec<[u8; ACTOR_BYTES]>,
+    writers: Vec<WriterId>,
     paths: Vec<&'a str>,
-    bases: Vec<[u8; 32]>,
+    /// In an earlier format: the numbers of bases and of actors so far.
+    pub bases: u64,
+    pub actors: u64,
     thing: String,
 }
 
-/// Encodes items; `separate_hashes` separates the hashes, for a peer that supports it.
-pub fn pack_items(out: &mut Writer, items: &[(ShadowKey, Item)], separate_hashes: bool) {
+pub fn pack_items(out: &mut Writer, items: &[(ShadowKey, Item)], format: Format) {
     let latest_ms = items.iter().map(|(_, item)| Hlc(item.latest()).ms()).max().unwrap_or(0);
-    let hashes = separate_hashes.then(Writer::default);
-    let mut packer = Packer { latest_ms, hashes, home_ms: latest_ms, ..Packer::default() };
+    let hashes = (format != Format::HashesInPlace).then(Writer::default);
+    let mut packer = Packer { format, latest_ms, hashes, home_ms: latest_ms, ..Packer::default() };
     packer.out.varint(latest_ms);
     packer.out.varint(items.len() as u64);
     for (key, item) in items {
@@ -96,13 +121,14 @@ pub fn pack_items(out: &mut Writer, items: &[(ShadowKey, Item)], separate_hashes
 /// Decodes the output of [`pack_items`], to the end of the frame.
 pub fn unpack_items(
     from: &mut Reader<'_>,
-    separate_hashes: bool,
+    format: Format,
 ) -> Result<Vec<(ShadowKey, Item)>, WireError> {
-    let hashes = if separate_hashes { Some(from.bytes(FRAME_BYTES_MAX)?) } else { None };
+    let hashes =
+        if format == Format::HashesInPlace { None } else { Some(from.bytes(FRAME_BYTES_MAX)?) };
     let length = from.number(FRAME_BYTES_MAX as u64 + 1, "inflated length")? as usize;
     let rest = from.rest();
     let Some(length) = length.checked_sub(1) else {
-        return items_of(Reader::with_memory(rest, from.memory()), hashes);
+        return items_of(Reader::with_memory(rest, from.memory()), format, hashes);
     };
     from.charge(length)?;
     let mut plain = Vec::with_capacity(length);
@@ -111,19 +137,25 @@ pub fn unpack_items(
     if bounded.is_err() || plain.len() != length {
         return Err(WireError::Range("inflated length"));
     }
-    items_of(Reader::with_memory(&plain, from.memory()), hashes)
+    items_of(Reader::with_memory(&plain, from.memory()), format, hashes)
 }
 
-fn items_of(from: Reader<'_>, hashes: Option<&[u8]>) -> Result<Vec<(ShadowKey, Item)>, WireError> {
+fn items_of(
+    from: Reader<'_>,
+    format: Format,
+    hashes: Option<&[u8]>,
+) -> Result<Vec<(ShadowKey, Item)>, WireError> {
     let mut from = Unpacker {
         from,
         hashes: hashes.map(Reader::new),
         latest_ms: 0,
         home_ms: 0,
         nodes: Vec::new(),
-        actors: Vec::new(),
+        format,
+        writers: Vec::new(),
         paths: Vec::new(),
-        bases: Vec::new(),
+        bases: 0,
+        actors: 0,
         thing: String::new(),
     };
     from.latest_ms = from.from.number(MS_END - 1, "moment")?;
@@ -150,37 +182,21 @@ impl Packer {
         self.hashes.as_mut().unwrap_or(&mut self.out).fixed(bytes);
     }
 
-    /// Whether the peer identifies a change by its author and number.
-    pub fn references_authors(&self) -> bool {
-        self.hashes.is_some()
-    }
-
-    /// Writes the base of an epoch; most shadows have only the first.
-    fn base(&mut self, base: &[u8; 32]) {
-        if self.hashes.is_some() {
-            let next = self.bases.len() as u64;
-            let number = *self.bases.entry(*base).or_insert(next);
-            self.out.varint(number);
-            if number != next {
-                return;
-            }
-        }
-        self.hash(base);
-    }
-
     fn item(&mut self, key: &ShadowKey, item: &Item) {
-        let with_desired = item.desired.base.is_some() || !item.desired.changes.is_empty();
+        let registers = item.registers.iter().flatten().cloned();
+        let (desired, reported): (Vec<Leaf>, Vec<Leaf>) =
+            registers.partition(|it| it.path.starts_with('d'));
         let flags = [
             (NAMED, key.name.is_some()),
             (DELETED, item.deleted != Stamp::default()),
             (HOME, item.home.is_some()),
-            (DESIRED, with_desired),
+            (DESIRED, item.desired.is_some() || !desired.is_empty()),
             (TOUCHED, item.touched != last_write(item)),
-            (REPORTED, !item.reported.is_empty()),
+            (REPORTED, item.reported.is_some() || !reported.is_empty()),
             (SURE, item.home.is_some_and(|home| home.sure)),
             (MARKS, item.marks.satisfied().next().is_some()),
         ];
-        self.out.byte(flags.into_iter().filter(|(_, on)| *on).map(|(bit, _)| bit).sum());
+        self.out.byte(bits(flags));
         self.key(key);
         self.hash(&item.digest);
         self.out.varint(item.version);
@@ -199,11 +215,15 @@ impl Packer {
         if item.deleted != Stamp::default() {
             self.stamp(&item.deleted, term);
         }
-        if !item.reported.is_empty() {
-            self.leaves(&item.reported, term);
+        if let Some(delta) = &item.reported {
+            self.section(&delta.section, delta.left_out.as_ref(), term);
+        } else if !reported.is_empty() {
+            self.leaves(reported.iter(), term);
         }
-        if with_desired {
-            self.part(&item.desired);
+        if let Some(part) = &item.desired {
+            self.part(part);
+        } else if !desired.is_empty() {
+            self.desired_registers(&desired);
         }
         if item.touched != last_write(item) {
             self.stamp(&item.touched, term);
@@ -263,15 +283,6 @@ impl Packer {
         }
     }
 
-    pub fn actor(&mut self, actor: &[u8; ACTOR_BYTES]) {
-        let next = self.actors.len() as u64;
-        let number = *self.actors.entry(*actor).or_insert(next);
-        self.out.varint(number);
-        if number == next {
-            self.hash(actor);
-        }
-    }
-
     pub fn path(&mut self, path: &str) {
         if let Some(number) = self.paths.get(path) {
             return self.out.varint(*number);
@@ -282,64 +293,21 @@ impl Packer {
         self.out.bytes(path.as_bytes());
     }
 
-    /// Writes leaves in their order. Leaves of one request share their stamp.
-    fn leaves(&mut self, leaves: &[Leaf], term: u64) {
-        let mut stamps: Vec<Stamp> = leaves.iter().map(|leaf| leaf.stamp).collect();
-        stamps.sort_unstable();
-        stamps.dedup();
-        self.out.varint(stamps.len() as u64);
-        stamps.iter().for_each(|stamp| self.stamp(stamp, term));
-        self.out.varint(leaves.len() as u64);
-        for leaf in leaves {
-            if stamps.len() > 1 {
-                let index = stamps.binary_search(&leaf.stamp).expect("every stamp was collected");
-                self.out.varint(index as u64);
-            }
-            self.path(&leaf.path);
-            self.out.optional(leaf.value.as_deref().map(str::as_bytes));
-        }
-    }
-
     fn marks(&mut self, marks: &Marks) {
         self.out.varint(marks.satisfied().count() as u64);
-        for (path, stamp) in marks.satisfied() {
+        for (path, satisfied) in marks.satisfied() {
             self.path(path);
-            self.stamp(&stamp, 0);
+            self.stamp(&satisfied.write, 0);
+            if self.format == Format::Sections {
+                self.moment(satisfied.changed);
+            }
         }
-    }
-
-    fn part(&mut self, part: &Part) {
-        self.out.varint(part.epoch.number);
-        self.base(&part.epoch.base);
-        self.out.byte(u8::from(part.base.is_some()));
-        if let Some(base) = &part.base {
-            self.leaves(base, 0);
-            // Marks those removed since.
-            base.iter().for_each(|leaf| self.out.byte(u8::from(leaf.seq != 0)));
-        }
-        self.out.varint(part.changes.len() as u64);
-        part.changes.iter().for_each(|change| change.pack(self, &part.epoch.base));
     }
 }
 
 impl<'a> Unpacker<'a> {
     pub fn hash<const BYTES: usize>(&mut self) -> Result<[u8; BYTES], WireError> {
         self.hashes.as_mut().unwrap_or(&mut self.from).array()
-    }
-
-    fn base(&mut self) -> Result<[u8; 32], WireError> {
-        if self.hashes.is_some() {
-            let number = self.from.number(self.bases.len() as u64, "base")? as usize;
-            if let Some(base) = self.bases.get(number) {
-                return Ok(*base);
-            }
-            self.from.charge(64)?;
-        }
-        let base = self.hash()?;
-        if self.hashes.is_some() {
-            self.bases.push(base);
-        }
-        Ok(base)
     }
 
     fn item(&mut self) -> Result<(ShadowKey, Item), WireError> {
@@ -362,11 +330,15 @@ impl<'a> Unpacker<'a> {
         };
         let term = home.map_or(0, |home| home.term);
         let deleted = if has(DELETED) { self.stamp(term)? } else { Stamp::default() };
-        let reported = if has(REPORTED) { self.leaves('r', term)? } else { Vec::new() };
-        let desired = if has(DESIRED) { self.part()? } else { Part::nothing() };
-        let touched = Stamp::default();
-        let marks = Marks::default();
-        let mut item = Item { version, digest, touched, deleted, home, reported, desired, marks };
+        let mut item = Item { version, digest, deleted, home, ..Item::default() };
+        if self.format == Format::Sections {
+            item.reported = has(REPORTED).then(|| self.section('r', term)).transpose()?;
+            item.desired = has(DESIRED).then(|| self.part()).transpose()?;
+        } else {
+            let mut registers = if has(REPORTED) { self.leaves('r', term)? } else { Vec::new() };
+            registers.extend(if has(DESIRED) { self.desired_registers()? } else { Vec::new() });
+            item.registers = Some(registers);
+        }
         item.touched = if has(TOUCHED) { self.stamp(term)? } else { last_write(&item) };
         if has(MARKS) {
             item.marks = self.marks()?;
@@ -421,16 +393,6 @@ impl<'a> Unpacker<'a> {
         Ok(self.nodes[number])
     }
 
-    pub fn actor(&mut self) -> Result<[u8; ACTOR_BYTES], WireError> {
-        let number = self.from.number(self.actors.len() as u64, "actor")? as usize;
-        if number == self.actors.len() {
-            self.from.charge(2 * ACTOR_BYTES)?;
-            let actor = self.hash()?;
-            self.actors.push(actor);
-        }
-        Ok(self.actors[number])
-    }
-
     pub fn path(&mut self, root: char) -> Result<&'a str, WireError> {
         let number = self.from.number(self.paths.len() as u64, "path")? as usize;
         if number == self.paths.len() {
@@ -441,57 +403,25 @@ impl<'a> Unpacker<'a> {
         check_path(self.paths[number].as_bytes(), root)
     }
 
-    fn leaves(&mut self, root: char, term: u64) -> Result<Vec<Leaf>, WireError> {
-        let count = self.from.count(LEAVES_MAX, size_of::<Stamp>())?;
-        let stamps: Vec<Stamp> = (0..count).map(|_| self.stamp(term)).collect::<Result<_, _>>()?;
-        let count = self.from.count(LEAVES_MAX, size_of::<Leaf>() + 32)?;
-        let mut leaves = Vec::with_capacity(count);
-        for _ in 0..count {
-            let index = if stamps.len() > 1 { self.from.varint()? as usize } else { 0 };
-            let stamp = *stamps.get(index).ok_or(WireError::Range("stamp"))?;
-            let path = self.path(root)?;
-            let value = self.from.optional(VALUE_BYTES_MAX)?.map(check_value).transpose()?;
-            self.from.charge(path.len() + value.map_or(0, str::len))?;
-            leaves.push(Leaf { path: path.into(), stamp, value: value.map(Into::into), seq: 0 });
-        }
-        Ok(leaves)
-    }
-
     fn marks(&mut self) -> Result<Marks, WireError> {
         let count = self.from.count(LEAVES_MAX, MARK_MEMORY)?;
         let mut marks = Marks::default();
         for _ in 0..count {
             let path = self.path('d')?;
             self.from.charge(path.len())?;
-            let stamp = self.stamp(0)?;
-            marks.satisfy(path, stamp);
+            let write = self.stamp(0)?;
+            let changed = if self.format == Format::Sections { self.moment()? } else { Hlc(0) };
+            marks.satisfy(path, Satisfied { write, changed });
         }
         Ok(marks)
-    }
-
-    fn part(&mut self) -> Result<Part, WireError> {
-        let number = self.from.number(1 << 48, "epoch")?;
-        let epoch = Epoch { number, base: self.base()? };
-        let base = if self.from.flag()? {
-            let mut leaves = self.leaves('d', 0)?;
-            for leaf in &mut leaves {
-                leaf.seq = u64::from(self.from.flag()?);
-            }
-            Some(leaves)
-        } else {
-            None
-        };
-        let count = self.from.count(2 * MERGED_CHANGES_MAX, size_of::<WireChange>())?;
-        let mut changes = Vec::with_capacity(count);
-        for _ in 0..count {
-            changes.push(WireChange::unpack(self, &epoch.base)?);
-        }
-        Ok(Part { epoch, base, changes })
     }
 }
 
 /// The latest write in an item, mostly equal to its `touched`.
 fn last_write(item: &Item) -> Stamp {
-    let stamps = item.reported.iter().map(|leaf| leaf.stamp).chain(item.desired.stamps());
-    stamps.map(|stamp| stamp.with_term(0)).max().unwrap_or_default()
+    item.stamps().map(|stamp| stamp.with_term(0)).max().unwrap_or_default()
+}
+
+fn bits(flags: impl IntoIterator<Item = (u8, bool)>) -> u8 {
+    flags.into_iter().filter(|(_, on)| *on).map(|(bit, _)| bit).sum()
 }

@@ -4,8 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use outpost_model::Now;
 
+use crate::earlier::link::Owed;
 use crate::key::ShadowKey;
 use crate::pace::Pace;
+use crate::pack::Format;
 use crate::sketch::{SketchDecoder, SketchEncoder, Symbol};
 
 /// Unacknowledged bytes allowed for current writes, besides a full window of a backlog. Lower: they wait for
@@ -18,12 +20,12 @@ pub const MISSING_MAX: usize = 1 << 16;
 #[derive(Debug, Clone, Default)]
 pub struct Peer {
     pub up: bool,
-    /// Reached over a circuit, which carries no feed. [`Peer::seen`] stands still, so tombstones last their grace period.
+    /// Reached over a circuit, which carries no feed. [`Peer::seen`] stands still.
     pub relayed: bool,
     /// Whether its hello has arrived on this link.
     pub hello_received: bool,
-    /// Whether it supports separate hashes in items.
-    pub supports_separate_hashes: bool,
+    /// The latest format of items that it reads.
+    pub format: Format,
     /// Whether its release serves share groups for the changes that it decides, decides in place of a full node, and
     /// answers [`crate::sync::Frame::CatchUp`]. Stored in its row.
     pub supports_shared_work: bool,
@@ -101,6 +103,7 @@ pub struct Sending {
     pub settles: bool,
     /// Shadows requested by the peer.
     pub wanted: BTreeSet<ShadowKey>,
+    pub owed: Owed,
     /// The peer waits for [`crate::sync::Frame::CaughtUp`] with this number.
     pub catch_up: Option<u64>,
     /// Number of the last frame; never restarts, so that an old acknowledgement covers nothing new.

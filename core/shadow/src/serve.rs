@@ -215,7 +215,7 @@ impl Hub {
         let (timestamp_s, token) = (now.wall_s(), update.token.as_deref());
         let accepted = shadow.update_accepted(update, &context.stamp, timestamp_s);
         self.publish_state(key, (previous, &shadow), timestamp_s, token, ChangeOrigin::Here);
-        self.written(key, shadow, context.stamp, standing);
+        self.written(key, shadow, standing);
         Ok(accepted)
     }
 
@@ -238,7 +238,7 @@ impl Hub {
         shadow.delete(&context, class);
         check_grown(&shadow, Some(&previous))?;
         let body = shadow.delete_accepted(now.wall_s(), token);
-        self.written(key, shadow, context.stamp, standing);
+        self.written(key, shadow, standing);
         Ok(body)
     }
 
@@ -252,7 +252,9 @@ impl Hub {
     ) -> (Shadow, WriteContext, Class) {
         let mut shadow = previous.cloned().unwrap_or_default();
         let stamp = Stamp::new(self.stamp_above(&shadow, now), self.config.node);
-        self.collect_tombstones(key, &mut shadow, now);
+        if previous.is_none() && self.shadows.facts(key).is_some() {
+            self.writing.end(); // the row is damaged
+        }
         let class = match (standing, shadow.home) {
             (Standing::Partitioned, _) => self.node_slot().slot(),
             (Standing::Decider(_), Some(_)) => self.node_slot().class(shadow.home),
@@ -263,18 +265,22 @@ impl Hub {
                 Class::Owner
             }
         };
-        let class =
-            if class == Class::Owner && self.is_alone_with(key) { Class::Alone } else { class };
+        let class = self.widened(key, class);
         let rebase_at = self.config.limits.rebase_changes;
         (
             shadow,
-            WriteContext { stamp, actor: self.actor, seq: self.feed.head + 1, rebase_at },
+            WriteContext { stamp, writer: self.writer(now), seq: self.feed.head + 1, rebase_at },
             class,
         )
     }
 
+    /// The owner of a shadow that no other node gets uses all version numbers.
+    pub(crate) fn widened(&self, key: &ShadowKey, class: Class) -> Class {
+        if class == Class::Owner && self.is_alone_with(key) { Class::Alone } else { class }
+    }
+
     /// Whether no other node gets this shadow.
-    fn is_alone_with(&self, key: &ShadowKey) -> bool {
+    pub(crate) fn is_alone_with(&self, key: &ShadowKey) -> bool {
         (self.peers.is_empty() && !self.sites.is_shared(key)) || self.sites.is_local(key)
     }
 
@@ -305,17 +311,17 @@ impl Hub {
         }
     }
 
-    /// Merges are never rejected, so a shadow can be too large; then only updates that shrink it are accepted.
+    /// Merges are never rejected, so a shadow can be too large; then only updates that do not enlarge it are accepted.
     fn check_size(&self, shadow: &Shadow, previous: Option<&Shadow>) -> Result<(), Reject> {
         let fits = shadow.fits_in(self.config.limits.state_bytes_max);
-        if fits || previous.is_some_and(|p| shadow.state_bytes() < p.state_bytes()) {
+        if fits || previous.is_some_and(|p| shadow.state_bytes() <= p.state_bytes()) {
             Ok(())
         } else {
             Err(Reject::too_large())
         }
     }
 
-    fn written(&mut self, key: &ShadowKey, shadow: Shadow, stamp: Stamp, standing: Standing) {
+    fn written(&mut self, key: &ShadowKey, shadow: Shadow, standing: Standing) {
         let partitioned = matches!(standing, Standing::Partitioned);
         self.stats.accepted += 1;
         let epoch_before = self.shadows.get(key).map_or(0, |shadow| shadow.desired.epoch().number);
@@ -326,9 +332,7 @@ impl Hub {
             Standing::Partitioned => None,
         };
         self.remember_write(key, &shadow, from, partitioned);
-        let stamp = stamp.with_term(shadow.term());
-        let event =
-            Event::Written { key: key.clone(), version: shadow.version, stamp, partitioned };
+        let event = Event::Written { key: key.clone(), version: shadow.version, partitioned };
         self.then.push(Output::Event(event));
         self.install(key.clone(), shadow);
     }

@@ -1,7 +1,8 @@
 //! Corrects the stamps of shadows that were written while this node's clock was ahead.
 //!
-//! Peers reject stamps from the future, so they have none of these writes. Older writes of peers that lost against
-//! such a stamp here are gone, so all peers send their shadows again.
+//! Peers reject stamps from the future, so they have none of these writes. A correction changes which of two rivals shows, and
+//! never the identity of a write. Values that lost against such a stamp of an earlier release are gone, so all peers send their
+//! shadows again.
 
 use outpost_model::{Hlc, NodeId, Now, SetBack};
 
@@ -52,6 +53,7 @@ impl Hub {
                 _ => late.push(key.clone()),
             }
         }
+        self.writing.end();
         let count = late.len();
         late.into_iter().for_each(|key| self.set_shadow_back(key, &set_back, now));
         let below = Hlc(self.restored_disk.below);
@@ -86,18 +88,21 @@ impl Shadow {
 
     /// Corrects wrong stamps and preserves their order.
     fn set_back(&mut self, set_back: &SetBack, seq: u64) {
-        let stamps = self.stamps().chain(self.marks.satisfied().map(|(_, stamp)| stamp));
+        let stamps = self.stamps().chain(
+            self.marks
+                .satisfied()
+                .flat_map(|(_, it)| [it.write, Stamp { hlc: it.changed, ..it.write }]),
+        );
         let moments = stamps.flat_map(|stamp| [stamp.hlc, Hlc(stamp.term)]);
         let moved = set_back.stamps(moments.chain([Hlc(self.term())]));
         let hlc = |hlc: Hlc| moved.get(&hlc).copied().unwrap_or(hlc);
         let restamp = |stamp: &mut Stamp| {
             (stamp.hlc, stamp.term) = (hlc(stamp.hlc), hlc(Hlc(stamp.term)).0);
         };
-        if self.desired.leaves_mut().restamp(seq, restamp) {
-            self.desired.rebase(seq); // the document contains the stamps too
-        }
+        // The document also has the stamps of values that are gone.
+        self.desired.rewrite(seq, |section| section.restamp(seq, restamp) || !section.is_empty());
         self.reported.restamp(seq, restamp);
-        self.marks.restamp(restamp);
+        self.marks.restamp(hlc);
         restamp(&mut self.touched);
         restamp(&mut self.deleted);
         if let Some(home) = &mut self.home {

@@ -1,4 +1,4 @@
-//! The stamp of a write, which orders writes to the same path.
+//! The stamp of a write, which chooses between rival values.
 
 use outpost_model::{Hlc, NodeId};
 

@@ -15,23 +15,22 @@
 
 use outpost_model::NodeId;
 
-use crate::document::Item;
+use crate::item::Item;
 use crate::key::ShadowKey;
-use crate::pack::{pack_items, unpack_items};
+use crate::pack::{Format, pack_items, unpack_items};
 use crate::peer::{FeedRange, Greeting};
 use crate::sketch::{SYMBOLS_MAX, Symbol};
 use crate::version::SLOTS;
 use crate::wire::{Reader, WireError, Writer};
 
-/// The first byte of a frame: increase it when the format changes.
-const FRAME_FORMAT: u8 = 2;
-/// The format with separate hashes, for peers whose hello supports it.
-const SEPARATE_HASHES_FORMAT: u8 = 3;
-/// Flag in a hello, at the sender's own slot: it supports [`SEPARATE_HASHES_FORMAT`]. Older releases ignore the upper bits of a
+/// Flag in a hello, at the sender's own slot: it supports [`Format::HashesApart`]. Older releases ignore the upper bits of a
 /// slot.
 const SUPPORTS_SEPARATE_HASHES: u8 = 1 << 6;
 /// Another such flag, see [`crate::peer::Peer::supports_shared_work`].
 const SUPPORTS_SHARED_WORK: u8 = 1 << 7;
+/// Flag in a hello, in an entry for the receiver: the sender supports [`Format::Sections`]. Every release ignores the slot
+/// in that entry.
+const SUPPORTS_SECTIONS: u8 = 1 << 6;
 /// Flag in the kind of a forwarded request, see [`Frame::Forward`].
 const FORWARDED_INSTEAD: u8 = 1 << 7;
 /// Flag in the time of a forwarded request.
@@ -161,11 +160,10 @@ pub struct SketchBegin {
 }
 
 impl Frame {
-    /// Encodes the frame; `separate_hashes` separates the hashes of items, for a peer that supports it.
-    pub fn encode(&self, separate_hashes: bool) -> Vec<u8> {
+    /// Encodes the frame for a peer that reads items of this format. All other frames have the first format.
+    pub fn encode(&self, format: Format) -> Vec<u8> {
         let mut out = Writer::default();
-        let separate_hashes = separate_hashes && matches!(self, Self::Items { .. });
-        out.byte(if separate_hashes { SEPARATE_HASHES_FORMAT } else { FRAME_FORMAT });
+        out.byte(if matches!(self, Self::Items { .. }) { format } else { Format::default() } as u8);
         match self {
             Self::Hello(hello) => hello.encode(&mut out),
             Self::Items { number, range, settles, items } => {
@@ -173,7 +171,7 @@ impl Frame {
                 out.varint(*number);
                 encode_range(&mut out, *range);
                 out.byte(u8::from(*settles));
-                pack_items(&mut out, items, separate_hashes);
+                pack_items(&mut out, items, format);
             }
             Self::Ack { number, floor, range } => {
                 out.byte(2);
@@ -244,14 +242,10 @@ impl Frame {
             return Err(WireError::Range("frame length"));
         }
         let mut from = Reader::new(bytes);
-        let separate_hashes = match from.byte()? {
-            FRAME_FORMAT => false,
-            SEPARATE_HASHES_FORMAT => true,
-            _ => return Err(WireError::Range("frame format")),
-        };
+        let format = Format::from_byte(from.byte()?).ok_or(WireError::Range("frame format"))?;
         let frame = match from.byte()? {
-            1 => decode_items(&mut from, separate_hashes)?,
-            _ if separate_hashes => return Err(WireError::Range("frame format")),
+            1 => decode_items(&mut from, format)?,
+            _ if format != Format::default() => return Err(WireError::Range("frame format")),
             0 => Self::Hello(Hello::decode(&mut from)?),
             2 => Self::Ack {
                 number: from.varint()?,
@@ -287,21 +281,32 @@ impl Frame {
 
 impl Hello {
     /// Marks `node`, the sender, as supporting all that this release supports.
-    pub fn with_own_flags(mut self, node: NodeId) -> Self {
+    pub fn with_own_flags(mut self, node: NodeId, receiver: NodeId) -> Self {
         let own = self.slots.iter_mut().find(|(of, _)| *of == node);
         own.into_iter()
             .for_each(|(_, slot)| *slot |= SUPPORTS_SEPARATE_HASHES | SUPPORTS_SHARED_WORK);
+        self.slots.insert(0, (receiver, SUPPORTS_SECTIONS));
         self
     }
 
-    /// Whether `node`, the sender, supports separate hashes.
-    pub fn supports_separate_hashes(&self, node: NodeId) -> bool {
-        self.slots.iter().any(|(of, slot)| *of == node && slot & SUPPORTS_SEPARATE_HASHES != 0)
+    /// The latest format of items that `node`, the sender, reads.
+    pub fn format(&self, node: NodeId, receiver: NodeId) -> Format {
+        if self.has_flag(receiver, SUPPORTS_SECTIONS) {
+            Format::Sections
+        } else if self.has_flag(node, SUPPORTS_SEPARATE_HASHES) {
+            Format::HashesApart
+        } else {
+            Format::HashesInPlace
+        }
     }
 
     /// See [`crate::peer::Peer::supports_shared_work`]. `node` is the sender.
     pub fn supports_shared_work(&self, node: NodeId) -> bool {
-        self.slots.iter().any(|(of, slot)| *of == node && slot & SUPPORTS_SHARED_WORK != 0)
+        self.has_flag(node, SUPPORTS_SHARED_WORK)
+    }
+
+    fn has_flag(&self, node: NodeId, flag: u8) -> bool {
+        self.slots.iter().any(|(of, slot)| *of == node && slot & flag != 0)
     }
 
     fn encode(&self, out: &mut Writer) {
@@ -407,10 +412,10 @@ fn decode_range(from: &mut Reader<'_>) -> Result<Option<FeedRange>, WireError> {
     Ok(Some(FeedRange { after, upto, to_head }))
 }
 
-fn decode_items(from: &mut Reader<'_>, separate_hashes: bool) -> Result<Frame, WireError> {
+fn decode_items(from: &mut Reader<'_>, format: Format) -> Result<Frame, WireError> {
     let number = from.varint()?;
     let (range, settles) = (decode_range(from)?, from.flag()?);
-    Ok(Frame::Items { number, range, settles, items: unpack_items(from, separate_hashes)? })
+    Ok(Frame::Items { number, range, settles, items: unpack_items(from, format)? })
 }
 
 fn decode_forward(from: &mut Reader<'_>) -> Result<Frame, WireError> {

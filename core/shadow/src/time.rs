@@ -1,6 +1,6 @@
 //! The time of the hub: stamps, ages, and the saved time.
 //!
-//! Ages decide when a deleted key is forgotten, so they follow the disciplined time and not the wall clock. Rows
+//! Ages decide when a deleted shadow is forgotten, so they follow the disciplined time and not the wall clock. Rows
 //! contain the stamps of their writes. Between writes the hub saves the time in a row of its own, so that a start
 //! without a clock does not begin earlier.
 

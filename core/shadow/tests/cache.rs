@@ -138,7 +138,7 @@ fn a_new_node_is_sent_all_that_wait_on_disk_and_few_are_in_memory_meanwhile() {
 }
 
 #[test]
-fn tombstones_and_deleted_shadows_on_disk_go_when_their_time_is_over() {
+fn deleted_shadows_on_disk_go_when_their_time_is_over() {
     let mut net = hub_of(3, &limits(0));
     net.update(0, &device(0), &json!({"state": {"desired": {"level": null}}}));
     net.ask(0, &device(1), RequestKind::Delete, b"", None);
@@ -146,9 +146,8 @@ fn tombstones_and_deleted_shadows_on_disk_go_when_their_time_is_over() {
     net.crash(0);
     net.tick(0);
     net.settle();
-    assert_eq!(net.nodes[0].hub.stats().tombstones_collected, 1 + 2, "nobody else needs them");
     assert_eq!(net.nodes[0].hub.stats().records, 3, "its version is remembered");
-    assert_eq!(reads(&net), 3, "the one without tombstones is not read, the deleted one twice");
+    assert_eq!(reads(&net), 1, "only the deleted one is read");
     net.now_ms += Limits::default().deleted_keep_ms + 1;
     net.tick(0);
     net.settle();

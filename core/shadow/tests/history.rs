@@ -156,3 +156,39 @@ fn without_room_nothing_is_remembered_and_nothing_written() {
     let why = net.nodes[0].hub.why(&key, &[], 10);
     assert_eq!((why.len(), why[0].value.as_deref()), (1, Some("1")), "the stamp still tells");
 }
+
+#[test]
+fn a_conflict_is_the_same_at_every_node_until_its_key_is_written_again() {
+    let (mut net, key) = (Net::meshed(3, &limits(100, 4)), ShadowKey::classic("lamp"));
+    let desire = |net: &mut Net, node, desired| {
+        write(net, node, "app", &key, &json!({"state": {"desired": desired}}))
+    };
+    let why = |net: &Net, node: usize| {
+        net.nodes[node].hub.why(&key, &["desired".into(), "a".into()], 9).remove(0)
+    };
+    desire(&mut net, 0, json!({"a": 1}));
+    (1..3).for_each(|node| net.cut(0, node));
+    desire(&mut net, 1, json!({"a": 2}));
+    desire(&mut net, 0, json!({"a": 3}));
+    net.connect(0, 1);
+    net.settle();
+    let flags: Vec<bool> = why(&net, 2).history.iter().map(|it| it.changes[0].conflict).collect();
+    assert_eq!(flags, [true, false, false], "at a node that only got both writes");
+    (0..70).for_each(|number| desire(&mut net, 0, json!({ "other": number })));
+    for node in 0..3 {
+        net.crash(node);
+        let reason = why(&net, node);
+        let rivals: Vec<_> = reason.rivals.iter().map(|it| (&*it.value, it.node.clone())).collect();
+        assert_eq!(
+            (reason.value.as_deref(), rivals),
+            (Some("3"), vec![("2", net.nodes[1].id.to_string())])
+        );
+    }
+    net.connect_all();
+    net.settle();
+    desire(&mut net, 2, json!({"a": 3}));
+    assert!((0..3).all(|node| why(&net, node).rivals.is_empty()));
+    desire(&mut net, 0, json!(null));
+    let removed = why(&net, 1);
+    assert_eq!((removed.value, removed.node), (None, net.nodes[0].id.to_string()));
+}

@@ -122,7 +122,7 @@ fn r3_what_a_newer_home_heard_beats_an_older_one_whatever_the_clocks_say() {
 }
 
 #[test]
-fn a_delete_at_the_old_home_takes_away_what_the_new_one_heard_before_it() {
+fn a_delete_at_the_old_home_leaves_the_report_that_it_has_not_seen() {
     let mut net = pair(&Rules::default());
     net.cut(0, 1);
     net.device_here(1, &lamp());
@@ -130,6 +130,9 @@ fn a_delete_at_the_old_home_takes_away_what_the_new_one_heard_before_it() {
     net.now_ms += 1_000;
     net.ask(0, &lamp(), RequestKind::Delete, b"", None);
     net.connect(0, 1);
+    net.settle();
+    assert_eq!(net.state(0, &lamp()).0, json!({"reported": {"mode": "eco"}}));
+    net.ask(0, &lamp(), RequestKind::Delete, b"", None);
     net.settle();
     assert!(net.document(1, &lamp()).is_none());
     net.update(1, &lamp(), &json!({"state": {"reported": {"on": true}}}));

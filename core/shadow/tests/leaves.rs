@@ -175,7 +175,7 @@ fn a_leaf_that_was_away_for_months_gets_its_deletes() {
     net.update(MEMBER, &ShadowKey::classic("a-key"), &json!({"state": {"reported": {"n": null}}}));
     pass(&mut net, 3 * DAY_MS);
     let office = net.nodes[HUB].hub.version_and_home(&ShadowKey::classic("office"));
-    assert_eq!(office, None, "the absent leaf holds back nothing outside its share");
+    assert!(office.is_some(), "a node with peers and with room keeps the record");
     pass(&mut net, 100 * DAY_MS);
     relink(&mut net, A);
     assert_eq!(things(&net, A), ["a-key"]);
@@ -280,7 +280,7 @@ fn a_disk_that_was_put_back_unnoticed_is_repaired() {
 }
 
 #[test]
-fn a_write_that_lost_against_a_delete_does_not_return_from_a_leaf() {
+fn a_delete_at_a_leaf_removes_only_what_the_leaf_has_seen() {
     let mut net = fleet(&Limits::default(), &Rules::default());
     let key = ShadowKey::classic("a-1");
     let desire = |net: &mut Net, node: usize, name: &str| {
@@ -290,11 +290,11 @@ fn a_write_that_lost_against_a_delete_does_not_return_from_a_leaf() {
     };
     desire(&mut net, A, "first");
     net.cut(HUB, MEMBER);
-    desire(&mut net, MEMBER, "lost");
+    desire(&mut net, MEMBER, "unseen");
     net.now_ms += 10;
     net.ask(A, &key, RequestKind::Delete, b"", None);
     net.settle();
-    desire(&mut net, A, "second"); // the leaf drops the tombstone, which its hub has
+    desire(&mut net, A, "second");
     link_all(&mut net);
     net.cut(HUB, A);
     net.now_ms += 60_000;
@@ -305,7 +305,10 @@ fn a_write_that_lost_against_a_delete_does_not_return_from_a_leaf() {
     [1, 2].into_iter().for_each(|id| net.nodes[A].hub.set_store_id(id, now));
     relink(&mut net, A);
     for node in [MEMBER, HUB, A] {
-        assert_eq!(net.state(node, &key).0, json!({"desired": {"second": 1, "third": 1}}));
+        assert_eq!(
+            net.state(node, &key).0,
+            json!({"desired": {"unseen": 1, "second": 1, "third": 1}})
+        );
     }
 }
 
@@ -373,7 +376,7 @@ fn relink(net: &mut Net, leaf: usize) {
     net.settle();
 }
 
-/// Lets time pass, with enough sweeps for positions to be reported and tombstones to be collected.
+/// Lets time pass, with enough sweeps for positions to be reported.
 fn pass(net: &mut Net, ms: u64) {
     for _ in 0..3 {
         net.settle();

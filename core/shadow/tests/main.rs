@@ -6,7 +6,7 @@ mod aws_rules;
 mod cache;
 mod clocks;
 mod corpus;
-mod earlier_rows;
+mod earlier;
 mod history;
 mod home;
 mod hostile;

@@ -185,3 +185,39 @@ fn a_delta_is_whole_so_swapped_doubled_and_lost_ones_lead_to_one_end() {
         }
     }
 }
+
+#[test]
+fn an_override_ends_on_time_with_a_new_version_although_the_device_repeats_its_state() {
+    for is_cut in [false, true] {
+        let mut net = net(2);
+        write(&mut net, 0, &json!({"desired": {"knob": 5}, "reported": {"knob": 5}}));
+        if is_cut {
+            net.cut(0, 1);
+        }
+        write(&mut net, 0, &json!({"reported": {"knob": 9}}));
+        let end_ms = net.now_ms + HOUR_MS;
+        net.now_ms = end_ms - 1_001;
+        assert_eq!(write(&mut net, 0, &json!({"reported": {"knob": 9}})), Value::Null);
+        net.crash(0);
+        net.connect(0, 1);
+        net.settle();
+        net.forget_published();
+        let version = net.state(0, &send_pending()).1;
+        net.now_ms = end_ms;
+        (0..2).for_each(|node| net.tick(node));
+        net.settle();
+        for node in 0..2 {
+            let last = net.take_published(node, "/delta").pop().expect("a delta");
+            assert_eq!(
+                (&last["state"], &last["version"]),
+                (&json!({"knob": 5}), &json!(version + 1))
+            );
+        }
+        assert_eq!(write(&mut net, 0, &json!({"reported": {"knob": 9}})), json!({"knob": 5}));
+        assert_eq!(
+            write(&mut net, 0, &json!({"reported": {"knob": 7}})),
+            Value::Null,
+            "a new turn"
+        );
+    }
+}

@@ -284,7 +284,7 @@ fn a_node_that_lost_its_disk_gets_everything_back() {
 }
 
 #[test]
-fn tombstones_go_when_everybody_has_them_and_deleted_keys_stay_deleted() {
+fn removed_keys_stay_removed() {
     let mut net = Net::meshed(3, &Limits::default());
     net.update(0, &lamp(), &json!({"state": {"desired": {"a": 1, "b": 2}, "reported": {"a": 1}}}));
     net.update(0, &lamp(), &json!({"state": {"desired": {"a": null}, "reported": {"a": null}}}));
@@ -295,8 +295,23 @@ fn tombstones_go_when_everybody_has_them_and_deleted_keys_stay_deleted() {
         net.settle();
     }
     for node in 0..3 {
-        assert_eq!(net.nodes[node].hub.stats().tombstones_collected, 2, "at node {node}");
         assert_eq!(net.state(node, &lamp()).0, json!({"desired": {"b": 2}}));
     }
-    net.assert_equal("after collection");
+    net.assert_equal("after the sweeps");
+}
+
+#[test]
+fn a_shadow_that_a_merge_made_too_large_takes_reports_of_the_same_size() {
+    let mut net = Net::new(2, &Limits::default());
+    let mut report = |node, key: &str, text: String| {
+        net.update(node, &lamp(), &json!({"state": {"reported": {key: text}}}));
+        if node == 1 {
+            net.connect(0, 1);
+        }
+        net.settle();
+        net.take_published(node, "update/accepted").len()
+    };
+    assert_eq!(report(0, "a", "x".repeat(5_000)) + report(1, "b", "x".repeat(5_000)), 2);
+    assert_eq!(report(0, "a", "y".repeat(5_000)), 1);
+    assert_eq!(report(0, "a", "y".repeat(5_001)), 0);
 }

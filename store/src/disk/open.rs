@@ -385,7 +385,8 @@ fn check_rows(
             |_| Problem::Damage(format!("the row {} is no number", String::from_utf8_lossy(key)));
         value.map(|value| number(&value).map_err(damage)).transpose()
     };
-    let format = read(FORMAT_KEY)?;
+    let stored = read(FORMAT_KEY)?;
+    let format = stored.map(crate::upgraded);
     if format != Some(FORMAT_WITH_PACKS) {
         // The store had no packs to lose. A store of an earlier release does not even have their folder.
         report.repaired.retain(|one| one.space != recent::KEYSPACE || one.why != repair::MISSING);
@@ -417,10 +418,11 @@ fn check_rows(
             None
         }
     };
-    if let Some(id) = id.filter(|_| !report.may_have_lost()) {
-        return Ok(id);
-    }
-    let id = options.store_id_seed.filter(|_| id.is_none()).unwrap_or_else(draw_id);
+    let id = match id.filter(|_| !report.may_have_lost()) {
+        Some(id) if format == stored => return Ok(id),
+        Some(id) => id,
+        None => options.store_id_seed.filter(|_| id.is_none()).unwrap_or_else(draw_id),
+    };
     let mut batch = engine.database.batch().durability(Some(PersistMode::SyncAll));
     let format = format.filter(|format| *format == FORMAT_WITH_PACKS).unwrap_or(FORMAT);
     batch.insert(engine.space(Space::Meta), FORMAT_KEY, format.to_be_bytes());

@@ -5,7 +5,12 @@ use outpost_model::{Hlc, NodeId};
 
 fn write(desired: &mut Desired, node: u8, moment: u64, path: &str, value: Option<&str>) {
     let stamp = Stamp::new(Hlc(moment), NodeId(u64::from(node)));
-    let context = WriteContext { stamp, actor: [node; ACTOR_BYTES], seq: moment, rebase_at: 3 };
+    let context = WriteContext {
+        stamp,
+        writer: WriterId { node: node.into(), start: 1 },
+        seq: moment,
+        rebase_at: 3,
+    };
     let path = path.replace('.', "\u{1f}");
     desired.write(&[(path, value.map(str::to_owned))], &context);
 }
@@ -13,8 +18,8 @@ fn write(desired: &mut Desired, node: u8, moment: u64, path: &str, value: Option
 /// Merges both in turn until nothing is new.
 fn exchange(a: &mut Desired, b: &mut Desired) {
     for _ in 0..3 {
-        b.merge(&a.part_since(0), 100).expect("sound");
-        a.merge(&b.part_since(0), 100).expect("sound");
+        b.merge(&a.part_since(0).unwrap(), 100).expect("sound");
+        a.merge(&b.part_since(0).unwrap(), 100).expect("sound");
     }
 }
 
@@ -56,7 +61,7 @@ fn a_damaged_document_is_rebuilt_from_its_leaves() {
     write(&mut a, 1, 1, "d.x", Some("1"));
     a.document = b"damaged".as_slice().into();
     let mut b = Desired::default();
-    b.merge(&a.part_since(0), 1).expect("sound");
+    b.merge(&a.part_since(0).unwrap(), 1).expect("sound");
     assert_eq!(b.leaves().state(), a.leaves().state(), "the leaves still travel");
     write(&mut a, 1, 2, "d.y", Some("2"));
     assert!(a.load().is_some());
@@ -68,18 +73,30 @@ fn a_change_that_depends_on_an_unknown_one_asks_for_the_whole() {
     let (mut a, mut b) = (Desired::default(), Desired::default());
     write(&mut a, 1, 1, "d.x", Some("1"));
     write(&mut a, 1, 2, "d.x", Some("2"));
-    assert_eq!(b.merge(&a.part_since(1), 1), Ok(Merged::Incomplete));
+    assert_eq!(b.merge(&a.part_since(1).unwrap(), 1), Ok(Merged::Incomplete));
 }
 
 #[test]
-fn what_was_wiped_out_is_not_brought_back_by_who_forgot_the_tombstone() {
-    let (mut a, mut b, mut c): (Desired, Desired, Desired) = Default::default();
-    write(&mut a, 1, 5, "d.x", None);
-    write(&mut b, 2, 1, "d.x", Some("1"));
-    a.merge(&b.part_since(0), 100).expect("sound");
-    a.leaves_mut().forget_tombstones(|_| true);
-    c.merge(&a.part_since(50), 1).expect("sound");
-    assert_eq!(c.leaves().state(), None);
+fn the_automerge_document_has_the_rivals_and_lacks_the_removed_keys() {
+    let in_document = |desired: &Desired| {
+        let values = merge::values_of(&desired.load().unwrap()).unwrap();
+        let mut texts: Vec<_> =
+            values.iter().map(|it| format!("{}={}", &it.path[2..], it.json())).collect();
+        texts.sort();
+        texts
+    };
+    let (mut a, mut b) = (Desired::default(), Desired::default());
+    write(&mut a, 1, 1, "d.x", Some("1"));
+    write(&mut a, 1, 2, "d.y", Some("1"));
+    write(&mut a, 1, 3, "d.y", None);
+    write(&mut b, 2, 4, "d.x", Some("2"));
+    exchange(&mut a, &mut b);
+    assert_eq!(in_document(&a), ["x=1", "x=2"]);
+    a.rebase(5);
+    write(&mut a, 1, 6, "d.z", Some("1"));
+    assert_eq!(in_document(&a), ["x=1", "x=2", "z=1"], "rivals outlast an epoch");
+    write(&mut a, 1, 7, "d.x", Some("3"));
+    assert_eq!(in_document(&a), ["x=3", "z=1"]);
 }
 
 #[test]
@@ -87,13 +104,14 @@ fn appended_changes_load_as_the_document_that_a_peer_builds_from_them() {
     let (mut a, mut b) = (Desired::default(), Desired::default());
     for seq in 1..=40_u64 {
         // The node restarts twice, and gets another actor.
-        let actor = [seq as u8 / 19; ACTOR_BYTES];
+        let writer = WriterId { node: 1, start: 1 + seq / 19 };
         let stamp = Stamp::new(Hlc(seq), NodeId(1));
         let writes = [0, 1 + seq % 3].map(|key| (format!("d\u{1f}{key}"), Some(seq.to_string())));
-        assert!(!a.write(&writes, &WriteContext { stamp, actor, seq, rebase_at: 64 }));
-        assert!((1..=APPENDED_MAX).contains(&chunks::appended(&a.document).len()));
+        a.write(&writes, &WriteContext { stamp, writer, seq, rebase_at: 64 });
+        assert_eq!(a.epoch(), *GENESIS);
+        assert!((1..=APPENDED_MAX).contains(&(chunks::split(&a.document).len() - 1)));
         assert_eq!(heads_of(&a.load().expect("it loads")), a.heads());
-        assert_eq!(b.merge(&a.part_since(seq - 1), seq), Ok(Merged::Taken));
+        assert_eq!(b.merge(&a.part_since(seq - 1).unwrap(), seq), Ok(Merged::Taken));
         assert_eq!((b.heads(), b.leaves()), (a.heads(), a.leaves()));
         assert_eq!(b.document, a.document, "the peer appends too");
     }

@@ -5,11 +5,12 @@ use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::time::TooFarAhead;
 use outpost_model::{Hlc, HlcClock, NodeId, Now};
 
-use crate::document::{Item, Shadow};
+use crate::document::Shadow;
 use crate::event::Event;
 use crate::hub::{Hub, Output, PeerError};
+use crate::item::Item;
 use crate::key::ShadowKey;
-use crate::pack::{pack_items, unpack_items};
+use crate::pack::{Format, pack_items, unpack_items};
 use crate::sync::{FRAME_BYTES_AIM, FRAME_BYTES_MAX, ForwardedKind, Frame};
 use crate::wire::{MEMORY_BASE, Reader, WireError, Writer};
 
@@ -104,23 +105,33 @@ impl Hub {
         item: &Item,
         shadow: &Shadow,
     ) -> Result<(), &'static str> {
-        if item.desired.epoch.number > u64::from(u32::MAX) {
+        if item.desired.as_ref().is_some_and(|part| part.epoch.number > u64::from(u32::MAX)) {
             return Err("its epoch is out of range");
+        }
+        if shadow
+            .sections()
+            .iter()
+            .flat_map(|it| it.seen.entries())
+            .any(|it| it.last > u64::MAX / 2)
+        {
+            return Err("it leaves a writer no counts");
         }
         if !shadow.fits_in(LEAF_STATE_BYTES_MAX) {
             return Err("its state exceeds LEAF_STATE_BYTES_MAX");
         }
-        let is_report = item.desired.changes.is_empty() && item.desired.base.is_none();
-        if is_report && item.marks.is_empty() && shadow.memory_bytes() < FRAME_BYTES_AIM {
+        if item.desired.is_none()
+            && item.marks.is_empty()
+            && shadow.memory_bytes() < FRAME_BYTES_AIM
+        {
             return Ok(());
         }
         let mut out = Writer::default();
         let whole = [(key.clone(), shadow.item_since(0))];
-        pack_items(&mut out, &whole, true);
+        pack_items(&mut out, &whole, Format::Sections);
         // The rest of the frame and of its memory is for other shadows.
         let mut from = Reader::with_memory(&out.0, MEMORY_BASE / 4 * 3);
         let fits = whole[0].1.weight().max(out.0.len()) < FRAME_BYTES_MAX - 2 * FRAME_BYTES_AIM
-            && unpack_items(&mut from, true).is_ok();
+            && unpack_items(&mut from, Format::Sections).is_ok();
         if fits { Ok(()) } else { Err("it would not fit into a frame") }
     }
 }

@@ -4,14 +4,13 @@
 //!  member ── whole feed ──▶ hub ── the share's part of the feed ──▶ leaf
 //!  member ── request ─────▶ hub ── request ───────────────────────▶ leaf, the shadow's home
 //! ```
-//! In this folder "hub" is the member that a leaf links to, and "leaf" is a site's node and no register of a document.
+//! In this folder "hub" is the member that a leaf links to, and "leaf" is a site's node and no value of a document.
 //!
 //! The leaves of a hub are not among [`Hub::peers`], so nothing that counts or visits members meets a leaf. A call visits only
 //! the leaves that it has touched, see [`schedule`].
 
 mod guard;
 mod positions;
-mod repair;
 mod rows;
 mod schedule;
 mod table;
@@ -218,12 +217,7 @@ impl Hub {
     /// The stamp of a write to a shadow. Stamps within a share do not move a member's clock, so the write is stamped above
     /// the shadow's own stamps instead. That also holds for a shadow that has left its share.
     pub(crate) fn stamp_above(&mut self, shadow: &Shadow, now: Now) -> Hlc {
-        let stamp = self.stamp(now);
-        if self.sites.has_leaves() {
-            stamp.max(Hlc(shadow.latest().0.saturating_add(1)))
-        } else {
-            stamp
-        }
+        self.stamp(now).max(Hlc(shadow.latest().0.saturating_add(1)))
     }
 
     fn site(&self, node: NodeId) -> Option<&Site> {

@@ -17,7 +17,7 @@ impl Hub {
     /// Makes this node a leaf of a hub, or (`None`) a member. When the hub or `things` change, the link counts as down, and
     /// the next link compares the share again.
     ///
-    /// Shadows that leave the share are dropped without a tombstone, unless they have writes that only this node holds. A
+    /// Shadows that leave the share are dropped without a record, unless they have writes that only this node holds. A
     /// former member drops the shadows outside the share, except those of its own devices.
     pub fn set_hub(&mut self, hub: Option<(NodeId, &Share)>, now: Now) {
         self.mono_ms = now.mono_ms;
@@ -73,6 +73,7 @@ impl Hub {
             self.forget_history(&key);
             self.overrides.remove(&key);
             self.forget(&key);
+            self.writing.end();
             self.then.push(Output::Event(Event::Dropped { key }));
             dropped += 1;
             if dropped % DROPPED_AT_ONCE == 0 {
@@ -98,8 +99,9 @@ impl Hub {
         };
         facts.seq > seen
             && self.shadows.get(key).is_some_and(|shadow| {
-                let mut registers = shadow.desired.leaves().iter().chain(shadow.reported.iter());
-                registers.any(|register| register.stamp.node == me.0 && register.seq > seen)
+                shadow.sections().into_iter().any(|section| {
+                    section.iter().any(|leaf| leaf.stamp.node == me.0 && leaf.seq > seen)
+                })
             })
     }
 

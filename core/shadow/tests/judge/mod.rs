@@ -7,7 +7,7 @@
 
 pub mod replica;
 mod schedule;
-mod verdict;
+pub mod verdict;
 mod world;
 
 pub use schedule::{Releases, run};

@@ -12,17 +12,20 @@ fn main() {
     let count: u64 = std::env::args().nth(1).and_then(|text| text.parse().ok()).expect("a count");
     let (old, new): (Start, Start) = (start_of!(released), start_of!(outpost_shadow));
     for (name, first, members, leaves) in [
-        ("earlier release", old, old, old),
-        ("today", new, new, new),
-        ("upgraded node by node", old, new, new),
-        ("only members upgraded", old, new, old),
+        ("earlier release", None, old, old),
+        ("today", None, new, new),
+        ("today's members with earlier leaves", None, new, old),
+        ("upgraded node by node", Some(old), new, new),
     ] {
         let (mut faults, mut failed, mut judged, mut values) = (BTreeMap::new(), 0, 0, 0);
         for seed in 1..=count {
             let verdict = judge::run(seed, Releases { first, members, leaves });
             failed += usize::from(!verdict.faults.is_empty());
             (judged, values) = (judged + verdict.judged, values + verdict.values);
-            verdict.faults.into_keys().for_each(|kind| faults.entry(kind).or_insert((0, seed)).0 += 1);
+            verdict
+                .faults
+                .into_keys()
+                .for_each(|kind| faults.entry(kind).or_insert((0, seed)).0 += 1);
         }
         println!("{name}: {failed} of {count} schedules fail; {judged} of {values} values judged");
         for (kind, (schedules, seed)) in faults {

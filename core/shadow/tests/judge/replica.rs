@@ -59,7 +59,8 @@ macro_rules! start_of {
                 let (hub, mut seen) = (&mut self.0, Vec::new());
                 match input {
                     Input::Request(thing, body) => {
-                        let kind = body.as_ref().map_or(RequestKind::Delete, |_| RequestKind::Update);
+                        let kind =
+                            body.as_ref().map_or(RequestKind::Delete, |_| RequestKind::Update);
                         let (key, body) = (ShadowKey::classic(thing), body.unwrap_or_default());
                         hub.handle_request(key, kind, body.as_bytes(), 0, None, now);
                     }

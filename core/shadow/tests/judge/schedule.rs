@@ -13,10 +13,10 @@ const STEPS: usize = 160;
 const UPDATES_MAX: usize = 60;
 const HOUR_MS: i64 = 3_600_000;
 
-/// The code of the nodes. Each node begins with `first`, and changes to the code of its role at a random restart.
+/// The code of the nodes. With `first`, each node begins with that code, and changes to the code of its role at a random restart.
 #[derive(Clone, Copy)]
 pub struct Releases {
-    pub first: Start,
+    pub first: Option<Start>,
     pub members: Start,
     pub leaves: Start,
 }
@@ -47,7 +47,11 @@ pub fn run(seed: u64, releases: Releases) -> Verdict {
 impl Schedule {
     fn begin(&mut self) {
         for node in 0..4 + self.below(2) {
-            let (start, disk, known) = (self.releases.first, Disk::new(), Known::default());
+            let (start, disk, known) = (
+                self.releases.first.unwrap_or(self.release_of(node)),
+                Disk::new(),
+                Known::default(),
+            );
             let replica = start(id(node), self.roll(), &disk);
             self.world.nodes.push(Node { start, replica, disk, known, clock_error_ms: 0 });
         }
@@ -126,7 +130,9 @@ impl Schedule {
                 return (path, None);
             }
             9..16 => path.push(format!("key{number}")),
-            _ => path.extend((0..=self.below(2)).map(|_| ["a", "b", "c"][self.below(3)].to_owned())),
+            _ => {
+                path.extend((0..=self.below(2)).map(|_| ["a", "b", "c"][self.below(3)].to_owned()))
+            }
         }
         (path, Some(number as u64))
     }
@@ -149,9 +155,12 @@ impl Schedule {
     }
 
     fn upgrade(&mut self, node: usize) {
-        let Releases { members, leaves, .. } = self.releases;
-        self.world.nodes[node].start = if node < THINGS.len() { leaves } else { members };
+        self.world.nodes[node].start = self.release_of(node);
         self.restart(node);
+    }
+
+    fn release_of(&self, node: usize) -> Start {
+        if node < THINGS.len() { self.releases.leaves } else { self.releases.members }
     }
 
     fn restart(&mut self, node: usize) {

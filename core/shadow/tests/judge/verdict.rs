@@ -55,14 +55,19 @@ impl Verdict {
         let executions = world.executions.iter().filter(|execution| execution.thing == thing);
         for write in executions.flat_map(|it| &it.writes).filter(|(_, number)| number.is_some()) {
             let is_listed = |rival: &Value| {
-                rival["path"] == json!(write.0) && rival["value"] == json!(write.1).to_string().as_str()
+                rival["path"] == json!(write.0)
+                    && rival["value"] == json!(write.1).to_string().as_str()
             };
             self.judge_value(&case, write, shows(&document, write) || rivals.iter().any(is_listed));
         }
         let is_delete = |execution: &Execution| execution.writes[0].0.is_empty();
         match case.must_remain(|it| !is_delete(it), is_delete) {
-            Some(true) if document.is_null() => self.faults.insert(Fault::Erased, "the shadow".into()),
-            Some(false) if !document.is_null() => self.faults.insert(Fault::Revived, "the shadow".into()),
+            Some(true) if document.is_null() => {
+                self.faults.insert(Fault::Erased, "the shadow".into())
+            }
+            Some(false) if !document.is_null() => {
+                self.faults.insert(Fault::Revived, "the shadow".into())
+            }
             _ => None,
         };
     }
@@ -76,7 +81,9 @@ impl Verdict {
         let mut all = case.world.executions.iter().flat_map(|it| &it.writes);
         let fault = match (demand, is_there) {
             (Some(false), true) => Fault::Revived,
-            (Some(true), false) if all.any(|it| it != write && it.1.is_some() && overlaps(it)) => Fault::Unlisted,
+            (Some(true), false) if all.any(|it| it != write && it.1.is_some() && overlaps(it)) => {
+                Fault::Unlisted
+            }
             (Some(true), false) => Fault::Erased,
             _ => return,
         };
@@ -101,7 +108,8 @@ impl Case<'_> {
         let removers = self.world.set_of(|it| it.thing == self.thing && is_remover(it));
         let seen_by = |set: Set, seen: fn(Known) -> Set| {
             let all = self.world.executions.iter().enumerate();
-            all.filter(|(index, _)| set >> index & 1 == 1).fold(0, |all, (_, it)| all | seen(it.known))
+            all.filter(|(index, _)| set >> index & 1 == 1)
+                .fold(0, |all, (_, it)| all | seen(it.known))
         };
         let surely_gone = seen_by(removers & self.kept.surely, |known| known.surely);
         let possibly_gone = seen_by(removers & self.kept.possibly, |known| known.possibly);

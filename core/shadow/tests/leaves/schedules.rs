@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_shadow::{Event, Limits, RequestKind, Rules, ShadowKey};
+use outpost_shadow::{Limits, RequestKind, Rules, ShadowKey};
 use serde_json::{Value, json};
 
 use super::{A, B, HUB, LINKS, MEMBER, fleet, is_on_disk, link_all, pass, set_shares};
@@ -97,8 +97,6 @@ fn run(seed: u64, faults: Faults) -> usize {
         return 0;
     }
     check_versions(&net, seed);
-    let mut events = net.nodes.iter().flat_map(|node| &node.events);
-    assert_eq!(events.find(|event| matches!(event, Event::Repaired { .. })), None, "seed {seed}");
     let replies = net.nodes.iter().flat_map(|node| &node.replies);
     let accepted =
         replies.filter(|(_, status, _)| *status == 200).map(|(step, ..)| (step, &writes[step]));

@@ -1,8 +1,5 @@
 //! The specification on plain JSON, and the random numbers of a schedule.
 
-use std::collections::BTreeMap;
-
-use outpost_shadow::Stamp;
 use serde_json::{Map, Value, json};
 
 /// xorshift64*; the seed determines the schedule.
@@ -48,46 +45,12 @@ impl Rng {
     }
 }
 
-/// The result of the accepted writes: applied in stamp order to a plain tree, for `desired` without the home's term.
-/// `None` deletes everything earlier, including reports to a later home.
-pub fn state_of(written: &BTreeMap<Stamp, Option<Value>>) -> Value {
-    let plain = |stamp: &Stamp| stamp.with_term(0);
-    let last = |deletes: bool| {
-        written.iter().filter(|(_, w)| w.is_none() == deletes).map(|(s, _)| plain(s)).max()
-    };
-    let (touched, deleted) = (last(false), last(true));
-    if touched <= deleted {
-        return Value::Null;
-    }
-    let mut root = json!({ "desired": {}, "reported": {} });
-    for (section, keep_term) in [("desired", false), ("reported", true)] {
-        let mut order: Vec<(Stamp, &Option<Value>)> =
-            written.iter().map(|(s, w)| (if keep_term { *s } else { plain(s) }, w)).collect();
-        order.sort_by_key(|(stamp, _)| *stamp);
-        for (stamp, state) in order {
-            match state {
-                None | Some(Value::Null) => root[section] = json!({}),
-                Some(state) => {
-                    let Some(patch) = state.get(section) else { continue };
-                    if Some(plain(&stamp)) < deleted {
-                        apply(&mut root[section], &nulled(patch));
-                    } else {
-                        apply(&mut root[section], patch);
-                    }
-                }
-            }
-        }
-    }
-    prune(&mut root);
-    root
-}
-
-/// The same fields, all deleted.
-fn nulled(patch: &Value) -> Value {
-    match patch {
-        Value::Object(fields) => fields.iter().map(|(k, v)| (k.clone(), nulled(v))).collect(),
-        _ => Value::Null,
-    }
+/// The state after an update.
+pub fn applied(state: &Value, patch: &Value) -> Value {
+    let mut state = state.clone();
+    apply(&mut state, patch);
+    prune(&mut state);
+    state
 }
 
 fn apply(place: &mut Value, patch: &Value) {

@@ -3,7 +3,7 @@
 use outpost_shadow::{Event, ShadowKey};
 use serde_json::{Map, Value};
 
-use super::model::{difference, shows};
+use super::model::{applied, difference, shows};
 use super::run::Run;
 
 impl Run {
@@ -29,9 +29,8 @@ impl Run {
 
     fn observe_event(&mut self, node: usize, event: Event) {
         match event {
-            Event::Written { key, version, stamp, partitioned } => {
-                let before = self.stamps.insert((key.clone(), version), stamp);
-                assert!(before.is_none(), "one version for two writes");
+            Event::Written { key, version, partitioned } => {
+                assert!(self.written.insert((key.clone(), version)), "one version for two writes");
                 let token = self.made.get(&(key, version));
                 let state = token.and_then(|token| self.asked[*token].state.as_ref());
                 let intends = state.is_some_and(|s| s.is_null() || s.get("desired").is_some());
@@ -91,6 +90,9 @@ impl Run {
         let asked = &self.asked[token];
         let patch = asked.state.as_ref().expect("documents follow an update");
         assert!(shows(state, patch), "{patch} was accepted, and the state is {state}");
+        // The state may have more: a rival shows once the value that hid it is gone.
+        let expected = applied(&message["previous"]["state"], patch);
+        assert!(shows(state, &expected), "{patch} gave {state}, and not {expected}");
         if let Some((expected_version, expected_state)) = &asked.expects {
             let previous = &message["previous"];
             let read = (previous["version"].as_u64(), &previous["state"]);

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_shadow::{Limits, PreviousHome, RequestKind, Rules, ShadowKey, Stamp};
+use outpost_shadow::{Limits, PreviousHome, RequestKind, Rules, ShadowKey};
 use serde_json::{Value, json};
 
-use super::model::{Rng, state_of};
+use super::model::Rng;
 use super::support::{Lie, Net};
 
 const TEN_YEARS_MS: i64 = 3_653 * 24 * 3_600_000;
@@ -20,7 +20,6 @@ pub struct Totals {
     pub conflicts: u64,
     pub forwarded: u64,
     pub crashes: u64,
-    pub collected: u64,
     pub epochs: u64,
     pub moved: u64,
     pub taken_over: u64,
@@ -38,7 +37,6 @@ impl Totals {
             conflicts: self.conflicts + o.conflicts,
             forwarded: self.forwarded + o.forwarded,
             crashes: self.crashes + o.crashes,
-            collected: self.collected + o.collected,
             epochs: self.epochs + o.epochs,
             moved: self.moved + o.moved,
             taken_over: self.taken_over + o.taken_over,
@@ -76,7 +74,7 @@ pub struct Run {
     pub delta: BTreeMap<(usize, ShadowKey), (u64, Value)>,
     /// (key, version) → index of the request behind it.
     pub made: BTreeMap<(ShadowKey, u64), usize>,
-    pub stamps: BTreeMap<(ShadowKey, u64), Stamp>,
+    pub written: BTreeSet<(ShadowKey, u64)>,
     pub read: Vec<(ShadowKey, u64, Value)>,
     pub totals: Totals,
 }
@@ -104,7 +102,7 @@ pub fn run(seed: u64) -> Totals {
         shown: BTreeSet::new(),
         delta: BTreeMap::new(),
         made: BTreeMap::new(),
-        stamps: BTreeMap::new(),
+        written: BTreeSet::new(),
         read: vec![],
         totals: Totals::default(),
     };
@@ -153,7 +151,6 @@ impl Run {
                 }
             }
             34 if self.seed.is_multiple_of(2) => {
-                self.totals.collected += self.net.nodes[node].hub.stats().tombstones_collected;
                 self.totals.crashes += 1;
                 self.net.crash(node);
             }
@@ -279,13 +276,8 @@ impl Run {
             assert!(latest_ms <= self.net.now_ms + AHEAD_MS, "a node was dragged along by a clock");
         }
         for key in &self.keys {
-            let expected = state_of(&self.written(key));
             for node in 0..self.net.nodes.len() {
                 let (state, _) = self.net.state(node, key);
-                assert_eq!(
-                    state, expected,
-                    "node {node}, {key:?}: not what the accepted writes give in stamp order"
-                );
                 let shown = self.last.get(&(node, key.clone())).map(|(_, state)| state);
                 assert!(
                     state.is_null() || shown == Some(&state),
@@ -297,16 +289,6 @@ impl Run {
         self.totals
     }
 
-    fn written(&self, key: &ShadowKey) -> BTreeMap<Stamp, Option<Value>> {
-        let mine = self.stamps.iter().filter(|((of, _), _)| of == key);
-        mine.map(|(made, stamp)| {
-            // A forwarded delete reports its version only in its answer, which may have been lost.
-            let state = self.made.get(made).and_then(|token| self.asked[*token].state.clone());
-            (*stamp, state)
-        })
-        .collect()
-    }
-
     fn count(&mut self) {
         let totals = &mut self.totals;
         for node in &self.net.nodes {
@@ -316,7 +298,6 @@ impl Run {
             totals.refused += stats.rejected;
             totals.conflicts += stats.conflicts;
             totals.forwarded += stats.forwarded;
-            totals.collected += stats.tombstones_collected;
             totals.epochs += stats.epochs;
             totals.reads += stats.reads;
         }

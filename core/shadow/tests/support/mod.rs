@@ -1,6 +1,7 @@
 //! A few hubs with virtual disks, links and clocks. Nothing happens without a call from the test.
 #![allow(dead_code, reason = "each test file uses its part")]
 
+pub mod earlier;
 pub mod hostile;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

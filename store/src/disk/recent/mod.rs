@@ -12,7 +12,7 @@
 //! - Rows go to memtables without the journal, so their packs are deleted only after the flush.
 //! - The deletion of a row that the engine has always goes through the journal, which may still hold that row.
 //!
-//! A store with packs has the format [`FORMAT_WITH_PACKS`], which earlier releases refuse. Closing moves all rows to tables
+//! A store with packs has the format [`FORMAT_WITH_PACKS`]. Closing moves all rows to tables
 //! and restores [`FORMAT`].
 
 mod pack;
@@ -105,6 +105,7 @@ impl Engine {
             rows.apply(number, unpacked.unwrap_or_default());
         }
         let format = self.space(Space::Meta).get(FORMAT_KEY)?.and_then(|row| number(&row));
+        let format = format.map(crate::upgraded);
         let upkeep = Upkeep { step: Step::Idle, is_marked: format == Some(FORMAT_WITH_PACKS) };
         let bytes_max = bytes_max.min(UNPACKED_BYTES_MAX);
         self.recent = Recent { rows: RwLock::new(rows), upkeep: Mutex::new(upkeep), bytes_max };

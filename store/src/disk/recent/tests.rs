@@ -131,7 +131,7 @@ fn rows_that_are_deleted_soon_reach_no_table_and_a_backlog_leaves_memory() {
 }
 
 #[test]
-fn earlier_releases_refuse_a_store_with_packs_and_read_a_closed_one() {
+fn the_format_says_whether_a_store_has_packs() {
     let folder = TempDir::new().unwrap();
     let open = || DiskStore::open(folder.path(), Options::default()).unwrap();
     let store = open();
@@ -144,6 +144,31 @@ fn earlier_releases_refuse_a_store_with_packs_and_read_a_closed_one() {
 }
 
 #[test]
+fn a_store_of_an_earlier_format_keeps_its_rows_and_gets_a_format_that_its_release_refuses() {
+    for format in [1_u64, 2] {
+        let folder = TempDir::new().unwrap();
+        let open = || DiskStore::open(folder.path(), Options::default()).unwrap();
+        let store = open();
+        let id = store.store_id();
+        store.submit(vec![Op::Put(Space::Queues, key(1), key(2))]).unwrap();
+        store.sync_all().unwrap();
+        if format == 1 {
+            drop(store)
+        } else {
+            crash(store)
+        }
+        {
+            let database = fjall::Database::builder(folder.path().join("data")).open().unwrap();
+            let meta = database.keyspace(Space::Meta.name(), fjall::KeyspaceCreateOptions::default);
+            meta.unwrap().insert(FORMAT_KEY, format.to_be_bytes()).unwrap();
+        }
+        crate::disk::open::note_end(folder.path());
+        assert_eq!(open().store_id(), id);
+        assert_eq!(as_earlier_release(folder.path()), (FORMAT, Some(key(2))));
+    }
+}
+
+#[test]
 fn a_store_of_an_earlier_release_opens_whole() {
     let folder = TempDir::new().unwrap();
     {
@@ -152,7 +177,7 @@ fn a_store_of_an_earlier_release_opens_whole() {
             database.keyspace(space.name(), fjall::KeyspaceCreateOptions::default).unwrap()
         };
         let spaces = Space::ALL.map(space);
-        spaces[0].insert(FORMAT_KEY, FORMAT.to_be_bytes()).unwrap();
+        spaces[0].insert(FORMAT_KEY, 1_u64.to_be_bytes()).unwrap();
         spaces[0].insert(crate::STORE_ID_KEY, 7_u64.to_be_bytes()).unwrap();
         // In each space, one row in a table and one in the journal.
         for space in &spaces {

@@ -1,7 +1,8 @@
-//! Rows written by older releases remain readable.
+//! The rows and the frames of earlier releases.
 
 use crate::support::Net;
-use outpost_shadow::{Limits, ShadowKey};
+use crate::support::earlier::{bytes, connect_with_format, recorded};
+use outpost_shadow::{Limits, RequestKind, ShadowKey};
 use serde_json::json;
 
 /// The disk of a node that wrote `lamp`, received `pump` from its peer, lost the link, and wrote both. Row format 1.
@@ -17,12 +18,6 @@ const FIRST: &[(&str, &str)] = &[
         "0104f80700018bcfe568000003bfb01fc86aa35a780000000000000000000000000000000000818080c0d6fcf3c501df594d71a145abdc01818080c0d6fcf3c501018bcfe568000003bfb01fc86aa35a78010007721f737065656402330400070d06a06ae22b0ec402efc92b9daa095068483524ee94ef11a9956f7a33e7a3ae01856f4a83d8d183be00a30102107be06f99928f81448e51a0c67d69ab4f10df594d71a145abdc00000000001e848601cb3f038b25add20f439606a8e0659224896c3b03d1641ab9e916c6df659e891a0701030303130323074003430256020815092102230234014202560357118001027e00017e01007e00017e0080e2cfaa067e00017f0002077f07641f73706565647f017f01017f017f9702018bcfe568000001df594d71a145abdc337f000101cb3f038b25add20f439606a8e0659224896c3b03d1641ab9e916c6df659e891a0001cb3f038b25add20f020100018bcfe568000001df594d71a145abdc010007641f7370656564023302",
     ),
 ];
-
-fn bytes(hex: &str) -> Vec<u8> {
-    (0..hex.len() / 2)
-        .map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).expect("hexadecimal"))
-        .collect()
-}
 
 #[test]
 fn the_disk_of_the_first_row_format_is_read_and_goes_on() {
@@ -43,4 +38,57 @@ fn the_disk_of_the_first_row_format_is_read_and_goes_on() {
     net.connect(0, 1);
     net.settle();
     net.assert_equal("a node that was empty has it all");
+}
+
+#[test]
+fn two_stores_that_synced_without_end_settle_without_the_removed_key() {
+    let (mut net, pump) = (Net::new(2, &Limits::default()), ShadowKey::classic("pump"));
+    net.now_ms += 600_000;
+    for (node, name) in ["disk0", "disk1"].into_iter().enumerate() {
+        *net.nodes[node].disk.rows() =
+            recorded(name).map(|row| (row[0].clone(), row[1].clone())).collect();
+        net.crash(node);
+    }
+    assert_eq!(net.state(1, &pump).0["reported"]["error"], "E7");
+    net.connect(0, 1);
+    net.settle();
+    assert_eq!(net.state(0, &pump).0, recorded_state());
+    assert_eq!(net.state(0, &pump), net.state(1, &pump));
+}
+
+#[test]
+fn the_frames_of_both_earlier_formats_are_merged() {
+    let frames: Vec<Vec<u8>> = recorded("frame").flatten().collect();
+    assert_eq!([frames[0][0], frames[1][0]], [3, 2]);
+    for frame in frames {
+        let mut net = Net::meshed(2, &Limits::default());
+        net.wire.entry((0, 1)).or_default().push_back(frame);
+        net.deliver_one(0, 1);
+        assert_eq!(net.state(1, &ShadowKey::classic("pump")).0, recorded_state());
+    }
+}
+
+#[test]
+fn a_peer_that_reads_registers_gets_the_removals_of_a_link_and_of_a_cut() {
+    let (mut net, pump) = (Net::new(2, &Limits::default()), ShadowKey::classic("pump"));
+    let write = |net: &mut Net, section| {
+        net.update(0, &pump, &json!({"state": {"desired": section, "reported": section}}));
+        net.settle();
+    };
+    write(&mut net, json!({"a": 1, "b": 2, "c": 3}));
+    connect_with_format(&mut net, 3);
+    write(&mut net, json!({"a": null}));
+    let left = json!({"b": 2, "c": 3});
+    assert_eq!(net.state(1, &pump), (json!({"desired": left, "reported": left}), 2));
+    net.cut(0, 1);
+    write(&mut net, json!({"b": null}));
+    connect_with_format(&mut net, 3);
+    assert_eq!(net.state(1, &pump).0, json!({"desired": {"c": 3}, "reported": {"c": 3}}));
+    net.ask(0, &pump, RequestKind::Delete, b"", None);
+    net.settle();
+    assert_eq!(net.document(1, &pump), None);
+}
+
+fn recorded_state() -> serde_json::Value {
+    json!({"desired": {"a": 4, "c": [1]}, "reported": {"n": 1}})
 }

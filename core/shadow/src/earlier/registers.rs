@@ -1,0 +1,133 @@
+//! The registers of earlier releases within a [`Section`].
+
+use std::collections::BTreeMap;
+
+use crate::document::Shadow;
+use crate::leaves::{EXISTS, Leaf, ancestors, overlapping};
+use crate::section::Section;
+use crate::seen::{Dot, SeenWriter, WriterId};
+use crate::stamp::Stamp;
+
+/// Tombstones of one section for the writes of earlier releases; older ones count as seen instead. Lower: such a node that was
+/// away for long may bring deleted keys back; higher: shadows with changing keys grow while such nodes write them.
+pub const TOMBSTONES_MAX: usize = 512;
+
+impl Leaf {
+    pub fn register(path: &str, stamp: Stamp, value: Option<&str>) -> Self {
+        Self::new(path, stamp, Dot::of_register(stamp), value)
+    }
+
+    pub fn is_register(&self) -> bool {
+        self.dot.start == 0
+    }
+
+    /// The register that removes this value, and no later one.
+    pub fn tombstone(&self) -> Self {
+        Self::register(&self.path, self.stamp, None)
+    }
+}
+
+impl Dot {
+    pub fn of_register(stamp: Stamp) -> Self {
+        Self { start: 0, count: stamp.hlc.0 }
+    }
+}
+
+impl Shadow {
+    /// Merges the registers of both sections, and the stamp of the last delete. `true` when anything changed.
+    pub fn take_registers(&mut self, registers: &[Leaf], deleted: Stamp, seq: u64) -> bool {
+        let all = registers.iter().cloned().chain(tombstones_of_delete(deleted));
+        let (desired, reported): (Vec<Leaf>, _) = all.partition(|leaf| leaf.path.starts_with('d'));
+        let before = self.marked_reports();
+        let changed = self.reported.take_registers(reported, seq);
+        self.note_changed_reports(before, self.touched.hlc);
+        changed
+            | (!desired.is_empty()
+                && self.desired.rewrite(seq, |it| it.take_registers(desired, seq)))
+    }
+}
+
+impl Section {
+    /// `true` when anything changed.
+    pub fn take_registers(&mut self, registers: Vec<Leaf>, seq: u64) -> bool {
+        !registers.is_empty() && self.join(&Self::new(registers, []), seq)
+    }
+
+    /// Drops the values that a register removes, and the tombstones that are needless or too many.
+    pub fn with_registers_applied(self) -> Self {
+        if !self.iter().any(Leaf::is_register) {
+            return self;
+        }
+        let mut registers: Vec<Leaf> = self.iter().filter(|it| it.is_register()).cloned().collect();
+        registers.sort_by(|a, b| a.path.cmp(&b.path).then(b.stamp.cmp(&a.stamp)));
+        registers.dedup_by(|a, b| a.path == b.path);
+        // A delete also removes the reports to a later home.
+        let deleted =
+            self.tombstones.iter().filter(|it| *it.path == *EXISTS).map(|it| it.stamp).max();
+        let is_removed = |leaf: &Leaf| {
+            let removes = |by: &Leaf| {
+                by.stamp > leaf.stamp
+                    || (by.stamp == leaf.stamp && by.value.is_none() && by.path == leaf.path)
+            };
+            Some(leaf.stamp.with_term(0)) <= deleted
+                || overlapping(&registers, &leaf.path).any(|at| removes(&registers[at]))
+        };
+        let (gone, mut leaves): (Vec<Leaf>, Vec<Leaf>) =
+            self.values.into_iter().partition(is_removed);
+        let mut tombstones = self.tombstones;
+        tombstones.extend(gone.iter().filter(|it| it.is_register()).map(Leaf::tombstone));
+        tombstones.retain(|tombstone| !self.seen.covers(tombstone));
+        drop_needless(&mut tombstones, &leaves);
+        let mut seen = self.seen;
+        if let Some(too_many) = tombstones.len().checked_sub(TOMBSTONES_MAX) {
+            tombstones.sort_by_key(|it| it.stamp.with_term(0));
+            seen.join(
+                tombstones[..too_many].iter().map(|it| SeenWriter::new(it.writer(), it.dot.count)),
+                0,
+            );
+            tombstones.retain(|tombstone| !seen.covers(tombstone));
+        }
+        leaves.append(&mut tombstones);
+        Self::new(leaves, seen.entries().iter().copied())
+    }
+
+    /// Completes the correction of stamps in a copy of this section's leaves, and returns what else counts as seen. An earlier
+    /// release knows a write only by its stamp, so the corrected times must count as seen when such a peer sends them back.
+    pub fn seen_after_correction(&self, leaves: &mut [Leaf]) -> Vec<SeenWriter> {
+        let mut times: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
+        for (leaf, _) in
+            leaves.iter_mut().zip(self.iter()).filter(|(new, old)| new.stamp != old.stamp)
+        {
+            let time = leaf.stamp.hlc.0;
+            if leaf.is_register() {
+                leaf.dot = Dot::of_register(leaf.stamp);
+            } else {
+                let (first, last) = times.entry(leaf.stamp.node).or_insert((time, time));
+                (*first, *last) = (time.min(*first), time.max(*last));
+            }
+        }
+        times
+            .into_iter()
+            .map(|(node, (start, last))| SeenWriter::new(WriterId { node, start }, last))
+            .collect()
+    }
+}
+
+/// The tombstones that stand for a delete of the shadow, one for each section.
+pub(super) fn tombstones_of_delete(deleted: Stamp) -> impl Iterator<Item = Leaf> {
+    let paths = ["d", EXISTS].into_iter().filter(move |_| deleted != Stamp::default());
+    paths.map(move |path| Leaf::register(path, deleted.with_term(0), None))
+}
+
+/// A later register at or above the path of a tombstone removes all that the tombstone removes.
+fn drop_needless(tombstones: &mut Vec<Leaf>, values: &[Leaf]) {
+    let mut latest: BTreeMap<Box<str>, Stamp> = BTreeMap::new();
+    for leaf in tombstones.iter().chain(values).filter(|leaf| leaf.is_register()) {
+        let stamp = latest.entry(leaf.path.clone()).or_default();
+        *stamp = leaf.stamp.max(*stamp);
+    }
+    tombstones.retain(|tombstone| {
+        let mut paths = ancestors(&tombstone.path).chain([&*tombstone.path]);
+        !paths.any(|path| latest.get(path) > Some(&tombstone.stamp))
+    });
+}

@@ -1,0 +1,49 @@
+//! The sections in rows of the formats 1 and 2.
+
+use super::registers::tombstones_of_delete;
+use crate::desired::{Desired, Epoch};
+use crate::document::Shadow;
+use crate::leaves::{LEAVES_MAX, Leaf};
+use crate::section::Section;
+use crate::seen::Dot;
+use crate::stamp::Stamp;
+use crate::wire::{Reader, WireError};
+
+impl Shadow {
+    /// The registers keep their sequence numbers, so that peers still get the changes that they lack.
+    pub fn decode_registers(&mut self, from: &mut Reader<'_>) -> Result<(), WireError> {
+        let mut reported = registers(from, 'r')?;
+        skip_document(from)?;
+        let mut desired = registers(from, 'd')?;
+        for (section, tombstone) in
+            [&mut desired, &mut reported].into_iter().zip(tombstones_of_delete(self.deleted))
+        {
+            section.push(Leaf { seq: self.seq, ..tombstone });
+        }
+        self.reported = Section::new(reported, []).with_registers_applied();
+        if let Some(seq) = desired.iter().map(|leaf| leaf.seq).max() {
+            let section = Section::new(desired, []).with_registers_applied();
+            self.desired = Desired::begin(Epoch::of(1, &section), section, seq);
+        }
+        Ok(())
+    }
+}
+
+fn registers(from: &mut Reader<'_>, root: char) -> Result<Vec<Leaf>, WireError> {
+    let count = from.count(LEAVES_MAX, size_of::<(Stamp, Dot)>())?;
+    let requests = (0..count).map(|_| from.stamp().map(|stamp| (stamp, Dot::of_register(stamp))));
+    let requests = requests.collect::<Result<Vec<_>, _>>()?;
+    Section::decode_leaves(from, root, &requests)
+}
+
+/// The automerge document of these formats only repeats the registers.
+fn skip_document(from: &mut Reader<'_>) -> Result<(), WireError> {
+    let (_epoch, _base, _document) =
+        (from.varint()?, from.fixed(32)?, from.bytes(usize::MAX >> 8)?);
+    let heads = from.count(1 << 16, 0)?;
+    let (_heads, _base_seq) = (from.fixed(32 * heads)?, from.varint()?);
+    for _ in 0..from.count(1 << 16, 0)? {
+        let (_check, _seq) = (from.fixed(8)?, from.varint()?);
+    }
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! The part of a shadow that is sent to a peer, and its merge there.
+
+use crate::change::WireChange;
+use crate::desired::{Merged, Part, Unsound};
+use crate::document::Shadow;
+use crate::home::{Home, NodeSlot};
+use crate::leaves::Leaf;
+use crate::mutations::{Mutation, is_active};
+use crate::overrides::Marks;
+use crate::section::Section;
+use crate::section::delta::Delta;
+use crate::stamp::Stamp;
+use crate::version::{self, Known, StateDigest};
+
+/// The changes of a shadow above a sequence number in the feed.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Item {
+    pub version: u64,
+    /// Digest of the sender's visible state.
+    pub digest: StateDigest,
+    pub touched: Stamp,
+    pub deleted: Stamp,
+    pub home: Option<Home>,
+    pub marks: Marks,
+    pub reported: Option<Delta>,
+    pub desired: Option<Part>,
+    /// Stands for both sections on a link to an [`crate::earlier`] release.
+    pub registers: Option<Vec<Leaf>>,
+}
+
+impl Shadow {
+    /// Changes made here at sequence numbers above `since`.
+    pub fn item_since(&self, since: u64) -> Item {
+        Item {
+            reported: self.reported.delta_since(since, self.home.map(|home| home.node.0)),
+            desired: self.desired.part_since(since),
+            ..self.item_without_values()
+        }
+    }
+
+    pub fn item_without_values(&self) -> Item {
+        let (Known { digest, version }, Self { touched, deleted, home, .. }) = (self.known(), self);
+        Item {
+            version,
+            digest,
+            touched: *touched,
+            deleted: *deleted,
+            home: *home,
+            marks: self.marks.clone(),
+            ..Item::default()
+        }
+    }
+
+    /// Merges a peer's item; `is_whole` if the item has all of the peer's shadow. The home may change, and with it the version
+    /// numbers available to this node. Call this only on a scratch copy.
+    pub fn merge(
+        &mut self,
+        item: &Item,
+        is_whole: bool,
+        me: NodeSlot,
+        seq: u64,
+    ) -> Result<Merged, Unsound> {
+        let before = self.known();
+        let (touched, deleted, home) = (self.touched, self.deleted, self.home);
+        let values = self.merge_values(item, seq)?;
+        if values == Merged::Incomplete {
+            return Ok(values);
+        }
+        self.touched = touched.max(item.touched);
+        if !is_active(Mutation::DeleteMarkLost) {
+            self.deleted = deleted.max(item.deleted);
+        }
+        self.home = me.join(home, item.home);
+        let has_new_marks = self.join_marks(&item.marks);
+        self.update_digest();
+        let (digest, theirs) =
+            (self.known().digest, Known { digest: item.digest, version: item.version });
+        self.version = version::merged(before, digest, theirs, me.class(self.home));
+        // Each side would answer the other's state with a new number for ever, if the difference lay in what both leave out.
+        let may_hide_difference = values == Merged::Unchanged || item.registers.is_some();
+        if !is_whole
+            && may_hide_difference
+            && digest != item.digest
+            && item.version >= before.version
+        {
+            return Ok(Merged::Incomplete);
+        }
+        let facts = (self.known(), self.touched, self.deleted, self.home);
+        if values == Merged::Unchanged
+            && !has_new_marks
+            && facts == (before, touched, deleted, home)
+        {
+            return Ok(Merged::Unchanged);
+        }
+        self.seq = seq;
+        let is_theirs = facts == (theirs, item.touched, item.deleted, item.home)
+            && values != Merged::Extended
+            && self.marks.satisfied().eq(item.marks.satisfied());
+        Ok(if is_theirs { Merged::Taken } else { Merged::Extended })
+    }
+
+    /// After [`Merged::Taken`]: whether the item shows that its sender has all that is here.
+    pub fn is_all_in(&self, item: &Item) -> bool {
+        let is_same = |it: &Delta| it.left_out.is_none() && it.section.is_same(&self.reported);
+        let has_reported = item.reported.as_ref().map_or(self.reported.is_empty(), is_same);
+        let has_desired = item
+            .desired
+            .as_ref()
+            .map_or(self.desired.leaves().is_empty(), |it| self.desired.is_all_of(it));
+        item.registers.is_some() || (has_reported && has_desired)
+    }
+
+    fn merge_values(&mut self, item: &Item, seq: u64) -> Result<Merged, Unsound> {
+        let changed = match (&item.registers, &item.reported) {
+            (Some(registers), _) => Some(self.take_registers(registers, item.deleted, seq)),
+            (None, Some(delta)) => self.reported.merge(delta, seq),
+            (None, None) => Some(false),
+        };
+        let Some(changed) = changed else { return Ok(Merged::Incomplete) };
+        let desired =
+            item.desired.as_ref().map(|part| self.desired.merge(part, seq)).transpose()?;
+        Ok(match desired.unwrap_or(Merged::Unchanged) {
+            Merged::Unchanged if changed => Merged::Taken,
+            outcome => outcome,
+        })
+    }
+}
+
+impl Item {
+    /// Approximate size in a frame, before compression.
+    pub fn weight(&self) -> usize {
+        let writers: usize = self.sections().map(|section| section.seen.entries().len()).sum();
+        let leaves: usize = self.leaves().map(Leaf::weight).sum();
+        96 + 32 * writers + leaves + self.changes().map(WireChange::weight).sum::<usize>()
+    }
+
+    pub fn latest(&self) -> u64 {
+        let stamps = self.stamps().chain([self.touched, self.deleted]).map(|s| s.hlc.0.max(s.term));
+        stamps
+            .chain(self.home.map(|home| home.term))
+            .chain([self.marks.latest().0])
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// The stamps of the values.
+    pub fn stamps(&self) -> impl Iterator<Item = Stamp> {
+        self.leaves().map(|leaf| leaf.stamp).chain(self.changes().map(WireChange::stamp))
+    }
+
+    fn sections(&self) -> impl Iterator<Item = &Section> {
+        let base = self.desired.iter().flat_map(|part| &part.base);
+        self.reported.iter().map(|delta| &delta.section).chain(base)
+    }
+
+    fn leaves(&self) -> impl Iterator<Item = &Leaf> {
+        self.sections().flat_map(Section::iter).chain(self.registers.iter().flatten())
+    }
+
+    fn changes(&self) -> impl Iterator<Item = &WireChange> {
+        self.desired.iter().flat_map(|part| &part.changes)
+    }
+}

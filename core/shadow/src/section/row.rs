@@ -1,0 +1,116 @@
+//! A section in a row, and in a digest.
+
+use outpost_model::Hlc;
+
+use super::Section;
+use crate::leaves::{
+    LEAF_MEMORY, LEAVES_MAX, Leaf, PATH_BYTES_MAX, VALUE_BYTES_MAX, check_path, check_value,
+    requests_of,
+};
+use crate::seen::{Dot, Seen, SeenWriter, WriterId};
+use crate::stamp::Stamp;
+use crate::wire::{Reader, WireError, Writer};
+
+impl Section {
+    /// The leaves of one request share the bytes of their stamp.
+    pub fn encode(&self, out: &mut Writer) {
+        out.varint(self.whole_seq);
+        self.seen.encode(out);
+        let requests = requests_of(self.iter());
+        out.varint(requests.len() as u64);
+        for (stamp, dot) in &requests {
+            let place = self.seen.position(WriterId { node: stamp.node, start: dot.start });
+            out.varint(place.map_or(0, |place| place as u64 + 1));
+            if place.is_none() {
+                out.u64(stamp.node);
+                out.varint(dot.start);
+            }
+            out.varint(stamp.term);
+            out.u64(stamp.hlc.0);
+            out.varint(dot.count ^ stamp.hlc.0);
+        }
+        out.varint(self.iter().count() as u64);
+        for leaf in self.iter() {
+            out.varint(requests.partition_point(|it| *it < (leaf.stamp, leaf.dot)) as u64);
+            out.bytes(leaf.path.as_bytes());
+            out.optional(leaf.value.as_deref().map(str::as_bytes));
+            out.varint(leaf.seq);
+        }
+    }
+
+    /// Every path must belong to the section `root`.
+    pub fn decode(from: &mut Reader<'_>, root: char) -> Result<Self, WireError> {
+        let (whole_seq, seen) = (from.varint()?, Seen::decode(from)?);
+        let mut requests = Vec::new();
+        for _ in 0..from.count(LEAVES_MAX, size_of::<(Stamp, Dot)>())? {
+            let WriterId { node, start } =
+                match from.number(seen.entries().len() as u64, "writer")? {
+                    0 => WriterId { node: from.u64()?, start: from.varint()? },
+                    place => seen.entries()[place as usize - 1].writer,
+                };
+            let stamp = Stamp { term: from.varint()?, hlc: Hlc(from.u64()?), node };
+            requests.push((stamp, Dot { start, count: from.varint()? ^ stamp.hlc.0 }));
+        }
+        let leaves = Self::decode_leaves(from, root, &requests)?;
+        Ok(Self { seen, whole_seq, ..Self::new(leaves, []) })
+    }
+
+    pub fn decode_leaves(
+        from: &mut Reader<'_>,
+        root: char,
+        requests: &[(Stamp, Dot)],
+    ) -> Result<Vec<Leaf>, WireError> {
+        let count = from.count(LEAVES_MAX, LEAF_MEMORY)?;
+        let mut leaves = Vec::with_capacity(count);
+        for _ in 0..count {
+            let (stamp, dot) =
+                *requests.get(from.varint()? as usize).ok_or(WireError::Range("stamp"))?;
+            let path = check_path(from.bytes(PATH_BYTES_MAX)?, root)?;
+            let value = from.optional(VALUE_BYTES_MAX)?.map(check_value).transpose()?;
+            from.charge(path.len() + value.map_or(0, str::len))?;
+            leaves.push(Leaf { seq: from.varint()?, ..Leaf::new(path, stamp, dot, value) });
+        }
+        Ok(leaves)
+    }
+
+    /// Writes what was seen and the selected leaves, in bytes that are equal on all nodes.
+    pub fn describe(&self, out: &mut Writer, is_selected: impl Fn(&Leaf) -> bool) {
+        out.varint(self.seen.entries().len() as u64);
+        self.seen.entries().iter().for_each(|entry| entry.encode(out));
+        for leaf in self.iter().filter(|leaf| is_selected(leaf)) {
+            out.bytes(leaf.path.as_bytes());
+            out.stamp(&leaf.stamp);
+            out.u64(leaf.dot.start);
+            out.u64(leaf.dot.count);
+            out.optional(leaf.value.as_deref().map(str::as_bytes));
+        }
+    }
+}
+
+impl Seen {
+    pub fn encode(&self, out: &mut Writer) {
+        out.varint(self.entries().len() as u64);
+        for entry in self.entries() {
+            entry.encode(out);
+            out.varint(entry.seq);
+        }
+    }
+
+    pub fn decode(from: &mut Reader<'_>) -> Result<Self, WireError> {
+        let mut entries = Vec::new();
+        for _ in 0..from.count(LEAVES_MAX, size_of::<SeenWriter>())? {
+            let writer = WriterId { node: from.u64()?, start: from.u64()? };
+            let last = writer.start.wrapping_add(from.varint()?);
+            entries.push(SeenWriter { writer, last, is_floor: from.flag()?, seq: from.varint()? });
+        }
+        Ok(Self::new(entries))
+    }
+}
+
+impl SeenWriter {
+    fn encode(&self, out: &mut Writer) {
+        out.fixed(&self.writer.actor());
+        out.varint(self.last.wrapping_sub(self.writer.start));
+        out.byte(u8::from(self.is_floor));
+    }
+}
