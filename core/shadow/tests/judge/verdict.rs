@@ -75,7 +75,12 @@ impl Verdict {
     fn judge_value(&mut self, case: &Case<'_>, write: &Write, is_there: bool) {
         let overlaps = |other: &Write| other.0.iter().zip(&write.0).all(|(a, b)| a == b);
         let is_source = |execution: &Execution| execution.writes.contains(write);
-        let demand = case.must_remain(is_source, |it| it.writes.iter().any(overlaps));
+        let is_remover = |it: &Execution| !is_source(it) && it.writes.iter().any(overlaps);
+        // Two executions of a request are one write, so a remover that has seen one of them has seen the write.
+        let may_be_gone =
+            case.set_of(is_source) & case.possibly_seen_by(case.set_of(is_remover)) != 0;
+        let demand = case.must_remain(is_source, |it| is_source(it) || is_remover(it));
+        let demand = demand.filter(|must_remain| !(*must_remain && may_be_gone));
         self.values += 1;
         self.judged += usize::from(demand.is_some());
         let mut all = case.world.executions.iter().flat_map(|it| &it.writes);
@@ -104,19 +109,26 @@ impl Case<'_> {
         is_source: impl Fn(&Execution) -> bool,
         is_remover: impl Fn(&Execution) -> bool,
     ) -> Option<bool> {
-        let sources = self.world.set_of(|it| it.thing == self.thing && is_source(it));
-        let removers = self.world.set_of(|it| it.thing == self.thing && is_remover(it));
-        let seen_by = |set: Set, seen: fn(Known) -> Set| {
-            let all = self.world.executions.iter().enumerate();
-            all.filter(|(index, _)| set >> index & 1 == 1)
-                .fold(0, |all, (_, it)| all | seen(it.known))
-        };
-        let surely_gone = seen_by(removers & self.kept.surely, |known| known.surely);
-        let possibly_gone = seen_by(removers & self.kept.possibly, |known| known.possibly);
+        let (sources, removers) = (self.set_of(is_source), self.set_of(is_remover));
+        let surely_gone = self.seen_by(removers & self.kept.surely, |known| known.surely);
+        let possibly_gone = self.possibly_seen_by(removers);
         if sources & self.kept.surely & !possibly_gone != 0 {
             Some(true)
         } else {
             (sources & self.kept.possibly & !surely_gone == 0).then_some(false)
         }
+    }
+
+    fn set_of(&self, is_in: impl Fn(&Execution) -> bool) -> Set {
+        self.world.set_of(|it| it.thing == self.thing && is_in(it))
+    }
+
+    fn possibly_seen_by(&self, removers: Set) -> Set {
+        self.seen_by(removers & self.kept.possibly, |known| known.possibly)
+    }
+
+    fn seen_by(&self, set: Set, seen: fn(Known) -> Set) -> Set {
+        let all = self.world.executions.iter().enumerate();
+        all.filter(|(index, _)| set >> index & 1 == 1).fold(0, |all, (_, it)| all | seen(it.known))
     }
 }
