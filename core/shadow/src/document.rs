@@ -6,6 +6,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::desired::{Desired, WriteContext};
+use crate::doubled::Doubled;
 use crate::home::Home;
 use crate::leaves::{EXISTS, Leaf, Write, tree};
 use crate::mutations::{Mutation, is_active};
@@ -43,6 +44,7 @@ pub struct Shadow {
     pub seq: u64,
     /// Satisfied writes of `desired`.
     pub marks: Marks,
+    pub doubled: Doubled,
     /// Digest of the visible state; stored, as every merge needs it.
     digest: StateDigest,
 }
@@ -58,6 +60,7 @@ impl Default for Shadow {
             home: None,
             seq: 0,
             marks: Marks::default(),
+            doubled: Doubled::default(),
             digest: StateDigest::default(),
         };
         shadow.update_digest();
@@ -168,7 +171,10 @@ impl Shadow {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.desired.memory_bytes() + self.reported.memory_bytes()
+        size_of::<Self>()
+            + self.desired.memory_bytes()
+            + self.reported.memory_bytes()
+            + self.doubled.memory_bytes()
     }
 
     /// `{desired?, reported?}`.
@@ -201,6 +207,7 @@ impl Shadow {
         encode_facts(&mut out, self.version, &self.touched, &self.deleted, self.home);
         self.reported.encode(&mut out);
         self.desired.encode(&mut out);
+        self.doubled.encode(&mut out);
         self.marks.encode(&mut out);
         out.0
     }
@@ -221,6 +228,7 @@ impl Shadow {
         if format == ROW_FORMAT {
             (shadow.reported, shadow.desired) =
                 (Section::decode(from, 'r')?, Desired::decode(from)?);
+            shadow.doubled = Doubled::decode(from)?;
         } else {
             shadow.decode_registers(from)?;
         }

@@ -71,6 +71,7 @@ impl Shadow {
             self.deleted = deleted.max(item.deleted);
         }
         self.home = me.join(home, item.home);
+        let values = if self.drop_second_copies(seq) { Merged::Extended } else { values };
         let has_new_marks = self.join_marks(&item.marks);
         self.update_digest();
         let (digest, theirs) =

@@ -5,7 +5,7 @@
 //!       ├─ forward ── the node that decides a request; room (a node that is full)
 //!       ├─ fetch ──── a shadow that is not known here yet; first_sync
 //!       ├─ foreign ── the answers of other nodes, for a device
-//!       ├─ pending ── the order of requests that wait for another node; deadline (their time)
+//!       ├─ pending ── the order of requests that wait for another node; deadline (their time), doubled
 //!       ├─ home ───── the node that assigns a shadow's version numbers; lost_home, leave
 //!       ├─ notify ─── `delta` and `documents`
 //!       ├─ exchange ─ sync (frames), pack (encoding of shadows), peer (state of each peer)
@@ -32,6 +32,7 @@ mod chunks;
 mod deadline;
 mod desired;
 mod document;
+mod doubled;
 mod earlier;
 mod event;
 mod exchange;

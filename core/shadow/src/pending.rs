@@ -172,6 +172,9 @@ impl Hub {
                     self.stats.forwards_timed_out += u64::from(request.deadline_ms <= now.mono_ms);
                     let head = self.feed.head;
                     self.settle(request, standing, now);
+                    if self.feed.head > head && queue[0].sent.is_some() {
+                        self.note_doubled(&request.key);
+                    }
                     queue.pop_front();
                     if self.feed.head > head {
                         overtake(queue.iter_mut());

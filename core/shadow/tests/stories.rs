@@ -315,3 +315,25 @@ fn a_shadow_that_a_merge_made_too_large_takes_reports_of_the_same_size() {
     assert_eq!(report(0, "a", "y".repeat(5_000)), 1);
     assert_eq!(report(0, "a", "y".repeat(5_001)), 0);
 }
+
+#[test]
+fn a_write_that_both_ends_of_a_cut_executed_stays_removed() {
+    let mut net = Net::meshed(2, &Limits::default());
+    let both = |section| json!({"state": {"desired": section, "reported": section}});
+    net.update(0, &lamp(), &both(json!({"kept": 0})));
+    net.settle();
+    net.update(1, &lamp(), &both(json!({"kept": 1, "gone": 1, "changed": 1})));
+    assert!(net.deliver_one(1, 0));
+    net.cut(0, 1);
+    net.now_ms += 2_000;
+    net.tick(1);
+    net.update(1, &lamp(), &both(json!({"gone": null, "changed": 2})));
+    net.settle();
+    assert_eq!(net.state(0, &lamp()).0["desired"]["gone"], 1, "the home has executed it too");
+    net.crash(1);
+    net.connect(0, 1);
+    net.settle();
+    net.assert_equal("after the heal");
+    assert_eq!(net.state(0, &lamp()).0, both(json!({"kept": 1, "changed": 2}))["state"]);
+    assert!(net.nodes[0].hub.why(&lamp(), &[], 9).iter().all(|reason| reason.rivals.is_empty()));
+}
