@@ -9,7 +9,7 @@ use outpost_api::shadows::{
 };
 use outpost_node::system::clock::utc;
 
-use super::api::Api;
+use super::api::SiteApi;
 use super::failure::Failure;
 use super::output::{self, Paint};
 use super::shadow::Which;
@@ -29,7 +29,7 @@ pub struct History {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    api: SiteApi,
 }
 
 /// Explain the values of a shadow: author, time, node, previous value and conflicts
@@ -48,14 +48,14 @@ pub struct Why {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    api: SiteApi,
 }
 
 impl History {
     pub fn run(self) -> Result<(), Failure> {
         let Which { thing, name } = self.which;
         let query = HistoryQuery { thing, name, limit: Some(self.limit as usize) };
-        let reply = self.api.fetch(GetShadowHistory::call().query(&query))?;
+        let reply = self.api.api().fetch(GetShadowHistory::call().query(&query))?;
         if self.json {
             let lines = reply.entries("history").iter().map(|entry| format!("{entry}\n"));
             return output::print(&lines.collect::<String>());
@@ -73,14 +73,14 @@ impl Why {
     pub fn run(self) -> Result<(), Failure> {
         let Which { thing, name } = self.which;
         let query = ExplainShadowQuery { thing, name, path: self.path.clone(), limit: None };
-        let reply = self.api.fetch(ExplainShadow::call().query(&query))?;
+        let reply = self.api.api().fetch(ExplainShadow::call().query(&query))?;
         if self.json {
             return reply.print();
         }
         let reasons = reply.read()?.why;
         if reasons.is_empty() {
             return Err(Failure::new(format!(
-                "the shadow has no value at {:?}, and none was deleted there lately",
+                "the shadow has no value at {:?}, and this node's history has no removal there",
                 self.path
             )));
         }
@@ -146,7 +146,18 @@ fn explained(reason: &ValueOrigin, paint: Paint) -> String {
     let value = reason.value.as_deref().unwrap_or("deleted");
     let head = format!("{} = {value}", reason.path.join("."));
     let mut out = format!("{}\n", paint.strong(&head));
-    let _ = writeln!(out, "  written {}, accepted at {}", utc(reason.written_ms), reason.node);
+    let (time, node) = (utc(reason.written_ms), &reason.node);
+    let _ = if reason.value.is_none() && node == "unknown" {
+        writeln!(out, "  removed at another node, before {time}")
+    } else {
+        writeln!(out, "  written {time}, accepted at {node}")
+    };
+    for rival in &reason.rivals {
+        let (path, time) = (rival.path.join("."), utc(rival.written_ms));
+        let lost = format!("{path} = {} from {}, written {time}", rival.value, rival.node);
+        let _ =
+            writeln!(out, "  {} {value} from {node} holds against {lost}", paint.fair("conflict:"));
+    }
     for entry in &reason.history {
         for change in &entry.changes {
             if change.path != reason.path {
@@ -201,6 +212,7 @@ mod tests {
     fn a_reason_says_whether_there_was_a_conflict() {
         let reason = json!({
             "path": ["desired", "level"], "value": "9", "written_ms": 1_700_000_000_000u64, "node": "a",
+            "rivals": [{ "path": ["desired", "level"], "value": "5", "written_ms": 0, "node": "b" }],
             "history": [{
                 "at_ms": 1_700_000_000_000u64, "version": 7, "what": "merged", "client": null, "from": "a",
                 "changes": [
@@ -210,7 +222,8 @@ mod tests {
             }]
         });
         let words = explained(&crate::call::read(&reason).unwrap(), Paint::off());
-        assert_eq!(words.lines().count(), 3, "{words}");
+        assert_eq!(words.lines().count(), 4, "{words}");
+        assert!(words.contains("9 from a holds against desired.level = 5 from b"), "{words}");
         assert!(words.contains("accepted at a") && words.contains("5 -> 9"), "{words}");
         assert!(words.contains("a conflict"), "{words}");
     }

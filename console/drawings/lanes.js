@@ -31,7 +31,7 @@ export function lanes(allNodes) {
 }
 
 /** The value of a change, behind the struck-out value that has lost against it. */
-export function outcome({ value, replaced, conflict }) {
+function outcome({ value, replaced, conflict }) {
   const lost = conflict && [h("del", {}, replaced ?? "removed"), " → "];
   return [lost, h("b", {}, value ?? "removed")];
 }

@@ -1,6 +1,6 @@
 // Shadows: a document, and the writes and merges behind it on all nodes.
 
-import { lanes, outcome } from "../drawings/lanes.js";
+import { lanes } from "../drawings/lanes.js";
 import { absent, get, request } from "../lib/api.js";
 import { moment } from "../lib/format.js";
 import { form, input } from "../lib/forms.js";
@@ -19,19 +19,20 @@ export async function load({ thing, name, prefix, after_thing, after_name }, pre
 }
 
 export async function loadShadow(key, previous) {
-  const [shadow, { nodes, unanswered }] = await Promise.all([
+  const [shadow, { nodes, unanswered }, { why }] = await Promise.all([
     shadowRequest("GET", key).catch(absent),
     get("cluster/shadow/history", { ...key, limit: 30 }),
+    get("shadow/why", key),
   ]);
   const lastSeen = (name) => previous?.nodes?.find((node) => node.name === name);
   nodes.push(...unanswered.map((name) => lastSeen(name) ?? { name, history: [] }));
   nodes.sort((a, b) => a.name.localeCompare(b.name));
-  return { key, shadow, nodes, unanswered };
+  return { key, shadow, why, nodes, unanswered };
 }
 
-export function render({ list, key, shadow, nodes, unanswered = [] }, params) {
+export function render({ list, key, shadow, why, nodes, unanswered = [] }, params) {
   const details = key
-    ? ui.stack(documentCard(key, shadow), conflicts(nodes))
+    ? ui.stack(documentCard(key, shadow), conflicts(why))
     : ui.card(
         "Document",
         ui.empty("Create one: ", ui.code("outpost shadow set lamp desired.on=true")),
@@ -116,19 +117,15 @@ function isUpdateDocument(text) {
   }
 }
 
-export function conflicts(nodes) {
-  const found = nodes.flatMap(({ name, history }) =>
-    history.flatMap(({ at_ms, changes }) => changes.map((change) => ({ ...change, name, at_ms }))),
-  );
-  const table = ui.table(
-    "concurrent writes to one key",
-    found.filter(({ conflict }) => conflict),
-    {
-      Time: (change) => moment(change.at_ms),
-      "Merged at": (change) => change.name,
-      Key: (change) => change.path.join("."),
-      "The later write wins": outcome,
-    },
-  );
-  return ui.card("Conflicts", table);
+export function conflicts(why) {
+  const pairs = why.flatMap((holds) => holds.rivals.map((lost) => ({ holds, lost })));
+  const keyOf = ({ path }) => path.join(".");
+  const origin = (one) => [ui.code(one.value), ` from ${one.node}, `, moment(one.written_ms)];
+  const table = ui.table("concurrent writes to one key", pairs, {
+    Key: ({ holds }) => keyOf(holds),
+    Holds: ({ holds }) => origin(holds),
+    Lost: ({ holds, lost }) => [keyOf(lost) !== keyOf(holds) && `${keyOf(lost)} = `, origin(lost)],
+  });
+  const hint = pairs.length > 0 && ui.hint("Write a key again to end its conflict.");
+  return ui.card("Conflicts", table, hint);
 }

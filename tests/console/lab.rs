@@ -33,6 +33,7 @@ async fn the_map_shows_the_cut_and_the_lanes_show_the_lost_value() {
     visit(&browser, "shadows").await;
     browser.shows(".lanes:has(.curve) del", "\"manual\"").await;
     browser.shows(".lanes del + b", "\"eco\"").await;
+    browser.shows("td", "\"manual\" from edge").await;
     assert_accessible(&browser);
 
     visit(&browser, "clients").await;

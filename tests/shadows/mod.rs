@@ -2,6 +2,7 @@
 
 pub mod aws_api;
 pub mod cluster;
+pub mod conflicts;
 pub mod cuts;
 pub mod documents;
 pub mod fleet;

@@ -54,7 +54,7 @@ export const shadow = {
       return [
         ui.card("Shadow", ui.empty("A shadow needs a name of letters, digits, colons, _ and -.")),
       ];
-    const { key, shadow, nodes, named, unanswered } = data;
+    const { key, shadow, why, nodes, named, unanswered } = data;
     const choice = ({ name }) =>
       ui.link(name ?? "Classic", "device", { ...params, shadow: name }, name === key.name);
     const first = ui.card(
@@ -68,7 +68,7 @@ export const shadow = {
         ui.row(ui.links("segments", "Shadows", [{ name: null }, ...named].map(choice))),
       shadow ? documentCard(key, shadow) : first,
       shadow && ui.card("Writes and merges", lanes(nodes)),
-      shadow && conflicts(nodes),
+      shadow && conflicts(why),
     ];
   },
 };

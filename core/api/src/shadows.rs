@@ -284,7 +284,20 @@ answers! {
         pub written_ms: u64,
         /// The node that accepted the write.
         pub node: String,
+        /// The values that have lost against this one, because neither write had seen the other. They are the same at every
+        /// node, and stay until the key is written again.
+        pub rivals: Vec<RivalValue>,
         /// The newest first.
         pub history: Vec<HistoryEntry>,
+    }
+
+    pub struct RivalValue {
+        /// Differs from the path of the value that holds when one of the two writes made an object there.
+        pub path: Vec<String>,
+        /// JSON text.
+        pub value: String,
+        pub written_ms: u64,
+        /// The node that accepted the write.
+        pub node: String,
     }
 }

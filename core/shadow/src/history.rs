@@ -208,9 +208,9 @@ impl Hub {
             shadow.version == before.version + 1 && last > before.touched.max(before.deleted);
         let (removed_at, by) =
             if is_one_write { (last.hlc, node_of(last)) } else { (at, UNKNOWN_NODE.to_owned()) };
-        self.remember(key, before.version, What::Kept, at, None, Some(from), kept(&before, shadow));
         let changes = changes(&before, shadow, (removed_at, &by));
         self.remember(key, shadow.version, What::Merged, at, None, Some(from), changes);
+        self.remember(key, shadow.version, What::Kept, at, None, Some(from), kept(&before, shadow));
     }
 
     /// A home accepted a request of this node's client; the change arrived before the answer.
@@ -309,8 +309,8 @@ impl Entry {
 fn changes(before: &Shadow, after: &Shadow, (at, node): (Hlc, &str)) -> Vec<Change> {
     let mut all = Vec::new();
     for (before, after) in before.sections().into_iter().zip(after.sections()) {
-        let in_conflict: BTreeSet<&str> =
-            after.conflicts().flat_map(|(a, b)| [&*a.path, &*b.path]).collect();
+        let lost = after.conflicts().filter(|(_, loser)| before.shows(&loser.path, loser.stamp));
+        let in_conflict: BTreeSet<&str> = lost.flat_map(|(a, b)| [&*a.path, &*b.path]).collect();
         let change = |leaf: &Leaf| change(leaf, in_conflict.contains(&*leaf.path));
         for leaf in after.live() {
             let old = before.get(&leaf.path).and_then(|old| old.value.as_deref());
@@ -326,12 +326,10 @@ fn changes(before: &Shadow, after: &Shadow, (at, node): (Hlc, &str)) -> Vec<Chan
     all
 }
 
-/// The values that have stayed against a new rival.
+/// The values that hold against a rival which has just arrived.
 fn kept(before: &Shadow, after: &Shadow) -> Vec<Change> {
     let of_section = |(before, after): (&Section, &Section)| {
-        let new = after
-            .conflicts()
-            .filter(|(winner, loser)| before.holds(winner) && !before.holds(loser));
+        let new = after.conflicts().filter(|(_, loser)| !before.holds(loser));
         new.map(|(winner, loser)| Change {
             replaced: loser.value.as_deref().map(cut),
             ..change(winner, true)

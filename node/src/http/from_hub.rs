@@ -23,7 +23,7 @@ use crate::cluster::queries::{ANSWER_BYTES_MAX, PEER_QUERIES_MAX, Responder};
 pub(crate) const SUBJECT: &str = "request";
 
 /// The routes that a leaf serves for its hub. None of them changes keys, people, rules or data.
-const SERVED: [(&str, &str); 21] = [
+const SERVED: [(&str, &str); 23] = [
     ("GET", "/healthz"),
     ("GET", "/api/v1/stats"),
     ("GET", "/api/v1/cluster"),
@@ -33,6 +33,8 @@ const SERVED: [(&str, &str); 21] = [
     ("GET", "/api/v1/things/{name}"),
     ("GET", "/api/v1/thing"),
     ("GET", "/api/v1/why"),
+    ("GET", "/api/v1/shadow/why"),
+    ("GET", "/api/v1/shadow/history"),
     ("GET", "/api/v1/traces"),
     ("POST", "/api/v1/traces"),
     ("GET", "/api/v1/trace"),

@@ -66,6 +66,14 @@ pub(super) fn placement(hub: &str, row: &Leaf) -> Change {
 }
 
 impl LeafAdmin {
+    /// The name of a leaf, or of a member that takes leaves.
+    pub fn name_of(&self, id: NodeId) -> Option<String> {
+        self.leaves.by_id(id).map(|leaf| leaf.name.clone()).or_else(|| {
+            let mut hubs = hub_rows(&self.registry).into_iter().map(|(name, _)| name);
+            hubs.find(|name| NodeId::from_name(name) == id)
+        })
+    }
+
     /// Whether a leaf has shown that it can change its hub without a new line.
     pub(super) fn can_move(&self, leaf: &Leaf) -> bool {
         let row = self.registry.get(&format!("{PLACEMENT_PREFIX}{}", leaf.name));

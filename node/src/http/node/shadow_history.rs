@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use outpost_api::shadows::{HistoryEntry, ShadowChange, ValueOrigin};
-use outpost_shadow::{Change, Entry, Reason, ShadowKey};
+use outpost_api::shadows::{HistoryEntry, RivalValue, ShadowChange, ValueOrigin};
+use outpost_shadow::{Change, Entry, Reason, Rival, ShadowKey};
 
+use crate::cluster::leaves::LeafAdmin;
 use crate::http::ShadowsDown;
 use crate::http::convert::word;
 use crate::http::node::NodeBackend;
@@ -30,26 +31,37 @@ impl NodeBackend {
         let ask = |reply| ShadowCommand::Why { key: key.clone(), path, limit, reply };
         let reasons = self.shadows.ask(ask).await.ok_or(ShadowsDown)?;
         let names = self.names();
-        let origin = |Reason { path, value, written_ms, node, history }| {
+        let rival = |Rival { path, value, written_ms, node }| RivalValue {
+            path,
+            value,
+            written_ms,
+            node: names.of(node),
+        };
+        let origin = |Reason { path, value, written_ms, node, rivals, history }| {
+            let rivals = rivals.into_iter().map(rival).collect();
             let history = names.history(&key, history);
-            ValueOrigin { path, value, written_ms, node: names.of(node), history }
+            ValueOrigin { path, value, written_ms, node: names.of(node), rivals, history }
         };
         Ok(reasons.into_iter().map(origin).collect())
     }
 
-    fn names(&self) -> Names {
+    fn names(&self) -> Names<'_> {
         let own = outpost_model::NodeId::from_name(&self.name).to_string();
         let cluster = self.cluster.running();
         let members = cluster.map(|cluster| cluster.status().members).unwrap_or_default();
         let members = members.into_iter().map(|member| (member.id, member.name));
-        Names(members.chain([(own, self.name.clone())]).collect())
+        let members = members.chain([(own, self.name.clone())]).collect();
+        Names { members, leaves: &self.leaf_admin }
     }
 }
 
 /// Known names of nodes by their ids.
-struct Names(BTreeMap<String, String>);
+struct Names<'a> {
+    members: BTreeMap<String, String>,
+    leaves: &'a LeafAdmin,
+}
 
-impl Names {
+impl Names<'_> {
     fn history(&self, key: &ShadowKey, entries: Vec<Entry>) -> Vec<HistoryEntry> {
         let change = |Change { path, value, written_ms, node, replaced, conflict }| ShadowChange {
             path,
@@ -74,6 +86,7 @@ impl Names {
     }
 
     fn of(&self, id: String) -> String {
-        self.0.get(&id).cloned().unwrap_or(id)
+        let member = self.members.get(&id).cloned();
+        member.or_else(|| self.leaves.name_of(id.parse().ok()?)).unwrap_or(id)
     }
 }
