@@ -231,9 +231,10 @@ impl ShadowCache {
     /// Stores a shadow whose row belongs to this commit. Returns the row.
     pub fn insert(&mut self, key: ShadowKey, shadow: Shadow, commit: u64) -> Vec<u8> {
         let loaded = Loaded::of(&shadow);
-        let mut row = Writer::default();
+        let mut row = Writer(Vec::with_capacity(shadow.memory_bytes()));
         loaded.encode(&mut row);
-        row.fixed(&shadow.to_row());
+        shadow.encode(&mut row);
+        row.0.shrink_to_fit();
         self.note(key.clone(), loaded.facts);
         self.turn += 1;
         self.keep(key, Arc::new(shadow), commit);

@@ -130,7 +130,7 @@ impl Shadow {
 
     /// A digest that is equal on two nodes exactly when all that they exchange of the shadow is.
     pub fn full_digest(&self) -> [u8; 16] {
-        let mut out = Writer::default();
+        let mut out = Writer(Vec::with_capacity(256));
         out.fixed(&self.digest);
         out.varint(self.version);
         out.stamp(&self.touched);
@@ -200,16 +200,14 @@ impl Shadow {
         })
     }
 
-    pub fn to_row(&self) -> Vec<u8> {
-        let mut out = Writer::default();
+    pub fn encode(&self, out: &mut Writer) {
         out.byte(ROW_FORMAT);
         out.varint(self.seq);
-        encode_facts(&mut out, self.version, &self.touched, &self.deleted, self.home);
-        self.reported.encode(&mut out);
-        self.desired.encode(&mut out);
-        self.doubled.encode(&mut out);
-        self.marks.encode(&mut out);
-        out.0
+        encode_facts(out, self.version, &self.touched, &self.deleted, self.home);
+        self.reported.encode(out);
+        self.desired.encode(out);
+        self.doubled.encode(out);
+        self.marks.encode(out);
     }
 
     /// Reads sequence number, version and home from the beginning of a row, and whether an earlier release wrote the row.

@@ -456,8 +456,8 @@ impl Hub {
         }
         let version = shadow.version;
         self.then.push(Output::Event(Event::Merged { key: key.clone(), version, from, conflict }));
-        let bytes = shadow.state_bytes();
-        if bytes > self.config.limits.state_bytes_max {
+        if !shadow.fits_in(self.config.limits.state_bytes_max) {
+            let bytes = shadow.state_bytes();
             self.then.push(Output::Event(Event::Oversize { key: key.clone(), bytes }));
         }
     }

@@ -80,6 +80,9 @@ impl Seen {
             }
             is_same
         });
+        if all.len() <= STARTS_MAX && !all.iter().any(|entry| entry.is_floor) {
+            return Self(all);
+        }
         let mut folded = Vec::with_capacity(all.len());
         all.chunk_by(|a, b| a.writer.node == b.writer.node)
             .for_each(|node| fold(node, &mut folded));

@@ -162,7 +162,7 @@ pub struct SketchBegin {
 impl Frame {
     /// Encodes the frame for a peer that reads items of this format. All other frames have the first format.
     pub fn encode(&self, format: Format) -> Vec<u8> {
-        let mut out = Writer::default();
+        let mut out = Writer(Vec::with_capacity(128));
         out.byte(if matches!(self, Self::Items { .. }) { format } else { Format::default() } as u8);
         match self {
             Self::Hello(hello) => hello.encode(&mut out),

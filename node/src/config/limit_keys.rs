@@ -205,7 +205,7 @@ section! {
         /// displace the history of others.
         pub shadow_history_each_max: usize = 32, if Range(1, 10_000);
         /// Hours for which the version of a deleted shadow is kept (AWS: 48). A new shadow of that name continues the
-        /// version within this time, and starts at 1 afterwards. Nodes must not be away for longer.
+        /// version within this time, and starts at 1 afterwards. A node with peers keeps the version until it needs the room.
         pub shadow_deleted_keep_h: u32 = 48, if Range(1, 720);
     }
 }

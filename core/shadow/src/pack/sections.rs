@@ -38,6 +38,8 @@ const LAST: u8 = 1 << 1;
 const NEEDS: u8 = 1 << 2;
 /// The count of [`LeftOut`] is the writer's count.
 const NEEDS_LAST: u8 = 1 << 3;
+/// These counts are distances from the term of the home. Many values were last written when their shadow began.
+const NEAR_TERM: u8 = 1 << 4;
 
 // Flags of a part.
 const WHOLE: u8 = 1;
@@ -76,6 +78,10 @@ impl Packer {
             let needs = left_out.map_or(0, |left_out| left_out.counts[place]);
             let (has_last, has_needs) =
                 (lasts.get(writer) != Some(last), needs != 0 && needs != *last);
+            let ms = Hlc(if has_last { *last } else { needs }).ms();
+            let is_near_term = (has_last || has_needs)
+                && ms.abs_diff(Hlc(term).ms()) < ms.abs_diff(self.latest_ms);
+            let from_ms = if is_near_term { Hlc(term).ms() } else { self.latest_ms };
             self.flagged_writer(
                 *writer,
                 bits([
@@ -83,13 +89,14 @@ impl Packer {
                     (LAST, has_last),
                     (NEEDS, has_needs),
                     (NEEDS_LAST, needs == *last),
+                    (NEAR_TERM, is_near_term),
                 ]),
             );
             if has_last {
-                self.moment(Hlc(*last));
+                self.moment_behind(Hlc(*last), from_ms);
             }
             if has_needs {
-                self.moment(Hlc(needs));
+                self.moment_behind(Hlc(needs), from_ms);
             }
         }
     }
@@ -137,11 +144,11 @@ impl Packer {
         self.flagged_writer(writer, 0);
     }
 
-    /// Four flags share the byte of the writer's number.
+    /// Five flags share the byte of the writer's number.
     fn flagged_writer(&mut self, writer: WriterId, flags: u8) {
         let next = self.writers.len() as u64;
         let number = *self.writers.entry(writer).or_insert(next);
-        self.out.varint(number << 4 | u64::from(flags));
+        self.out.varint(number << 5 | u64::from(flags));
         if number == next {
             self.node(writer.node);
             self.moment(Hlc(writer.start));
@@ -201,13 +208,12 @@ impl<'a> Unpacker<'a> {
             self.from.charge(2 * size_of::<SeenWriter>())?;
             let (writer, flags) = self.flagged_writer()?;
             let has = |bit: u8| flags & bit != 0;
-            let last = if has(LAST) { Some(self.moment()?.0) } else { lasts.get(&writer).copied() };
+            let from_ms = if has(NEAR_TERM) { Hlc(term).ms() } else { self.latest_ms };
+            let mut count =
+                |bit| has(bit).then(|| self.moment_behind(from_ms).map(|it| it.0)).transpose();
+            let last = count(LAST)?.or(lasts.get(&writer).copied());
             let last = last.ok_or(WireError::Range("count of a writer"))?;
-            counts.push(if has(NEEDS) {
-                self.moment()?.0
-            } else {
-                last * u64::from(has(NEEDS_LAST))
-            });
+            counts.push(count(NEEDS)?.unwrap_or(if has(NEEDS_LAST) { last } else { 0 }));
             entries.push(SeenWriter { is_floor: has(FLOOR), ..SeenWriter::new(writer, last) });
         }
         let section = Section::new(leaves, entries.iter().copied());
@@ -289,14 +295,14 @@ impl<'a> Unpacker<'a> {
     }
 
     fn flagged_writer(&mut self) -> Result<(WriterId, u8), WireError> {
-        let both = self.from.number((self.writers.len() as u64) << 4 | 0xf, "writer")?;
-        let number = (both >> 4) as usize;
+        let both = self.from.number((self.writers.len() as u64) << 5 | 0x1f, "writer")?;
+        let number = (both >> 5) as usize;
         if number == self.writers.len() {
             self.from.charge(2 * size_of::<WriterId>())?;
             let writer = WriterId { node: self.node()?, start: self.moment()?.0 };
             self.writers.push(writer);
         }
-        Ok((self.writers[number], both as u8 & 0xf))
+        Ok((self.writers[number], both as u8 & 0x1f))
     }
 
     fn time(&mut self) -> Result<(Hlc, u64), WireError> {
