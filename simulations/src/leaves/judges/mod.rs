@@ -52,10 +52,7 @@ fn deliveries(world: &World) -> Vec<String> {
             report("OUTSIDE the shares:");
         }
         if !seen.insert((client, delivery.session, number)) {
-            // A backup has the wills of its time, and its node cannot know that they were published since.
-            let is_will_of_backup = publish.is_will && history.is_taken_twice(publish);
             if publish.qos == QoS::AtMostOnce
-                && !is_will_of_backup
                 && world.clients[client].profile.role == Role::SiteDevice
             {
                 report("TWICE");
