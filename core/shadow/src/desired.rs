@@ -33,6 +33,8 @@ pub use merge::{Merged, Unsound};
 pub const MERGED_CHANGES_MAX: usize = 1024;
 /// Size above which a document is rebased, whatever its number of changes.
 pub const DOCUMENT_BYTES_MAX: usize = 128 << 10;
+/// Operations behind the base above which a document is rebased. They compress well, but a peer needs memory for each.
+const OPERATIONS_MAX: usize = 4 << 10;
 
 /// Changes that are appended to a saved document. Lower: a write loads and saves the document more often; higher: a row is
 /// longer by about 130 bytes for each change.
@@ -77,6 +79,7 @@ pub struct Desired {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Logged {
     check: [u8; 8],
+    operations: usize,
     seq: u64,
 }
 
@@ -131,7 +134,7 @@ impl Desired {
             return;
         }
         let dot = self.section.seen.next_dot(writer, stamp.hlc.0);
-        let is_full = self.log.len() >= rebase_at || self.document.len() > DOCUMENT_BYTES_MAX;
+        let is_full = self.log.len() >= rebase_at || self.exceeds_limits(1);
         if is_full || guarded(|| self.append(writes, (stamp, dot), None, seq)).is_none() {
             self.section.write(writes, stamp, dot, seq);
             self.rebase(seq);
@@ -182,6 +185,12 @@ impl Desired {
         }
     }
 
+    /// Whether the document has more than so many times its bytes or operations.
+    fn exceeds_limits(&self, times: usize) -> bool {
+        let operations: usize = self.log.iter().map(|logged| logged.operations).sum();
+        self.document.len() > times * DOCUMENT_BYTES_MAX || operations > times * OPERATIONS_MAX
+    }
+
     fn rebase(&mut self, seq: u64) {
         let section = std::mem::take(&mut self.section);
         *self = Self::begin(Epoch::of(self.epoch.number + 1, &section), section, seq);
@@ -205,7 +214,7 @@ impl Desired {
         if check.is_some_and(|check| check != check_of(&change)) {
             return None;
         }
-        self.log.push(Logged { check: check_of(&change), seq });
+        self.log.push(Logged { check: check_of(&change), operations: change.len(), seq });
         self.document = [&self.document, change.raw_bytes()].concat().into();
         self.heads = vec![change.hash()];
         self.section.write(writes, stamp, dot, seq);
@@ -313,6 +322,7 @@ impl Desired {
         out.varint(self.log.len() as u64);
         for logged in &self.log {
             out.fixed(&logged.check);
+            out.varint(logged.operations as u64);
             out.varint(logged.seq);
         }
         self.section.encode(out);
@@ -328,7 +338,13 @@ impl Desired {
             (from.varint()?, from.varint()? as u32, Seen::decode(from)?);
         let log = from.count(1 << 16, size_of::<Logged>())?;
         let log = (0..log)
-            .map(|_| Ok(Logged { check: from.array()?, seq: from.varint()? }))
+            .map(|_| {
+                Ok(Logged {
+                    check: from.array()?,
+                    operations: from.number(1 << 16, "operations")? as usize,
+                    seq: from.varint()?,
+                })
+            })
             .collect::<Result<_, WireError>>()?;
         let mut section = Section::decode(from, 'd')?;
         for leaf in &mut section.values {

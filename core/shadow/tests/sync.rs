@@ -409,3 +409,13 @@ fn a_node_that_is_back_is_not_forgotten() {
     net.settle();
     net.assert_equal("its frames are taken");
 }
+
+#[test]
+fn a_new_peer_can_read_a_shadow_whose_many_desired_keys_were_written_often() {
+    let (mut net, key) = (Net::new(2, &Limits::default()), ShadowKey::classic("lamp"));
+    let desired: serde_json::Value = (0..350).map(|key| (key.to_string(), 1)).collect();
+    (0..63).for_each(|_| net.update(0, &key, &json!({"state": {"desired": desired}})));
+    net.connect(0, 1);
+    net.settle();
+    assert_eq!(net.state(1, &key), (json!({"desired": desired}), 63));
+}

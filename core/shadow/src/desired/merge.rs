@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use automerge::{Automerge, Change, ObjId, ROOT, ReadDoc};
 
-use super::{DOCUMENT_BYTES_MAX, Desired, Logged, MERGED_CHANGES_MAX, Part, guarded};
+use super::{Desired, Logged, MERGED_CHANGES_MAX, Part, guarded};
 use crate::change::{WireChange, check_of, leaf_of};
 use crate::leaves::{Leaf, Write};
 use crate::mutations::{Mutation, is_active};
@@ -39,7 +39,7 @@ impl Desired {
             theirs.apply(&part.changes, seq).ok_or(Unsound("automerge cannot rebuild it"))?;
             self.merge_other(theirs, seq)
         };
-        if self.log.len() > MERGED_CHANGES_MAX || self.document.len() > 2 * DOCUMENT_BYTES_MAX {
+        if self.log.len() > MERGED_CHANGES_MAX || self.exceeds_limits(2) {
             self.rebase(seq);
             return Ok(Merged::Extended);
         }
@@ -110,7 +110,10 @@ impl Desired {
         }
         let mut document = self.load()?;
         let built = self.rebuild(&document.get_changes(&[]), changes)?;
-        let log: Vec<Logged> = built.iter().map(|it| Logged { check: check_of(it), seq }).collect();
+        let log: Vec<Logged> = built
+            .iter()
+            .map(|it| Logged { check: check_of(it), operations: it.len(), seq })
+            .collect();
         document.apply_changes(built).ok()?;
         let mut leaves = values_of(&document)?;
         leaves.extend_from_slice(&self.section.tombstones);
