@@ -26,6 +26,7 @@ async fn a_new_gateway_answers_503_until_it_has_its_share() {
         ] {
             assert_eq!(http::ask(started.http(), method, path, "").await.0, 503, "{method} {path}");
         }
+        assert_eq!(http::get(started.http(), "/api/v1/shadows/deltas").await.0, 503);
         write(&started, "site-7-pump", json!({ "reported": { "on": true } })).await;
         site = Some(started);
     };

@@ -63,6 +63,7 @@ impl Supervisor {
         let paging = Paging::new(query.after.clone(), query.limit, SHADOWS_PAGE_MAX)
             .map_err(ApiError::bad_request)?;
         let mut after = paging.after.as_deref().map(key_of).transpose()?;
+        self.check_first_sync().await?;
         let (filter, is_first) = (self.filter(query).await?, after.is_none());
         let (mut open, mut sites) = (Vec::new(), BTreeMap::<_, SiteProgress>::new());
         // Only the first page has counts, so that a whole list reads each shadow about twice.
@@ -113,6 +114,15 @@ impl Supervisor {
         reader: impl FnOnce(&Hub) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         Ok(within(self.shadows.read(reader)).await?.ok_or(ShadowsDown)?)
+    }
+
+    /// A node that still awaits shadows would report a part of the fleet as the whole.
+    pub(super) async fn check_first_sync(&self) -> Result<(), ApiError> {
+        if self.read_hub(|hub| hub.stats().is_in_first_sync).await? {
+            let why = "this node has not got all its shadows yet; try again, or ask another node";
+            return Err(ApiError::unavailable(why));
+        }
+        Ok(())
     }
 
     async fn filter(self: &Arc<Self>, query: DeltasQuery) -> Result<Filter, ApiError> {

@@ -38,6 +38,9 @@ impl Supervisor {
     ) -> Result<FleetUpdated, ApiError> {
         check_shadow_name(name.as_deref()).map_err(wrong)?;
         let (payload, update) = self.checked_update(&state).await?;
+        if condition.is_some() {
+            self.check_first_sync().await?;
+        }
         let names = self.selected(names, condition, false).await?;
         let mut answer =
             FleetUpdated { dry_run, matched: names.len() as u64, ..FleetUpdated::default() };
