@@ -22,8 +22,8 @@ pub struct WireChange {
     pub place: Place,
     /// The writer and the number of each preceding change. Empty: the change follows the base.
     pub deps: Vec<(WriterId, u64)>,
-    /// The time of the stamp, and the count of the [`Dot`]. Both are 0 in a change that only deletes.
-    pub time: (Hlc, u64),
+    /// The time of the stamp, and the identity of the write. Both are 0 in a change that only deletes.
+    pub time: (Hlc, Dot),
     pub operations: Vec<Operation>,
     /// First bytes of the resulting hash.
     pub check: [u8; 8],
@@ -60,7 +60,7 @@ impl Place {
         self,
         base: &BaseId,
         deps: Vec<ChangeHash>,
-        time: (Hlc, u64),
+        time: (Hlc, Dot),
         operations: &[Operation],
     ) -> Change {
         let id = |(counter, writer): &(u64, Option<WriterId>)| {
@@ -81,7 +81,7 @@ impl WireChange {
         let writer_of = |actor: &ActorId| {
             WriterId::from_actor(actor.to_bytes()).filter(|it| it.actor() != *base)
         };
-        let (plain, mut time) = (change.decode(), (Hlc(0), 0));
+        let (plain, mut time) = (change.decode(), (Hlc(0), Dot::default()));
         let (mut deps, mut operations) = (Vec::new(), Vec::new());
         for hash in &plain.deps {
             let dep = others.iter().find(|other| other.hash() == *hash)?;
@@ -92,7 +92,7 @@ impl WireChange {
             let mut write = (path.to_string(), None);
             if let OpType::Put(value) = &op.action {
                 let leaf = leaf_of(path, value, &plain.actor_id)?;
-                (time, write.1) = ((leaf.stamp.hlc, leaf.dot.count), leaf.value.map(Into::into));
+                (time, write.1) = ((leaf.stamp.hlc, leaf.dot), leaf.value.map(Into::into));
             }
             let replaces = op.pred.iter().map(|id| (id.counter(), writer_of(id.actor()))).collect();
             operations.push(Operation { write, replaces });
@@ -111,7 +111,7 @@ impl WireChange {
     }
 
     pub fn dot(&self) -> Dot {
-        Dot { start: self.place.writer.start, count: self.time.1 }
+        Dot { start: self.place.writer.start, ..self.time.1 }
     }
 
     pub fn weight(&self) -> usize {
@@ -125,7 +125,7 @@ impl WireChange {
 /// The first change of an epoch. Rivals are puts at one key, and none of them replaces another.
 pub fn base_change(base: &BaseId, values: &[Leaf]) -> Change {
     let put = |leaf: &Leaf| {
-        let bytes = |text| value_bytes((leaf.stamp.hlc, leaf.dot.count), Some(leaf.writer()), text);
+        let bytes = |text| value_bytes((leaf.stamp.hlc, leaf.dot), Some(leaf.writer()), text);
         operation(&leaf.path, leaf.value.as_deref().map(bytes), std::iter::empty())
     };
     build(base, (1, NonZeroU64::MIN), Vec::new(), values.iter().map(put).collect())
@@ -144,10 +144,11 @@ pub fn base_values(change: &Change) -> Option<Vec<Leaf>> {
 pub fn leaf_of(path: &str, value: &ScalarValue, actor: &ActorId) -> Option<Leaf> {
     let ScalarValue::Bytes(bytes) = value else { return None };
     let mut from = Reader::new(bytes);
-    let (time, difference) = (from.u64().ok()?, from.varint().ok()?);
+    let time = Hlc(from.u64().ok()?);
+    let dot = Dot::decode(&mut from, 0, time).ok()?;
     let writer = WriterId::from_actor(from.optional(16).ok()?.unwrap_or(actor.to_bytes()))?;
-    let stamp = Stamp { term: 0, hlc: Hlc(time), node: writer.node };
-    let dot = Dot { start: writer.start, count: time ^ difference };
+    let stamp = Stamp { term: 0, hlc: time, node: writer.node };
+    let dot = Dot { start: writer.start, ..dot };
     Some(Leaf::new(path, stamp, dot, Some(std::str::from_utf8(from.rest()).ok()?)))
 }
 
@@ -155,11 +156,11 @@ pub fn check_of(change: &Change) -> [u8; 8] {
     change.hash().0[..8].try_into().expect("a hash has 32 bytes")
 }
 
-/// The time, the count, the writer unless that is the actor of the change, and the JSON text.
-fn value_bytes((time, count): (Hlc, u64), writer: Option<WriterId>, text: &str) -> Vec<u8> {
+/// The time, the dot, the writer unless that is the actor of the change, and the JSON text.
+fn value_bytes((time, dot): (Hlc, Dot), writer: Option<WriterId>, text: &str) -> Vec<u8> {
     let mut out = Writer(Vec::with_capacity(32 + text.len()));
     out.u64(time.0);
-    out.varint(count ^ time.0);
+    dot.encode(&mut out, time);
     out.optional(writer.map(WriterId::actor).as_ref().map(|actor| &actor[..]));
     out.fixed(text.as_bytes());
     out.0

@@ -46,6 +46,8 @@ pub static GENESIS: LazyLock<Epoch> = LazyLock::new(|| Epoch::of(0, &Section::de
 pub struct WriteContext {
     pub stamp: Stamp,
     pub writer: WriterId,
+    /// See [`Dot::request`].
+    pub request: u32,
     /// Its sequence number in this node's feed.
     pub seq: u64,
     /// Start a new epoch when there are this many changes.
@@ -93,6 +95,12 @@ pub struct Part {
     pub changes: Vec<WireChange>,
 }
 
+impl WriteContext {
+    pub fn dot_in(&self, section: &Section) -> Dot {
+        Dot { request: self.request, ..section.seen.next_dot(self.writer, self.stamp.hlc.0) }
+    }
+}
+
 impl Epoch {
     pub fn of(number: u64, base: &Section) -> Self {
         let mut out = Writer::default();
@@ -127,13 +135,13 @@ impl Desired {
 
     /// Applies the writes of one request. A document that cannot be loaded (damaged disk) gives way to a new epoch.
     pub fn write(&mut self, writes: &[Write], context: &WriteContext) {
-        let WriteContext { stamp, writer, seq, rebase_at } = *context;
+        let WriteContext { stamp, seq, rebase_at, .. } = *context;
         if writes.iter().all(|(_, value)| value.is_none())
             && self.section.replaced_by(writes).is_empty()
         {
             return;
         }
-        let dot = self.section.seen.next_dot(writer, stamp.hlc.0);
+        let dot = context.dot_in(&self.section);
         let is_full = self.log.len() >= rebase_at || self.exceeds_limits(1);
         if is_full || guarded(|| self.append(writes, (stamp, dot), None, seq)).is_none() {
             self.section.write(writes, stamp, dot, seq);
@@ -210,7 +218,7 @@ impl Desired {
             .filter(|all| check.is_none() || all.len() == writes.len())?;
         let place = self.place_of_next(WriterId { node: stamp.node, start: dot.start })?;
         let change =
-            place.change(&self.epoch.base, self.heads.clone(), (stamp.hlc, dot.count), &operations);
+            place.change(&self.epoch.base, self.heads.clone(), (stamp.hlc, dot), &operations);
         if check.is_some_and(|check| check != check_of(&change)) {
             return None;
         }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::desired::{Desired, WriteContext};
-use crate::doubled::Doubled;
+use crate::doubled::Replaced;
 use crate::home::Home;
 use crate::leaves::{EXISTS, Leaf, Write, tree};
 use crate::mutations::{Mutation, is_active};
@@ -44,7 +44,7 @@ pub struct Shadow {
     pub seq: u64,
     /// Satisfied writes of `desired`.
     pub marks: Marks,
-    pub doubled: Doubled,
+    pub replaced: Replaced,
     /// Digest of the visible state; stored, as every merge needs it.
     digest: StateDigest,
 }
@@ -60,7 +60,7 @@ impl Default for Shadow {
             home: None,
             seq: 0,
             marks: Marks::default(),
-            doubled: Doubled::default(),
+            replaced: Replaced::default(),
             digest: StateDigest::default(),
         };
         shadow.update_digest();
@@ -116,7 +116,7 @@ impl Shadow {
         }
         let term = if is_active(Mutation::TermLeftOut) { 0 } else { self.term() };
         let stamp = context.stamp.with_term(term);
-        let dot = self.reported.seen.next_dot(context.writer, stamp.hlc.0);
+        let dot = context.dot_in(&self.reported);
         let before = self.marked_reports();
         self.reported.write(writes, stamp, dot, context.seq);
         self.note_changed_reports(before, stamp.hlc);
@@ -174,7 +174,7 @@ impl Shadow {
         size_of::<Self>()
             + self.desired.memory_bytes()
             + self.reported.memory_bytes()
-            + self.doubled.memory_bytes()
+            + self.replaced.memory_bytes()
     }
 
     /// `{desired?, reported?}`.
@@ -206,7 +206,7 @@ impl Shadow {
         encode_facts(out, self.version, &self.touched, &self.deleted, self.home);
         self.reported.encode(out);
         self.desired.encode(out);
-        self.doubled.encode(out);
+        self.replaced.encode(out);
         self.marks.encode(out);
     }
 
@@ -226,7 +226,7 @@ impl Shadow {
         if format == ROW_FORMAT {
             (shadow.reported, shadow.desired) =
                 (Section::decode(from, 'r')?, Desired::decode(from)?);
-            shadow.doubled = Doubled::decode(from)?;
+            shadow.replaced = Replaced::decode(from)?;
         } else {
             shadow.decode_registers(from)?;
         }

@@ -1,96 +1,77 @@
-//! Updates that this node executed after the home had not answered, and that the home may have executed too.
+//! A request whose answer is lost runs at two nodes: at the home, and at the node that has stopped waiting.
 //!
-//! The home's copy of such a value is the same write, although this node has not seen the copy. So a request that replaces this
-//! node's value must replace the copy too. Otherwise a key that a client sets and removes around a cut would return.
+//! Both copies of a value are one write, and both carry the request's number in [`crate::seen::Dot::request`]. A node that replaces
+//! one copy has seen that write, so the node also drops the other copy when it arrives. Otherwise a command that a device has
+//! carried out and cleared would return.
 
-use outpost_model::Hlc;
 use sha2::{Digest, Sha256};
 
 use crate::document::Shadow;
-use crate::hub::Hub;
-use crate::key::ShadowKey;
-use crate::leaves::Leaf;
+use crate::leaves::{Leaf, overlapping};
 use crate::section::Section;
 use crate::wire::{Reader, WireError, Writer};
 
-/// Values of one shadow that this node remembers as perhaps written twice; the oldest go first. Lower: the home's copy of a
-/// large update may outlast a removal; higher: a row grows by 16 bytes for each.
-pub const DOUBLED_MAX: usize = 256;
+/// Replaced values of forwarded requests that a node remembers for one shadow; the oldest go first. Lower: the second copy of a
+/// request that ran at two nodes may outlast a removal; higher: a row grows by 8 bytes for each.
+pub const REPLACED_MAX: usize = 32;
 
-/// The digest of each path with its value, and the time of this node's copy. Only this node has the list.
+/// The number of the request and a digest of the path, for each such value. Only this node has the list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Doubled(Vec<([u8; 8], Hlc)>);
+pub struct Replaced(Vec<(u32, [u8; 4])>);
 
-impl Doubled {
+impl Replaced {
     pub fn memory_bytes(&self) -> usize {
         size_of_val(&self.0[..])
     }
 
     pub fn encode(&self, out: &mut Writer) {
         out.varint(self.0.len() as u64);
-        for (digest, time) in &self.0 {
-            out.fixed(digest);
-            out.u64(time.0);
+        for (request, path) in &self.0 {
+            out.fixed(&request.to_be_bytes());
+            out.fixed(path);
         }
     }
 
     pub fn decode(from: &mut Reader<'_>) -> Result<Self, WireError> {
-        let all = (0..from.count(DOUBLED_MAX, 16)?).map(|_| Ok((from.array()?, Hlc(from.u64()?))));
+        let count = from.count(REPLACED_MAX, 8)?;
+        let all = (0..count).map(|_| Ok((u32::from_be_bytes(from.array()?), from.array()?)));
         all.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Drops the copies whose twin of this node is gone. A home executes a request before its sender gives up, so an equal value
-    /// with a later stamp is another write. `true` when anything was dropped.
-    fn drop_copies(&self, section: &mut Section, seq: u64) -> bool {
-        let held: Vec<_> = section.values.iter().map(entry_of).collect();
-        let gone: Vec<_> = self.0.iter().filter(|twin| !held.contains(twin)).collect();
-        let is_copy = |leaf: &Leaf| {
-            let (digest, time) = entry_of(leaf);
-            leaf.value.is_some() && gone.iter().any(|twin| twin.0 == digest && time < twin.1)
+    /// The merged section without the second copies that have just arrived, if there are any.
+    fn without_copies(&self, before: &Section, merged: &Section) -> Option<Section> {
+        let is_copy = |leaf: &&Leaf| {
+            self.0.iter().any(|(request, path)| *request == leaf.dot.request && *path == digest_of(leaf))
+                && !before.holds(leaf)
+                // A copy that has replaced a later value must stay in place of that value.
+                && overlapping(&before.values, &leaf.path).all(|at| merged.holds(&before.values[at]))
         };
-        let (copies, mut rest): (Vec<Leaf>, Vec<Leaf>) = section.iter().cloned().partition(is_copy);
-        rest.extend(copies.iter().filter(|copy| copy.is_register()).map(Leaf::tombstone));
-        if copies.is_empty() {
-            return false;
-        }
-        let next = Section::new(rest, section.seen.entries().iter().copied());
-        section.whole_seq = seq;
-        section.advance_to(next.with_registers_applied(), seq)
+        merged.iter().find(is_copy)?;
+        Some(Section::new(merged.iter().filter(|leaf| !is_copy(leaf)).cloned().collect(), []))
     }
 }
 
 impl Shadow {
+    /// Call this after a request of this node.
+    pub fn note_replaced(&mut self, before: &Self) {
+        let mut all = std::mem::take(&mut self.replaced.0);
+        for (before, after) in before.sections().into_iter().zip(self.sections()) {
+            let gone = before.values.iter().filter(|it| it.dot.request != 0 && !after.holds(it));
+            all.extend(gone.map(|leaf| (leaf.dot.request, digest_of(leaf))));
+        }
+        all.drain(..all.len().saturating_sub(REPLACED_MAX));
+        self.replaced.0 = all;
+    }
+
     /// Call this after the merge of a peer's values. `true` when a value was dropped.
-    pub fn drop_second_copies(&mut self, seq: u64) -> bool {
-        if self.doubled.0.is_empty() {
-            return false;
-        }
-        let changed = self.doubled.drop_copies(&mut self.reported, seq)
-            | self.desired.rewrite(seq, |section| self.doubled.drop_copies(section, seq));
-        // A copy arrives before the later writes of the home.
-        if self.home.is_some_and(|home| home.sure && home.node.0 == self.touched.node) {
-            self.doubled.0.retain(|(_, time)| *time >= self.touched.hlc);
-        }
-        changed
+    pub fn drop_second_copies(&mut self, before: &Self, seq: u64) -> bool {
+        let desired = self.replaced.without_copies(before.desired.leaves(), self.desired.leaves());
+        let reported = self.replaced.without_copies(&before.reported, &self.reported);
+        desired.is_some_and(|next| self.desired.rewrite(seq, |it| it.advance_to(next, seq)))
+            | reported.is_some_and(|next| self.reported.advance_to(next, seq))
     }
 }
 
-impl Hub {
-    /// The write that this node has just executed had been sent to a peer.
-    pub(crate) fn note_doubled(&mut self, key: &ShadowKey) {
-        let Some(mut shadow) = self.shadows.copy(key) else { return };
-        let values = shadow.sections().into_iter().flat_map(Section::live);
-        let written: Vec<_> = values.filter(|leaf| leaf.seq == shadow.seq).map(entry_of).collect();
-        let all = &mut shadow.doubled.0;
-        all.extend(written);
-        all.drain(..all.len().saturating_sub(DOUBLED_MAX));
-        self.install_in_place(key.clone(), shadow);
-    }
-}
-
-fn entry_of(leaf: &Leaf) -> ([u8; 8], Hlc) {
-    let mut out = Writer::default();
-    out.bytes(leaf.path.as_bytes());
-    out.optional(leaf.value.as_deref().map(str::as_bytes));
-    (*Sha256::digest(&out.0).first_chunk().expect("a digest has 32 bytes"), leaf.stamp.hlc)
+fn digest_of(leaf: &Leaf) -> [u8; 4] {
+    *Sha256::digest(leaf.path.as_bytes()).first_chunk().expect("a digest has 32 bytes")
 }

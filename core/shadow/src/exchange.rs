@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use outpost_model::{NodeId, Now};
 use sha2::{Digest, Sha256};
 
-use crate::cache::ShadowCache;
 use crate::desired::Merged;
 use crate::document::Shadow;
 use crate::event::Event;
@@ -150,9 +150,16 @@ impl Hub {
             {
                 self.answer_peer((peer, id), &key, NOT_RESPONSIBLE, Vec::new());
             }
-            Frame::Forward { id, key, kind, instead, sent_ms, payload, .. } => {
+            Frame::Forward { id, key, kind, instead, sent_ms, payload, request, .. } => {
                 self.peer_mut(peer).refused.remove(&key);
-                self.handle_forward((peer, id), &key, (kind, instead), sent_ms, payload, now);
+                self.handle_forward(
+                    (peer, id),
+                    &key,
+                    (kind, instead),
+                    sent_ms,
+                    (payload, request),
+                    now,
+                );
             }
             Frame::CatchUp(number) => self.peer_mut(peer).sending.catch_up = Some(number),
             Frame::CaughtUp(number) => self.report_caught_up(peer, number),
@@ -349,15 +356,14 @@ impl Hub {
             return Ok(Merged::Incomplete); // the item follows one that was not merged
         }
         let (me, seq) = (self.node_slot(), self.feed.head + 1 + merged.len() as u64);
-        let twice = merged.get(key).map(|scratch| scratch.shadow.clone());
+        let twice = merged.get(key).map(|scratch| Arc::new(scratch.shadow.clone()));
         let seq = twice.as_ref().map_or(seq, |shadow| shadow.seq);
-        let have = |cache: &mut ShadowCache| cache.fetch(key).map(|shadow| Shadow::clone(&shadow));
         let is_twice = twice.is_some();
-        let scratch = twice.or_else(|| have(&mut self.shadows)).unwrap_or_default();
-        let version_before = scratch.version.max(item.version);
+        let original = twice.or_else(|| self.shadows.fetch(key)).unwrap_or_default();
+        let version_before = original.version.max(item.version);
         let work = AssertUnwindSafe(|| {
-            let mut scratch = scratch;
-            scratch.merge(item, is_whole, me, seq).map(|outcome| (scratch, outcome))
+            let mut scratch = Shadow::clone(&original);
+            scratch.merge(&original, item, is_whole, me, seq).map(|outcome| (scratch, outcome))
         });
         let unsound = |what| PeerError::Unsound { peer, key: key.clone(), what };
         let (shadow, outcome) = catch_unwind(work)

@@ -70,6 +70,7 @@ impl Written {
             stamp,
             writer: WriterId { node: 1, start: 1 },
             seq: self.shadow.seq + 1,
+            request: 0,
             rebase_at: 64,
         };
         self.shadow.update(&self.update, &context, Class::Owner);

@@ -47,6 +47,8 @@ pub(crate) struct Request {
     /// For the history.
     pub client: Option<String>,
     pub tries: u8,
+    /// See [`crate::seen::Dot::request`].
+    pub number: u32,
     /// Nodes that had no room for the shadow.
     pub declined: Vec<NodeId>,
     /// The peer that has forwarded the request, and that peer's number for it.
@@ -67,6 +69,7 @@ impl Request {
             id: 0,
             client: None,
             tries: 0,
+            number: 0,
             declined,
             from: None,
             deadline_ms,
@@ -156,7 +159,7 @@ impl Hub {
         key: &ShadowKey,
         (kind, instead): (ForwardedKind, bool),
         sent_ms: u64,
-        payload: Vec<u8>,
+        (payload, number): (Vec<u8>, u32),
         now: Now,
     ) {
         let deadline_ms = match self.deadline_of_forwarded(from, sent_ms, now) {
@@ -167,7 +170,8 @@ impl Hub {
             || (self.sites.has_leaves() && self.is_own_leaf(self.decider(key, &[])));
         if is_passed_on {
             let request = Request::new(key.clone(), kind, deadline_ms);
-            return self.decide(Request { payload, from: Some((from, id)), ..request }, now);
+            return self
+                .decide(Request { payload, number, from: Some((from, id)), ..request }, now);
         }
         let is_stored = self.shadows.facts(key).is_some();
         let is_substitute = instead && self.home(key).is_none();
@@ -179,7 +183,7 @@ impl Hub {
             // Only over a link does the sender put its copy of the shadow ahead of the request.
             (NOT_RESPONSIBLE, Vec::new())
         } else if is_substitute || self.decider(key, &[]) == self.config.node {
-            self.settle_for(from, key, kind, &payload, now)
+            self.settle_for(from, key, kind, (&payload, number), now)
         } else {
             (NOT_RESPONSIBLE, Vec::new())
         };
@@ -286,6 +290,7 @@ impl Hub {
             sent_ms: self.time_of_request(request, to, now),
             follows,
             payload: request.payload.clone(),
+            request: request.number,
         };
         let frame = self.frame_to(to, &frame);
         // The peer must have the writes that were accepted without the home. Otherwise the peer could give the request a lower

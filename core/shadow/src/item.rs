@@ -52,9 +52,10 @@ impl Shadow {
     }
 
     /// Merges a peer's item; `is_whole` if the item has all of the peer's shadow. The home may change, and with it the version
-    /// numbers available to this node. Call this only on a scratch copy.
+    /// numbers available to this node. Call this only on a scratch copy of `original`.
     pub fn merge(
         &mut self,
+        original: &Self,
         item: &Item,
         is_whole: bool,
         me: NodeSlot,
@@ -71,7 +72,7 @@ impl Shadow {
             self.deleted = deleted.max(item.deleted);
         }
         self.home = me.join(home, item.home);
-        let values = if self.drop_second_copies(seq) { Merged::Extended } else { values };
+        let values = if self.drop_second_copies(original, seq) { Merged::Extended } else { values };
         let has_new_marks = self.join_marks(&item.marks);
         self.update_digest();
         let (digest, theirs) =

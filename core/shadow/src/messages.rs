@@ -249,8 +249,10 @@ mod tests {
                 for _ in 0..below(4) {
                     path.extend(["\u{1f}", keys[below(keys.len())]]);
                 }
-                let (stamp, dot) =
-                    (Stamp::new(Hlc(moment), NodeId(1)), Dot { start: 1, count: moment });
+                let (stamp, dot) = (
+                    Stamp::new(Hlc(moment), NodeId(1)),
+                    Dot { start: 1, count: moment, request: 0 },
+                );
                 leaves.write(&[(path, values[below(4)].map(str::to_owned))], stamp, dot, 0);
             }
             let mut text = Vec::new();

@@ -36,6 +36,7 @@ struct Entry {
     request: Request,
     /// `None`: no peer has the request, or the peer has answered.
     sent: Option<Sent>,
+    was_sent: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -105,7 +106,11 @@ impl Hub {
     pub(crate) fn enqueue(&mut self, request: Request, now: Now) {
         let id = queue_of(&request);
         let mut queue = self.pending.queues.remove(&id).unwrap_or_default();
-        queue.push_back(Entry { request: Request { update: None, ..request }, sent: None });
+        queue.push_back(Entry {
+            request: Request { update: None, ..request },
+            sent: None,
+            was_sent: false,
+        });
         self.advance(id, queue, now);
     }
 
@@ -165,16 +170,19 @@ impl Hub {
                     if ahead.is_some_and(|ahead| (ahead.to, ahead.link) != (to, link)) {
                         break;
                     }
-                    let number = self.forward(request, to, ahead.is_some(), now);
+                    // A request that is sent again is meant to take effect again.
+                    let entry = &mut queue[place];
+                    if std::mem::replace(&mut entry.was_sent, true) || entry.request.number == 0 {
+                        let random = *self.salt(to).first_chunk().expect("a salt has 16 bytes");
+                        entry.request.number = u32::from_be_bytes(random) | 1 << 31;
+                    }
+                    let number = self.forward(&entry.request, to, ahead.is_some(), now);
                     queue[place].sent = Some(Sent { to, link, number, is_overtaken: false });
                 }
                 Route::Here(standing) if place == 0 => {
                     self.stats.forwards_timed_out += u64::from(request.deadline_ms <= now.mono_ms);
                     let head = self.feed.head;
                     self.settle(request, standing, now);
-                    if self.feed.head > head && queue[0].sent.is_some() {
-                        self.note_doubled(&request.key);
-                    }
                     queue.pop_front();
                     if self.feed.head > head {
                         overtake(queue.iter_mut());

@@ -23,6 +23,8 @@ pub struct Dot {
     pub start: u64,
     /// Rises with each write of the writer. The count is usually the time of the stamp, but stays when a stamp is corrected.
     pub count: u64,
+    /// The number of a forwarded request, or 0. See [`crate::doubled`].
+    pub request: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,7 +117,7 @@ impl Seen {
     pub fn next_dot(&self, writer: WriterId, time: u64) -> Dot {
         let own = self.of_node(writer.node).filter(|it| it.is_floor || it.writer == writer);
         let count = own.map(|entry| entry.last.saturating_add(1)).fold(time, u64::max);
-        Dot { start: writer.start, count }
+        Dot { start: writer.start, count, request: 0 }
     }
 
     /// The entries that change get the sequence number `seq`. `true` when there are any.

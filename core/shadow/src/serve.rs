@@ -122,7 +122,7 @@ impl Hub {
             _ => standing,
         };
         self.history.asking.clone_from(&request.client);
-        let asked = (&request.payload[..], request.update.as_ref());
+        let asked = (&request.payload[..], request.update.as_ref(), request.number);
         let outcome = self.perform(&request.key, request.kind, asked, standing, now);
         self.history.asking = None;
         self.respond_to(request, outcome, now);
@@ -134,10 +134,11 @@ impl Hub {
         peer: NodeId,
         key: &ShadowKey,
         kind: ForwardedKind,
-        payload: &[u8],
+        (payload, request): (&[u8], u32),
         now: Now,
     ) -> (u16, Vec<u8>) {
-        let outcome = self.perform(key, kind, (payload, None), Standing::Decider(peer), now);
+        let outcome =
+            self.perform(key, kind, (payload, None, request), Standing::Decider(peer), now);
         self.answer_for_peer(key, outcome, now)
     }
 
@@ -155,7 +156,7 @@ impl Hub {
         &mut self,
         key: &ShadowKey,
         kind: ForwardedKind,
-        (payload, update): (&[u8], Option<&Update>),
+        (payload, update, request): (&[u8], Option<&Update>, u32),
         standing: Standing,
         now: Now,
     ) -> Outcome {
@@ -169,7 +170,7 @@ impl Hub {
                     read = parse_update(payload, &self.config.limits)?;
                     &read
                 };
-                let outcome = self.update(key, update, standing, now);
+                let outcome = self.update(key, update, request, standing, now);
                 outcome.map_err(|reject| (reject, update.token.clone()))
             }
             ForwardedKind::Delete => {
@@ -191,6 +192,7 @@ impl Hub {
         &mut self,
         key: &ShadowKey,
         update: &Update,
+        request: u32,
         standing: Standing,
         now: Now,
     ) -> Result<Vec<u8>, Reject> {
@@ -208,7 +210,7 @@ impl Hub {
             return Err(no_room());
         }
         let (mut shadow, context, class) = self.begin(key, previous, standing, now);
-        shadow.update(update, &context, class);
+        shadow.update(update, &WriteContext { request, ..context }, class);
         check_grown(&shadow, previous)?;
         self.check_size(&shadow, previous)?;
         self.update_marks(key, &mut shadow, now);
@@ -269,7 +271,13 @@ impl Hub {
         let rebase_at = self.config.limits.rebase_changes;
         (
             shadow,
-            WriteContext { stamp, writer: self.writer(now), seq: self.feed.head + 1, rebase_at },
+            WriteContext {
+                stamp,
+                writer: self.writer(now),
+                request: 0,
+                seq: self.feed.head + 1,
+                rebase_at,
+            },
             class,
         )
     }
@@ -321,11 +329,13 @@ impl Hub {
         }
     }
 
-    fn written(&mut self, key: &ShadowKey, shadow: Shadow, standing: Standing) {
+    fn written(&mut self, key: &ShadowKey, mut shadow: Shadow, standing: Standing) {
         let partitioned = matches!(standing, Standing::Partitioned);
         self.stats.accepted += 1;
-        let epoch_before = self.shadows.get(key).map_or(0, |shadow| shadow.desired.epoch().number);
-        self.stats.epochs += u64::from(shadow.desired.epoch().number > epoch_before);
+        let before = self.shadows.get(key).unwrap_or_default();
+        shadow.note_replaced(&before);
+        self.stats.epochs +=
+            u64::from(shadow.desired.epoch().number > before.desired.epoch().number);
         self.stats.partitioned += u64::from(partitioned);
         let from = match standing {
             Standing::Decider(node) => Some(node),

@@ -125,6 +125,8 @@ pub enum Frame {
         /// An earlier request for this shadow is under way. If the receiver has refused that one, it refuses this one too.
         follows: bool,
         payload: Vec<u8>,
+        /// See [`crate::seen::Dot::request`]. Earlier releases neither send nor get it.
+        request: u32,
     },
     /// The result of a forwarded request.
     Answer {
@@ -202,7 +204,7 @@ impl Frame {
                 out.varint(keys.len() as u64);
                 keys.iter().for_each(|key| out.key(key));
             }
-            Self::Forward { id, key, kind, instead, sent_ms, follows, payload } => {
+            Self::Forward { id, key, kind, instead, sent_ms, follows, payload, request } => {
                 let time =
                     sent_ms & !FORWARDED_FOLLOWS | if *follows { FORWARDED_FOLLOWS } else { 0 };
                 out.byte(5);
@@ -217,6 +219,9 @@ impl Frame {
                 out.byte(if *instead { kind | FORWARDED_INSTEAD } else { kind });
                 out.u64(number);
                 out.bytes(payload);
+                if format == Format::Sections {
+                    out.varint((*request).into());
+                }
             }
             Self::Answer { id, status, body } => {
                 out.byte(6);
@@ -437,5 +442,6 @@ fn decode_forward(from: &mut Reader<'_>) -> Result<Frame, WireError> {
         sent_ms: time & !FORWARDED_FOLLOWS,
         follows: time & FORWARDED_FOLLOWS != 0,
         payload: from.bytes(REQUEST_BYTES_MAX)?.to_vec(),
+        request: if from.left() > 0 { from.varint()? as u32 } else { 0 },
     })
 }

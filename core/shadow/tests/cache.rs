@@ -203,7 +203,7 @@ fn large_shadows_and_their_history_stay_within_their_memory() {
         let stats = net.nodes[0].hub.stats();
         assert!(stats.bytes < 2 * BYTES + 100_000, "{n}: {stats:?}");
     }
-    assert!((3..7).contains(&hot(&net)), "{}", hot(&net));
+    assert!((2..4).contains(&hot(&net)), "{} shadows of some 58 KB", hot(&net));
     let history = |n| net.nodes[0].hub.history(&device(n), 1).len();
     assert_eq!([history(0), history(99)], [0, 1]);
     assert_eq!(net.state(0, &device(0)).0["reported"]["k499"], 499);

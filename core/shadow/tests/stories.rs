@@ -337,3 +337,26 @@ fn a_write_that_both_ends_of_a_cut_executed_stays_removed() {
     assert_eq!(net.state(0, &lamp()).0, both(json!({"kept": 1, "changed": 2}))["state"]);
     assert!(net.nodes[0].hub.why(&lamp(), &[], 9).iter().all(|reason| reason.rivals.is_empty()));
 }
+
+#[test]
+fn a_command_that_its_device_has_cleared_does_not_return_after_a_lost_answer() {
+    for is_ordered_again in [false, true] {
+        let mut net = Net::meshed(2, &Limits::default());
+        let command = json!({"state": {"desired": {"flush": 1}}});
+        net.update(0, &lamp(), &json!({"state": {"reported": {"flush": 0}}}));
+        net.settle();
+        net.update(1, &lamp(), &command);
+        assert!(net.deliver_one(1, 0));
+        net.cut(0, 1);
+        net.update(0, &lamp(), &json!({"state": {"desired": null}}));
+        net.now_ms += 2_000;
+        net.tick(1);
+        if is_ordered_again {
+            net.update(1, &lamp(), &command);
+        }
+        net.connect(0, 1);
+        net.settle();
+        net.assert_equal("after the heal");
+        assert_eq!(net.take_published(0, "/delta").len(), 1 + usize::from(is_ordered_again));
+    }
+}

@@ -118,7 +118,8 @@ impl Desired {
         let mut leaves = values_of(&document)?;
         leaves.extend_from_slice(&self.section.tombstones);
         let (count, puts) = (leaves.len(), changes.iter().filter(|change| change.has_put()));
-        let next = Section::new(leaves, puts.map(|it| SeenWriter::new(it.place.writer, it.time.1)));
+        let next =
+            Section::new(leaves, puts.map(|it| SeenWriter::new(it.place.writer, it.dot().count)));
         if next.iter().count() != count {
             return None; // two operations claim to be the same write
         }

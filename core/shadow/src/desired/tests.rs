@@ -9,6 +9,7 @@ fn write(desired: &mut Desired, node: u8, moment: u64, path: &str, value: Option
         stamp,
         writer: WriterId { node: node.into(), start: 1 },
         seq: moment,
+        request: 0,
         rebase_at: 3,
     };
     let path = path.replace('.', "\u{1f}");
@@ -107,7 +108,7 @@ fn appended_changes_load_as_the_document_that_a_peer_builds_from_them() {
         let writer = WriterId { node: 1, start: 1 + seq / 19 };
         let stamp = Stamp::new(Hlc(seq), NodeId(1));
         let writes = [0, 1 + seq % 3].map(|key| (format!("d\u{1f}{key}"), Some(seq.to_string())));
-        a.write(&writes, &WriteContext { stamp, writer, seq, rebase_at: 64 });
+        a.write(&writes, &WriteContext { stamp, writer, seq, request: 0, rebase_at: 64 });
         assert_eq!(a.epoch(), *GENESIS);
         assert!((1..=APPENDED_MAX).contains(&(chunks::split(&a.document).len() - 1)));
         assert_eq!(heads_of(&a.load().expect("it loads")), a.heads());

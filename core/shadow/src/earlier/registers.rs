@@ -29,7 +29,7 @@ impl Leaf {
 
 impl Dot {
     pub fn of_register(stamp: Stamp) -> Self {
-        Self { start: 0, count: stamp.hlc.0 }
+        Self { start: 0, count: stamp.hlc.0, request: 0 }
     }
 }
 

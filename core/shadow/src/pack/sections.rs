@@ -27,8 +27,8 @@ const MORE_WRITERS: u8 = 1 << 1;
 // Flags of a request.
 /// The term differs from that of the home.
 const OWN_TERM: u8 = 1;
-/// The count differs from the time.
-const OWN_COUNT: u8 = 1 << 1;
+/// The count differs from the time, or the request was forwarded.
+const OWN_DOT: u8 = 1 << 1;
 
 // Flags of a writer that was seen.
 const FLOOR: u8 = 1;
@@ -135,8 +135,8 @@ impl Packer {
             self.out.optional(value.as_deref().map(str::as_bytes));
         }
         if change.has_put() {
-            self.out.varint(change.time.1 ^ change.time.0.0);
             self.moment(change.time.0);
+            change.dot().encode(&mut self.out, change.time.0);
         }
     }
 
@@ -156,15 +156,16 @@ impl Packer {
     }
 
     fn request(&mut self, stamp: Stamp, dot: Dot, usual_term: u64) {
-        let (has_term, has_count) = (stamp.term != usual_term, dot.count != stamp.hlc.0);
+        let (has_term, has_dot) =
+            (stamp.term != usual_term, (dot.count, dot.request) != (stamp.hlc.0, 0));
         let writer = WriterId { node: stamp.node, start: dot.start };
-        self.flagged_writer(writer, bits([(OWN_TERM, has_term), (OWN_COUNT, has_count)]));
+        self.flagged_writer(writer, bits([(OWN_TERM, has_term), (OWN_DOT, has_dot)]));
         self.moment(stamp.hlc);
         if has_term {
             self.moment(Hlc(stamp.term));
         }
-        if has_count {
-            self.moment(Hlc(dot.count));
+        if has_dot {
+            dot.encode(&mut self.out, stamp.hlc);
         }
     }
 }
@@ -262,8 +263,12 @@ impl<'a> Unpacker<'a> {
         {
             return Err(WireError::Range("change"));
         }
-        let change = WireChange { place, deps, time: (Hlc(0), 0), operations, check };
-        Ok(if change.has_put() { WireChange { time: self.time()?, ..change } } else { change })
+        let change = WireChange { place, deps, time: (Hlc(0), Dot::default()), operations, check };
+        Ok(if change.has_put() {
+            WireChange { time: self.time(place.writer.start)?, ..change }
+        } else {
+            change
+        })
     }
 
     fn operation(&mut self) -> Result<Operation, WireError> {
@@ -286,8 +291,12 @@ impl<'a> Unpacker<'a> {
         }
         let ((WriterId { node, start }, flags), hlc) = (self.flagged_writer()?, self.moment()?);
         let term = if flags & OWN_TERM == 0 { usual_term } else { self.moment()?.0 };
-        let count = if flags & OWN_COUNT == 0 { hlc.0 } else { self.moment()?.0 };
-        Ok((Stamp { term, hlc, node }, Dot { start, count }))
+        let dot = if flags & OWN_DOT == 0 {
+            Dot { start, count: hlc.0, request: 0 }
+        } else {
+            Dot::decode(&mut self.from, start, hlc)?
+        };
+        Ok((Stamp { term, hlc, node }, dot))
     }
 
     fn writer(&mut self) -> Result<WriterId, WireError> {
@@ -305,9 +314,9 @@ impl<'a> Unpacker<'a> {
         Ok((self.writers[number], both as u8 & 0x1f))
     }
 
-    fn time(&mut self) -> Result<(Hlc, u64), WireError> {
-        let (difference, time) = (self.from.varint()?, self.moment()?);
-        Ok((time, time.0 ^ difference))
+    fn time(&mut self, start: u64) -> Result<(Hlc, Dot), WireError> {
+        let time = self.moment()?;
+        Ok((time, Dot::decode(&mut self.from, start, time)?))
     }
 
     fn counter(&mut self) -> Result<NonZeroU64, WireError> {

@@ -27,7 +27,7 @@ impl Section {
             }
             out.varint(stamp.term);
             out.u64(stamp.hlc.0);
-            out.varint(dot.count ^ stamp.hlc.0);
+            dot.encode(out, stamp.hlc);
         }
         out.varint(self.iter().count() as u64);
         for leaf in self.iter() {
@@ -49,7 +49,7 @@ impl Section {
                     place => seen.entries()[place as usize - 1].writer,
                 };
             let stamp = Stamp { term: from.varint()?, hlc: Hlc(from.u64()?), node };
-            requests.push((stamp, Dot { start, count: from.varint()? ^ stamp.hlc.0 }));
+            requests.push((stamp, Dot::decode(from, start, stamp.hlc)?));
         }
         let leaves = Self::decode_leaves(from, root, &requests)?;
         Ok(Self { seen, whole_seq, ..Self::new(leaves, []) })
@@ -81,9 +81,21 @@ impl Section {
             out.bytes(leaf.path.as_bytes());
             out.stamp(&leaf.stamp);
             out.u64(leaf.dot.start);
-            out.u64(leaf.dot.count);
+            leaf.dot.encode(out, leaf.stamp.hlc);
             out.optional(leaf.value.as_deref().map(str::as_bytes));
         }
+    }
+}
+
+impl Dot {
+    /// Without the start. `time` is that of the stamp.
+    pub fn encode(self, out: &mut Writer, time: Hlc) {
+        out.varint(self.count ^ time.0);
+        out.varint(self.request.into());
+    }
+
+    pub fn decode(from: &mut Reader<'_>, start: u64, time: Hlc) -> Result<Self, WireError> {
+        Ok(Self { start, count: from.varint()? ^ time.0, request: from.varint()? as u32 })
     }
 }
 
