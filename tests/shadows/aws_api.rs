@@ -85,6 +85,29 @@ async fn requests_beyond_those_a_connection_may_have_under_way_wait_their_turn()
 }
 
 #[e2e]
+async fn the_reports_of_a_device_that_leaves_without_its_answers_all_count() {
+    let node = TestNode::start().await;
+    let topic = "$aws/things/lamp/shadow/update";
+    let report = |number: u8| {
+        let body = format!(r#"{{"state":{{"reported":{{"n":{number}}}}}}}"#);
+        framed(
+            0x32,
+            &[&[0, topic.len() as u8], topic.as_bytes(), &[0, number], body.as_bytes()].concat(),
+        )
+    };
+    let mut listener = Client::connect(node.mqtt(), Options::v5("listener")).await;
+    listener.subscribe("$aws/things/lamp/shadow/update/accepted", 1).await;
+    let mut lamp = Wire::connected_v4(node.mqtt(), "lamp").await;
+    lamp.send(&(1..=100).flat_map(report).chain([0xe0, 0]).collect::<Vec<u8>>()).await;
+    drop(lamp);
+    for number in 1..=100 {
+        let body: Value = serde_json::from_str(&listener.next().await.payload).expect("JSON");
+        assert_eq!(body["state"]["reported"]["n"], number, "{body}");
+    }
+    node.stop().await;
+}
+
+#[e2e]
 async fn a_will_does_not_reach_the_shadow_service() {
     let node = TestNode::start().await;
     let will = Will {

@@ -360,10 +360,11 @@ impl ShardEnd {
     fn hand_over(&mut self, conn: ConnId, window_bytes: usize, shard: &mut Shard) -> bool {
         let Some(entry) = entry_in(&mut self.entries, conn) else { return false };
         if let Stage::Lost { has_output } = entry.stage {
+            let will_resume = shard.will_resume(conn);
             shard.discard_output(conn);
             entry.stage = Stage::Lost { has_output: has_output || entry.is_paused };
             // As on a socket, the second write fails. A pause may last for ever, and the client is gone.
-            if has_output && entry.is_paused {
+            if has_output && entry.is_paused && !will_resume {
                 entry.unread = Vec::new();
                 self.resumed.push_back(conn);
             }

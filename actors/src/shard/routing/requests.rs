@@ -53,6 +53,13 @@ impl Shard {
         is_acknowledged
     }
 
+    /// Whether the pause of a connection is over, or ends with the answer to a shadow request.
+    pub fn will_resume(&self, conn: ConnId) -> bool {
+        let awaits_answer =
+            self.acks.requests_of(Asker::Connection(conn)) > 0 && self.journal.stalled().is_none();
+        self.connections.get(conn).is_some_and(|connection| !connection.paused || awaits_answer)
+    }
+
     /// Hands a message to the service that owns its topic.
     pub(super) fn request(
         &mut self,

@@ -489,6 +489,10 @@ impl ShardPort for DataThread {
         self.schedule_turn();
     }
 
+    fn will_resume(&self, id: ConnId) -> bool {
+        self.shard.borrow().will_resume(id)
+    }
+
     fn refused(&self, incident: Incident) {
         self.shard.borrow_mut().listener_refused(incident, now());
         self.schedule_turn();

@@ -94,7 +94,7 @@ pub struct Connection {
     closing: Cell<bool>,
     /// The stream did not take all bytes of the last write.
     unwritten: Cell<bool>,
-    /// A write failed: the client is gone.
+    /// A write failed: the client is gone. The packets that it has sent are still read.
     broken: Cell<bool>,
     /// The client sent much in the last read.
     heavy: Cell<bool>,
@@ -179,8 +179,10 @@ impl Connection {
 
     /// Writes the out buffer as far as the stream takes it.
     pub fn flush(&self, worker: &IoWorker<impl ShardPort>) {
-        if self.write(&mut Context::from_waker(&self.waker.as_waker()), worker).is_err() {
-            self.broken.set(true);
+        if self.broken.get()
+            || self.write(&mut Context::from_waker(&self.waker.as_waker()), worker).is_err()
+        {
+            self.discard_output(worker);
             self.waker.wake();
         }
     }
@@ -198,18 +200,26 @@ impl Connection {
         self.waits.set(false);
         let waker = self.waker.as_waker();
         let mut cx = Context::from_waker(&waker);
-        if !self.broken.get() && self.poll_read(&mut cx, worker, true).is_ready() {
+        if self.poll_read(&mut cx, worker, true).is_ready() {
             self.stage.set(Stage::Ended);
+            self.waker.wake();
+        } else if self.broken.get() {
             self.waker.wake();
         }
     }
 
     fn poll(&self, cx: &mut Context<'_>, worker: &Rc<IoWorker<impl ShardPort>>) -> Poll<()> {
+        if self.broken.get() {
+            return self.poll_broken(cx, worker);
+        }
         // Results of this poll are written at the end of the turn. This writes the rest of an earlier one.
         let must_write = self.unwritten.get() || self.closing.get();
         let written = if must_write { self.write(cx, worker) } else { self.flush_stream(cx) };
-        let Ok(written) = written else { return Poll::Ready(()) };
-        if self.broken.get() || self.stage.get() != Stage::Open {
+        let Ok(written) = written else {
+            self.discard_output(worker);
+            return self.poll_broken(cx, worker);
+        };
+        if self.stage.get() != Stage::Open {
             return Poll::Ready(());
         }
         if self.closing.get() {
@@ -220,6 +230,26 @@ impl Connection {
             return Poll::Pending;
         }
         self.poll_read(cx, worker, false)
+    }
+
+    #[cold]
+    fn discard_output(&self, worker: &IoWorker<impl ShardPort>) {
+        self.broken.set(true);
+        self.unwritten.set(true);
+        _ = worker.shard.with_out_buffer(self.id, |out| {
+            out.advance(out.len());
+            Ok(true)
+        });
+    }
+
+    /// Reads the rest of what a client has sent before it left, such as queued reports and a DISCONNECT.
+    #[cold]
+    fn poll_broken(&self, cx: &mut Context<'_>, worker: &IoWorker<impl ShardPort>) -> Poll<()> {
+        let has_ended = self.stage.get() != Stage::Open
+            || self.closing.get()
+            || (!self.waits.get() && self.poll_read(cx, worker, false).is_ready());
+        let goes_on = self.waits.get() || (self.paused.get() && worker.shard.will_resume(self.id));
+        if has_ended || !goes_on { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Whether other connections come first after this number of reads.

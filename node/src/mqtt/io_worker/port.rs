@@ -35,6 +35,11 @@ pub trait ShardPort: 'static {
 
     fn connection_lost(&self, id: ConnId);
 
+    /// Whether the pause of a connection is sure to end. Other pauses may last for ever.
+    fn will_resume(&self, _id: ConnId) -> bool {
+        false
+    }
+
     /// A listener has refused a connection.
     fn refused(&self, _incident: Incident) {}
 
