@@ -99,6 +99,7 @@ impl Deltas {
         let mut query = DeltasQuery { condition, name, path, site, after: None, limit };
         let heading = ["THING", "SHADOW", "SITE", "AT SITE", "SINCE", "DESIRED"];
         let (mut rows, mut sites) = (vec![heading.map(str::to_owned)], Vec::new());
+        let mut others = String::new();
         loop {
             let reply = api.fetch(ListDeltas::call().query(&query))?;
             let page = reply.read()?;
@@ -107,6 +108,10 @@ impl Deltas {
                 entries.iter().try_for_each(|entry| output::print(&format!("{entry}\n")))?;
             } else if !summary {
                 rows.extend(page.deltas.iter().map(cells));
+            }
+            for count in &page.only_reported {
+                let (value, shadows) = (one_line(&count.value), count.shadows);
+                _ = writeln!(others, "reporting {value} without a desired value: {shadows}");
             }
             sites.extend(page.sites);
             query.after = page.next;
@@ -117,7 +122,7 @@ impl Deltas {
         if rows.len() > 1 {
             output::print(&(columns(&rows, Paint::for_stdout()) + "\n"))?;
         }
-        if json { Ok(()) } else { output::print(&progress(&sites)) }
+        if json { Ok(()) } else { output::print(&(progress(&sites) + &others)) }
     }
 }
 

@@ -102,6 +102,9 @@ fn who(entry: &HistoryEntry) -> String {
             "merged" | "kept" => format!("from {node}"),
             _ => format!("by a client of {node}"),
         },
+        (None, None) if entry.what == "written_apart" => {
+            "by this node or a client of another".to_owned()
+        }
         (None, None) => "by the node itself".to_owned(),
     }
 }

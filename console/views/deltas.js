@@ -12,7 +12,7 @@ import * as ui from "../lib/widgets.js";
  * @typedef {{site: string | null, applied: number, at_site: number, not_at_site: number, unknown: number}} Site
  * @typedef {{key: string, desired: unknown, reported: unknown}} Value
  * @typedef {{thing: string, name: string | null, site: string | null, at_site: boolean | null, since_ms: number, values: Value[]}} Delta
- * @typedef {{page?: {sites: Site[], deltas: Delta[], next: string | null}, mistake?: string, dueMs: number}} Data
+ * @typedef {{page?: {sites: Site[], only_reported: {value: string, shadows: number}[], deltas: Delta[], next: string | null}, mistake?: string, dueMs: number}} Data
  */
 
 export const RELOAD_S = 3;
@@ -66,6 +66,14 @@ export function render({ page, mistake }, params) {
   return [
     ui.card("Selection", chooser),
     !params.after && progress(page.sites, params),
+    page.only_reported.length > 0 &&
+      ui.card(
+        "Without a desired value",
+        ui.table("reported values", page.only_reported, {
+          Reported: (count) => ui.code(count.value),
+          Shadows: ui.numeric((count) => number(count.shadows)),
+        }),
+      ),
     ui.card("Open deltas", list(page.deltas), pages),
   ];
 }

@@ -32,7 +32,7 @@ async fn a_site_holds_ten_thousand_things_without_a_common_prefix() {
     }
 
     let stopped = site.stop().await;
-    let fleet = fleet.without_hub(async {}).await;
+    let fleet = Box::pin(fleet.without_hub(async {})).await;
     let (site, state) = (stopped.start().await, json!({ "reported": { "on": true } }));
     write(&site, thing, state.clone()).await;
     has_state(&other, thing, state.clone()).await;

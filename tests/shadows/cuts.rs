@@ -26,7 +26,10 @@ async fn a_new_gateway_answers_503_until_it_has_its_share() {
         ] {
             assert_eq!(http::ask(started.http(), method, path, "").await.0, 503, "{method} {path}");
         }
-        assert_eq!(http::get(started.http(), "/api/v1/shadows/deltas").await.0, 503);
+        let why = format!("/api/v1/shadow/why?thing={}-any", started.name);
+        for path in ["/api/v1/shadows/deltas", &why] {
+            assert_eq!(http::get(started.http(), path).await.0, 503, "{path}");
+        }
         write(&started, "site-7-pump", json!({ "reported": { "on": true } })).await;
         site = Some(started);
     };

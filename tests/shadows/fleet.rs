@@ -118,6 +118,12 @@ async fn named_shadows_and_keys_that_were_never_reported_are_open_deltas() {
     assert_eq!(first["sites"][0]["at_site"], 3);
     let second = deltas(api, &format!("after={}", first["next"].as_str().unwrap())).await;
     assert_eq!((&second["deltas"][0]["name"], &second["next"]), (&json!("config"), &Value::Null));
+    expect(&run(api, "shadow set pump-1 desired.rate=null").await, 0, &[]);
+    expect(
+        &run(api, "shadow deltas desired.rate").await,
+        0,
+        &["reporting 5 without a desired value: 1"],
+    );
     node.stop().await;
 }
 

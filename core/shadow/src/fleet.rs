@@ -102,6 +102,13 @@ impl Hub {
         Some(OpenDelta { values: open.iter().map(value).collect(), writes, site_has })
     }
 
+    /// The value that a device reports at a dotted key, as JSON text.
+    pub fn reported_at(&self, key: &ShadowKey, at: &str) -> Option<String> {
+        let shadow = self.shadows.get(key)?;
+        let leaf = shadow.reported.live().find(|leaf| dotted(leaf) == at)?;
+        leaf.value.as_deref().map(crate::history::cut)
+    }
+
     /// Whether the node `site` has stored these writes of `desired`. `None`: this node cannot know. Ask the site itself or its
     /// hub, because a write that this node lacks counts as one that the site lacks.
     pub fn site_has(&self, site: NodeId, key: &ShadowKey, writes: &BTreeSet<u64>) -> Option<bool> {

@@ -82,10 +82,19 @@ answers! {
     pub struct DeltaPage {
         /// The progress of all selected shadows that have a desired value. Only the first page has entries.
         pub sites: Vec<SiteProgress>,
+        /// The selected shadows that report the key of `path` and have no desired value there, as after a device has cleared
+        /// `desired`. Only the first page has entries: the ten most frequent values.
+        pub only_reported: Vec<ReportedCount>,
         /// Sorted by thing and name.
         pub deltas: Vec<ListedDelta>,
         /// `after` for the next page. Null: this page is the last one.
         pub next: Option<String>,
+    }
+
+    pub struct ReportedCount {
+        /// JSON text.
+        pub value: String,
+        pub shadows: u64,
     }
 
     /// Each shadow is in one of the four counts.

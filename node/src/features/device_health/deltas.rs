@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use outpost_api::Paging;
-use outpost_api::features::fleet_shadows::{DeltaPage, DeltasQuery, ListedDelta, SiteProgress};
+use outpost_api::features::fleet_shadows::{
+    DeltaPage, DeltasQuery, ListedDelta, ReportedCount, SiteProgress,
+};
 use outpost_api::features::things::WaitingValue;
 use outpost_model::{Hlc, NodeId};
 use outpost_shadow::{Hub, OpenDelta, OpenValue, ShadowKey};
@@ -31,6 +33,9 @@ const ANSWER_WAIT: Duration = Duration::from_secs(2);
 
 /// The wait for all hubs, and again for all sites. Shadows without an answer stay unknown.
 const ROUND_WAIT: Duration = Duration::from_secs(5);
+
+/// Reported values that a page counts.
+const VALUES_LISTED: usize = 10;
 
 /// A site, a thing, the name of its shadow, and writes of `desired`. The JSON form is part of the wire between nodes.
 #[derive(Serialize, Deserialize)]
@@ -66,12 +71,18 @@ impl Supervisor {
         self.check_first_sync().await?;
         let (filter, is_first) = (self.filter(query).await?, after.is_none());
         let (mut open, mut sites) = (Vec::new(), BTreeMap::<_, SiteProgress>::new());
+        let mut reported = BTreeMap::<String, u64>::new();
         // Only the first page has counts, so that a whole list reads each shadow about twice.
         while is_first || open.len() <= paging.limit {
             let keys = self.read_hub(move |hub| hub.list("", after.as_ref(), LOOK_SHADOWS)).await?;
             let Some(last) = keys.last() else { break };
             after = Some(last.clone());
-            for mut row in self.delta_rows(keys, &filter).await? {
+            let (rows, values) = self.delta_rows(keys, &filter).await?;
+            values
+                .into_iter()
+                .filter(|_| is_first)
+                .for_each(|value| *reported.entry(value).or_default() += 1);
+            for mut row in rows {
                 if row.delta.values.is_empty() {
                     sites.entry(row.site).or_default().applied += 1;
                     continue;
@@ -95,7 +106,11 @@ impl Supervisor {
         let sites = sites.into_iter().map(|(site, counts)| SiteProgress { site, ..counts });
         let sites = if is_first { sites.collect() } else { Vec::new() };
         let page = paging.cut(open.into_iter().map(listed), cursor_of);
-        Ok(DeltaPage { sites, deltas: page.items, next: page.next })
+        let mut only_reported: Vec<_> =
+            reported.into_iter().map(|(value, shadows)| ReportedCount { value, shadows }).collect();
+        only_reported.sort_by_key(|count| std::cmp::Reverse(count.shadows));
+        only_reported.truncate(VALUES_LISTED);
+        Ok(DeltaPage { sites, only_reported, deltas: page.items, next: page.next })
     }
 
     /// Answers the question of another node.
@@ -152,11 +167,12 @@ impl Supervisor {
         Ok(Filter { things, name, site, below: below.to_owned(), is_only_site })
     }
 
+    /// The selected shadows that have a desired value, and the reported values of the others.
     async fn delta_rows(
         &self,
         keys: Vec<ShadowKey>,
         filter: &Filter,
-    ) -> Result<Vec<Row>, ApiError> {
+    ) -> Result<(Vec<Row>, Vec<String>), ApiError> {
         let selected = keys.into_iter().filter(|ShadowKey { thing, name }| {
             filter.things.as_ref().is_none_or(|things| things.binary_search(thing).is_ok())
                 && filter.name.as_deref().is_none_or(|it| it == name.as_deref().unwrap_or_default())
@@ -167,11 +183,15 @@ impl Supervisor {
             .collect();
         let below = filter.below.clone();
         let rows = self.read_hub(move |hub| {
-            let row = |(site, key): (Option<String>, ShadowKey)| {
-                let delta = hub.open_delta(&key, &below, site.as_deref().map(NodeId::from_name))?;
-                Some(Row { key, site, delta })
-            };
-            placed.into_iter().filter_map(row).collect()
+            let (mut rows, mut reported) = (Vec::new(), Vec::new());
+            for (site, key) in placed {
+                match hub.open_delta(&key, &below, site.as_deref().map(NodeId::from_name)) {
+                    Some(delta) => rows.push(Row { key, site, delta }),
+                    None if below.is_empty() => {}
+                    None => reported.extend(hub.reported_at(&key, &below)),
+                }
+            }
+            (rows, reported)
         });
         rows.await
     }

@@ -191,7 +191,10 @@ pub(super) async fn why(
     let (limit, key) = (checked_limit(limit, HISTORY_PAGE_MAX)?, checked_key(thing, name)?);
     let path =
         if path.is_empty() { Vec::new() } else { path.split('.').map(str::to_owned).collect() };
-    let why = within(backend.shadow_why(key, path, limit)).await??;
+    let why = within(backend.shadow_why(key.clone(), path, limit)).await??;
+    if why.is_empty() && within(backend.awaits_shadows_of(key)).await?? {
+        return Err(ApiError::unavailable(NOT_KNOWN_YET));
+    }
     Ok(typed::answer::<ExplainShadow>(&ShadowExplanation { why }))
 }
 
