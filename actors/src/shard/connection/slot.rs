@@ -62,7 +62,7 @@ pub(crate) struct Connection {
     pub(super) in_transit: u32,
     pub(super) flush_asked: bool,
     /// The driver does not read from it until the next `Event::Resume`.
-    pub(super) paused: bool,
+    pub(crate) paused: bool,
 }
 
 impl Connection {
