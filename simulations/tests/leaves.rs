@@ -37,7 +37,7 @@ fn leaves_meet_moves_drains_and_restores() {
         (leaves, [100_270, 111_163]),
         (Options { roam: true, ..leaves }, [0, 14]),
         (Options { maintain: true, ..leaves }, [2, 11]),
-        (Options { restore: true, ..leaves }, [3, 18]),
+        (Options { restore: true, ..leaves }, [111, 18]),
     ] {
         for seed in seeds {
             assert_eq!(
@@ -113,15 +113,14 @@ fn messages_arrive_once_and_in_order_through_changes_of_hub() {
     let mut faults = BTreeSet::new();
     let count = if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { 300 } else { 12 };
     for seed in (0..count).chain([988]) {
-        let mut outcome = hubs::run(seed, false, None);
-        if seed == 988 {
-            // An open fault in guarantees.md. Remove both when this assertion fails.
-            assert_eq!(outcome.violations.extract_if(.., |it| it.starts_with("ORDER")).count(), 4);
-        }
+        let outcome = hubs::run(seed, false, None);
         assert_eq!(outcome.violations.first(), None, "cargo sim --hubs --replay {seed} --trace");
         faults.extend(outcome.faults.into_keys());
     }
     assert_eq!(faults.len(), 8, "{faults:?}");
+    // An open fault in guarantees.md. Remove both when no seed shows it.
+    let known = hubs::run(241, false, None).violations;
+    assert!(known.len() == 3 && known.iter().all(|it| it.starts_with("ORDER")), "{known:?}");
 }
 
 #[test]

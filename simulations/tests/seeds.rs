@@ -118,10 +118,7 @@ fn what_a_restored_or_copied_disk_acknowledges_arrives() {
     let options = Options { leaves: true, ..options };
     assert_eq!(failures([112], options), "");
     // An open fault, see docs/guarantees.md: each restore publishes the wills of the backup again.
-    assert_eq!(
-        run(111, options).violations,
-        ["TWICE m9 on will/client-6 from client-6 at client-13"]
-    );
+    assert_eq!(run(3, options).violations, ["TWICE m6 on will/client-0 from client-0 at client-9"]);
 }
 
 #[test]
