@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 use crate::document::Shadow;
 use crate::leaves::{Leaf, overlapping};
 use crate::section::Section;
+use crate::stamp::Stamp;
 use crate::wire::{Reader, WireError, Writer};
 
 /// Replaced values of forwarded requests that a node remembers for one shadow; the oldest go first. Lower: the second copy of a
@@ -61,6 +62,16 @@ impl Shadow {
         }
         all.drain(..all.len().saturating_sub(REPLACED_MAX));
         self.replaced.0 = all;
+    }
+
+    /// Whether both states show the same writes, though perhaps other copies of them.
+    pub fn shows_same_writes(&self, other: &Self) -> bool {
+        fn write_of(leaf: &Leaf) -> (&str, Option<&str>, u32, Option<Stamp>) {
+            let request = leaf.dot.request;
+            (&leaf.path, leaf.value.as_deref(), request, (request == 0).then_some(leaf.stamp))
+        }
+        let mut pairs = self.sections().into_iter().zip(other.sections());
+        pairs.all(|(mine, theirs)| mine.live().map(write_of).eq(theirs.live().map(write_of)))
     }
 
     /// Call this after the merge of a peer's values. `true` when a value was dropped.

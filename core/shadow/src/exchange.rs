@@ -454,7 +454,10 @@ impl Hub {
         let conflict = outcome == Merged::Extended;
         self.stats.merged += 1;
         self.stats.conflicts += u64::from(conflict);
-        if !is_active(Mutation::MergeIsSilent) {
+        if shadow.shows_same_writes(before) && shadow.delta() == before.delta() {
+            // The device has had its delta for these writes, and must not carry out a command twice.
+            self.publish_documents(key, (previous, shadow), now.wall_s(), None, origin);
+        } else if !is_active(Mutation::MergeIsSilent) {
             self.publish_state(key, (previous, shadow), now.wall_s(), None, origin);
         }
         if is_active(Mutation::AcceptedTwice) {

@@ -360,3 +360,26 @@ fn a_command_that_its_device_has_cleared_does_not_return_after_a_lost_answer() {
         assert_eq!(net.take_published(0, "/delta").len(), 1 + usize::from(is_ordered_again));
     }
 }
+
+#[test]
+fn a_write_that_both_ends_of_a_cut_executed_causes_one_delta_at_each() {
+    let mut net = Net::meshed(2, &Limits::default());
+    let command = json!({"state": {"desired": {"open": 1}}});
+    net.update(0, &lamp(), &json!({"state": {"reported": {"open": 0}}}));
+    net.settle();
+    net.update(1, &lamp(), &command);
+    assert!(net.deliver_one(1, 0));
+    net.cut(0, 1);
+    net.now_ms += 2_000;
+    net.tick(1);
+    net.settle();
+    net.connect(0, 1);
+    net.settle();
+    net.assert_equal("after the heal");
+    assert_eq!([0, 1].map(|node| net.take_published(node, "update/delta").len()), [1, 1]);
+
+    net.update(1, &lamp(), &command);
+    net.settle();
+    let again = [0, 1].map(|node| net.take_published(node, "update/delta").len());
+    assert_eq!(again, [1, 1], "a new request with the same value is a new command");
+}
