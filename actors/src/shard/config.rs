@@ -73,8 +73,10 @@ pub struct ShardConfig {
     pub backlog_after_ms: u64,
     /// Longest wait of a SUBACK for peers; 0: none.
     pub subscribe_wait_ms: u64,
-    /// Unanswered shadow requests of one connection, at which its next PUBLISH waits.
+    /// Unanswered shadow requests of one client, at which its next request waits.
     pub shadow_in_flight_max: usize,
+    /// Bytes of one client's waiting shadow requests, at which its next PUBLISH stays unread.
+    pub shadow_queue_bytes_max: usize,
     /// Filters that peers are sent. Peers reject more than the default.
     pub peer_filters_max: usize,
     pub fixed_interest: Vec<FixedInterest>,
@@ -197,6 +199,7 @@ impl ShardConfig {
             backlog_after_ms: 1_000,
             subscribe_wait_ms: 1_000,
             shadow_in_flight_max: 10,
+            shadow_queue_bytes_max: 1 << 20,
             peer_filters_max: PEER_FILTERS_MAX,
             fixed_interest: Vec::new(),
             relays: true,

@@ -156,13 +156,22 @@ impl Sessions {
 
     /// The totals for queues and buffers equal the sum of their charges.
     #[cfg(debug_assertions)]
-    pub(super) fn check_budget(&self, connections: &Connections, budget: &Budget) {
+    pub(super) fn check_budget(
+        &self,
+        connections: &Connections,
+        request_bytes: usize,
+        budget: &Budget,
+    ) {
         if self.len() <= CHECKED_MAX {
             let charged: u64 = self.iter().map(|(_, slot)| slot.charged).sum();
             assert_eq!(budget.used(Class::Queues), charged, "bytes charged for queues");
         }
         if let Some(charged) = connections.charged(CHECKED_MAX) {
-            assert_eq!(budget.used(Class::Buffers), charged, "bytes charged for buffers");
+            assert_eq!(
+                budget.used(Class::Buffers),
+                charged + request_bytes as u64,
+                "bytes charged for buffers"
+            );
         }
     }
 }

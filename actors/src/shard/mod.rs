@@ -147,6 +147,7 @@ use event::Events;
 use feed::Feeds;
 use retained::Retained;
 use routing::Router;
+use routing::shadow_queues::ShadowQueues;
 use scheduler::Scheduler;
 use scopes::{
     AbsentFilters, Announcer, Answers, Arrivals, Claims, Directory, Forwarding, History,
@@ -225,6 +226,7 @@ pub struct Shard {
     scheduler: Scheduler,
     journal: ShardJournal,
     acks: Acks,
+    shadow_queues: ShadowQueues,
     message_ids: MessageIds,
     budget: Budget,
     departures: Departures,
@@ -273,6 +275,7 @@ impl Shard {
             scheduler: Scheduler::new(config.restart.clone(), now.mono_ms),
             journal: Journal::new(store, !config.durable, config.paging.backlog_deliveries),
             acks: Acks::default(),
+            shadow_queues: ShadowQueues::default(),
             message_ids: MessageIds::new(config.node),
             budget: Budget::new(config.memory_bytes_max),
             departures: Departures::default(),
@@ -413,7 +416,7 @@ impl Shard {
         self.scheduler.check();
         self.clocks.check(self.now);
         self.sessions.check_links(&self.connections, &self.scheduler);
-        self.sessions.check_budget(&self.connections, &self.budget);
+        self.sessions.check_budget(&self.connections, self.shadow_queues.bytes(), &self.budget);
         self.retained.check();
         self.peers.check();
         self.cluster_state.check();

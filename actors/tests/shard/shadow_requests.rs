@@ -16,7 +16,7 @@ const GOT: &str = "$aws/things/a-1/shadow/get/accepted";
 #[test]
 fn queued_reports_wait_in_their_order_and_delay_no_other_client() {
     for (connect, qos) in [(v5("a-1"), 1), (v4("a-1"), 1), (v5("a-1"), 0)] {
-        let mut world = World::new();
+        let mut world = World::with(1, |config| config.shadow_queue_bytes_max = 8_000);
         let (device, other) = (world.connect(connect), world.connect(v5("other")));
         burst(&mut world, device, 200, qos);
         assert_eq!(world.requests.len(), 10);
@@ -25,31 +25,82 @@ fn queued_reports_wait_in_their_order_and_delay_no_other_client() {
         assert_eq!(answer_all(&mut world, 0, 10), numbers(1, 200));
         let is_good = |it: &Packet| matches!(it, Packet::Puback(ack) if !ack.reason.is_error());
         assert_eq!(world.take(device).into_iter().filter(is_good).count(), 200 * usize::from(qos));
-        assert!(world.logs.iter().any(|line| line.contains("limits.shadow_in_flight_max")));
+        assert!(world.logs.iter().any(|line| line.contains("limits.shadow_queue_bytes_max")));
     }
 }
 
 #[test]
-fn the_backlogs_of_many_devices_fit_into_the_queue_of_the_hub() {
+fn the_reports_of_a_client_delay_none_of_its_messages_and_outlast_its_connection() {
     let mut world = World::new();
-    for number in 0..150 {
-        let device = world.connect(v5(&format!("a-{number}")));
-        burst(&mut world, device, 12, 0);
+    let (device, reader) = (world.connect(v5("a-1")), subscriber(&mut world, 0, "alarm", 0));
+    burst(&mut world, device, 200, 0);
+    world.publish(device, publish("alarm", "fire", 0, 0));
+    assert_eq!(world.drain(reader), ["fire"]);
+    let device = world.connect(v5("a-1"));
+    world.publish(device, publish(UPDATE, "201", 0, 0));
+    world.disconnect(device);
+    assert_eq!(answer_all(&mut world, 0, 10), numbers(1, 201));
+}
+
+#[test]
+fn a_node_stops_only_after_the_waiting_reports() {
+    let mut world = World::new();
+    let device = world.connect(v5("a-1"));
+    burst(&mut world, device, 200, 0);
+    world.disconnect(device);
+    let now = world.now();
+    world.shard_mut(0).stop(now);
+    world.sync();
+    assert!(!world.shard(0).has_stopped());
+    assert_eq!(answer_all(&mut world, 0, 256), numbers(1, 200));
+    assert!(world.shard(0).has_stopped());
+}
+
+#[test]
+fn qos_2_requests_stay_unread_until_their_turn() {
+    let mut world = World::new();
+    let device = world.connect(v4("a-1"));
+    burst(&mut world, device, 15, 2);
+    assert_eq!(world.shard(0).open_shadow_requests(), 10);
+    assert_eq!(answer_all(&mut world, 0, 10), numbers(1, 15));
+}
+
+#[test]
+fn the_backlogs_of_many_devices_fit_into_the_mailbox_of_the_hub() {
+    for (devices, reports, open_max) in [(150, 12, 256 + 150), (1_100, 2, 768)] {
+        let mut world = World::new();
+        for number in 0..devices {
+            let device = world.connect(v5(&format!("a-{number}")));
+            burst(&mut world, device, reports, 0);
+        }
+        assert_eq!(answer_all(&mut world, 0, open_max).len(), usize::from(devices * reports));
     }
-    assert_eq!(answer_all(&mut world, 0, 256 + 150).len(), 150 * 12);
+}
+
+#[test]
+fn all_queues_together_are_bounded_and_a_new_client_still_gets_its_turn() {
+    let mut world = World::with(1, |config| config.shadow_queue_bytes_max = 1_000);
+    for number in 0..100 {
+        let (device, before) = (world.connect(v5(&format!("a-{number}"))), world.requests.len());
+        burst(&mut world, device, 20, 0);
+        assert!(world.requests.len() > before);
+    }
+    assert!(world.shard(0).open_shadow_requests() - world.requests.len() <= 16_000 / 256);
+    assert_eq!(answer_all(&mut world, 0, 256 + 100).len(), 100 * 20);
 }
 
 #[test]
 fn a_full_disk_lets_the_live_messages_of_a_waiting_client_pass() {
-    let mut world = World::new();
+    let mut world = World::with(1, |config| config.shadow_queue_bytes_max = 1_000);
     let (device, reader) = (world.connect(v5("a-1")), subscriber(&mut world, 0, "live", 0));
-    burst(&mut world, device, 10, 0);
+    burst(&mut world, device, 20, 0);
     world.publish(device, publish("live", "21.5", 0, 0));
     assert_eq!(world.drain(reader), [""; 0]);
     let now = world.now();
     world.shard_mut(0).store_stalled("the disk is full", now);
     world.pump();
     assert_eq!(world.drain(reader), ["21.5"]);
+    assert_eq!(answer_all(&mut world, 0, 20), numbers(1, 20));
 }
 
 #[test]

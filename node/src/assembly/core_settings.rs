@@ -44,6 +44,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         retained_max: limits.retained_max,
         directory_max: limits.directory_max,
         shadow_in_flight_max: limits.shadow_in_flight_max,
+        shadow_queue_bytes_max: limits.shadow_queue_bytes_max,
         subscribe_wait_ms: cluster.map_or(0, |cluster| cluster.subscribe_wait_ms.into()),
         fixed_interest: cluster
             .filter(|cluster| cluster.hub.is_none())

@@ -14,7 +14,6 @@ use crate::shard::connection::held_publishes::HeldPublishes;
 use crate::shard::connection::slot::Phase;
 use crate::shard::diagnostics::incident::canonical;
 use crate::shard::diagnostics::refusals;
-use crate::shard::routing::requests::Asker;
 use crate::shard::{ConnId, Event, Kicked, Shard};
 
 impl Shard {
@@ -44,9 +43,7 @@ impl Shard {
             Phase::Open(_) if connection.extras.blocks(|held| !held.is_empty()) => {
                 self.connections.touch(conn, self.now)
             }
-            Phase::Open(_)
-                if connection.paused && self.acks.requests_of(Asker::Connection(conn)) > 0 =>
-            {
+            Phase::Open(_) if connection.paused && self.awaits_shadow_answers(conn) => {
                 self.connections.touch(conn, self.now)
             }
             Phase::Open(_) if !connection.welcomed => self.close(conn, ReasonCode::Success, ""),

@@ -25,6 +25,7 @@ use crate::shard::{ConnId, Connections, Event, Events, Scheduler, Sessions, Shar
 const PUBLISH_BITS: u8 = 3;
 /// QoS of a PUBLISH in its first byte (MQTT 5, §3.3.1.2).
 const QOS_BITS: u8 = 0b110;
+const QOS2_BITS: u8 = 0b100;
 
 /// Result of [`Shard::receive`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -383,10 +384,9 @@ impl Shard {
                 &self.config,
                 self.now,
             ) > 0;
-        let awaits_answers = is_publish && self.awaits_shadow_answers(conn);
-        if awaits_answers {
-            self.note_shadow_wait(conn);
-        }
+        let awaits_answers = is_publish
+            && !self.shadow_queues.is_empty()
+            && self.pauses_for_shadows(conn, next[0] & QOS_BITS == QOS2_BITS);
         let part = if self.budget.pressure() >= Pressure::Slow { SHED_DIVISOR } else { 1 };
         let Some(connection) = self.connections.get_mut(conn) else { return false };
         let waits = match connection.phase {

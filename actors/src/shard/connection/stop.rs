@@ -52,9 +52,10 @@ impl Shard {
         self.stop_timeout();
     }
 
-    /// Whether all clients are disconnected, and the linked peers have stored everything that this node has for them.
+    /// Whether all clients are disconnected, their shadow requests are answered, and the linked peers have stored everything that
+    /// this node has for them.
     pub fn has_stopped(&self) -> bool {
-        let is_written = self.journal.is_settled()
+        let is_written = (self.journal.is_settled() && self.shadow_queues.is_empty())
             || self.journal.failed().is_some()
             || self.journal.stalled().is_some();
         self.stopping.is_some_and(|stopping| stopping.due_ms.is_none())
@@ -105,6 +106,7 @@ impl Shard {
             if now_ms < end_ms
                 && (waits_for_wills
                     || waits_for_copies
+                    || self.awaits_shadow_answers(conn)
                     || self.connections.has_open_exchange(session, &self.sessions, &self.scheduler))
             {
                 has_more = true;

@@ -19,8 +19,8 @@ pub(crate) struct Acks {
     pub(super) crashed: Vec<MessageId>,
     /// Requests that services work on, by number.
     requests: BTreeMap<u64, (Service, AckTo, Option<Asker>)>,
-    /// The number of requests of each asker that has any.
-    asked: BTreeMap<Asker, usize>,
+    /// The number of requests of [`Asker::Links`].
+    of_links: usize,
     last_request_id: u64,
     under_way: [usize; Service::ALL.len()],
 }
@@ -59,9 +59,7 @@ impl Acks {
         ack_to: AckTo,
         asker: Option<Asker>,
     ) -> u64 {
-        if let Some(asker) = asker {
-            *self.asked.entry(asker).or_default() += 1;
-        }
+        self.of_links += usize::from(asker == Some(Asker::Links));
         self.last_request_id += 1;
         self.requests.insert(self.last_request_id, (service, ack_to, asker));
         self.under_way[service.index()] += 1;
@@ -71,12 +69,7 @@ impl Acks {
     pub(crate) fn end_request(&mut self, request_id: u64) -> Option<(AckTo, Option<Asker>)> {
         let (service, ack_to, asker) = self.requests.remove(&request_id)?;
         self.under_way[service.index()] -= 1;
-        if let Some(asker) = asker {
-            match self.asked.get_mut(&asker) {
-                Some(count) if *count > 1 => *count -= 1,
-                _ => _ = self.asked.remove(&asker),
-            }
-        }
+        self.of_links -= usize::from(asker == Some(Asker::Links));
         Some((ack_to, asker))
     }
 
@@ -85,8 +78,8 @@ impl Acks {
         self.requests.get(&request_id).is_some_and(|(_, ack_to, _)| *ack_to != AckTo::None)
     }
 
-    pub(crate) fn requests_of(&self, asker: Asker) -> usize {
-        self.asked.get(&asker).copied().unwrap_or(0)
+    pub(crate) fn requests_of_links(&self) -> usize {
+        self.of_links
     }
 
     pub(crate) fn requests(&self, service: Service) -> usize {

@@ -101,7 +101,7 @@ impl Shard {
                 "store.stalled: {cause}; QoS 1 and 2 that need the disk are refused (0x97) or wait (3.1.1), QoS 0 and deliveries go on"
             );
             self.events.log(LogLevel::Warn, text);
-            self.connections.resume_all(&mut self.events); // shadow requests get no answers now
+            self.empty_shadow_queues();
         }
     }
 

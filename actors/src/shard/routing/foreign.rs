@@ -65,7 +65,7 @@ impl Shard {
 
     /// Whether a peer's event has to wait for the shadow hub.
     pub(crate) fn awaits_checks(&self, message: &Message) -> bool {
-        self.acks.requests_of(Asker::Links) >= CHECKS_AT_ONCE && message.topic.starts_with(THINGS)
+        self.acks.requests_of_links() >= CHECKS_AT_ONCE && message.topic.starts_with(THINGS)
     }
 
     /// Delivers a checked message. The subscription of a session that moves may not have arrived yet.

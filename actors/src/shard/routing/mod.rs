@@ -14,6 +14,7 @@ pub(crate) mod publish;
 pub(crate) mod recording;
 pub(crate) mod requests;
 pub(crate) mod service;
+pub(crate) mod shadow_queues;
 pub(crate) mod share_groups;
 pub(crate) mod subscribe;
 

@@ -318,17 +318,26 @@ impl DataThreadHandle {
         let mut end = tokio::time::Instant::now() + STOP_WAIT_MAX;
         let step = |shard: &mut Shard, now| {
             shard.stop(now);
-            (shard.has_stopped(), shard.hands_over())
+            (shard.has_stopped(), shard.hands_over(), shard.open_shadow_requests())
         };
+        let mut fewest_open = usize::MAX;
         loop {
             match tokio::time::timeout_at(end, self.with(step)).await {
-                Ok(Ok((true, _)) | Err(Unavailable)) => return,
-                // The handover has limits of its own.
-                Ok(Ok((_, true))) => end = tokio::time::Instant::now() + STOP_WAIT_MAX,
+                Ok(Ok((true, ..)) | Err(Unavailable)) => return,
+                // The handover has limits of its own, and the shadow requests get time while they become fewer.
+                Ok(Ok((_, hands_over, open))) if hands_over || open < fewest_open => {
+                    fewest_open = fewest_open.min(open);
+                    end = tokio::time::Instant::now() + STOP_WAIT_MAX;
+                }
                 Ok(Ok(_)) if tokio::time::Instant::now() < end => {}
                 _ => break,
             }
             tokio::time::sleep(STOP_POLL).await;
+        }
+        if (1..usize::MAX).contains(&fewest_open) {
+            tracing::warn!(
+                "the node stops with {fewest_open} unanswered shadow requests; none of them was acknowledged"
+            );
         }
         tracing::info!("a peer has not stored everything yet; the rest follows at the next start");
     }
