@@ -64,7 +64,7 @@ impl Shadow {
         self.replaced.0 = all;
     }
 
-    /// Whether both states show the same writes, though perhaps other copies of them.
+    /// Whether both states show the same writes, though perhaps other copies of them. A device must not get a command for each copy.
     pub fn shows_same_writes(&self, other: &Self) -> bool {
         fn write_of(leaf: &Leaf) -> (&str, Option<&str>, u32, Option<Stamp>) {
             let request = leaf.dot.request;
@@ -72,6 +72,8 @@ impl Shadow {
         }
         let mut pairs = self.sections().into_iter().zip(other.sections());
         pairs.all(|(mine, theirs)| mine.live().map(write_of).eq(theirs.live().map(write_of)))
+            && self.exists() == other.exists()
+            && self.delta() == other.delta()
     }
 
     /// Call this after the merge of a peer's values. `true` when a value was dropped.

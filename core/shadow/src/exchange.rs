@@ -448,16 +448,13 @@ impl Hub {
             Some(previous) => previous,
             None => &Shadow::default(),
         };
-        if before.known().digest == shadow.known().digest {
+        if before.known().digest == shadow.known().digest || shadow.shows_same_writes(before) {
             return self.announce_ended_override(key, before, shadow, now);
         }
         let conflict = outcome == Merged::Extended;
         self.stats.merged += 1;
         self.stats.conflicts += u64::from(conflict);
-        if shadow.shows_same_writes(before) && shadow.delta() == before.delta() {
-            // The device has had its delta for these writes, and must not carry out a command twice.
-            self.publish_documents(key, (previous, shadow), now.wall_s(), None, origin);
-        } else if !is_active(Mutation::MergeIsSilent) {
+        if !is_active(Mutation::MergeIsSilent) {
             self.publish_state(key, (previous, shadow), now.wall_s(), None, origin);
         }
         if is_active(Mutation::AcceptedTwice) {

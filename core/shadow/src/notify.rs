@@ -131,17 +131,6 @@ impl Hub {
         if let Some(delta) = shadow.delta_message(timestamp_s, token).filter(|_| !silent) {
             self.notify(key, DELTA, delta, origin);
         }
-        self.publish_documents(key, (previous, shadow), timestamp_s, token, origin);
-    }
-
-    pub(crate) fn publish_documents(
-        &mut self,
-        key: &ShadowKey,
-        (previous, shadow): (Option<&Shadow>, &Shadow),
-        timestamp_s: u64,
-        token: Option<&str>,
-        origin: ChangeOrigin,
-    ) {
         let documents = shadow.documents_message(previous, timestamp_s, token);
         self.notify(key, DOCUMENTS, documents, origin);
     }
