@@ -251,7 +251,7 @@ fn mqtt5_3_3_2_5_expired_messages_are_not_delivered_and_the_rest_say_what_is_lef
     let (id, topic) = (unique("kept"), unique("t"));
     let (mut reader, _) = Peer::accepted(&Connect::kept(5, &id));
     reader.subscribe(&topic, 1);
-    reader.drop_connection();
+    reader.disconnect(); // waits for the server, because a delivery that has begun does not expire
     let mut writer = Peer::new(5);
     let expiring = |payload, seconds| {
         Publish::new(&topic, payload)
