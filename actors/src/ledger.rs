@@ -134,6 +134,8 @@ pub struct Ledger {
     pub paced: u64,
     /// Times that a connection has waited for the answers to its shadow requests.
     pub shadow_waits: u64,
+    /// Shadow requests that had to wait for their turn.
+    pub shadow_queued: u64,
     /// Publishes that no receiver could take: each was slow or full.
     pub in_vain: u64,
     /// QoS 0 deliveries whose publisher was made to wait for the receiver, by the topic's policy.

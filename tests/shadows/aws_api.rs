@@ -108,6 +108,28 @@ async fn the_reports_of_a_device_that_leaves_without_its_answers_all_count() {
 }
 
 #[e2e]
+async fn a_request_over_http_follows_the_waiting_requests_of_its_thing() {
+    let node = TestNode::start().await;
+    let publish = |topic: &str, body: &str| {
+        framed(0x30, &[&[0, topic.len() as u8], topic.as_bytes(), body.as_bytes()].concat())
+    };
+    let report = |number| {
+        publish(
+            "$aws/things/lamp/shadow/update",
+            &format!(r#"{{"state":{{"reported":{{"n":{number}}}}}}}"#),
+        )
+    };
+    let mut listener = Client::connect(node.mqtt(), Options::v5("listener")).await;
+    listener.subscribe("done", 0).await;
+    let mut lamp = Wire::connected_v4(node.mqtt(), "lamp").await;
+    lamp.send(&(1..=500).flat_map(report).chain(publish("done", "")).collect::<Vec<u8>>()).await;
+    listener.next().await;
+    let (_, found) = http::get(node.http(), "/things/lamp/shadow").await;
+    assert_eq!(found["state"]["reported"]["n"], 500);
+    node.stop().await;
+}
+
+#[e2e]
 async fn a_will_does_not_reach_the_shadow_service() {
     let node = TestNode::start().await;
     let will = Will {

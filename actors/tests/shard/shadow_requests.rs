@@ -1,9 +1,10 @@
 //! Requests and answers of shadows: their turns, and their way between a leaf and its hub. The tests play the shadow hubs.
 
+use outpost_actors::ledger::DropReason;
 use outpost_actors::shard::{FeedSpec, LocalPublish};
 use outpost_membership::Lane;
 use outpost_model::{Share, TopicFilter};
-use outpost_mqtt::packet::{Packet, ReasonCode, Subscribe, SubscribeOptions};
+use outpost_mqtt::packet::{Packet, Publish, ReasonCode, Subscribe, SubscribeOptions};
 
 use crate::leaves::{A, B, HUB, MEMBER, fleet, subscriber};
 use crate::takeover::numbers;
@@ -20,7 +21,7 @@ fn queued_reports_wait_in_their_order_and_delay_no_other_client() {
         let (device, other) = (world.connect(connect), world.connect(v5("other")));
         burst(&mut world, device, 200, qos);
         assert_eq!(world.requests.len(), 10);
-        world.publish(other, publish(UPDATE, "other", 1, 1));
+        world.publish(other, publish("$aws/things/other/shadow/update", "other", 1, 1));
         assert_eq!(world.requests.pop_back().expect("a request").1, "other");
         assert_eq!(answer_all(&mut world, 0, 10), numbers(1, 200));
         let is_good = |it: &Packet| matches!(it, Packet::Puback(ack) if !ack.reason.is_error());
@@ -36,6 +37,7 @@ fn the_reports_of_a_client_delay_none_of_its_messages_and_outlast_its_connection
     burst(&mut world, device, 200, 0);
     world.publish(device, publish("alarm", "fire", 0, 0));
     assert_eq!(world.drain(reader), ["fire"]);
+    assert_eq!(world.shard(0).ledger().shadow_queued, 190);
     let device = world.connect(v5("a-1"));
     world.publish(device, publish(UPDATE, "201", 0, 0));
     world.disconnect(device);
@@ -57,12 +59,37 @@ fn a_node_stops_only_after_the_waiting_reports() {
 }
 
 #[test]
-fn qos_2_requests_stay_unread_until_their_turn() {
+fn a_repeated_qos_2_request_runs_after_a_crash_unless_it_was_answered() {
+    for is_answered in [false, true] {
+        let mut world = World::new();
+        let device = world.connect(v4("a-1"));
+        burst(&mut world, device, 1, 2);
+        world.sync();
+        if is_answered {
+            answer_all(&mut world, 0, 1);
+        }
+        world.crash_now(&[0]);
+        world.requests.clear();
+        let device = world.connect(v4("a-1"));
+        world.publish(device, Publish { dup: true, ..publish(UPDATE, "1", 2, 1) });
+        assert_eq!(answer_all(&mut world, 0, 1).len(), usize::from(!is_answered));
+        world.sync();
+        assert!(matches!(world.take(device)[..], [Packet::Pubrec(_)]));
+    }
+}
+
+#[test]
+fn no_request_for_the_same_thing_and_no_puback_overtakes_a_queue() {
     let mut world = World::new();
-    let device = world.connect(v4("a-1"));
-    burst(&mut world, device, 15, 2);
-    assert_eq!(world.shard(0).open_shadow_requests(), 10);
-    assert_eq!(answer_all(&mut world, 0, 10), numbers(1, 15));
+    let (device, other) = (world.connect(v5("a-1")), world.connect(v5("other")));
+    let reader = subscriber(&mut world, 0, "alarm", 0);
+    burst(&mut world, device, 50, 0);
+    world.publish(other, publish(UPDATE, "51", 1, 1));
+    (1..=300).for_each(|id| world.publish(device, publish("alarm", "fire", 1, id)));
+    world.sync();
+    assert_eq!((world.drain(reader).len(), world.take(device).len()), (300, 0));
+    assert_eq!(answer_all(&mut world, 0, 10), numbers(1, 51));
+    assert_eq!((world.take(device).len(), world.take(other).len()), (300, 1));
 }
 
 #[test]
@@ -71,22 +98,30 @@ fn the_backlogs_of_many_devices_fit_into_the_mailbox_of_the_hub() {
         let mut world = World::new();
         for number in 0..devices {
             let device = world.connect(v5(&format!("a-{number}")));
-            burst(&mut world, device, reports, 0);
+            burst_for(&mut world, device, number, reports, 0);
         }
         assert_eq!(answer_all(&mut world, 0, open_max).len(), usize::from(devices * reports));
     }
 }
 
 #[test]
-fn all_queues_together_are_bounded_and_a_new_client_still_gets_its_turn() {
-    let mut world = World::with(1, |config| config.shadow_queue_bytes_max = 1_000);
-    for number in 0..100 {
-        let (device, before) = (world.connect(v5(&format!("a-{number}"))), world.requests.len());
-        burst(&mut world, device, 20, 0);
-        assert!(world.requests.len() > before);
+fn a_crowd_that_fills_all_queues_keeps_its_alarms_and_last_reports() {
+    for qos in [0, 1] {
+        let mut world = World::with(1, |config| config.shadow_queue_bytes_max = 8_000);
+        let reader = subscriber(&mut world, 0, "alarm", 0);
+        for number in 0..200 {
+            let device = world.connect(v4(&format!("a-{number}")));
+            burst_for(&mut world, device, number, 20, qos);
+            world.publish(device, publish("alarm", "fire", 0, 0));
+        }
+        assert!(world.shard(0).open_shadow_requests() - world.requests.len() <= 64 * 8_000 / 256);
+        assert!(qos > 0 || world.drain(reader).len() == 200);
+        let answered = answer_all(&mut world, 0, 256 + 200);
+        let dropped = world.shard(0).ledger().dropped[DropReason::QueueFull as usize] as usize;
+        assert_eq!((answered.len() + dropped, dropped > 0), (200 * 20, qos == 0));
+        assert_eq!(answered.iter().filter(|payload| *payload == "20").count(), 200);
+        world.check_ledgers();
     }
-    assert!(world.shard(0).open_shadow_requests() - world.requests.len() <= 16_000 / 256);
-    assert_eq!(answer_all(&mut world, 0, 256 + 100).len(), 100 * 20);
 }
 
 #[test]
@@ -209,7 +244,12 @@ fn the_filters_of_a_leaf_at_its_former_hub_are_no_readers() {
 }
 
 fn burst(world: &mut World, client: Client, count: u16, qos: u8) {
-    let report = |n: u16| Packet::Publish(Box::new(publish(UPDATE, &n.to_string(), qos, n)));
+    burst_for(world, client, 1, count, qos);
+}
+
+fn burst_for(world: &mut World, client: Client, thing: u16, count: u16, qos: u8) {
+    let topic = format!("$aws/things/a-{thing}/shadow/update");
+    let report = |n: u16| Packet::Publish(Box::new(publish(&topic, &n.to_string(), qos, n)));
     world.send_all(client, (1..=count).map(report));
 }
 

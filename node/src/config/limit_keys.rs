@@ -195,12 +195,12 @@ section! {
         /// 8). Deeper updates are rejected with 400. Metric: `outpost_shadows_rejected_total`.
         pub shadow_depth_max: usize = 6, if Range(1, 64);
         /// Unanswered shadow requests of one client (AWS: 10). Further requests wait their turn. Lower: a burst of requests
-        /// takes longer; higher: one client can occupy the shadow service.
+        /// takes longer; higher: one client can occupy the shadow service. Metric: `outpost_shadows_queued_total`.
         pub shadow_in_flight_max: usize = 10, if Range(1, 10_000);
-        /// Bytes of one client's shadow requests that wait their turn; all clients together have 16 times as many. At the
+        /// Bytes of one client's shadow requests that wait their turn; all clients together have 64 times as many. At the
         /// limit the node does not read the client's next publish. Lower: a backlog of reports delays the client's other
         /// messages; higher: more memory. Metric: `outpost_shadows_waits_total`.
-        pub shadow_queue_bytes_max: usize = 1 << 20, if Range(0, 1 << 30);
+        pub shadow_queue_bytes_max: usize = 1 << 20, if Range(1 << 10, 1 << 30);
         /// Entries in the history of all shadows together; 0 keeps none. Lower: `outpost shadow why` can explain less;
         /// higher: about 600 bytes each, in memory and on disk, and at most an eighth of `memory_bytes_max` together.
         pub shadow_history_max: usize = 4_096, if Range(0, 1_000_000);

@@ -25,7 +25,6 @@ use crate::shard::{ConnId, Connections, Event, Events, Scheduler, Sessions, Shar
 const PUBLISH_BITS: u8 = 3;
 /// QoS of a PUBLISH in its first byte (MQTT 5, §3.3.1.2).
 const QOS_BITS: u8 = 0b110;
-const QOS2_BITS: u8 = 0b100;
 
 /// Result of [`Shard::receive`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -223,7 +222,10 @@ impl Shard {
                 break;
             }
             let count_max = packets_max - portion.packets;
-            if let Some((bytes, taken)) = self.fast_path(conn, rest, count_max) {
+            // An acknowledgement from the fast path would overtake the client's waiting shadow requests.
+            if (self.shadow_queues.bytes() == 0 || !self.awaits_shadow_answers(conn))
+                && let Some((bytes, taken)) = self.fast_path(conn, rest, count_max)
+            {
                 rest = &rest[bytes..];
                 portion += taken;
                 continue;
@@ -385,8 +387,8 @@ impl Shard {
                 self.now,
             ) > 0;
         let awaits_answers = is_publish
-            && !self.shadow_queues.is_empty()
-            && self.pauses_for_shadows(conn, next[0] & QOS_BITS == QOS2_BITS);
+            && self.shadow_queues.bytes() > 0
+            && self.pauses_for_shadows(conn, next[0] & QOS_BITS == 0);
         let part = if self.budget.pressure() >= Pressure::Slow { SHED_DIVISOR } else { 1 };
         let Some(connection) = self.connections.get_mut(conn) else { return false };
         let waits = match connection.phase {

@@ -116,6 +116,7 @@ impl Observe for Ledger {
         meter.set_by("messages.dropped_total", "reason", dropped);
         meter.set("memory.pressure_changes_total", self.pressure_changes);
         meter.set("pacing.waits_total", self.paced);
+        meter.set("shadows.queued_total", self.shadow_queued);
         meter.set("shadows.waits_total", self.shadow_waits);
         meter.set("pacing.in_vain_total", self.in_vain);
         meter.set("pacing.demoted_total", self.demoted);

@@ -136,6 +136,21 @@ impl Sessions {
         journal.hold(AfterSync::Settle(ack_to, reason));
     }
 
+    /// Stores the packet id of a QoS 2 message. From then on a copy is acknowledged without any effect, so the effect of the
+    /// message must be in this batch or in an earlier one.
+    pub(crate) fn store_received(
+        &mut self,
+        ack_to: AckTo,
+        scheduler: &Scheduler,
+        journal: &mut ShardJournal,
+    ) {
+        if let AckTo::Client { session, number, id, qos: QoS::ExactlyOnce, .. } = ack_to
+            && self.slot_of(session, number).is_some()
+        {
+            self.write_received(session, id, true, scheduler, journal);
+        }
+    }
+
     /// Deletes the QoS 2 packet id of a refused message, in the batch that would have stored the id. Otherwise a copy
     /// sent later would be acknowledged as if the message were safe.
     pub(crate) fn forget_received(

@@ -301,6 +301,12 @@ impl Shard {
     }
 
     pub(crate) fn settle_ack(&mut self, ack_to: AckTo, reason: ReasonCode) {
+        if self.shadow_queues.bytes() == 0 || !self.queue_ack(ack_to, reason) {
+            self.settle_ack_now(ack_to, reason);
+        }
+    }
+
+    pub(crate) fn settle_ack_now(&mut self, ack_to: AckTo, reason: ReasonCode) {
         match ack_to {
             AckTo::None => {}
             AckTo::Node(job) => self.events.push_back(Event::Published(job, reason)),

@@ -275,6 +275,9 @@ impl Shard {
         {
             return self.drop_copy(ack_to);
         }
+        // The packet id of a request is stored when its service has answered.
+        let is_id_stored_now =
+            publish.qos == QoS::ExactlyOnce && self.config.service_of(&publish.topic).is_none();
         match self.route(publish, Some(session), ack_to) {
             Ok(()) => {
                 match taken {
@@ -282,14 +285,8 @@ impl Shard {
                     Taken::Noted(note) => self.bridges.note_received(session, &note, self.now),
                     Taken::Plain | Taken::Not => {}
                 }
-                if let AckTo::Client { id, qos: QoS::ExactlyOnce, .. } = ack_to {
-                    self.sessions.write_received(
-                        session,
-                        id,
-                        true,
-                        &self.scheduler,
-                        &mut self.journal,
-                    );
+                if is_id_stored_now {
+                    self.sessions.store_received(ack_to, &self.scheduler, &mut self.journal);
                 }
             }
             Err((publish, ReasonCode::QuotaExceeded)) if version != Version::V5 || own_bridge => {

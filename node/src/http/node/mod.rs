@@ -156,6 +156,7 @@ impl Backend for NodeBackend {
             if kind != RequestKind::Get && self.is_read_only() {
                 return shadows_unavailable(LEAVES);
             }
+            self.data_thread.after_shadow_requests(key.thing.clone()).await;
             let answer = self
                 .shadows
                 .ask(|reply| ShadowCommand::HttpRequest { key, kind, payload, reply })

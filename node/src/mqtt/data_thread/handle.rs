@@ -375,6 +375,17 @@ impl DataThreadHandle {
         }
     }
 
+    /// Waits until the shadow hub has the requests that MQTT clients have sent for a thing so far.
+    pub async fn after_shadow_requests(&self, thing: String) {
+        let (done, is_done) = oneshot::channel();
+        let work =
+            ShardWork(Box::new(move |shard, _, job| shard.after_shadow_requests(&thing, job)));
+        // A data thread that is down has no waiting requests.
+        if self.send(Command::With(work, Some(done))).await.is_ok() {
+            let _ = is_done.await;
+        }
+    }
+
     fn set_stall(&self, cause: Option<String>) {
         *self.0.stall.lock() = cause;
         self.0.stall_changes.fetch_add(1, Ordering::AcqRel);
