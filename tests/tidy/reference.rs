@@ -47,7 +47,9 @@ fn page_of(command: &mut clap::Command, path: &str, page: &mut String) {
 /// `page` is relative to the workspace root.
 pub(super) fn golden(page: &str, expected: &str) {
     let file = repository().join(page);
-    if std::env::var_os("OUTPOST_BLESS").is_some() {
+    // The node embeds some pages, so a needless write would compile the node again.
+    let is_current = || std::fs::read_to_string(&file).is_ok_and(|found| found == expected);
+    if std::env::var_os("OUTPOST_BLESS").is_some() && !is_current() {
         std::fs::write(&file, expected).expect("the page can be written");
     }
     let found = std::fs::read_to_string(&file).unwrap_or_default();
