@@ -24,6 +24,7 @@ pub enum Excuse {
     LateRetained,
     WrongClock,
     ShadowTakeover,
+    UnseenWrite,
     WindowClock,
     SiteBacklog,
     OwnDowntime,
@@ -34,7 +35,7 @@ pub enum Excuse {
 }
 
 impl Excuse {
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::LostDisk,
         Self::UnknownFilter,
         Self::MemoryDurability,
@@ -54,6 +55,7 @@ impl Excuse {
         Self::LateRetained,
         Self::WrongClock,
         Self::ShadowTakeover,
+        Self::UnseenWrite,
         Self::WindowClock,
         Self::SiteBacklog,
         Self::OwnDowntime,
@@ -140,6 +142,10 @@ impl Excuse {
             Self::ShadowTakeover => (
                 "guides/shadows.md#the-home-of-a-shadow",
                 "Reports of the device there win over those at the old home",
+            ),
+            Self::UnseenWrite => (
+                "guarantees.md#shadows",
+                "A request replaces only the values that its node has seen",
             ),
             Self::WindowClock => {
                 ("reference/rule_sql.md#windows", "at each multiple of the length since 1970 UTC")

@@ -315,6 +315,19 @@ fn all_nodes_end_with_the_last_write() {
 }
 
 #[test]
+fn a_value_outlasts_only_a_removal_in_a_shadow_across_a_cut() {
+    for (kind, check) in [(Kind::Shadow, Check::Shadows), (Kind::Retained, Check::Retained)] {
+        let mut run = two_writes(kind, [Some(0); 3]);
+        run.record.streams[0].sent[1].removes = true;
+        run.fault(cut(A, B), 108, 130);
+        run.expect(check, 1, &[]);
+        run.timeline.episodes[0].began = s(90);
+        let excuses = &[(Excuse::UnseenWrite, 1)][..usize::from(kind == Kind::Shadow)];
+        run.expect(check, excuses.is_empty().into(), excuses);
+    }
+}
+
+#[test]
 fn shadows_have_one_version_and_a_takeover_may_keep_an_older_report() {
     let mut run = two_writes(Kind::Shadow, [Some(0); 3]);
     run.record.streams[0].sent[1].client = 0;

@@ -151,6 +151,9 @@ fn excuse(case: &Case, stream: &Stream, old: Option<&Sent>, new: &Sent) -> Optio
         }
     }
     let old = old?;
+    if is_shadow && may_outlast(case, stream, old, new) {
+        return Some(Excuse::UnseenWrite);
+    }
     let moves_stamps = |fault| matches!(fault, Fault::Clock { node, .. } if is_shadow || node == old.node() || node == new.node());
     if stream.kind != Kind::Presence
         && old.node != new.node
@@ -165,6 +168,17 @@ fn excuse(case: &Case, stream: &Stream, old: Option<&Sent>, new: &Sent) -> Optio
     let has_moved = is_shadow && old.client == new.client && device.roams && is_elsewhere;
     (has_moved && case.were_apart(&everywhere, old.at, acknowledged))
         .then_some(Excuse::ShadowTakeover)
+}
+
+/// A value of a shadow outlasts a later write that has not seen it, if that write is a removal or is removed itself.
+fn may_outlast(case: &Case, stream: &Stream, old: &Sent, new: &Sent) -> bool {
+    let Some(written) = old.acknowledged() else { return false };
+    let nodes: Vec<NodeIndex> =
+        case.members.iter().copied().chain([old.node(), new.node()]).collect();
+    let may_be_unseen = old.node != new.node
+        && case.were_apart(&nodes, old.at, new.at)
+        && case.linked_again(&nodes, written.saturating_sub(RELINK - TRANSIT)) > new.at;
+    may_be_unseen && !old.removes && stream.sent.iter().any(|it| it.removes && it.at >= new.at)
 }
 
 /// The last message of a topic at a subscriber is the retained message of the subscriber's node.
