@@ -250,6 +250,90 @@ async fn where_both_sides_changed_a_setting_decides() {
     }
 }
 
+async fn reader_of(at: SocketAddr, filter: &str) -> Client {
+    let reader = Client::connect(at, Options::v5("reader")).await;
+    reader.subscribe(filter, 1).await;
+    reader
+}
+
+async fn expect_payloads(reader: &mut Client, payloads: &[&str]) {
+    for payload in payloads {
+        assert_eq!(reader.next().await.payload, *payload, "of {payloads:?}");
+    }
+}
+
+#[e2e]
+async fn both_queues_of_a_conflict_cross_and_all_subscribers_end_with_the_winner() {
+    for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
+        for (winner, text) in [(BridgeSide::Remote, "f2"), (BridgeSide::Local, "n2")] {
+            let change = |link: &mut Bridge| {
+                (link.protocol_version, link.retained_winner) = (protocol_version, winner)
+            };
+            let pair = Pair::start(BridgeDirection::Both, change).await;
+            let mut here = reader_of(pair.node.mqtt(), "near/#").await;
+            let mut there = reader_of(pair.mosquitto.addr, "far/#").await;
+            pair.cut().await;
+            for number in 1..=2 {
+                pair.near.retain("near/lamp", &format!("n{number}"), 1).await;
+                pair.far.retain("far/lamp", &format!("f{number}"), 1).await;
+            }
+            expect_payloads(&mut here, &["n1", "n2"]).await;
+            expect_payloads(&mut there, &["f1", "f2"]).await;
+            pair.cable.set_stalled(false);
+            expect_payloads(&mut here, &["f1", "f2"]).await;
+            expect_payloads(&mut there, &["n1", "n2"]).await;
+            expect_payloads(if text == "n2" { &mut here } else { &mut there }, &[text]).await;
+            pair.until_same(&[("lamp", text)]).await;
+            pair.node.stop().await;
+        }
+    }
+}
+
+#[e2e]
+async fn a_broker_that_returns_with_older_data_gets_the_backlog_and_the_newest_values() {
+    for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (place, saved) = (folder.path().display(), folder.path().join("mosquitto.db"));
+        let keeps = format!("{OPEN}\npersistence true\npersistence_location {place}/\nuser root");
+        let change = |link: &mut Bridge| link.protocol_version = protocol_version;
+        let mut pair =
+            Pair::start_with(Mosquitto::start(&keeps).await, BridgeDirection::Both, change).await;
+        let (addr, mut autosave) = (pair.mosquitto.addr, None);
+        let mut names = vec!["busy", "quiet"];
+        for text in ["1", "2"] {
+            pair.cable.set_stalled(false);
+            for name in &names {
+                pair.near.retain(&format!("near/{name}"), text, 1).await;
+            }
+            pair.until_same(&names.iter().map(|name| (*name, text)).collect::<Vec<_>>()).await;
+            until_confirmed(pair.node.http()).await;
+            pair.cut().await;
+            pair.mosquitto.process.terminate().await;
+            let first =
+                autosave.get_or_insert_with(|| std::fs::read(&saved).expect("it has saved"));
+            std::fs::write(&saved, first).expect("writable");
+            pair.mosquitto = Mosquitto::start_at(addr, &keeps).await;
+            names.extend(["busy-new", "quiet-new"]);
+        }
+        let mut there = reader_of(addr, "far/busy").await;
+        for text in ["3", "4"] {
+            pair.near.retain("near/busy", text, 1).await;
+            pair.near.retain("near/busy-new", text, 1).await;
+        }
+        pair.cable.set_stalled(false);
+        expect_payloads(&mut there, &["1", "3", "4"]).await;
+        let mut wanted = vec![("busy", "4"), ("busy-new", "4")];
+        if protocol_version == BridgeProtocol::Mqttv50 {
+            wanted.extend([("quiet", "2"), ("quiet-new", "2")]);
+        } else {
+            // Without a path, this looks the same as the writes of a client there.
+            wanted.push(("quiet", "1"));
+        }
+        pair.until_same(&wanted).await;
+        pair.node.stop().await;
+    }
+}
+
 #[e2e]
 async fn a_bridge_one_way_changes_nothing_the_other_way() {
     let pair = Pair::start(BridgeDirection::In, |_| {}).await;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytestring::ByteString;
-use outpost_model::{MessageProperties, QoS};
+use outpost_model::{MessageId, MessageProperties, QoS};
 use outpost_mqtt::packet::Publish;
 use sha2::{Digest, Sha256};
 
@@ -64,6 +64,19 @@ pub fn extended(
             .push((ByteString::from_static(PATH_PROPERTY), format!("{} {own}", event()).into())),
     }
     all
+}
+
+/// The event of a message that this broker is the first to send over a bridge.
+pub fn event_of(own: &str, id: MessageId) -> String {
+    format!("{own}-{:x}-{:x}", id.node.0 as u32, id.seq)
+}
+
+/// Whether the event of a message shows that the same node has accepted it before the message `later`.
+pub fn is_before(properties: Option<&MessageProperties>, own: &str, later: MessageId) -> bool {
+    let event =
+        properties.and_then(find).and_then(|value| value.split(' ').next()).unwrap_or_default();
+    let seq = event.rsplit('-').next().and_then(|seq| u64::from_str_radix(seq, 16).ok());
+    seq.is_some_and(|seq| seq < later.seq && event == event_of(own, MessageId { seq, ..later }))
 }
 
 /// Removes the property: the publisher is no bridge.

@@ -26,9 +26,11 @@ use crate::send_window::SendWindow;
 use crate::subscriptions::Subscriptions;
 use crate::topics::Rules;
 use outgoing::{InFlight, is_final};
+use repeats::RepeatIds;
 
 mod incoming;
 mod outgoing;
+mod repeats;
 
 /// Messages that may wait for the window or the rate. Beyond this no more are read from this node; they stay in its
 /// queue.
@@ -116,7 +118,7 @@ pub struct Counts {
     pub echoes: u64,
     /// Messages of either side that match no rule.
     pub unmatched: u64,
-    /// Retained messages of either side, dropped because the other side changed the topic and won.
+    /// Retained messages of either side, which crossed without the retain flag because the other side won their topic.
     pub superseded: u64,
     /// Received retained messages that this node had no room to retain.
     pub not_retained: u64,
@@ -151,6 +153,8 @@ pub struct Relay<'a> {
     parked: VecDeque<Box<Publish>>,
     /// Packet ids from a session the broker has lost; their PUBCOMPs end here.
     swept: BTreeSet<PacketId>,
+    repeats_here: RepeatIds,
+    repeats_there: RepeatIds,
     echo: Echo,
     counts: Counts,
     steps: VecDeque<Step>,
@@ -183,6 +187,8 @@ impl<'a> Relay<'a> {
             open_max: usize::from(local_receive_max),
             parked: VecDeque::new(),
             swept: BTreeSet::new(),
+            repeats_here: RepeatIds::default(),
+            repeats_there: RepeatIds::default(),
             echo: Echo::default(),
             counts: Counts::default(),
             steps: VecDeque::new(),
@@ -246,9 +252,11 @@ impl<'a> Relay<'a> {
     pub fn handle_local(&mut self, packet: Packet, now_ms: u64) {
         match packet {
             Packet::Publish(publish) => {
+                self.repeats_there.note(publish.packet_id);
                 self.waiting.push_back(publish);
                 self.send_waiting(now_ms);
             }
+            Packet::Puback(ack) if self.repeats_here.end(ack.packet_id) => {}
             Packet::Puback(ack) | Packet::Pubrec(ack) if ack.reason.is_error() => {
                 self.not_taken(&ack);
             }
@@ -358,7 +366,12 @@ impl<'a> Relay<'a> {
     }
 
     pub fn poll_step(&mut self) -> Option<Step> {
-        self.steps.pop_front()
+        loop {
+            match self.steps.pop_front()? {
+                Step::ToLocal(Packet::Puback(ack)) if self.repeats_there.end(ack.packet_id) => {}
+                step => return Some(step),
+            }
+        }
     }
 
     /// Whether more packets of this node should be read.

@@ -6,20 +6,26 @@
 //!  retained here ── changed here? ───────────── changed there? ── retained at the foreign broker
 //! ```
 //! The queues of both sessions keep QoS 1 and 2 messages while the link is down. This module compares only the
-//! results, topic by topic: a change on one side is copied to the other, and where both changed one side wins. The
-//! loser's queued messages for that topic are dropped, or the older message would arrive last.
+//! results, topic by topic: a change on one side is copied to the other, and where both changed one side wins.
+//! No queued message is dropped: `queues.rs` has the rules that let the winning value arrive last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
 use outpost_model::{QoS, TopicFilter};
-use outpost_mqtt::packet::Publish;
+use outpost_mqtt::packet::{Publish, Version};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::path;
 use crate::relay::Remote;
 use crate::topics::Rules;
+use own_values::OwnValues;
+pub use queues::Crossing;
+use queues::Queues;
+
+mod own_values;
+mod queues;
 
 /// Topics per bridge with a remembered common state. Lower: on other topics a message that was cleared while the link
 /// was down returns; higher: some 100 bytes of memory and a row on disk each.
@@ -70,15 +76,9 @@ pub struct RetainedSync {
     due: BTreeMap<ByteString, Box<Publish>>,
     due_bytes: usize,
     /// Changes of this node to copy to the foreign broker, unless the queue here brings them first.
-    owed: BTreeMap<ByteString, Value>,
-    /// Topics won by the foreign broker.
-    lost: BTreeSet<ByteString>,
-    /// Topics won by this node.
-    won: BTreeSet<ByteString>,
-    /// Topics that changed on this node, with the former common digest. A new subscription repeats that message.
-    outdated: BTreeMap<ByteString, u64>,
-    /// Deliveries that waited for the link.
-    backlog: u32,
+    owed: BTreeSet<ByteString>,
+    queues: Queues,
+    own: OwnValues,
     /// Topics whose state at the foreign broker is unknown.
     unsure: BTreeSet<ByteString>,
     /// Unsure topics with a request under way.
@@ -107,6 +107,8 @@ impl RetainedSync {
             agreed: before.agreed,
             changed: before.changed,
             given: before.given,
+            own: before.own.for_next_link(before.sent.into_keys()),
+            queues: before.queues.for_next_link(),
             // A session from an earlier, failed link proves nothing.
             is_lost: before.is_lost || !remembers,
             ..Self::default()
@@ -160,7 +162,6 @@ impl RetainedSync {
         remote: &Remote,
         asked: bool,
     ) {
-        self.backlog = backlog;
         let local: BTreeMap<ByteString, u64> = local.into_iter().collect();
         for topic in self.given.clone() {
             self.handle_kept(&topic, local.get(&topic).copied());
@@ -170,18 +171,29 @@ impl RetainedSync {
         }
         // Topics that changed on this node since both sides agreed.
         let mut here: BTreeMap<_, Value> = self.agreed.keys().map(|t| (t.clone(), None)).collect();
-        for (topic, digest) in local {
-            if self.value_of(&topic) == Some(digest) {
-                here.remove(&topic);
+        for (topic, digest) in &local {
+            if self.value_of(topic) == Some(*digest) {
+                here.remove(topic);
             } else {
-                here.insert(topic, Some(digest));
+                here.insert(topic.clone(), Some(*digest));
             }
         }
         for topic in std::mem::take(&mut self.absent) {
-            if asked && self.agreed.get(&topic).is_some_and(|agreed| agreed.seen) {
+            let Some(agreed) = self.agreed.get_mut(&topic).filter(|agreed| asked && agreed.seen)
+            else {
+                continue;
+            };
+            // The broker may have returned with older data, so a missing message does not beat a new one.
+            if matches!(here.get(&topic), Some(Some(_))) && self.rules.outgoing(&topic).is_some() {
+                agreed.seen = false;
+                self.changed.insert(topic);
+            } else {
                 self.due.insert(topic.clone(), Box::new(Publish::clearing(topic)));
             }
         }
+        self.own.is_marked = remote.version == Version::V5;
+        self.queues.is_replayed |= !remote.session_present;
+        let mut own = BTreeSet::new();
         for (topic, publish) in std::mem::take(&mut self.due) {
             let there = value(&publish.payload);
             if there.is_some() && self.value_of(&topic) == there {
@@ -195,12 +207,16 @@ impl RetainedSync {
                 }
                 Some(_) if self.local_wins => {
                     self.agree(&topic, there, true);
-                    self.won.insert(topic);
+                    self.queues.won.insert(topic);
+                }
+                Some(_) if self.own.has_sent(&topic, there) => {
+                    self.agree(&topic, there, true);
+                    own.insert(topic);
                 }
                 changed => {
                     if changed.is_some() {
                         here.remove(&topic);
-                        self.lost.insert(topic.clone());
+                        self.queues.lose(&topic, &publish.payload);
                     }
                     self.due.insert(topic, publish);
                 }
@@ -210,73 +226,13 @@ impl RetainedSync {
             let before = self.value_of(topic).filter(|before| Some(*before) != *here)?;
             Some((topic.clone(), before))
         };
-        self.outdated = here.iter().filter_map(before).collect();
+        self.queues.outdated = here.iter().filter_map(before).collect();
+        // If the broker's queue brings such a value, then another client has published it after all.
+        self.queues.outdated.retain(|topic, _| self.queues.is_replayed || !own.contains(topic));
+        self.queues.expect(backlog, local);
         let crosses = |topic: &str| remote.retain && self.rules.outgoing(topic).is_some();
         here.retain(|topic, _| crosses(topic) && !self.unsure.contains(topic));
-        self.owed = here;
-    }
-
-    /// Handles a retained message from the foreign broker. `false`: it is older than this node's and is dropped.
-    pub fn handle_incoming(&mut self, topic: &ByteString, payload: &[u8]) -> bool {
-        let value = value(payload);
-        let is_outdated = self.outdated.get(topic).is_some_and(|before| value == Some(*before));
-        if is_outdated || self.won.contains(topic) {
-            if !self.owed.contains_key(topic) && self.rules.outgoing(topic).is_some() {
-                self.ask_later(topic); // it may have been published after ours arrived
-            }
-            return false;
-        }
-        self.outdated.remove(topic);
-        if let Some(due) = self.due.remove(topic)
-            && self::value(&due.payload) != value
-        {
-            self.ask_later(topic); // an older one from its queue, or a newer one
-        }
-        if self.sent.remove(topic).is_some_and(|sent| sent.value != value) {
-            self.ask_later(topic); // both crossed on the way
-        }
-        if self.owed.remove(topic).is_some() {
-            self.lost.insert(topic.clone());
-        }
-        self.asked.remove(topic);
-        self.give(topic, value);
-        true
-    }
-
-    /// Whether this node won the topic: changes in the foreign broker's queue are dropped.
-    pub fn has_won(&self, topic: &ByteString) -> bool {
-        self.won.contains(topic)
-    }
-
-    /// Handles a message to the foreign broker. `false`: the foreign broker won its topic meanwhile, and the message
-    /// is dropped.
-    pub fn handle_outgoing(
-        &mut self,
-        topic: &ByteString,
-        payload: &[u8],
-        qos: QoS,
-        retain: bool,
-    ) -> bool {
-        let has_waited = self.backlog > 0 && qos > QoS::AtMostOnce;
-        self.backlog -= u32::from(has_waited);
-        if !retain {
-            return true;
-        }
-        if has_waited && self.lost.contains(topic) {
-            return false;
-        }
-        let value = value(payload);
-        if !has_waited || self.owed.get(topic) == Some(&value) {
-            self.owed.remove(topic);
-        }
-        self.due.remove(topic);
-        self.asked.remove(topic);
-        let is_seen = self.agreed.get(topic).is_some_and(|agreed| agreed.seen);
-        if value.is_some() && !is_seen && self.rules.origin(topic).is_some() {
-            self.ask_later(topic);
-        }
-        self.sent.insert(topic.clone(), Sent { value, pinged: false });
-        true
+        self.owed = here.into_keys().collect();
     }
 
     pub fn handle_ping(&mut self) {
@@ -298,26 +254,10 @@ impl RetainedSync {
 
     /// The foreign broker's queue is empty. Returns the messages this node still lacks.
     pub fn handle_quiet(&mut self) -> Vec<Publish> {
-        self.won.clear();
-        self.outdated.clear();
+        self.queues.won.clear();
+        self.queues.outdated.clear();
         let due = std::mem::take(&mut self.due);
         due.into_iter().map(|(topic, publish)| self.take_over(&topic, *publish)).collect()
-    }
-
-    /// Whether deliveries that waited for the link are still to come.
-    pub fn has_backlog(&self) -> bool {
-        self.backlog > 0
-    }
-
-    /// The queue here is empty. Returns up to `limit` topics whose message the foreign broker still lacks.
-    pub fn take_owed(&mut self, limit: usize) -> Vec<ByteString> {
-        self.backlog = 0;
-        self.lost.clear();
-        std::iter::from_fn(|| self.owed.pop_first()).map(|(topic, _)| topic).take(limit).collect()
-    }
-
-    pub fn is_owing(&self) -> bool {
-        !self.owed.is_empty()
     }
 
     /// Number of topics whose state at the foreign broker is unconfirmed.
@@ -421,6 +361,7 @@ impl RetainedSync {
     /// This node is to retain the foreign broker's message.
     fn give(&mut self, topic: &ByteString, value: Value) {
         let before = self.value_of(topic);
+        self.queues.note_current(topic, value);
         self.agree(topic, value, true);
         if value != before
             && let Some(agreed) = self.agreed.get_mut(topic)

@@ -201,7 +201,7 @@ impl Sessions {
             return None;
         }
         let own = config.broker_name();
-        let event = || format!("{own}-{:x}-{:x}", message.id.node.0 as u32, message.id.seq);
+        let event = || path::event_of(&own, message.id);
         let mut properties = path::extended(message.properties.as_deref(), &own, event);
         if age::is_command(&message.topic) {
             age::set(&mut properties, clocks.command_age_ms(message, now), &slot.client_id);
@@ -329,7 +329,7 @@ impl Shard {
     pub fn retained_for_bridge(&self, topic: &str, now: Now) -> Option<Message> {
         let mut message = self.retained.retained_message(topic, now)?;
         let own = self.config.broker_name();
-        let event = || format!("{own}-{:x}-{:x}", message.id.node.0 as u32, message.id.seq);
+        let event = || path::event_of(&own, message.id);
         let mut properties = path::extended(message.properties.as_deref(), &own, event);
         if age::is_command(topic) {
             // It has changed at some time while the link was down.
@@ -338,6 +338,11 @@ impl Shard {
         message.expiry_s = message.expiry_left_s(now.wall_ms);
         message.properties = Some(Box::new(properties));
         Some(message)
+    }
+
+    /// This node's name in the paths of messages.
+    pub fn name_in_paths(&self) -> String {
+        self.config.broker_name()
     }
 
     /// Drops a message that was here before, and acknowledges it once the first copy is on disk.

@@ -57,7 +57,7 @@ answers! {
         pub echoes: u64,
         /// Messages that match no rule.
         pub unmatched: u64,
-        /// Retained messages dropped in favour of a change on the other side.
+        /// Retained messages that crossed without the retain flag, because the other side won their topic.
         pub superseded: u64,
         /// Retained messages of the other broker that did not fit into this node's limit.
         pub not_retained: u64,

@@ -6,6 +6,7 @@ use outpost_mqtt::error::{DecodeError, TooLarge};
 use outpost_mqtt::packet::{Ack, Packet, PacketId, Publish, ReasonCode};
 
 use super::{Fault, PARKED_MAX, Relay, Step};
+use crate::retained_sync::Crossing;
 
 impl Relay<'_> {
     pub(super) fn incoming(&mut self, mut publish: Box<Publish>, now_ms: u64) {
@@ -20,12 +21,17 @@ impl Relay<'_> {
         };
         if publish.retain
             && let Some(retained) = &mut self.retained
-            && !retained.handle_incoming(&topic, &publish.payload)
         {
-            // Otherwise a new subscription has repeated an old message.
-            self.counts.superseded += u64::from(retained.has_won(&topic));
-            return self.decline(&publish);
+            match retained.handle_incoming(&topic, &publish.payload) {
+                Crossing::AsPublished => {}
+                Crossing::Superseded => {
+                    self.counts.superseded += 1;
+                    publish.retain = false;
+                }
+                Crossing::Replay => return self.decline(&publish),
+            }
         }
+        self.repeats_here.note(publish.packet_id);
         publish.topic = topic;
         publish.topic_alias = None;
         publish.subscription_ids.clear();

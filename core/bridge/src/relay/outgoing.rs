@@ -7,6 +7,7 @@ use outpost_mqtt::packet::{Ack, Packet, PacketId, Publish, ReasonCode, Version};
 use super::{Fault, Relay, Step};
 use crate::age;
 use crate::close_history::{SendDecision, Sent};
+use crate::retained_sync::Crossing;
 
 /// The latest QoS 0 messages without a following ping. Lower: one that makes the broker close the link may be
 /// missing; higher: memory.
@@ -104,16 +105,13 @@ impl Relay<'_> {
             }
             return;
         };
-        let retain = publish.retain && self.remote.retain;
+        let mut retain = publish.retain && self.remote.retain;
         if let Some(retained) = &mut self.retained
-            && !retained.handle_outgoing(&publish.topic, &publish.payload, publish.qos, retain)
+            && retained.handle_outgoing(&publish.topic, &publish.payload, publish.qos, retain)
+                == Crossing::Superseded
         {
             self.counts.superseded += 1;
-            if let Some(id) = publish.packet_id {
-                self.lowered.insert(id); // a PUBREL for it is answered here
-                self.acknowledge(id, publish.qos);
-            }
-            return;
+            retain = false;
         }
         if is_given_up {
             return self.give_up(&publish, topic);

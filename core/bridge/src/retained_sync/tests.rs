@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use outpost_mqtt::packet::Version;
 
+use super::Crossing::{AsPublished, Replay, Superseded};
 use super::*;
 use crate::topics::{Direction, Rule};
 
@@ -86,7 +87,7 @@ impl Pair {
     fn subscribe(&mut self) {
         for (name, text) in self.there.clone() {
             let name = topic(&name.replace("far/", "near/"));
-            if self.bridge.handle_incoming(&name, text.as_bytes()) {
+            if self.bridge.handle_incoming(&name, text.as_bytes()) == AsPublished {
                 self.retain(&name, text);
             }
         }
@@ -106,7 +107,7 @@ impl Pair {
         set(&mut self.here, name, text);
         let taken =
             self.bridge.handle_outgoing(&topic(name), text.as_bytes(), QoS::AtMostOnce, true);
-        assert!(taken, "{name} {text}");
+        assert_eq!(taken, AsPublished, "{name} {text}");
         set(&mut self.there, &name.replace("near/", "far/"), text);
         self.bridge.handle_ping();
         self.bridge.handle_pong();
@@ -115,7 +116,11 @@ impl Pair {
     fn receive(&mut self, name: &str, text: &'static str) {
         set(&mut self.there, name, text);
         let name = topic(&name.replace("far/", "near/"));
-        assert!(self.bridge.handle_incoming(&name, text.as_bytes()), "{name} {text}");
+        assert_eq!(
+            self.bridge.handle_incoming(&name, text.as_bytes()),
+            AsPublished,
+            "{name} {text}"
+        );
         self.retain(&name, text);
     }
 
@@ -250,12 +255,12 @@ fn a_new_subscription_does_not_drop_the_queue_here() {
     pair.bridge.found(Box::new(message("far/lamp", "old")));
     pair.bridge.settle([(topic("near/lamp"), digest(b"here"))], 1, &remote(false), true);
     let lamp = topic("near/lamp");
-    assert!(!pair.bridge.handle_incoming(&lamp, b"old"));
-    assert!(pair.bridge.handle_outgoing(&lamp, b"here", QoS::AtLeastOnce, true));
+    assert_eq!(pair.bridge.handle_incoming(&lamp, b"old"), Replay);
+    assert_eq!(pair.bridge.handle_outgoing(&lamp, b"here", QoS::AtLeastOnce, true), AsPublished);
     pair.bridge.handle_ping();
     pair.bridge.handle_pong();
     // Another client may have published it again, after ours.
-    assert!(!pair.bridge.handle_incoming(&lamp, b"old"));
+    assert_eq!(pair.bridge.handle_incoming(&lamp, b"old"), Superseded);
     assert_eq!(pair.bridge.questions(9), [topic("far/lamp")]);
     let due = pair.bridge.handle_answers(vec![message("far/lamp", "old")]);
     assert_eq!(due.len(), 1);
@@ -314,7 +319,7 @@ fn a_direction_is_kept_to() {
 
 #[test]
 fn the_queue_of_the_loser_does_not_come_last() {
-    // The broker has won: messages that waited for the link are dropped, later ones are not.
+    // The broker has won: messages that waited for the link are not retained there, and later ones are.
     let mut pair = Pair::new(Direction::Both, false);
     pair.link();
     pair.receive("far/lamp", "old");
@@ -324,8 +329,12 @@ fn the_queue_of_the_loser_does_not_come_last() {
     let lamp = topic("near/lamp");
     let mut send =
         |text: &str| pair.bridge.handle_outgoing(&lamp, text.as_bytes(), QoS::AtLeastOnce, true);
-    assert_eq!([send("between"), send("here"), send("newer")], [false, false, true]);
+    assert_eq!(
+        [send("between"), send("here"), send("newer")],
+        [Superseded, Superseded, AsPublished]
+    );
     assert!(pair.bridge.handle_quiet().is_empty(), "the newer one stands");
+    assert_eq!(pair.bridge.take_repeats_there(9), []);
 
     // This node has won.
     let mut pair = Pair::new(Direction::Both, true);
@@ -334,10 +343,10 @@ fn the_queue_of_the_loser_does_not_come_last() {
     pair.bridge.begin(true);
     pair.bridge.found(Box::new(message("far/lamp", "there")));
     pair.bridge.settle([(topic("near/lamp"), digest(b"here"))], 0, &remote(true), true);
-    assert!(!pair.bridge.handle_incoming(&lamp, b"there"));
+    assert_eq!(pair.bridge.handle_incoming(&lamp, b"there"), Superseded);
     assert_eq!(pair.bridge.take_owed(9), std::slice::from_ref(&lamp));
     pair.bridge.handle_quiet();
-    assert!(pair.bridge.handle_incoming(&lamp, b"newer"));
+    assert_eq!(pair.bridge.handle_incoming(&lamp, b"newer"), AsPublished);
 }
 
 #[test]
@@ -347,8 +356,11 @@ fn what_a_queue_brings_is_not_sent_twice() {
     pair.bridge.begin(true);
     pair.bridge.found(Box::new(message("far/a", "1")));
     pair.bridge.settle([(topic("near/b"), digest(b"2"))], 1, &remote(true), true);
-    assert!(pair.bridge.handle_incoming(&topic("near/a"), b"1"));
-    assert!(pair.bridge.handle_outgoing(&topic("near/b"), b"2", QoS::AtLeastOnce, true));
+    assert_eq!(pair.bridge.handle_incoming(&topic("near/a"), b"1"), AsPublished);
+    assert_eq!(
+        pair.bridge.handle_outgoing(&topic("near/b"), b"2", QoS::AtLeastOnce, true),
+        AsPublished
+    );
     assert!(pair.bridge.handle_quiet().is_empty());
     assert!(pair.bridge.take_owed(9).is_empty());
 }
@@ -360,8 +372,8 @@ fn messages_that_meet_on_the_way_are_asked_for() {
     pair.receive("far/lamp", "old");
     // Both publish at once; ours arrives last.
     let lamp = topic("near/lamp");
-    assert!(pair.bridge.handle_outgoing(&lamp, b"here", QoS::AtMostOnce, true));
-    assert!(pair.bridge.handle_incoming(&lamp, b"there"));
+    assert_eq!(pair.bridge.handle_outgoing(&lamp, b"here", QoS::AtMostOnce, true), AsPublished);
+    assert_eq!(pair.bridge.handle_incoming(&lamp, b"there"), AsPublished);
     set(&mut pair.here, "near/lamp", "there");
     set(&mut pair.there, "far/lamp", "here");
     pair.ask();
@@ -402,4 +414,39 @@ fn a_node_that_stops_before_it_has_looked_compares_anew() {
         &both.map(|(name, text)| (format!("near/{name}").leak() as &str, text)),
         &both.map(|(name, text)| (format!("far/{name}").leak() as &str, text)),
     );
+}
+
+#[test]
+fn the_rest_of_a_losing_queue_does_not_stay_retained_after_a_second_cut() {
+    let mut pair = Pair::new(Direction::Both, false);
+    pair.link();
+    pair.receive("far/lamp", "winner");
+    pair.bridge.begin(true);
+    pair.bridge.found(Box::new(message("far/lamp", "winner")));
+    let lamp = topic("near/lamp");
+    pair.bridge.settle([(lamp.clone(), digest(b"winner"))], 1, &remote(true), true);
+    pair.bridge.handle_outgoing(&lamp, b"loser", QoS::AtLeastOnce, true);
+    assert_eq!(pair.bridge.take_owed(9), [lamp]);
+}
+
+#[test]
+fn a_message_of_this_node_at_the_broker_is_taken_only_if_it_is_the_later_one() {
+    let id = |seq| outpost_model::MessageId { node: outpost_model::NodeId(7), seq };
+    for (seq_there, taken, owed) in [(4, 0, 1), (6, 1, 0)] {
+        let mut pair = Pair::new(Direction::Both, false);
+        pair.link();
+        pair.send("near/lamp", "here");
+        pair.bridge.begin(true);
+        let path = path::extended(None, "me", || path::event_of("me", id(seq_there)));
+        pair.bridge.found(Box::new(Publish {
+            properties: Some(Box::new(path)),
+            ..message("far/lamp", "there")
+        }));
+        pair.bridge.find_own("me", |_| Some(id(5)));
+        pair.bridge.settle([(topic("near/lamp"), digest(b"here"))], 0, &remote(true), true);
+        assert_eq!(
+            (pair.bridge.handle_quiet().len(), pair.bridge.take_owed(9).len()),
+            (taken, owed)
+        );
+    }
 }

@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytestring::ByteString;
 use outpost_bridge::retained_sync::digest;
 use outpost_bridge::{RetainedSync, Rules};
-use outpost_model::Message;
+use outpost_model::{Message, MessageId};
 use outpost_mqtt::packet::{Packet, Publish};
 use tracing::{info, warn};
 
 use super::reader::{self, Reads};
-use super::run::{Link, WRITE_BYTES_MAX};
+use super::run::{Link, WRITE_BYTES_MAX, waiting};
 use super::settings::Settings;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::outbound::link::LinkError;
@@ -38,7 +38,7 @@ const PING_PAUSE_MS: u64 = 10;
 /// messages are compared anew after a lost link.
 const PROOF_MS: u64 = 200;
 
-/// The queue on this node counts as empty after this time without a message. Some of it may have expired.
+/// After this time without a message, the bridge asks whether its queue on this node is empty. Some of the queue may have expired.
 const IDLE_MS: u64 = 500;
 
 /// Topics sent or requested at once.
@@ -166,11 +166,11 @@ pub(super) async fn read_broker(
     Ok(false)
 }
 
-/// All retained messages of this node on topics that cross the bridge.
+/// Digest and id of all retained messages of this node on topics that cross the bridge.
 pub(super) async fn read_node(
     data_thread: &DataThreadHandle,
     rules: &Rules,
-) -> Result<BTreeMap<ByteString, u64>, LinkError> {
+) -> Result<BTreeMap<ByteString, (u64, MessageId)>, LinkError> {
     let mut all = BTreeMap::new();
     for filter in rules.crossing() {
         let mut after = String::new();
@@ -182,7 +182,7 @@ pub(super) async fn read_node(
                 (messages.into_iter().filter(lives).collect::<Vec<_>>(), next)
             });
             let (messages, next) = page.await.map_err(|_| LinkError::DataThread)?;
-            all.extend(messages.iter().map(|m| (m.topic.clone(), digest(&m.payload))));
+            all.extend(messages.iter().map(|m| (m.topic.clone(), (digest(&m.payload), m.id))));
             let Some(next) = next else { break };
             after = next;
         }
@@ -296,12 +296,26 @@ impl Link<'_> {
         if !retained.is_owing() || !is_over || !has_room {
             return Ok(());
         }
+        if retained.has_backlog() && waiting(self.spec).await.1 > 0 {
+            self.catching_up.idle_ms = Some(now_ms);
+            return Ok(());
+        }
+        let (there, here) =
+            (retained.take_repeats_there(AT_ONCE), retained.take_repeats_here(AT_ONCE));
         let topics = retained.take_owed(AT_ONCE);
+        for (topic, payload) in there {
+            self.relay.repeat_there(topic, payload, now_ms);
+        }
         let found = self.spec.data_thread.with(move |shard, now| {
             let message = |topic: ByteString| (shard.retained_for_bridge(&topic, now), topic);
-            topics.into_iter().map(message).collect::<Vec<_>>()
+            [here, topics].map(|topics| topics.into_iter().map(message).collect::<Vec<_>>())
         });
-        for (message, topic) in found.await.map_err(|_| LinkError::DataThread)? {
+        let [here, owed] = found.await.map_err(|_| LinkError::DataThread)?;
+        for (message, topic) in here {
+            self.relay
+                .repeat_here(topic, message.map(|message| message.payload).unwrap_or_default());
+        }
+        for (message, topic) in owed {
             let mut publish = Publish::clearing(topic);
             if let Some(message) = message {
                 publish.expiry_s = message.expiry_s;

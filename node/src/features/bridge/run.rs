@@ -152,7 +152,20 @@ async fn attempt(
         put(&mut near, &Packet::Subscribe(request))?;
         subacks_due += 1;
     }
-    retained.settle(read_node(&spec.data_thread, &settings.rules).await?, backlog, &facts, asked);
+    let here = read_node(&spec.data_thread, &settings.rules).await?;
+    let name = spec.data_thread.with(|shard, _| shard.name_in_paths()).await;
+    retained.find_own(&name.map_err(|_| LinkError::DataThread)?, |topic| {
+        here.get(topic).map(|(_, id)| *id)
+    });
+    if memory.first && settings.version != outpost_mqtt::packet::Version::V5 {
+        retained.expect_replay();
+    }
+    retained.settle(
+        here.into_iter().map(|(topic, (digest, _))| (topic, digest)),
+        backlog,
+        &facts,
+        asked,
+    );
     // The broker does not keep this information after the next link. It must be on disk in case the node is killed.
     rows.write(retained);
     (memory.is_new, memory.first) = (false, false);
@@ -216,7 +229,7 @@ async fn prepare(spec: &Spec) -> Result<Memory, LinkError> {
 
 /// The unfinished work of this node's session: QoS 2 messages of the broker without PUBREL, and the number of waiting
 /// deliveries.
-async fn waiting(spec: &Spec) -> (Vec<PacketId>, u32) {
+pub(super) async fn waiting(spec: &Spec) -> (Vec<PacketId>, u32) {
     let session = sessions(&spec.data_thread).await.remove(&spec.settings.client_id);
     session.map(|session| (session.received, session.queued)).unwrap_or_default()
 }
