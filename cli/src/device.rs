@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use outpost_node::auth::devices::DEFAULT_ROLE;
-use outpost_security::devices::{DeviceError, check_name};
+use outpost_security::devices::{DateOrder, DeviceError, check_name};
 
 pub use self::file::check_file;
 use self::paste::Paste;
@@ -71,15 +71,7 @@ enum Verb {
     },
     /// Copy the devices of a file into the store of a running node
     #[command(after_help = "Example:\n  outpost device import fleet.txt")]
-    Import {
-        /// A file in the format of the device file, or CSV with the headings name and key or hash; - is standard input
-        file: PathBuf,
-        /// Make revoked keys valid again; left out: their lines are skipped
-        #[arg(long)]
-        reinstate: bool,
-        #[command(flatten)]
-        api: Api,
-    },
+    Import(Import),
     /// Print all devices of a running node in the format of the device file
     #[command(after_help = "Example:\n  outpost device export > fleet.txt")]
     Export(Api),
@@ -114,6 +106,23 @@ struct Add {
     paste: Paste,
 }
 
+#[derive(Debug, Args)]
+struct Import {
+    /// A file in the format of the device file, or CSV with the headings name and key or hash, of up to 256 MiB; - is standard input
+    file: PathBuf,
+    /// Make revoked keys valid again; left out: their lines are skipped
+    #[arg(long)]
+    reinstate: bool,
+    /// A column of the CSV that is not read, by heading or number; may be repeated
+    #[arg(long, value_name = "COLUMN")]
+    ignore_column: Vec<String>,
+    /// The order of day, month and year in dates such as 03/04/2031: dmy, mdy or ymd
+    #[arg(long, value_name = "ORDER")]
+    date_order: Option<DateOrder>,
+    #[command(flatten)]
+    api: Api,
+}
+
 impl Device {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
@@ -137,7 +146,7 @@ impl Device {
             Verb::Rm(Named { name, api }) => Target::find(&api)?.remove(&name),
             Verb::Disable(Named { name, api }) => Target::find(&api)?.disable(&name),
             Verb::Enable(Named { name, api }) => Target::find(&api)?.enable(&name),
-            Verb::Import { file, reinstate, api } => Target::find(&api)?.import(&file, reinstate),
+            Verb::Import(import) => Target::find(&import.api)?.import(&import),
             Verb::Export(api) => Target::find(&api)?.export(),
         }
     }

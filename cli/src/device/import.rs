@@ -8,9 +8,12 @@ use std::path::Path;
 use outpost_api::Route as _;
 use outpost_api::features::devices::{ImportDevices, ImportDevicesQuery};
 use outpost_node::auth::devices::DEFAULT_ROLE;
-use outpost_security::devices::{DEVICE_FILE_BYTES_MAX, Device, DeviceFile, FileError, Sheet};
+use outpost_security::devices::{
+    DEVICE_FILE_BYTES_MAX, Device, DeviceFile, FileError, Sheet, SheetOptions,
+};
 use outpost_security::text;
 
+use super::Import;
 use super::file::{cannot, damaged};
 use super::target::{Target, warn};
 use crate::failure::Failure;
@@ -20,8 +23,8 @@ use crate::output;
 const PART_BYTES: usize = 256 << 10;
 
 impl Target {
-    pub(super) fn import(&self, path: &Path, reinstate: bool) -> Result<(), Failure> {
-        let file = read(path)?;
+    pub(super) fn import(&self, import: &Import) -> Result<(), Failure> {
+        let (file, reinstate) = (read(import)?, import.reinstate);
         let part_bytes =
             self.local.as_ref().map_or(PART_BYTES, |local| local.config.listen.http.body_max_bytes);
         let (mut stored, mut unchanged, mut revoked, mut overridden) = (0, 0, 0, 0);
@@ -43,7 +46,7 @@ impl Target {
         }
         if overridden > 0 {
             warn(&format!(
-                "the node's device file has other lines for {overridden} of the devices, and wins there"
+                "the node's device file has other lines for {overridden} of the devices, and wins there, except that a disabled row disables its device"
             ));
         }
         output::print(&format!("{stored} stored, {unchanged} unchanged, {revoked} skipped\n"))
@@ -51,7 +54,8 @@ impl Target {
 }
 
 /// Reads pipes too.
-fn read(path: &Path) -> Result<DeviceFile, Failure> {
+fn read(import: &Import) -> Result<DeviceFile, Failure> {
+    let path = import.file.as_path();
     let (mut bytes, limit) = (Vec::new(), DEVICE_FILE_BYTES_MAX as u64 + 1);
     let length = if path == Path::new("-") {
         io::stdin().take(limit).read_to_end(&mut bytes)
@@ -59,17 +63,38 @@ fn read(path: &Path) -> Result<DeviceFile, Failure> {
         File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
     };
     length.map_err(|why| cannot("read", path, &why))?;
-    let text = text::decode(&bytes).map_err(|why| damaged(path, why))?;
+    if bytes.len() > DEVICE_FILE_BYTES_MAX {
+        return Err(damaged(path, FileError::TooLarge));
+    }
+    if text::is_workbook(&bytes) {
+        return Err(damaged(path, "this is a workbook or a PDF; save the sheet as CSV"));
+    }
+    let (text, is_code_page) = text::decode_list(&bytes).map_err(|why| damaged(path, why))?;
+    if is_code_page {
+        warn("the file is read as Windows-1252; for other alphabets, save it as \"CSV UTF-8\"");
+    }
     let fault = match DeviceFile::parse_complete(&text) {
         Ok(file) => return Ok(file),
         Err(fault) => fault,
     };
-    let sheet = Sheet::read(&text, DEFAULT_ROLE)
-        .filter(|_| fault != FileError::TooLarge)
-        .ok_or_else(|| damaged(path, fault))?;
+    let options = SheetOptions {
+        role: DEFAULT_ROLE,
+        ignored: &import.ignore_column,
+        date_order: import.date_order,
+    };
+    let sheet = Sheet::read(&text, options).ok_or_else(|| damaged(path, fault))?;
     let sheet = sheet.map_err(|why| damaged(path, why))?;
     if !sheet.unused.is_empty() {
         warn(&format!("these columns are not used: {:?}", sheet.unused));
+    }
+    if !sheet.unused_flags.is_empty() {
+        warn(&format!(
+            "{:?} may hold a yes or no; if such a column keeps devices out, name it `enabled` or `disabled` and import again",
+            sheet.unused_flags
+        ));
+    }
+    if sheet.disabled > 0 {
+        warn(&format!("rows that are marked as disabled: {}", sheet.disabled));
     }
     DeviceFile::parse(&sheet.text).map_err(|why| damaged(path, why))
 }

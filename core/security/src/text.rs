@@ -5,6 +5,12 @@ use std::fmt;
 
 const BOM: char = '\u{feff}';
 
+/// The characters of the bytes from 128 on.
+pub const WINDOWS_1252: &str = "€\u{fffd}‚ƒ„…†‡ˆ‰Š‹Œ\u{fffd}Ž\u{fffd}\u{fffd}‘’“”•–—˜™š›œ\u{fffd}žŸ\
+    \u{a0}¡¢£¤¥¦§¨©ª«¬\u{ad}®¯°±²³´µ¶·¸¹º»¼½¾¿\
+    ÀÁÂÃÄÅÆÇÈÉÊËÌÍÎÏÐÑÒÓÔÕÖ×ØÙÚÛÜÝÞß\
+    àáâãäåæçèéêëìíîïðñòóôõö÷øùúûüýþÿ";
+
 /// Why bytes are not text. Lines count from 1. The message never quotes the file, which may be a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextError {
@@ -51,6 +57,34 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
         return Ok(text);
     }
     Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches(BOM)).collect())
+}
+
+/// Like [`decode`], for a list from a spreadsheet. `true`: the bytes are not Unicode, and were read as Windows-1252.
+pub fn decode_list(bytes: &[u8]) -> Result<(Cow<'_, str>, bool), TextError> {
+    match decode(bytes) {
+        Err(TextError::NotUtf8 { .. })
+            if !bytes.starts_with(b"\xef\xbb\xbf") && !bytes.contains(&0) =>
+        {
+            Ok((with_page(bytes, WINDOWS_1252).into(), true))
+        }
+        text => Ok((text?, false)),
+    }
+}
+
+/// Decodes a code page such as [`WINDOWS_1252`].
+pub fn with_page(bytes: &[u8], page: &str) -> String {
+    let high: Vec<char> = page.chars().collect();
+    let chars = bytes
+        .iter()
+        .map(|byte| byte.checked_sub(128).map_or(char::from(*byte), |at| high[usize::from(at)]));
+    let mut text = String::with_capacity(chars.clone().map(char::len_utf8).sum());
+    text.extend(chars);
+    text
+}
+
+/// Whether the bytes begin like a file of Excel or LibreOffice, or like a PDF.
+pub fn is_workbook(bytes: &[u8]) -> bool {
+    [&b"PK\x03\x04"[..], b"\xd0\xcf\x11\xe0", b"%PDF"].iter().any(|start| bytes.starts_with(start))
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {

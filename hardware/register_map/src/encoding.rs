@@ -1,16 +1,10 @@
 //! The text of a file: Unicode, or one of the code pages in which spreadsheets save CSV.
 
-use outpost_security::text::{self, TextError};
+use outpost_security::text::{self, TextError, with_page};
 
 /// The characters of the bytes from 128 on. Of two code pages that fit equally well, the earlier one is taken.
 pub(crate) const CODE_PAGES: [(&str, &str); 5] = [
-    (
-        "windows-1252",
-        "€\u{fffd}‚ƒ„…†‡ˆ‰Š‹Œ\u{fffd}Ž\u{fffd}\u{fffd}‘’“”•–—˜™š›œ\u{fffd}žŸ\
-         \u{a0}¡¢£¤¥¦§¨©ª«¬\u{ad}®¯°±²³´µ¶·¸¹º»¼½¾¿\
-         ÀÁÂÃÄÅÆÇÈÉÊËÌÍÎÏÐÑÒÓÔÕÖ×ØÙÚÛÜÝÞß\
-         àáâãäåæçèéêëìíîïðñòóôõö÷øùúûüýþÿ",
-    ),
+    ("windows-1252", text::WINDOWS_1252),
     (
         "dos",
         "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜø£Ø×ƒ\
@@ -49,10 +43,7 @@ pub(crate) fn decode(
     page: Option<&str>,
     notes: &mut Vec<String>,
 ) -> Result<String, String> {
-    if [&b"PK\x03\x04"[..], b"\xd0\xcf\x11\xe0", b"%PDF"]
-        .iter()
-        .any(|start| bytes.starts_with(start))
-    {
+    if text::is_workbook(bytes) {
         return Err(
             "this is a workbook or a PDF; open it in a spreadsheet, and save the sheet as CSV"
                 .to_owned(),
@@ -85,12 +76,4 @@ fn guess(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
     }
     let fit = |page: &str| with_page(&high, page).chars().filter(|c| USUAL.contains(*c)).count();
     CODE_PAGES[..4].iter().rev().copied().max_by_key(|(_, page)| fit(page))
-}
-
-fn with_page(bytes: &[u8], page: &str) -> String {
-    let high: Vec<char> = page.chars().collect();
-    bytes
-        .iter()
-        .map(|byte| byte.checked_sub(128).map_or(char::from(*byte), |at| high[usize::from(at)]))
-        .collect()
 }

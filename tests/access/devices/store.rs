@@ -77,6 +77,38 @@ async fn an_export_equals_the_import_and_brings_no_revoked_key_back() {
 }
 
 #[e2e]
+async fn no_disabled_row_of_a_spreadsheet_logs_in() {
+    const KEY: &str = "0123456789abcdef";
+    let site = Site::new();
+    let (gw, import) = (Machine::single(&site, "gw"), format!("import {}", site.path("list")));
+    gw.write(line("filed", KEY));
+    let _node = gw.start().await;
+    let save = |names: &[&str], active: &str| {
+        let row = |name: &&str| format!("{name};{KEY};{active};03/04/2099;Küche\r\n");
+        let rows: String = names.iter().map(row).collect();
+        let text = format!("sep=;\r\nName;Key;is_active;Expires;Room\r\n{rows}");
+        let bytes: Vec<_> = text.chars().map(|c| u8::try_from(c).unwrap()).collect();
+        fs::write(site.path("list"), bytes).unwrap();
+    };
+    save(&["tür", "rotated"], "TRUE");
+    gw.fails(&import, "line 3: the date can be read in several ways").await;
+    let import = import + " --date-order dmy";
+    assert!(gw.try_run(&import).await.stderr.contains("not used: [\"Room\"]"));
+    let rotated = gw.key("rotate rotated").await;
+    let logins = [("tür", KEY), ("filed", KEY), ("rotated", rotated.as_str()), ("new", KEY)];
+    for (name, key) in &logins[..3] {
+        assert!(gw.admits(name, key).await, "{name}");
+    }
+    save(&logins.map(|(name, _)| name), "FALSE");
+    gw.run(&import).await;
+    for (name, key) in logins {
+        assert!(!gw.admits(name, key).await, "{name}");
+        gw.run(&format!("enable {name}")).await;
+        assert!(gw.admits(name, key).await, "{name}");
+    }
+}
+
+#[e2e]
 async fn salvage_brings_devices_and_revocations_back() {
     let site = Site::new();
     let gw = Machine::single(&site, "gw");

@@ -1,11 +1,19 @@
 //! A list of devices as a spreadsheet saves it: CSV with a row of headings.
 
-use csv_core::{ReadFieldResult, ReaderBuilder};
+mod dates;
+mod rows;
+mod state;
+
+use std::borrow::Cow;
+
+pub use dates::DateOrder;
+use rows::{Rows, SHEET_LINES_MAX, SHEET_ROW_BYTES_MAX};
+use state::Column;
 
 use super::{Device, DeviceError, KeyHash, check_name};
 
-/// Titles may stand above the headings, in so many lines.
-const TITLE_LINES: usize = 20;
+/// Titles may stand above the headings, in so many rows.
+const TITLE_ROWS: usize = 20;
 
 /// A shorter key is a guessable password, or the trace of a formula such as `#N/A` or `0`.
 const KEY_CHARS: usize = 16;
@@ -19,10 +27,7 @@ const CLIENT: &[&str] = &["client", "clientid"];
 const UNTIL: &[&str] =
     &["until", "expires", "expiry", "expirydate", "expiration", "expirationdate", "validuntil"];
 
-/// Such a column may keep a device out. Its words differ from sheet to sheet, so it is neither read nor passed over.
-const STATE: &[&str] = &["disabled", "enabled", "active", "inactive", "blocked", "revoked"];
-
-/// Messages quote nothing, because a misplaced cell may be a key.
+/// Messages quote only headings, because a misplaced cell may be a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SheetError {
     #[error(
@@ -39,91 +44,140 @@ pub enum SheetError {
         "line {0}: the row has more cells than there are headings; put a cell with the separator in quotation marks"
     )]
     Width(usize),
-    #[error("line {0}: a cell has a line break or an open quotation mark; remove it")]
+    #[error("line {0}: a cell has an open quotation mark; close or remove it")]
     Quote(usize),
     #[error(
-        "column {0} may disable devices, and is not read; delete the rows of those devices, and then the column"
+        "line {0}: the cell in column {1:?} says neither that the device is enabled nor that it is disabled; write `enabled` or `disabled`, or pass --ignore-column {1:?}"
     )]
-    State(usize),
+    State(usize, String),
+    #[error(
+        "line {0}: column {1:?} may mark devices as disabled; if it does, name it `enabled`, `disabled` or `status`, and otherwise pass --ignore-column {1:?}"
+    )]
+    PerhapsState(usize, String),
+    #[error(
+        "line {0}: the date can be read in several ways; pass --date-order dmy, mdy or ymd, or write dates like 2031-05-17"
+    )]
+    AmbiguousDate(usize),
+    #[error(
+        "line {0}: the date is a plain number, whose meaning depends on the spreadsheet; format the column like 2031-05-17"
+    )]
+    NumberAsDate(usize),
+    #[error("there is no column {0:?}; give --ignore-column a heading, or a number from 1")]
+    NoColumn(String),
+    #[error(
+        "line {0}: the row has more than {SHEET_ROW_BYTES_MAX} bytes (SHEET_ROW_BYTES_MAX); save only the columns of the devices"
+    )]
+    LongRow(usize),
+    #[error("the list has more than {SHEET_LINES_MAX} lines (SHEET_LINES_MAX); split it")]
+    TooManyLines,
+}
+
+/// Facts about a sheet that its text does not hold.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct SheetOptions<'a> {
+    /// For a sheet without a column of roles.
+    pub role: &'a str,
+    /// Columns that are not read, by heading or by number from 1.
+    pub ignored: &'a [String],
+    pub date_order: Option<DateOrder>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Sheet {
     /// A device file, in which each device has the line of its row.
     pub text: String,
-    /// The headings of the columns that were not used.
+    /// The headings of the columns that were not used. A column without a heading has its number.
     pub unused: Vec<String>,
+    /// Unused columns with a yes or a no, which may be a state under an unknown heading.
+    pub unused_flags: Vec<String>,
+    /// The number of rows that are marked as disabled.
+    pub disabled: usize,
 }
 
 impl Sheet {
-    /// `role` is for a sheet without a column of roles. `None`: the text is no CSV.
-    pub fn read(text: &str, role: &str) -> Option<Result<Self, SheetError>> {
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        let mut head = text.lines().take(TITLE_LINES).enumerate();
-        let found = head.find_map(|(at, line)| {
-            let headings = |separator| {
-                Some(cells(line, separator)).filter(|all| {
-                    column(all, NAME).is_some() && column(all, KEY).or(column(all, HASH)).is_some()
-                })
-            };
-            [b',', b';', b'\t']
-                .into_iter()
-                .find_map(|separator| Some((at, separator, headings(separator)?)))
-        });
-        let Some((at, separator, headings)) = found else {
-            let mut first_words = text.lines().filter_map(|line| line.split_whitespace().next());
-            return first_words
-                .any(|word| !word.starts_with('#') && word.contains([',', ';']))
-                .then_some(Err(SheetError::NoHeadings));
-        };
-        Some(Self::of_rows(text.lines().zip(1..).skip(at + 1), separator, &headings, role).map(
-            |mut sheet| {
-                sheet.text.insert_str(0, &"#\n".repeat(at + 1));
-                sheet
-            },
-        ))
+    /// `None`: the text is no CSV.
+    pub fn read(text: &str, options: SheetOptions<'_>) -> Option<Result<Self, SheetError>> {
+        // DOS ends a file with Ctrl-Z.
+        let text = text.trim_end_matches('\u{1a}');
+        let declared = text.strip_prefix("sep=").and_then(|rest| rest.bytes().next());
+        let separators = declared.filter(u8::is_ascii).into_iter().chain(*b",;\t|");
+        let found = separators.filter_map(|separator| find_headings(Rows::new(text, separator)));
+        if let Some((line, headings, rows)) = found.min_by_key(|(line, ..)| *line) {
+            return Some(Self::of_rows(line, headings, rows, options));
+        }
+        let mut faults = Rows::new(text, b',').take(TITLE_ROWS).filter_map(Result::err);
+        if let Some(fault) = faults.find(|fault| matches!(fault, SheetError::LongRow(_))) {
+            return Some(Err(fault));
+        }
+        let lines = text[..text.floor_char_boundary(SHEET_ROW_BYTES_MAX)].split(['\r', '\n']);
+        let mut first_words = lines.filter_map(|line| line.split_ascii_whitespace().next());
+        first_words
+            .any(|word| !word.starts_with('#') && word.contains([',', ';']))
+            .then_some(Err(SheetError::NoHeadings))
     }
 
-    fn of_rows<'a>(
-        rows: impl Iterator<Item = (&'a str, usize)>,
-        separator: u8,
-        headings: &[String],
-        role: &str,
+    fn of_rows(
+        mut written: usize,
+        mut headings: Vec<String>,
+        rows: Rows<'_>,
+        options: SheetOptions<'_>,
     ) -> Result<Self, SheetError> {
-        if let Some(at) = column(headings, STATE) {
-            return Err(SheetError::State(at + 1));
+        let mut columns: Vec<_> =
+            headings.iter().zip(1..).map(|(heading, at)| Column::new(heading, at)).collect();
+        for name in options.ignored {
+            let at = headings.iter().position(|heading| heading.eq_ignore_ascii_case(name));
+            let at = at.or_else(|| name.parse::<usize>().ok()?.checked_sub(1));
+            let at = at.filter(|at| *at < headings.len());
+            let at = at.ok_or_else(|| SheetError::NoColumn(name.clone()))?;
+            headings[at].clear();
+            columns[at].ignore();
         }
-        let columns = [NAME, HASH, KEY, ROLES, CLIENT, UNTIL].map(|words| column(headings, words));
-        let unused = headings
-            .iter()
-            .enumerate()
-            .filter(|(at, heading)| !heading.is_empty() && !columns.contains(&Some(*at)));
-        let mut sheet = Self {
-            text: String::new(),
-            unused: unused.map(|(_, heading)| heading.clone()).collect(),
-        };
-        for (line, number) in rows {
-            if line.matches('"').count() % 2 == 1 {
-                return Err(SheetError::Quote(number));
+        let fields = [NAME, HASH, KEY, ROLES, CLIENT, UNTIL].map(|words| column(&headings, words));
+        fields.iter().flatten().for_each(|at| columns[*at].use_as_field());
+        let last_enabling = columns.iter().rposition(Column::needs_yes);
+        let mut sheet = Self { text: "#\n".repeat(written), ..Self::default() };
+        for row in rows {
+            let (line, row) = row?;
+            if row.is_empty() {
+                continue;
             }
-            let row = cells(line, separator);
-            if row.iter().skip(headings.len()).any(|cell| !cell.is_empty()) {
-                return Err(SheetError::Width(number));
+            if row.len() > columns.len() {
+                return Err(SheetError::Width(line));
             }
-            if row.iter().any(|cell| !cell.is_empty()) {
-                let row = columns.map(|at| at.map(|at| row.get(at).map_or("", String::as_str)));
-                sheet.text += &device_line(row, role, number)?;
+            // A row lacks the empty cells at its end.
+            let mut off = last_enabling.is_some_and(|at| at >= row.len());
+            for (column, cell) in columns.iter_mut().zip(&row) {
+                off |= column.disables(cell, line)?;
             }
+            let cells = fields.map(|at| at.map(|at| row.get(at).map_or("", |cell| &**cell)));
+            sheet.text.extend(std::iter::repeat_n('\n', line - written - 1));
+            sheet.text += &device_line(cells, off, options, line)?;
             sheet.text.push('\n');
+            sheet.disabled += usize::from(off);
+            written = line;
+        }
+        for column in columns {
+            column.finish(&mut sheet)?;
         }
         Ok(sheet)
     }
 }
 
+/// The line of the headings, the headings, and the rows below them.
+fn find_headings(mut rows: Rows<'_>) -> Option<(usize, Vec<String>, Rows<'_>)> {
+    let (line, cells) = rows.by_ref().take(TITLE_ROWS).flatten().find(|(_, all)| {
+        column(all, NAME).is_some() && column(all, KEY).or(column(all, HASH)).is_some()
+    })?;
+    let mut headings: Vec<_> = cells.into_iter().map(Cow::into_owned).collect();
+    headings.resize(rows.width, String::new());
+    Some((line, headings, rows))
+}
+
 /// A cell is `None` if the sheet has no such column.
 fn device_line(
     [name, hash, key, roles, client, until]: [Option<&str>; 6],
-    role: &str,
+    off: bool,
+    options: SheetOptions<'_>,
     number: usize,
 ) -> Result<String, SheetError> {
     let wrong = |why| SheetError::Cell(number, why);
@@ -141,100 +195,20 @@ fn device_line(
         .map_err(wrong)?,
         None => KeyHash::of(key.filter(is_key).ok_or(SheetError::Key(number))?.as_bytes()),
     };
-    let roles =
-        roles.unwrap_or(role).split([',', ';', ' ']).filter(|role| !["", "-"].contains(role));
-    let roles: Vec<_> = roles.map(str::to_owned).collect();
-    Ok(Device::new(hash, &roles, client, until).map_err(wrong)?.line(name))
+    let roles = roles.unwrap_or(options.role).split([',', ';', ' ', '\r', '\n']);
+    let roles: Vec<_> = roles.filter(|role| !["", "-"].contains(role)).map(str::to_owned).collect();
+    let until_ms = until.map(|cell| dates::read(cell, options.date_order, number)).transpose()?;
+    let device = Device::new(hash, &roles, client, None).map_err(wrong)?;
+    Ok(Device { until_ms, off, ..device }.line(name))
 }
 
-fn column(headings: &[String], words: &[&str]) -> Option<usize> {
-    let folded = |heading: &String| {
-        heading.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "")
+fn column(headings: &[impl AsRef<str>], words: &[&str]) -> Option<usize> {
+    let is_named = |heading: &str, word: &str| {
+        let letters = heading.bytes().filter(u8::is_ascii_alphanumeric);
+        letters.map(|letter| letter.to_ascii_lowercase()).eq(word.bytes())
     };
-    words.iter().find_map(|word| headings.iter().position(|heading| folded(heading) == *word))
-}
-
-fn cells(line: &str, separator: u8) -> Vec<String> {
-    let mut reader = ReaderBuilder::new().delimiter(separator).build();
-    let (mut rest, mut buffer, mut length, mut cells) =
-        (line.as_bytes(), vec![0; line.len() + 1], 0, Vec::new());
-    loop {
-        let (result, read, written) = reader.read_field(rest, &mut buffer[length..]);
-        (rest, length) = (&rest[read..], length + written);
-        match result {
-            ReadFieldResult::InputEmpty => {}
-            ReadFieldResult::Field { .. } => {
-                cells.push(
-                    String::from_utf8_lossy(&buffer[..std::mem::take(&mut length)])
-                        .trim()
-                        .to_owned(),
-                );
-            }
-            ReadFieldResult::OutputFull | ReadFieldResult::End => return cells,
-        }
-    }
+    words.iter().find_map(|word| headings.iter().position(|one| is_named(one.as_ref(), word)))
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::devices::DeviceFile;
-
-    #[test]
-    fn a_list_gives_the_same_devices_however_it_is_saved() {
-        let hash = KeyHash::of(b"0123456789abcdef");
-        let expected = format!("#\n#\nlamp {hash} a,b client=L1\n\n");
-        let bare = hash.to_string().replace("sha256:", "").to_uppercase();
-        for text in [
-            "Batch 7\nName,Key,Roles,Client ID,Room\nlamp,0123456789abcdef,\"a, b\",L1,hall\n,,,,\n".to_owned(),
-            format!("sep=;\r\nRoom;Device;SHA-256;Role;Client\r\nhall;lamp;{bare};a,b;L1\r\n;;;;"),
-            format!("\t\rname\thash\troles\tclient_id\tRoom\r lamp \t{hash}\ta b\tL1\r\r"),
-        ] {
-            assert_eq!(
-                Sheet::read(&text, "device"),
-                Some(Ok(Sheet { text: expected.clone(), unused: vec!["Room".into()] })),
-                "{text}"
-            );
-        }
-        let plain =
-            Sheet::read("name,key\nlamp,0123456789abcdef", "device").expect("CSV").expect("valid");
-        assert_eq!(plain.text, format!("#\nlamp {hash} device\n"));
-    }
-
-    #[test]
-    fn a_fault_is_named_with_its_line() {
-        for (text, error) in [
-            ("lamp,0123456789abcdef", SheetError::NoHeadings),
-            (
-                "name,key\nlamp,0123456789abcdef\nbig lamp,k2",
-                SheetError::Cell(3, DeviceError::Name),
-            ),
-            ("name;key\nlamp;1,23456789012345E+31", SheetError::Key(2)),
-            ("name,key,Disabled\nlamp,0123456789abcdef,yes", SheetError::State(3)),
-            ("name,key\nlamp,", SheetError::Key(2)),
-            ("name,key\nlamp,#N/A", SheetError::Key(2)),
-            ("name,key\nlamp,0", SheetError::Key(2)),
-            ("name,key,note\nlamp,0123456789abcdef,\"a\nb\"", SheetError::Quote(2)),
-            ("name,key\nlamp,k,1", SheetError::Width(2)),
-            (
-                "name,key,client\nlamp,0123456789abcdef,a off",
-                SheetError::Cell(2, DeviceError::ClientId),
-            ),
-        ] {
-            assert_eq!(Sheet::read(text, "device"), Some(Err(error)), "{text}");
-        }
-        assert_eq!(Sheet::read("lamp sha256:00 a,b\n", "device"), None);
-    }
-
-    proptest! {
-        #[test]
-        fn each_row_that_is_read_is_one_device(row in "[a-c#=\", é]{0,6},[a-c]{15}[a-c\",]{0,3},[a-c#=\", -]{0,6}") {
-            if let Some(Ok(sheet)) = Sheet::read(&format!("name,key,roles\n{row}"), "device") {
-                let devices = sheet.text.lines().filter(|line| line.contains("sha256:")).count();
-                prop_assert_eq!(DeviceFile::parse(&sheet.text).map(|file| file.len()), Ok(devices));
-            }
-        }
-    }
-}
+mod tests;
