@@ -91,6 +91,36 @@ async fn a_swapped_link_and_a_new_drop_in_reload_by_themselves() {
 }
 
 #[e2e]
+async fn a_renamed_file_applies_where_the_same_text_in_a_new_file_waits() {
+    const MORE: &str = "conf.d/more.toml";
+    let rules = ["a", "b", "c", "d"].map(|topic| rule("allow", topic));
+    let files = folder(&[(FILE, &rule("allow", "main")), (MORE, &rules.concat())]);
+    let mut node = Process::start(files, &[]).await;
+    let client = node.client("client").await;
+    fs::rename(node.path(MORE), node.path("backup")).expect("renamed");
+    fs::write(node.path(MORE), &rules[0]).expect("written");
+    node.running.logs("only the beginning").await;
+    client.publish("d", "", 1).await;
+    for (text, topic) in [(rules[0].as_str(), "d"), ("", "a")] {
+        node.replace(MORE, text);
+        until("the denial", async || client.try_publish(topic, "", 1).await.is_err()).await;
+    }
+    client.publish("main", "", 1).await;
+}
+
+#[e2e]
+async fn a_renamed_token_needs_no_line_break() {
+    let (old, new) = ("0123456789abcdef0123456789\n", "fedcba9876543210fedc");
+    let config = "[listen.http]\ntoken_file = 'token'\n";
+    let files = [(FILE, config), ("token", old), ("old", old)];
+    let mut node = Process::start(folder(&files), &[]).await;
+    assert!(node.accepts("status", "old").await);
+    node.replace("token", new);
+    node.running.logs("config.reloaded").await;
+    assert!(node.accepts("status", "token").await && !node.accepts("status", "old").await);
+}
+
+#[e2e]
 async fn a_missing_empty_or_cut_file_opens_nothing() {
     let mut node = Process::start(folder(&[(FILE, &version(0))]), &[]).await;
     let client = node.client("client").await;
@@ -136,7 +166,7 @@ async fn a_cut_file_neither_shortens_nor_removes_the_token() {
     let config = "[listen.http]\ntoken_file = 'token'\n";
     let files = [(FILE, config), ("token", old), ("old", old), ("new", new), ("cut", &new[..20])];
     let mut node = Process::start(folder(&files), &[]).await;
-    node.replace("token", &new[..20]);
+    fs::write(node.path("token"), &new[..20]).expect("written");
     node.running.logs("token:1:1").await;
     assert!(node.accepts("status", "old").await && !node.accepts("status", "cut").await);
     node.replace("token", new);

@@ -23,16 +23,24 @@ pub(super) struct Files {
     pub config: Vec<File>,
     /// Password and token files.
     pub secrets: Vec<File>,
+    /// The versions that came by an atomic replacement, and so are not cut. A file that was removed in this way is empty.
+    pub whole: Vec<File>,
 }
 
 impl Files {
-    fn all(&self) -> impl Iterator<Item = &File> {
+    pub fn all(&self) -> impl Iterator<Item = &File> {
         self.config.iter().chain(&self.secrets)
     }
 
     /// Another version of `file`.
     pub fn version_of(&self, file: &File) -> Option<&File> {
         self.all().find(|one| one.path == file.path)
+    }
+
+    /// An empty version of each configuration file that `next` lacks.
+    pub fn deleted_in(&self, next: &Self) -> Vec<File> {
+        let deleted = self.config.iter().filter(|file| next.version_of(file).is_none());
+        deleted.map(|file| File::of_text(&file.path, "")).collect()
     }
 
     /// The text of another version of `file`. Empty when there is none.
@@ -63,11 +71,13 @@ impl Snapshot {
     pub fn successor(
         &self,
         config_files: Vec<File>,
+        whole: Vec<File>,
         pushed: Option<File>,
         sources: &Sources,
         watched: &mut Vec<PathBuf>,
     ) -> Result<Candidate, ConfigError> {
-        reject(config_files.iter().filter_map(|file| self.emptied(file)))?;
+        let drop_ins = config_files.iter().skip(1).filter(|file| !whole.contains(file));
+        reject(config_files.iter().take(1).chain(drop_ins).filter_map(|file| self.emptied(file)))?;
         let mut loaded =
             Config::load_files(&config_files, pushed.as_ref(), sources, self.hooks.check)?;
         let (config, changes) = self.config.reloaded(&loaded.config);
@@ -76,7 +86,7 @@ impl Snapshot {
         if !changes.restart.is_empty() {
             loaded.check_until_restart(&config)?;
         }
-        let files = Files { config: config_files, secrets: read_secrets(&secrets) };
+        let files = Files { config: config_files, secrets: read_secrets(&secrets), whole };
         let snapshot = Self { config, files, pushed, hooks: self.hooks };
         // A file that was unusable at the start must not block other changes.
         let is_new = |file: &&File| self.files.version_of(file) != Some(file);
@@ -113,6 +123,9 @@ impl Snapshot {
         let (path, text) = (Some(&file.path), text(file)?);
         if self.config.security.user.iter().any(|user| user.password_file.as_ref() == path) {
             password_lines(file)?;
+        }
+        if self.files.whole.contains(file) {
+            return Ok(());
         }
         check_whole(previous, &text).map_err(|why| issue(file, 1, why))
     }

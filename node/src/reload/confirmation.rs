@@ -8,31 +8,38 @@ use toml::{Table, Value};
 use super::candidate::{Snapshot, issue};
 use crate::config::sections::sink::Sink;
 use crate::config::sections::source::Source;
-use crate::config::{Acl, Config, Effect, File, Issue, Listener};
+use crate::config::{Acl, Config, Effect, Issue, Listener};
 
-/// Tables that an automatic reload accepts as deleted from the end of a file, such as a user with a rule. Lower: plain
-/// revocations wait for an explicit reload; higher: a cut file disconnects more users.
+/// Tables that an automatic reload accepts as deleted from the end of a file that was written in place, such as a user with a
+/// rule. Lower: plain revocations wait for an explicit reload; higher: a cut file disconnects more users.
 pub const TABLES_DELETED_MAX: usize = 2;
 
 /// The reason why `next` needs an explicit reload, at the last line of the file that changed.
 pub(super) fn needed(running: &Snapshot, next: &Snapshot) -> Option<Issue> {
-    let deleted = running.files.config.iter().filter(|file| next.files.version_of(file).is_none());
-    let deleted: Vec<_> = deleted.map(|file| File::of_text(&file.path, "")).collect();
-    next.files.config.iter().chain(&deleted).find_map(|file| {
+    let deleted = running.files.deleted_in(&next.files);
+    let changed = || {
+        let all = next.files.config.iter().chain(&deleted);
+        all.filter(|file| running.files.version_of(file) != Some(file))
+    };
+    let has_replacement = changed().any(|file| next.files.whole.contains(file));
+    changed().find_map(|file| {
+        // One swap may also bring new files, which have no end to lose.
+        let is_whole = next.files.whole.contains(file)
+            || (has_replacement && running.files.version_of(file).is_none());
         let (old, new) = (running.files.text_of(file), file.text().ok()?);
         if old == new {
             return None;
         }
         let reason = opened(&running.config, &next.config).or_else(|| {
             let lost = || lost_restriction(&running.config, &next.config);
-            (!has_same_end(&old, &new)).then(|| cut_text(&old, &new).or_else(lost))?
+            (!is_whole && !has_same_end(&old, &new)).then(|| cut_text(&old, &new).or_else(lost))?
         })?;
         let help = "if the file is complete, confirm it with `outpost config reload` or SIGHUP";
         Some(issue(file, new.lines().count().max(1), format!("{reason}; {help}")))
     })
 }
 
-/// Changes that turn a whole check off.
+/// Changes that turn a whole check off. They wait also after an atomic replacement, as they do in a push.
 pub(super) fn opened(old: &Config, new: &Config) -> Option<String> {
     let mut listeners = old.listeners().into_iter().zip(new.listeners());
     let opens = |(old, new): (Listener, Listener)| {

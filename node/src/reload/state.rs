@@ -2,6 +2,7 @@
 
 mod pushed;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use super::candidate::{Candidate, Files, Snapshot, read_secrets, secret_paths};
 use super::trial::OnTrial;
 use super::{ConfigHooks, LiveConfig, Outcome, Parts, Status, confirmation};
 use crate::config::{Config, ConfigError, File, Layers, Sources, sha256};
+use crate::system::replacements::Replacements;
 
 /// The part in the list of problems, and the place of issues in a configuration without a file.
 const NAME: &str = "configuration";
@@ -36,6 +38,7 @@ pub(crate) struct State {
     tried: Files,
     /// The secret files of the running configuration and of a rejected one.
     watched: Vec<PathBuf>,
+    replacements: Replacements,
     live: watch::Sender<Arc<Config>>,
     pub(super) status: Status,
     /// At a leaf: the push that is on trial or was taken back, and the times of its trial.
@@ -62,7 +65,8 @@ impl State {
             None => (config, None),
         };
         let watched = secret_paths(&config, hooks);
-        let files = Files { config: config_files, secrets: read_secrets(&watched) };
+        let files =
+            Files { config: config_files, secrets: read_secrets(&watched), whole: Vec::new() };
         // The file may have changed since it was loaded, so the first poll checks it.
         let tried = if sources.file.is_some() { Files::default() } else { files.clone() };
         let running = Snapshot { config, files, pushed, hooks };
@@ -72,11 +76,14 @@ impl State {
             running,
             tried,
             watched,
+            replacements: Replacements::default(),
             live,
             status: Status::default(),
             on_trial,
             trial,
         };
+        // Replacements are noticed from the first read on.
+        state.read();
         state.update_status(state.running.config.sha256());
         state.status.layers_at_start = Arc::clone(&state.status.layers);
         state
@@ -95,7 +102,7 @@ impl State {
     }
 
     /// The contents of the files, when they differ from those of the last reload.
-    pub(super) fn changed_files(&self) -> Option<Files> {
+    pub(super) fn changed_files(&mut self) -> Option<Files> {
         Some(self.read()).filter(|files| *files != self.tried)
     }
 
@@ -133,12 +140,20 @@ impl State {
         }
     }
 
-    fn read(&self) -> Files {
+    fn read(&mut self) -> Files {
         let config = match &self.sources.file {
             Some(file) => File::read_with_drop_ins(file),
             None => self.running.files.config.clone(),
         };
-        Files { config, secrets: read_secrets(&self.watched) }
+        let files = Files { config, secrets: read_secrets(&self.watched), whole: Vec::new() };
+        let deleted = self.running.files.deleted_in(&files);
+        let texts = if self.sources.file.is_some() { 0 } else { files.config.len() };
+        let on_disk = || files.all().skip(texts).chain(&deleted);
+        let paths: BTreeSet<_> = on_disk().map(|file| file.path.as_path()).collect();
+        self.replacements.retain(|path| paths.contains(path));
+        let whole =
+            on_disk().filter(|file| self.replacements.is_whole(&file.path)).cloned().collect();
+        Files { whole, ..files }
     }
 
     fn candidate(
@@ -146,7 +161,8 @@ impl State {
         files: Vec<File>,
         pushed: Option<File>,
     ) -> Result<Candidate, Vec<String>> {
-        let next = self.running.successor(files, pushed, &self.sources, &mut self.watched);
+        let whole = self.tried.whole.clone();
+        let next = self.running.successor(files, whole, pushed, &self.sources, &mut self.watched);
         self.watched.sort();
         self.watched.dedup();
         next.map_err(|error| lines(&error))

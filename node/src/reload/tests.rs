@@ -163,11 +163,16 @@ fn files(text: &str) -> Vec<File> {
 fn start(text: &str) -> Snapshot {
     let config =
         Config::load_files(&files(text), None, &Sources::default(), HOOKS.check).unwrap().config;
-    let files = Files { config: files(text), secrets: read_secrets(&secret_paths(&config, HOOKS)) };
+    let files = Files {
+        config: files(text),
+        secrets: read_secrets(&secret_paths(&config, HOOKS)),
+        whole: Vec::new(),
+    };
     Snapshot { config, files, pushed: None, hooks: HOOKS }
 }
 
 fn next(running: &Snapshot, text: &str) -> Result<Candidate, String> {
-    let next = running.successor(files(text), None, &Sources::default(), &mut Vec::new());
+    let next =
+        running.successor(files(text), Vec::new(), None, &Sources::default(), &mut Vec::new());
     next.map_err(|error| error.to_string())
 }

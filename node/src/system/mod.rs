@@ -8,6 +8,7 @@ mod groups;
 pub mod memory;
 pub mod program;
 pub mod random;
+pub(crate) mod replacements;
 pub mod systemd;
 pub mod tasks;
 pub mod thread_guard;

@@ -122,6 +122,12 @@ async fn a_bad_file_changes_nothing_and_a_swapped_one_is_read() {
         expect(&[&gw], "fan", key, true).await;
     }
     assert!(!gw.admits("lamp", "one").await && !gw.has_problem("devices_file").await);
+    for (content, is_admitted) in [(fan.trim_end(), true), ("", false)] {
+        fs::write(site.path("new"), content).unwrap();
+        fs::rename(site.path("new"), &gw.devices).unwrap();
+        expect(&[&gw], "fan", "two", is_admitted).await;
+        until("the warning", async || gw.has_problem("next start would refuse").await).await;
+    }
 }
 
 #[e2e]

@@ -13,6 +13,7 @@ use super::Devices;
 use crate::config::LiveConfig;
 use crate::health::problems::Problems;
 use crate::system::allocator;
+use crate::system::replacements::Replacements;
 
 /// Name among the node's problems.
 const PART: &str = "security.devices_file";
@@ -22,7 +23,10 @@ pub(super) struct Watched {
     is_configured: bool,
     path: Option<PathBuf>,
     follower: Follower,
+    replacements: Replacements,
     error: Option<String>,
+    /// The file is in force in spite of the error, because it was replaced atomically.
+    is_excused: bool,
 }
 
 /// The text of a device file. Errors of the content have the kind `InvalidData`.
@@ -62,14 +66,15 @@ impl Devices {
     pub(crate) fn read_file_now(&self) -> Result<(), String> {
         let mut file = self.0.file.lock();
         file.read_if_changed(self);
-        file.problem(self).map_or(Ok(()), Err)
+        file.problem(self).filter(|_| !file.is_excused).map_or(Ok(()), Err)
     }
 
     /// `false`: no file is configured.
     fn poll(&self, problems: &Problems) -> bool {
-        let mut file = self.0.file.lock();
+        let file = &mut *self.0.file.lock();
         if let Some(path) = file.path.clone()
-            && let Some(text) = file.follower.poll(&[&path], || read_text(&path))
+            && let Some(text) =
+                file.follower.poll(&[&path], || file.replacements.read(&path, || read_text(&path)))
         {
             file.apply(&path, text, self);
         }
@@ -97,16 +102,32 @@ impl Watched {
 
     fn read_if_changed(&mut self, devices: &Devices) {
         if let Some(path) = self.path.clone()
-            && let Some(text) = self.follower.poll_now(&[&path], || read_text(&path))
+            && let Some(text) = self
+                .follower
+                .poll_now(&[&path], || self.replacements.read(&path, || read_text(&path)))
         {
             self.apply(&path, text, devices);
         }
     }
 
-    fn apply(&mut self, path: &Path, text: io::Result<String>, devices: &Devices) {
-        match text.and_then(|text| DeviceFile::parse(&text).map_err(invalid)) {
+    fn apply(
+        &mut self,
+        path: &Path,
+        (text, is_whole): (io::Result<String>, bool),
+        devices: &Devices,
+    ) {
+        let mut excused = None;
+        let content = text.and_then(|text| match DeviceFile::parse(&text) {
+            Err(why @ (FileError::Empty | FileError::Unterminated(_))) if is_whole => {
+                excused = Some(format!("{}: {why}", path.display()));
+                DeviceFile::parse(&(text + "\n#\n")).map_err(invalid)
+            }
+            parsed => parsed.map_err(invalid),
+        });
+        self.is_excused = excused.is_some() && content.is_ok();
+        match content {
             Ok(content) => {
-                self.error = None;
+                self.error = excused;
                 if devices.content().as_deref() != Some(&content) {
                     info!("read {} devices from {}", content.len(), path.display());
                     devices.set_content(Some(content));
@@ -125,6 +146,9 @@ impl Watched {
 
     fn problem(&self, devices: &Devices) -> Option<String> {
         let state = match devices.content() {
+            Some(_) if self.is_excused => {
+                "The file is in force, but the next start would refuse it"
+            }
             Some(_) => "The devices read before stay in force",
             None => "No device can log in until the file is readable",
         };

@@ -18,6 +18,7 @@ use tracing::warn;
 use super::source::{self, SourceError};
 use crate::config::{Jwt, check_whole, without_credentials};
 use crate::system::clock;
+use crate::system::replacements::Replacements;
 
 /// Time for a fetch that a login waits for. Other logins may wait behind that one.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,6 +38,7 @@ pub(super) struct Keyring {
     file: PathBuf,
     dialer: Dialer,
     follower: Mutex<Follower>,
+    replacements: Mutex<Replacements>,
     loaded: Mutex<Loaded>,
     /// Locked during a fetch.
     refresh: Mutex<Refresh>,
@@ -64,12 +66,13 @@ impl Keyring {
             file,
             dialer,
             follower: Mutex::default(),
+            replacements: Mutex::default(),
             loaded: Mutex::default(),
             refresh: Mutex::default(),
             counters: Arc::clone(counters),
         };
         // The first updates report the cause of missing keys.
-        let _ = ring.load(source::read(&ring.file));
+        let _ = ring.load(ring.read().0, false);
         ring
     }
 
@@ -110,9 +113,9 @@ impl Keyring {
             }
             Some(_) => {}
             None => {
-                let read = self.follower.lock().poll(&[&self.file], || source::read(&self.file));
-                if let Some(bytes) = read {
-                    self.report(&self.file.to_string_lossy(), self.load(bytes).err());
+                let read = self.follower.lock().poll(&[&self.file], || self.read());
+                if let Some((bytes, may_be_cut)) = read {
+                    self.report(&self.file.to_string_lossy(), self.load(bytes, may_be_cut).err());
                 }
             }
         }
@@ -134,8 +137,8 @@ impl Keyring {
 
     fn fetch(&self, url: &str, refresh: &mut Refresh, timeout: Duration) {
         self.counters.fetches.fetch_add(1, Relaxed);
-        let loaded =
-            self.load(source::fetch(url, self.config.cafile.as_deref(), timeout, &self.dialer));
+        let loaded = self
+            .load(source::fetch(url, self.config.cafile.as_deref(), timeout, &self.dialer), false);
         if let Ok(bytes) = &loaded {
             refresh.handle_success(clock::now().mono_ms);
             self.keep(bytes);
@@ -145,11 +148,24 @@ impl Keyring {
         self.report(&without_credentials(url), loaded.err());
     }
 
-    fn load(&self, bytes: Result<Vec<u8>, SourceError>) -> Result<Vec<u8>, SourceError> {
+    /// `true`: the file is a secret that may be cut. The format of other keys shows a cut.
+    fn read(&self) -> (Result<Vec<u8>, SourceError>, bool) {
+        let read = || source::read(&self.file);
+        if self.config.secret_file.is_none() {
+            return (read(), false);
+        }
+        let (bytes, is_whole) = self.replacements.lock().read(&self.file, read);
+        (bytes, !is_whole)
+    }
+
+    fn load(
+        &self,
+        bytes: Result<Vec<u8>, SourceError>,
+        may_be_cut: bool,
+    ) -> Result<Vec<u8>, SourceError> {
         let bytes = bytes?;
         if self.loaded.lock().bytes.as_ref() != Some(&bytes) {
-            if let (Some(_), Some(previous)) = (&self.config.secret_file, &self.loaded.lock().bytes)
-            {
+            if may_be_cut && let Some(previous) = &self.loaded.lock().bytes {
                 check_whole(&decode(previous)?, &decode(&bytes)?).map_err(SourceError::Cut)?;
             }
             let keys = Arc::new(source::parse(&self.config, &bytes)?);
@@ -197,5 +213,10 @@ mod tests {
             ring.update();
             assert_eq!([Arc::ptr_eq(&first, &ring.keys()), ring.problem().is_some()], [is_cut; 2]);
         }
+        let second = ring.keys();
+        replace_file(&file, &[b'c'; 36], 0o600).expect("replaced");
+        ring.update();
+        ring.update();
+        assert!(!Arc::ptr_eq(&second, &ring.keys()), "a renamed file is whole");
     }
 }

@@ -6,6 +6,7 @@ use outpost_security::digest;
 use tracing::warn;
 
 use crate::config::{File, TOKEN_CHARS_MIN, check_whole, line_of};
+use crate::system::replacements::Replacements;
 
 #[derive(Default)]
 pub(crate) struct TokenFile {
@@ -13,6 +14,7 @@ pub(crate) struct TokenFile {
     sha256: Option<String>,
     text: String,
     is_damaged: bool,
+    replacements: Replacements,
 }
 
 impl TokenFile {
@@ -30,8 +32,11 @@ impl TokenFile {
         if self.file != file {
             *self = Self { file: file.to_owned(), ..Self::default() };
         }
-        let text = File::read(file).text()?;
-        check_whole(&self.text, &text)?;
+        let (text, is_whole) = self.replacements.read(file, || File::read(file).text());
+        let text = text?;
+        if !is_whole {
+            check_whole(&self.text, &text)?;
+        }
         let token = line_of(&text, 0);
         if token.chars().count() < TOKEN_CHARS_MIN {
             return Err(format!("it has fewer than {TOKEN_CHARS_MIN} characters"));

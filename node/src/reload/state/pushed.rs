@@ -65,7 +65,13 @@ impl State {
         let pushed = text.map(|text| File::of_text(NAME, text));
         let sections = pushed.as_ref().map(File::sections);
         let files = self.running.files.config.clone();
-        let next = self.running.successor(files, pushed, &self.sources, &mut Vec::new());
+        let next = self.running.successor(
+            files,
+            self.tried.whole.clone(),
+            pushed,
+            &self.sources,
+            &mut Vec::new(),
+        );
         let next = next.map_err(|error| lines(&error))?;
         if sections.as_ref().is_some_and(Vec::is_empty) {
             return Err(vec![format!("a push needs one of {}", PUSHED_SECTIONS.join(", "))]);
