@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -56,6 +57,9 @@ impl Origin {
         Self { listener: BRIDGE_LISTENER.into(), remote, certificate: None }
     }
 }
+
+/// Distinguishes the devices that have had one name. Only the gate reads the bits.
+pub type Tenure = NonZeroU64;
 
 pub type Roles = Arc<[Role]>;
 
@@ -216,9 +220,19 @@ pub trait Gate: Send + Sync + fmt::Debug {
         None
     }
 
-    /// Whether this client id is listed with this user, so that it replaces sessions of other users.
+    /// Whether this client id is listed with this user or is the name of this device, so that it replaces sessions of other users.
     fn owns_client_id(&self, _identity: &Identity) -> bool {
         false
+    }
+
+    /// The tenure that a session of this client keeps. An anonymous client has one if its id is the name of a device.
+    fn tenure(&self, _identity: &Identity) -> Option<Tenure> {
+        None
+    }
+
+    /// Brings the tenure of a session up to date. `None`: its device was removed.
+    fn review_tenure(&self, _user: &str, kept: Tenure) -> Option<Tenure> {
+        Some(kept)
     }
 
     /// Checks an earlier login again. Quick.
@@ -270,6 +284,11 @@ pub trait Gate: Send + Sync + fmt::Debug {
 
     /// Whether a client may connect with a will that it may not publish. The will is checked again when it is due.
     fn admits_forbidden_wills(&self) -> bool {
+        false
+    }
+
+    /// Whether a client that calls itself a bridge is trusted with this answer of the shadow service.
+    fn is_shadow_bridge(&self, _who: &Identity, _topic: &str) -> bool {
         false
     }
 

@@ -1,6 +1,6 @@
 //! Topics that clients may not use, whatever the access rules say.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use outpost_shadow::parse_topic;
 
@@ -53,8 +53,8 @@ pub fn is_from_jobs(topic: &str) -> bool {
 
 /// The reason for refusing a publish of a shadow's `accepted`, `rejected`, `delta` or `documents`.
 ///
-/// `bridge` is the publisher, if it is a bridge. A bridge may bring these messages in from another broker. Any device can
-/// call itself a bridge, so the shadow with the bridge's own user name or client id stays closed.
+/// `bridge` is the publisher, if it is a bridge that may bring these messages in from another broker. The shadow with the
+/// bridge's own user name or client id stays closed.
 pub fn shadow_refusal(topic: &str, bridge: Option<&Identity>) -> Option<&'static str> {
     let (request, last_level) = topic.starts_with('$').then(|| topic.rsplit_once('/'))??;
     let is_answer = matches!(last_level, "accepted" | "rejected" | "delta" | "documents");
@@ -63,7 +63,7 @@ pub fn shadow_refusal(topic: &str, bridge: Option<&Identity>) -> Option<&'static
         bridge.client_id != *key.thing && bridge.user.as_deref() != Some(&key.thing)
     };
     (!bridge.is_some_and(is_of_another)).then_some(
-        "only the node and bridges publish a shadow's accepted, rejected, delta and documents",
+        "only the node and bridges publish a shadow's accepted, rejected, delta and documents; a bridge of another broker needs its user name in security.shadow_bridges, and another name than the thing",
     )
 }
 
@@ -88,17 +88,18 @@ pub(crate) fn below_jobs(topic: &str) -> Option<(&str, &str)> {
 }
 
 /// The roots of the node's hardware devices, such as `hw/lamp`. A device owns the level below its root, except `set`.
+/// A root has the name of the device's only writable value, if the configuration determines it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DeviceTopics(pub BTreeSet<String>);
+pub struct DeviceTopics(pub BTreeMap<String, Option<String>>);
 
 impl DeviceTopics {
     pub fn contains(&self, topic: &str) -> bool {
-        let is_owned = |(root, level): (&str, &str)| level != "set" && self.0.contains(root);
+        let is_owned = |(root, level): (&str, &str)| level != "set" && self.0.contains_key(root);
         !self.0.is_empty() && topic.rsplit_once('/').is_some_and(is_owned)
     }
 
     pub fn is_command(&self, topic: &str) -> bool {
-        topic.strip_suffix("/set").is_some_and(|to| self.0.contains(to) || self.contains(to))
+        topic.strip_suffix("/set").is_some_and(|to| self.0.contains_key(to) || self.contains(to))
     }
 }
 

@@ -18,6 +18,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
         leeway_s: 0,
         roles_claim: Some("a.b.c"),
         api_role_claim: None,
+        trusts_email: false,
     };
     assert!(Token::parse(bytes).and_then(|token| token.verify(&keys, &rules, 0)).is_err());
 });

@@ -22,6 +22,7 @@ use ports::Ports;
 
 use crate::audit::{Audit, Upkeep};
 use crate::auth::access::Access;
+use crate::auth::defaults::Defaults;
 use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
 use crate::cluster::ClusterPart;
@@ -142,12 +143,12 @@ impl Node {
         let builder = features::Builder::default();
         let listeners = Listeners::open(&config, &clock, &outages, builder.gateways());
         crate::system::allocator::fit_to(config.limits.memory_budget());
-        let store = open_store(&config).await?;
+        let problems = Problems::default();
+        let (store, defaults) = open_store(&config, problems.clone()).await?;
         let own = own_row(&config, &store);
         let (registry, devices) = open_registry(&config, &store, own.as_ref().map(site)).await?;
         let audit = Audit::new(&config.node.data_dir, config.log.audit_bytes_max as u64);
-        let tokens = Tokens::new(&config, &clock);
-        let problems = Problems::default();
+        let tokens = Tokens::new(&config, &clock, defaults);
         let access = Access::new(&config, &devices, &tokens, &registry, &problems, &audit)
             .map_err(StartError::Part)?;
         let gate = Arc::clone(&access.gate);
@@ -182,6 +183,7 @@ impl Node {
         let features = builder.build(&context, &sources, &hooks).await.map_err(StartError::Part)?;
 
         let shard = shard_config(&config, id, store.store_id());
+        gate.set_hardware(&shard.device_topics);
         let data_thread_spec = DataThreadSpec {
             shard,
             store: Arc::clone(&store),
@@ -373,7 +375,10 @@ async fn close(mut store: Arc<DiskStore>) {
     }
 }
 
-async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
+async fn open_store(
+    config: &Config,
+    problems: Problems,
+) -> Result<(Arc<DiskStore>, Defaults), StartError> {
     let path = config.node.data_dir.clone();
     let options = Options {
         backlog_bytes_max: config.limits.store_backlog_bytes_max,
@@ -382,10 +387,10 @@ async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
     };
     let opened = spawn_blocking({
         let path = path.clone();
-        move || DiskStore::open(path, options)
+        move || DiskStore::open(path, options).map(|store| (Defaults::of(&store, problems), store))
     });
-    let store = match opened.await {
-        Ok(Ok(store)) => store,
+    let (defaults, store) = match opened.await {
+        Ok(Ok(opened)) => opened,
         Ok(Err(source)) => return Err(StartError::Store { path, source }),
         Err(error) => return Err(StartError::Part(format!("opening the store failed: {error}"))),
     };
@@ -398,7 +403,7 @@ async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
             "store.set_aside: {aside} is a damaged store that was set aside; stop the node and run `outpost store salvage {path}` to recover its data"
         );
     }
-    Ok(Arc::new(store))
+    Ok((Arc::new(store), defaults))
 }
 
 async fn open_registry(
@@ -408,11 +413,13 @@ async fn open_registry(
 ) -> Result<(Registry, Devices), StartError> {
     let (store, file) = (Arc::clone(store), config.security.devices_file.clone());
     let site = config.site_names();
+    let node = config.cluster.is_some().then(|| config.node.name.clone());
     let opened = spawn_blocking(move || {
         let registry = Registry::open(&store).map_err(|error| error.to_string())?;
         registry.set_leaf(&*store, own.as_ref())?;
         let devices = Devices::new(&registry);
         site.into_iter().for_each(|site| devices.set_site(site));
+        node.iter().for_each(|name| devices.set_node(name));
         devices.set_file(file.as_deref());
         Ok((registry, devices))
     });

@@ -64,6 +64,7 @@ async fn a_bridge_of_this_node_brings_answers_in() {
 #[e2e]
 async fn a_bridge_of_another_broker_brings_in_all_answers_but_those_of_its_own_name() {
     let node = TestNode::start().await;
+    node.reload(|config| config.security.shadow_bridges = Some(vec!["*".into()])).await;
     let mut app = Client::connect(node.mqtt(), Options::v5("app")).await;
     app.subscribe("$aws/things/#", 1).await;
     let link = format!("connection up\naddress {}\nremote_clientid lamp", node.mqtt());

@@ -268,6 +268,41 @@ async fn a_proxy_says_where_the_client_is() {
 }
 
 #[e2e]
+async fn a_proxy_names_the_certificate_and_its_checks_are_no_refusals() {
+    let proxied = |name, client_certificate| Listener {
+        proxy_protocol: true,
+        client_certificate,
+        ..Pki::new().listener(name, Transport::Tcp)
+    };
+    let listeners =
+        vec![proxied("named", Some(ClientCertificate::Required)), proxied("plain", None)];
+    let node = start(|config| config.listener = listeners).await;
+    let signature = b"\r\n\r\n\0\r\nQUIT\n";
+    let local = [&signature[..], b"\x20\0\0\0"].concat();
+    for check in [&b""[..], b"PROXY TCP4 127.0.0.1 127.0.0.1 44820 2001\r\n", &local] {
+        let mut wire = Wire::open(node.listener("named")).await;
+        wire.send(check).await;
+        wire.shut_down().await;
+        wire.closed().await;
+    }
+    // Whether the client is known by its certificate. `None`: it is refused.
+    let enter = async |listener, client, verify| {
+        let mut wire = Wire::open(node.listener(listener)).await;
+        let ssl = [0x20, 0, 12, client, 0, 0, 0, verify];
+        wire.send(&[&signature[..], b"\x21\x11\0\x1b", &[9; 12], &ssl, b"\x22\0\x04lamp"].concat())
+            .await;
+        assert_eq!(wire.enter(&connect(5, listener)).await?, 0);
+        let found = http::get(node.http(), &format!("/api/v1/client?id={listener}")).await.1;
+        Some(found.to_string().contains("lamp"))
+    };
+    assert_eq!([enter("named", 7, 0).await, enter("plain", 7, 0).await], [Some(true), Some(false)]);
+    let limits = Arc::clone(&node.listeners().named("named").expect("it is there").limits);
+    assert_eq!(Refusal::ALL.map(|why| limits.refusals(why)).iter().sum::<u64>(), 0);
+    assert_eq!([enter("named", 1, 0).await, enter("named", 7, 21).await], [None, None]);
+    node.stop().await;
+}
+
+#[e2e]
 async fn a_stranger_has_one_deadline_for_everything_and_so_many_bytes() {
     let pki = Pki::new();
     let node = start(|config| {

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use outpost_security::acl::ShortCommand;
+
 use crate::state::{Acl, AclType, Links, Role, State};
 
 #[derive(Debug, Clone, Copy)]
@@ -71,6 +73,26 @@ impl State {
     ) -> Option<Decision<'a>> {
         let decision = self.decide(who, access, filter);
         (!decision.allow && matches!(decision.cause, Cause::Rule(..))).then_some(decision)
+    }
+
+    /// The rule that denies the value of a command, as in [`outpost_security::acl::Acl::value_denial`].
+    pub fn value_denial<'a>(
+        &'a self,
+        who: Subject<'a>,
+        command: ShortCommand<'_>,
+    ) -> Option<Decision<'a>> {
+        let (short, user) = (command.topic(), who.user.unwrap_or_default());
+        let holds = |acl: &&Acl| {
+            let own =
+                command.value_topic(&acl.topic.replace("%c", who.client_id).replace("%u", user));
+            acl.matches(who, Access::Send, &own)
+                && !acl.matches(who, Access::Send, &short)
+                && !self.decide(who, Access::Send, &own).allow
+        };
+        self.find_in_roles(who, |name, role| {
+            let acl = role?.acls.iter().filter(|acl| !acl.allow).find(holds)?;
+            Some(Decision { allow: false, cause: Cause::Rule(name, acl) })
+        })
     }
 
     /// The first rules of a subject, in the order of evaluation.

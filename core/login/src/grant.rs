@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use outpost_security::acl::ShortCommand;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -107,6 +108,19 @@ impl Grant {
                 self.is_complete.then(|| (false, "the acl of the login lacks the topic".into()))
             }
         }
+    }
+
+    /// The entry that denies the value of the command in `facts`, as in [`outpost_security::acl::Acl::value_denial`].
+    pub fn value_denial(&self, facts: &Facts<'_>, value: Option<&str>) -> Option<String> {
+        let command = ShortCommand { root: facts.topic.strip_suffix("/set")?, value };
+        self.entries.iter().filter(|entry| !entry.allows && !entry.matches(facts)).find_map(
+            |entry| {
+                let topic = command.value_topic(&entry.topic);
+                let own = Facts { topic: &topic, ..*facts };
+                let (allows, why) = self.decide(&own).filter(|_| entry.matches(&own))?;
+                (!allows).then_some(why)
+            },
+        )
     }
 
     pub fn decides_any(&self) -> bool {

@@ -180,6 +180,7 @@ impl Attempt {
             leeway_s: LEEWAY_S,
             roles_claim: None,
             api_role_claim: None,
+            trusts_email: false,
         };
         let token = Token::parse(tokens.id_token.as_bytes()).map_err(JwtError::reason)?;
         token.verify(keys, &rules, wall_ms).map_err(|error| match error {
@@ -222,6 +223,12 @@ pub fn add_userinfo(claims: &mut Claims, body: &[u8]) -> Result<(), &'static str
     if more.get("sub") != claims.get("sub") {
         return Err("its UserInfo is about another person");
     }
+    // A flag holds only for the address beside it.
+    match claims.get("email") {
+        Some(address) if more.get("email") != Some(address) => _ = more.remove("email_verified"),
+        None if more.contains_key("email_verified") => _ = claims.remove("email_verified"),
+        _ => {}
+    }
     more.append(claims);
     *claims = more;
     Ok(())
@@ -234,6 +241,8 @@ pub fn person_name<'a>(claims: &'a Claims, claim: Option<&str>) -> Option<&'a st
         .as_ref()
         .map_or(&usual[..], std::slice::from_ref)
         .iter()
+        // The name gives no right, so only an address that is known to be unverified is passed over.
+        .filter(|claim| jwt::check_email(claims, claim, true).is_ok())
         .find_map(|claim| jwt::user_name(claims, claim).ok())
 }
 

@@ -50,6 +50,8 @@ pub(crate) struct Listener {
     origins: Option<Vec<String>>,
     connections: Option<i64>,
     has_proxy: bool,
+    /// The `user_from` for certificates that the proxy has verified. `None`: clients need no such certificate.
+    proxy_user_from: Option<&'static str>,
     pub mount_point: Option<String>,
     /// `use_username_as_clientid`: `%c` stands for the user name.
     pub is_id_the_name: bool,
@@ -269,7 +271,9 @@ impl Listeners {
 impl Listener {
     pub fn names(&self) -> Names {
         let Logins { passwords, acl, has_dynsec, anonymous } = &self.logins;
-        if self.tls.as_ref().is_some_and(|tls| tls.gives_names) {
+        if self.tls.as_ref().is_some_and(|tls| tls.gives_names)
+            || self.proxy_user_from == Some("cn")
+        {
             Names::Certificates
         } else if passwords.is_some() || *has_dynsec || !anonymous {
             Names::Passwords
@@ -318,6 +322,12 @@ impl Listener {
         if let Some(line) = section.take_set("proxy_protocol_v2_require_tls", notes) {
             sources.obstacles.push((line.at, "this listener stays closed; let the proxy refuse clients without TLS, remove this line and import again"));
         }
+        let proxy = section.take("enable_proxy_protocol", notes);
+        let is_certified = proxy.as_ref().is_some_and(|line| line.word() == "2")
+            && tls.is_none()
+            && section.take_set("require_certificate", notes).is_some();
+        let proxy_user_from = is_certified
+            .then(|| section.take_set("use_identity_as_username", notes).map_or("none", |_| "cn"));
         let connections =
             section.take("max_connections", notes).and_then(|line| line.number(notes));
         Self {
@@ -329,7 +339,8 @@ impl Listener {
             tls,
             origins: if is_websocket { origins(section, bind, notes) } else { None },
             connections: connections.filter(|count| *count > 0).map(|count| count.min(10_000_000)),
-            has_proxy: section.take("enable_proxy_protocol", notes).is_some(),
+            has_proxy: proxy.is_some(),
+            proxy_user_from,
             mount_point: mount_point.map(|line| line.value),
             is_id_the_name: own_id.is_some(),
             logins: Logins::default(),
@@ -405,6 +416,8 @@ impl Listener {
             .set_some("mount_point", self.mount_point.clone());
         table
             .set_some("proxy_protocol", self.has_proxy.then_some(true))
+            .set_some("client_certificate", self.proxy_user_from.map(|_| "required"))
+            .set_some("user_from", self.proxy_user_from)
             .set_some("connections_max", self.connections);
         table
     }

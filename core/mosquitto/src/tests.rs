@@ -51,6 +51,14 @@ fn a_cafile_alone_asks_no_client_for_a_certificate() {
 }
 
 #[test]
+fn certificates_behind_a_proxy_stay_required() {
+    let conf = "allow_anonymous true\nlistener 1884\nenable_proxy_protocol 2\nrequire_certificate true\nuse_identity_as_username true";
+    let listener = config(&imported(&[("mosquitto.conf", conf)]))["listener"][0].clone();
+    assert_eq!(listener["client_certificate"], "required".into());
+    assert_eq!(listener["user_from"], "cn".into());
+}
+
+#[test]
 fn clients_and_bridges_that_may_stop_working_or_gain_access_are_named() {
     let listener = "allow_anonymous true\nlistener 8883\n";
     for (more, words) in [

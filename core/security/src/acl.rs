@@ -13,6 +13,7 @@ mod config;
 mod hidden;
 mod mosquitto;
 mod partial;
+mod short_command;
 mod template;
 mod tree;
 
@@ -25,6 +26,7 @@ use outpost_model::topic::TopicError;
 pub use config::{Access, AclConfig, Effect, Rule, Who, glob_matches};
 pub use hidden::hidden_rules;
 use partial::Readers;
+pub use short_command::ShortCommand;
 use tree::Tree;
 
 /// Rules of an ACL. Lower: a site that lists every device is rejected (`%c` avoids the list); higher: a subscription

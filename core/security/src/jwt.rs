@@ -31,6 +31,8 @@ pub struct Rules<'a> {
     pub leeway_s: u32,
     pub roles_claim: Option<&'a str>,
     pub api_role_claim: Option<&'a str>,
+    /// An address without `email_verified` counts as verified.
+    pub trusts_email: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,7 +85,7 @@ impl JwtError {
             }
             Self::Use => "the token's token_use is not security.jwt.token_use",
             Self::UnverifiedEmail => {
-                "the token's email gives the user name or a role, and email_verified is not true"
+                "the token's email gives the user name or a role, and email_verified is not true; set trust_email if the provider verifies addresses without sending that claim"
             }
             Self::NoExpiry => "the token has no exp in seconds since 1970",
             Self::Expired => "the token has expired",
@@ -123,6 +125,11 @@ impl Token<'_> {
             return Err(JwtError::Use);
         }
         let until_ms = self.valid_until(wall_ms, u64::from(rules.leeway_s) * 1_000)?;
+        for claim in
+            [Some(rules.user_claim), rules.roles_claim, rules.api_role_claim].into_iter().flatten()
+        {
+            check_email(&self.claims, claim, rules.trusts_email)?;
+        }
         let subject = user_name(&self.claims, rules.user_claim)?;
         let roles = self.roles(rules.roles_claim)?.into_iter().map(str::to_owned).collect();
         let api_role =
@@ -151,13 +158,13 @@ impl Token<'_> {
 
 /// The user name in a claim.
 pub fn user_name<'a>(claims: &'a Map<String, Value>, claim: &str) -> Result<&'a str, JwtError> {
-    let name = verified(claims, claim)?.and_then(Value::as_str);
+    let name = find(claims, claim).and_then(Value::as_str);
     name.filter(|name| is_name(name) && !name.starts_with('$')).ok_or(JwtError::Subject)
 }
 
 /// The roles in a claim, which may be missing.
 pub fn roles_in<'a>(claims: &'a Map<String, Value>, claim: &str) -> Result<Vec<&'a str>, JwtError> {
-    let value = verified(claims, claim)?;
+    let value = find(claims, claim);
     let entries = match value {
         // Only scopes are lists within one text (RFC 8693, §4.2). A role "site admin" is not the role "admin".
         Some(Value::String(words)) if matches!(claim, "scope" | "scp") => {
@@ -182,25 +189,28 @@ pub fn roles_in<'a>(claims: &'a Map<String, Value>, claim: &str) -> Result<Vec<&
     Ok(roles)
 }
 
-/// A claim that gives a name or a right. Many issuers let people enter any address as their `email`.
-fn verified<'a>(
-    claims: &'a Map<String, Value>,
+/// Whether a claim has e-mail addresses: `email` or `emails`, also at the end of a path or of a name as in Auth0.
+pub fn is_email(claim: &str) -> bool {
+    matches!(claim.rsplit(['.', '/', ':']).next(), Some("email" | "emails"))
+}
+
+/// Checks a claim that gives a name or a right. Many issuers let people enter any address as their `email`. `is_trusted`
+/// decides when the issuer has sent no flag.
+pub fn check_email(
+    claims: &Map<String, Value>,
     claim: &str,
-) -> Result<Option<&'a Value>, JwtError> {
-    let is_unverified = |flag: &Value| {
-        let is_true = *flag == true
+    is_trusted: bool,
+) -> Result<(), JwtError> {
+    let Some(address) = find(claims, claim).filter(|_| is_email(claim)) else { return Ok(()) };
+    let is_true = |flag: &Value| {
+        *flag == true
             || *flag == 1
-            || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        !is_true
+            || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"))
     };
-    let value = find(claims, claim);
-    if value.is_some()
-        && claim == "email"
-        && claims.get("email_verified").is_some_and(is_unverified)
-    {
-        return Err(JwtError::UnverifiedEmail);
-    }
-    Ok(value)
+    let of_same_address =
+        || claims.get("email_verified").filter(|_| claims.get("email") == Some(address));
+    let flag = find(claims, &format!("{claim}_verified")).or_else(of_same_address);
+    flag.map_or(is_trusted, is_true).then_some(()).ok_or(JwtError::UnverifiedEmail)
 }
 
 fn is_grant(value: &Value) -> bool {

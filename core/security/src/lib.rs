@@ -13,6 +13,7 @@ pub mod jwt;
 pub mod password;
 pub mod pem;
 pub mod proxy_line;
+pub mod proxy_tlv;
 pub mod psk;
 pub mod renewal;
 pub mod scram;

@@ -124,7 +124,7 @@ fn parsed(der: &[u8]) -> Option<X509Certificate<'_>> {
 }
 
 /// Accepts only names that are valid in a log line and a CONNECT.
-fn usable(name: &str) -> Option<String> {
+pub(crate) fn usable(name: &str) -> Option<String> {
     let good =
         (1..=SUBJECT_NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(char::is_control);
     good.then(|| name.to_owned())

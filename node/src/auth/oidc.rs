@@ -13,6 +13,7 @@ use outpost_system::tls::Trust;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::defaults::Defaults;
 use super::jwt::source::JWKS_BYTES_MAX;
 use crate::config::{Config, LiveConfig, Oidc, first_line, is_safe_url};
 use crate::health::problems::Problems;
@@ -70,7 +71,9 @@ impl Default for SignIns {
 impl Oidc {
     /// Identifies the settings that have shaped a session.
     pub(crate) fn terms(&self) -> u32 {
-        fingerprint(format!("{:?}", (&self.issuer, &self.client_id, &self.roles_claim)).as_bytes())
+        let terms = (&self.issuer, &self.client_id, &self.roles_claim);
+        let trust = self.trust_email.map(|it| it.to_string()).unwrap_or_default();
+        fingerprint(format!("{terms:?}{trust}").as_bytes())
     }
 }
 
@@ -100,13 +103,21 @@ impl SignIns {
         cookie: &str,
         (code, state): (String, &str),
         wall_ms: u64,
+        defaults: Defaults,
     ) -> Result<Person, SignInError> {
         let attempt = Attempt::resume(self.key.as_bytes(), cookie, state, clock::now().mono_ms);
         let late = "this node has not begun this sign-in for this browser within the last ten minutes; try again. A load \
                     balancer before several nodes must keep each browser at one node (sticky sessions)";
         let attempt = attempt.ok_or_else(|| SignInError::Refused(late.into()))?;
         self.in_turn(config, move |this, config, oidc| {
-            this.redeem(config, oidc, &attempt, &code, wall_ms)
+            this.redeem(
+                config,
+                oidc,
+                &attempt,
+                &code,
+                wall_ms,
+                defaults.trusts_email(oidc.trust_email),
+            )
         })
         .await
     }
@@ -188,6 +199,7 @@ impl SignIns {
         attempt: &Attempt,
         code: &str,
         wall_ms: u64,
+        trusts_email: bool,
     ) -> Result<Person, SignInError> {
         let away = |why: String| SignInError::Unavailable(unusable(oidc, &why));
         let (provider, redirect_url) = (self.discover(config, oidc)?, redirect_url(config));
@@ -215,9 +227,10 @@ impl SignIns {
             .verify(&tokens, &keys, &client, wall_ms)
             .map_err(|why| SignInError::Refused(why.into()))?;
         let name_claim = oidc.user_claim.as_deref();
-        if [&*oidc.roles_claim, name_claim.unwrap_or("sub")]
+        let lacks_claim = [&*oidc.roles_claim, name_claim.unwrap_or("sub")]
             .iter()
-            .any(|claim| jwt::find(&claims, claim).is_none())
+            .any(|claim| jwt::find(&claims, claim).is_none());
+        if (lacks_claim || jwt::check_email(&claims, &oidc.roles_claim, trusts_email).is_err())
             && let (Some(url), Some(token)) = (&provider.userinfo_url, &tokens.access_token)
         {
             let more = get(config, oidc, url, Some(&format!("Bearer {token}"))).map_err(away)?;
@@ -228,12 +241,9 @@ impl SignIns {
                 "the provider sends no usable name in security.oidc.user_claim".into(),
             )
         };
-        let values = match jwt::roles_in(&claims, &oidc.roles_claim) {
-            Err(why @ jwt::JwtError::UnverifiedEmail) => {
-                return Err(SignInError::Refused(why.reason().into()));
-            }
-            values => values.unwrap_or_default(),
-        };
+        jwt::check_email(&claims, &oidc.roles_claim, trusts_email)
+            .map_err(|why| SignInError::Refused(why.reason().into()))?;
+        let values = jwt::roles_in(&claims, &oidc.roles_claim).unwrap_or_default();
         let listed = oidc.admin.iter().chain(&oidc.operator).chain(&oidc.viewer);
         Ok(Person {
             name: oidc::person_name(&claims, name_claim).ok_or_else(nameless)?.to_owned(),

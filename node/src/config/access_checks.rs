@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use outpost_model::TopicFilter;
 use outpost_model::topic::check_name;
 use outpost_security::acl::{self, Acl, AclConfig, Effect, Who, hidden_rules};
 
@@ -12,6 +13,15 @@ impl Checks<'_> {
     pub(super) fn access(&mut self, config: &Config) {
         self.roles(config);
         self.named_listeners(config);
+        for prefix in config.security.hardware_prefixes.iter().flatten() {
+            if TopicFilter::new(prefix.as_str()).is_err() || prefix.ends_with('/') {
+                self.wrong(
+                    "security.hardware_prefixes",
+                    format!("{prefix:?} is no filter for a topic_prefix"),
+                    "write it like \"hw\" or \"+/hw\"",
+                );
+            }
+        }
         if let Some(acl) = config.acl().filter(|_| !self.has_issue("security.acl")) {
             self.idle_rules(&acl);
             self.order_of_mosquitto(config, &acl);

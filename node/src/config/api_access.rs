@@ -63,6 +63,9 @@ section! {
         pub roles_claim: Option<String> = None;
         /// Claim with `viewer`, `operator` or `admin` for the HTTP API. Left out: tokens have no API role.
         pub api_role_claim: Option<String> = None;
+        /// Vouches that the provider verifies each `email`, although it sends no `email_verified`. Left out: `false`; with a store
+        /// from 0.2 or earlier, `true`.
+        pub trust_email: Option<bool> = None;
     }
 }
 

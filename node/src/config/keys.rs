@@ -177,6 +177,7 @@ section! {
         /// Revocation list (PEM) of those CAs. Left out: a certificate is valid until it expires.
         pub client_crl: Option<PathBuf> = None;
         /// Use of client certificates. Left out: `required` when there is a `client_ca`, else `off`.
+        /// On a `tcp` or `ws` listener with `proxy_protocol`, the certificate is the one that the proxy has verified.
         pub client_certificate: Option<ClientCertificate> = None;
         /// The name in the client certificate that replaces the user name of CONNECT. A certificate without that name
         /// is refused.
@@ -386,6 +387,13 @@ section! {
         /// Admits a client whose will the access rules forbid, as Mosquitto does. Such a will is never published.
         /// `false`: the client is refused at CONNECT.
         pub admit_forbidden_wills: bool = false;
+        /// User names of other brokers' bridges that may publish the `accepted`, `rejected`, `delta` and `documents` of shadows.
+        /// `*` matches any characters, and by itself anonymous bridges too. Left out: none; with a store from 0.2 or earlier, all.
+        pub shadow_bridges: Option<Vec<String>> = None;
+        /// Filters for the `topic_prefix` of other nodes' hardware, such as `["hw", "+/hw"]`. A rule that denies
+        /// `PREFIX/DEVICE/VALUE/set` there also denies `PREFIX/DEVICE/set`. Left out: every prefix in a cluster; none on a single
+        /// node, or with a store from 0.2 or earlier.
+        pub hardware_prefixes: Option<Vec<String>> = None;
         /// Issuers whose JSON Web Tokens serve as MQTT passwords and as bearer tokens of the HTTP API.
         pub jwt: Vec<Jwt> = Vec::new();
         /// An HTTP service that decides logins and rights, as for EMQX 5 or mosquitto-go-auth. Left out: none.

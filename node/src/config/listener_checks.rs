@@ -115,6 +115,13 @@ impl Listener {
         self.client_certificate.unwrap_or(by_ca)
     }
 
+    /// Whether a proxy ends TLS, and names the client's certificate in its PROXY header.
+    pub fn takes_proxy_certificates(&self) -> bool {
+        self.proxy_protocol
+            && !self.has_certificate()
+            && self.certificates() != ClientCertificate::Off
+    }
+
     pub fn has_dtls(&self) -> bool {
         let has_keys = self.psk_file.is_some() || self.names_certificates();
         self.transport == Transport::Coaps || (self.transport == Transport::MqttSn && has_keys)
@@ -331,7 +338,15 @@ impl Checks<'_> {
             }
         }
         let asks = listener.certificates() != ClientCertificate::Off;
-        if asks && listener.client_ca.is_none() {
+        if listener.takes_proxy_certificates() {
+            if listener.user_from == UserFrom::Uri {
+                useless(
+                    "user_from",
+                    "a PROXY header has only the common name".into(),
+                    "leave it out",
+                );
+            }
+        } else if asks && listener.client_ca.is_none() {
             let why = "client certificates cannot be checked without client_ca";
             useless("client_certificate", why.into(), "add client_ca = \"ca.pem\"");
         }

@@ -149,6 +149,9 @@ section! {
         pub operator: Vec<String> = Vec::new();
         /// Values that give the API role `viewer`.
         pub viewer: Vec<String> = Vec::new();
+        /// Vouches that the provider verifies each `email`, although it sends no `email_verified`. Left out: `false`; with a store
+        /// from 0.2 or earlier, `true`.
+        pub trust_email: Option<bool> = None;
         /// Seconds until a person signs in again. Lower: more sign-ins; higher: a change at the provider applies later.
         pub session_s: u32 = 3_600, if Range(1, 43_200);
     }

@@ -47,6 +47,10 @@ impl Parts {
     /// Runs before the snapshot is published.
     pub(super) fn prepare(&self, config: &Config) -> Result<(), String> {
         self.access.configure(config)?;
+        // Before the devices start, so that no command reaches a device that the gate lacks.
+        let shard =
+            (self.shard_config)(config, NodeId::from_name(&config.node.name), self.store_id);
+        self.access.gate.set_hardware(&shard.device_topics);
         self.listeners.set_limits(config);
         log::set_level(&config.log);
         Ok(())

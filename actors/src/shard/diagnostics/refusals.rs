@@ -40,6 +40,8 @@ pub enum RefusalKind {
     /// New access rules forbid topics of a subscription.
     SubscriptionRevoked,
     Dropped,
+    /// A message was accepted above a limit.
+    LimitExceeded,
 }
 
 impl RefusalKind {
@@ -52,6 +54,7 @@ impl RefusalKind {
             Self::SubscribeRefused => "subscribe_refused",
             Self::SubscriptionRevoked => "subscription_revoked",
             Self::Dropped => "dropped",
+            Self::LimitExceeded => "limit_exceeded",
         }
     }
 }
@@ -322,6 +325,17 @@ impl Notes<'_> {
         self.note(RefusalKind::Dropped, subject, why, "what was queued for it".into(), count);
     }
 
+    pub(crate) fn note_exceeded(
+        &mut self,
+        session: u32,
+        topic: &str,
+        reason: ReasonCode,
+        detail: String,
+    ) {
+        let subject = (self.sessions.client_id_of(session), topic);
+        self.note(RefusalKind::LimitExceeded, subject, name(reason), detail.into(), 1);
+    }
+
     pub(crate) fn note_revoked(&mut self, session: u32, filter: &str, detail: String) {
         let subject = (self.sessions.client_id_of(session), filter);
         let why = name(ReasonCode::NotAuthorized);
@@ -375,7 +389,8 @@ impl Refusing<'_> {
         let slot = self.sessions.get(session).filter(|_| reason == ReasonCode::NotAuthorized);
         if slot.is_some()
             && action == Action::Publish
-            && let Some(why) = self.sessions.owner_refusal_for(session, topic, self.config)
+            && let Some(why) =
+                self.sessions.owner_refusal_for(session, topic, self.config, self.gate)
         {
             return why.to_owned();
         }
@@ -430,6 +445,8 @@ fn why_refused(action: Action, topic: &str, reason: ReasonCode) -> &'static str 
             "the disk, the memory or the queue of a receiver is full"
         }
         ReasonCode::NotAuthorized => refusal(action, topic).unwrap_or("no access rule allows it"),
+        ReasonCode::PacketTooLarge => "the message is too large (listen.mqtt.packet_max_bytes)",
+        ReasonCode::TopicNameInvalid => "the topic is too long, or has too many levels",
         _ => "",
     }
 }

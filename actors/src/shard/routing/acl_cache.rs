@@ -71,7 +71,7 @@ impl Router {
         config: &ShardConfig,
     ) -> bool {
         if refusal(Action::Publish, topic).is_some()
-            || sessions.owner_refusal_for(session, topic, config).is_some()
+            || sessions.owner_refusal_for(session, topic, config, gate).is_some()
         {
             return false;
         }

@@ -81,11 +81,15 @@ impl Sessions {
         session: u32,
         topic: &str,
         config: &ShardConfig,
+        gate: &dyn Gate,
     ) -> Option<&'static str> {
         config.owner_refusal(topic).or_else(|| {
             shadow_refusal(topic, None)?;
             let bridge = self.get(session).filter(|slot| slot.kind != Kind::Client);
-            shadow_refusal(topic, bridge.map(SessionSlot::identity).as_ref())
+            let is_trusted = |slot: &&SessionSlot| {
+                slot.kind == Kind::Own || gate.is_shadow_bridge(&slot.identity(), topic)
+            };
+            shadow_refusal(topic, bridge.filter(is_trusted).map(SessionSlot::identity).as_ref())
         })
     }
 }

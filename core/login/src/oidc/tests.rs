@@ -105,6 +105,11 @@ fn an_id_token_has_to_be_for_this_client_and_this_sign_in() {
         (Some("ann@plant"), &json!("https://id"))
     );
     assert_eq!(person_name(&claims, Some("name")), None);
+    for (address, is_verified) in [("other@plant", false), ("ann@plant", true)] {
+        let more = json!({ "sub": "7", "email": address, "email_verified": true });
+        add_userinfo(&mut claims, more.to_string().as_bytes()).unwrap();
+        assert_eq!(jwt::check_email(&claims, "email", false).is_ok(), is_verified);
+    }
 }
 
 fn provider(change: &Value) -> Result<Provider, String> {

@@ -22,6 +22,7 @@ const RULES: Rules<'_> = Rules {
     leeway_s: 30,
     roles_claim: Some("realm.roles"),
     api_role_claim: Some("https://id.example/api"),
+    trusts_email: false,
 };
 
 #[test]
@@ -119,6 +120,20 @@ fn tokens_of_real_providers_give_their_user_and_roles() {
     }
     let claimed = json!({ "email": "admin", "email_verified": "false" });
     assert_eq!(check(roles("email"), claimed.clone()), Err(JwtError::UnverifiedEmail));
+    let unverified = Err(JwtError::UnverifiedEmail);
+    for claim in ["email", "emails", "https://id.example/email"] {
+        assert_eq!(check(roles(claim), json!({ claim: "a@b" })), unverified);
+        assert!(
+            check(Rules { trusts_email: true, ..roles(claim) }, json!({ claim: "a@b" })).is_ok()
+        );
+        assert!(
+            check(roles(claim), json!({ claim: "a@b", "email": "a@b", "email_verified": true }))
+                .is_ok()
+        );
+    }
+    let of_another = json!({ "custom:email": "boss@b", "email": "a@b", "email_verified": true });
+    assert_eq!(check(roles("custom:email"), of_another), unverified);
+    assert_eq!(check(Rules { trusts_email: true, ..by_email }, claimed.clone()), unverified);
     let api_by_email = Rules { api_role_claim: Some("email"), ..RULES };
     assert_eq!(check(api_by_email, claimed), Err(JwtError::UnverifiedEmail));
 }

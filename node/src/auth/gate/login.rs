@@ -231,7 +231,7 @@ impl NodeGate {
         }
     }
 
-    fn has_accounts(&self, Policy { settings, dynsec }: &Policy) -> bool {
+    fn has_accounts(&self, Policy { settings, dynsec, .. }: &Policy) -> bool {
         let has_file = settings.has_devices_file || settings.has_dynsec_file;
         has_file
             || !settings.users.is_empty()

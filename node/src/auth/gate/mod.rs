@@ -9,27 +9,32 @@ mod rules;
 mod service_access;
 mod service_login;
 mod settings;
+mod short_commands;
 #[cfg(test)]
 mod tests;
 mod token;
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use outpost_actors::ports::{
-    Action, Admission, Credential, Credentials, Gate, Identity, Method, Origin, Proof, Roles,
-    Standing,
+    Action, Admission, BRIDGE_LISTENER, Credential, Credentials, Gate, Identity, Method, Origin,
+    Proof, Roles, Standing,
 };
 use outpost_actors::questions::{
     AccessQuestion, Later, LoginAnswer, LoginQuestion, Question, Verdict,
 };
+use outpost_actors::reserved::DeviceTopics;
 use outpost_actors::shard::Mount;
+use outpost_devices::Tenure;
 use outpost_security::devices::Device;
 use outpost_security::{acl, scram};
 use parking_lot::{Mutex, RwLock};
 
+use crate::auth::defaults::{Defaults, SHADOW_BRIDGES};
 use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
 use crate::auth::password_cache::PasswordCache;
@@ -63,6 +68,8 @@ pub struct NodeGate {
 struct Policy {
     settings: Arc<Settings>,
     dynsec: Arc<outpost_dynsec::State>,
+    hardware: Arc<DeviceTopics>,
+    defaults: Defaults,
 }
 
 enum Account<'a> {
@@ -74,8 +81,16 @@ enum Account<'a> {
 impl NodeGate {
     /// Fails for an invalid rule.
     pub fn new(config: &Config, devices: Devices, tokens: Tokens) -> Result<Self, String> {
-        let settings = Settings::new(&stored::over(config, devices.registry()))?;
-        let policy = Policy { settings: settings.into(), dynsec: Arc::default() };
+        let (whole, defaults) =
+            (stored::over(config, devices.registry()), tokens.defaults().clone());
+        let settings = Settings::new(&whole)?;
+        defaults.review(&whole);
+        let policy = Policy {
+            settings: settings.into(),
+            dynsec: Arc::default(),
+            hardware: Arc::default(),
+            defaults,
+        };
         Ok(Self {
             policy: policy.into(),
             config: Mutex::new(config.clone()),
@@ -93,19 +108,21 @@ impl NodeGate {
     /// Replaces users, roles and rules. After an error the old ones stay.
     pub fn configure(&self, config: &Config) -> Result<(), String> {
         let mut current = self.config.lock();
-        let settings = Settings::new(&stored::over(config, self.devices.registry()))?;
+        let whole = stored::over(config, self.devices.registry());
+        let settings = Settings::new(&whole)?;
         self.services.configure(config)?;
         self.devices.set_file(config.security.devices_file.as_deref());
         self.tokens.configure(config);
         current.clone_from(config);
-        self.set_settings(settings);
+        self.set_settings(settings, &whole);
         Ok(())
     }
 
     /// Puts the stored people, passwords and rules in force. Blocks.
     pub(crate) fn refresh_stored(&self) -> Result<(), String> {
         let config = self.config.lock();
-        self.set_settings(Settings::new(&stored::over(&config, self.devices.registry()))?);
+        let whole = stored::over(&config, self.devices.registry());
+        self.set_settings(Settings::new(&whole)?, &whole);
         Ok(())
     }
 
@@ -114,9 +131,10 @@ impl NodeGate {
         self.account(&self.policy.read(), name).is_some()
     }
 
-    fn set_settings(&self, settings: Settings) {
+    fn set_settings(&self, settings: Settings, config: &Config) {
         // The old version is freed outside the lock.
         let _old = std::mem::replace(&mut self.policy.write().settings, Arc::new(settings));
+        self.tokens.defaults().review(config);
         self.changed();
     }
 
@@ -255,8 +273,32 @@ impl Gate for NodeGate {
             Some(Account::User(user)) => {
                 user.client_ids.iter().any(|pattern| acl::glob_matches(pattern, &who.client_id))
             }
+            Some(Account::Device(_))
+                if who.user.as_deref() == Some(&*self.devices.whole_name(&who.client_id)) =>
+            {
+                true
+            }
             account => account.is_some_and(|account| account.client_id() == Some(&who.client_id)),
         }
+    }
+
+    fn tenure(&self, who: &Identity) -> Option<NonZeroU64> {
+        let name = who.user.as_deref().unwrap_or(&who.client_id);
+        let tenure = match (self.account(&self.policy.read(), name), &who.user) {
+            (Some(Account::Device(_)), Some(_)) => self.devices.tenure(name)?,
+            (Some(Account::Device(_)), None) => Tenure::STRANGER,
+            (None, Some(_))
+                if self.devices.content().is_some() && self.devices.is_removed(name) =>
+            {
+                Tenure::STRANGER
+            }
+            _ => return None,
+        };
+        Some(tenure.to_bits())
+    }
+
+    fn review_tenure(&self, user: &str, kept: NonZeroU64) -> Option<NonZeroU64> {
+        self.devices.review(user, Tenure::from_bits(kept)).map(Tenure::to_bits)
     }
 
     fn mount_point(&self, who: &Identity) -> Option<Mount> {
@@ -316,8 +358,20 @@ impl Gate for NodeGate {
         self.policy.read().settings.admits_forbidden_wills
     }
 
+    fn is_shadow_bridge(&self, who: &Identity, topic: &str) -> bool {
+        let (policy, user) = (self.policy.read(), who.user.as_deref().unwrap_or_default());
+        match &policy.settings.shadow_bridges {
+            _ if user == BRIDGE_LISTENER => true,
+            Some(names) => names.iter().any(|pattern| acl::glob_matches(pattern, user)),
+            None => {
+                policy.decide(self.authority(&policy, who), Action::Publish, topic).allows()
+                    && policy.defaults.excuse(&SHADOW_BRIDGES)
+            }
+        }
+    }
+
     fn allows_all(&self) -> bool {
-        let Policy { settings, dynsec } = &*self.policy.read();
+        let Policy { settings, dynsec, .. } = &*self.policy.read();
         settings.acl.is_none()
             && settings.mounts.is_empty()
             && dynsec.clients().len() == 0

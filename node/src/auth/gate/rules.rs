@@ -24,6 +24,8 @@ pub(super) enum Verdict<'a> {
     Rule(&'a Acl, acl::Decision),
     Dynsec(dynsec::Decision<'a>),
     Fixed(bool, &'static str),
+    /// The denial of the value behind a short command.
+    OfValue(Box<Self>),
 }
 
 impl NodeGate {
@@ -88,7 +90,11 @@ impl Policy {
                 self.decide_by_rules(&Subject { site, ..subject }, action, topic)
             }
             Authority::Dynsec(subject) => {
-                Verdict::Dynsec(self.dynsec.decide(subject, dynsec_access(action), topic))
+                let verdict =
+                    Verdict::Dynsec(self.dynsec.decide(subject, dynsec_access(action), topic));
+                self.unless_value_is_denied(verdict, action, topic, |command| {
+                    self.dynsec.value_denial(subject, command).map(Verdict::Dynsec)
+                })
             }
             Authority::Service(subject) => {
                 let mount = self.settings.mount_point(&subject).filter(|_| !topic.starts_with('$'));
@@ -133,7 +139,10 @@ impl Policy {
             }
             (None, _) => Verdict::Fixed(!is_control(topic), "there are no access rules"),
             (Some(acl), Action::Publish) => {
-                Verdict::Rule(acl, acl.decide(who, acl::Action::Write, topic))
+                let verdict = Verdict::Rule(acl, acl.decide(who, acl::Action::Write, topic));
+                self.unless_value_is_denied(verdict, action, topic, |command| {
+                    Some(Verdict::Rule(acl, acl.value_denial(who, command)?))
+                })
             }
             (Some(acl), Action::Receive) => {
                 Verdict::Rule(acl, acl.decide(who, acl::Action::Read, topic))
@@ -147,6 +156,20 @@ impl Policy {
                 Verdict::Rule(acl, decision)
             }
         }
+    }
+
+    fn unless_value_is_denied<'a>(
+        &self,
+        verdict: Verdict<'a>,
+        action: Action,
+        topic: &str,
+        find: impl FnOnce(acl::ShortCommand<'_>) -> Option<Verdict<'a>>,
+    ) -> Verdict<'a> {
+        if !verdict.allows() {
+            return verdict;
+        }
+        self.value_denial(action, topic, find)
+            .map_or(verdict, |denial| Verdict::OfValue(Box::new(denial)))
     }
 
     fn has_dynsec_for_anonymous(&self, who: &Identity) -> bool {
@@ -164,6 +187,7 @@ impl Verdict<'_> {
             Self::Rule(_, decision) => decision.allow,
             Self::Dynsec(decision) => decision.allow,
             Self::Fixed(allows, _) => *allows,
+            Self::OfValue(_) => false,
         }
     }
 }
@@ -179,6 +203,10 @@ impl fmt::Display for Verdict<'_> {
                 }
             }
             Self::Dynsec(decision) => decision.fmt(f),
+            Self::OfValue(denial) => write!(
+                f,
+                "{denial}, because DEVICE/set stands for DEVICE/VALUE/set (security.hardware_prefixes)"
+            ),
             Self::Fixed(_, why) => write!(f, "{word}: {why}"),
         }
     }

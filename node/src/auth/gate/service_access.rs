@@ -44,11 +44,13 @@ impl NodeGate {
             );
         };
         let mount = self.mount_point(who).map(|mount| mount.prefix).unwrap_or_default();
-        if let Some((allows, why)) = grant.decide(&with_topic(
-            &Facts::default(),
-            question,
-            &as_emqx_has_it(question, &mount),
-        )) {
+        let topic = as_emqx_has_it(question, &mount);
+        let facts = with_topic(&Facts::default(), question, &topic);
+        let denial = self.policy.read().value_denial(question.action, &question.topic, |command| {
+            grant.value_denial(&facts, command.value)
+        });
+        if let Some((allows, why)) = denial.map(|why| (false, why)).or_else(|| grant.decide(&facts))
+        {
             return own(allows, format!("{} by the login service: {why}", word(allows)));
         }
         if service.decides_topics() {
@@ -79,12 +81,36 @@ impl NodeGate {
         }
     }
 
+    /// The rules of the service are unknown, so a short command needs the right to its value's own topic too.
     pub(super) async fn decide_by_service(
         &self,
         asked: &AccessQuestion,
         lane: Lane,
     ) -> Result<Verdict, Failure> {
-        let AccessQuestion { origin, identity, question, .. } = asked;
+        let question = &asked.question;
+        if let Some(verdict) = self.decide_without_call(&asked.identity, question) {
+            return Ok(verdict);
+        }
+        let short = self.decide_topic(asked, question, lane).await?;
+        let topic = self.policy.read().value_topic(question.action, &question.topic);
+        let Some(topic) = topic.filter(|_| short.allows) else { return Ok(short) };
+        let question = Question { topic: topic.into(), ..question.clone() };
+        let own = self.decide_topic(asked, &question, lane).await?;
+        let lasts_ms = short.lasts_ms.min(own.lasts_ms);
+        if own.allows || self.policy.read().excuses_short_command() {
+            return Ok(Verdict { lasts_ms, ..short });
+        }
+        let why = format!("{}, because the topic stands for {}", own.why, question.topic).into();
+        Ok(Verdict { allows: false, lasts_ms, why })
+    }
+
+    async fn decide_topic(
+        &self,
+        asked: &AccessQuestion,
+        question: &Question,
+        lane: Lane,
+    ) -> Result<Verdict, Failure> {
+        let AccessQuestion { origin, identity, .. } = asked;
         if let Some(verdict) = self.decide_without_call(identity, question) {
             return Ok(verdict);
         }

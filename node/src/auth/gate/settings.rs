@@ -29,6 +29,9 @@ pub(super) struct Settings {
     /// Never in a cluster, where peers choose the node for a share group without the rights of its members.
     pub grants_partial_shares: bool,
     pub admits_forbidden_wills: bool,
+    pub shadow_bridges: Option<Vec<String>>,
+    pub hardware_prefixes: Option<Vec<String>>,
+    pub is_in_cluster: bool,
     pub users: BTreeMap<String, UserEntry>,
     /// Users with SCRAM-SHA-256. Absent when there are none.
     pub scram: Option<Arc<ScramUsers>>,
@@ -101,6 +104,9 @@ impl Settings {
             grants_partial_shares: config.security.grant_all_subscriptions
                 && config.cluster.is_none(),
             admits_forbidden_wills: config.security.admit_forbidden_wills,
+            shadow_bridges: config.security.shadow_bridges.clone(),
+            hardware_prefixes: config.security.hardware_prefixes.clone(),
+            is_in_cluster: config.cluster.is_some(),
             scram: ScramUsers::new(verifiers),
             acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
             mounts: roles

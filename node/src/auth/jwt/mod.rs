@@ -15,6 +15,7 @@ use outpost_system::follow::POLL_INTERVAL;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use crate::auth::defaults::Defaults;
 use crate::config::{Config, Jwt};
 use crate::health::problems::Problems;
 use crate::system::blocking::spawn_blocking;
@@ -39,18 +40,20 @@ pub struct Tokens {
     issuers: Arc<RwLock<Arc<[Issuer]>>>,
     counters: Arc<Counters>,
     clock: CertificateClock,
+    defaults: Defaults,
 }
 
 struct Issuer {
     config: Jwt,
     /// Fingerprint of the settings that have shaped a login.
     terms: u32,
+    trusts_email: bool,
     ring: Arc<Keyring>,
 }
 
 impl Tokens {
-    pub fn new(config: &Config, clock: &CertificateClock) -> Self {
-        let tokens = Self { clock: clock.clone(), ..Self::default() };
+    pub fn new(config: &Config, clock: &CertificateClock, defaults: Defaults) -> Self {
+        let tokens = Self { clock: clock.clone(), defaults, ..Self::default() };
         tokens.configure(config);
         tokens
     }
@@ -71,11 +74,15 @@ impl Tokens {
                     Arc::new(ring.succeeding(earlier.map(Arc::as_ref)))
                 }
             };
-            Issuer::new(jwt, ring)
+            Issuer::new(jwt, ring, self.defaults.trusts_email(jwt.trust_email))
         };
         let new = config.security.jwt.iter().map(issuer).collect();
         *self.issuers.write() = new;
         self.counters.changes.send_modify(|count| *count += 1);
+    }
+
+    pub(crate) fn defaults(&self) -> &Defaults {
+        &self.defaults
     }
 
     pub fn is_empty(&self) -> bool {
@@ -156,13 +163,15 @@ impl Observe for Tokens {
 }
 
 impl Issuer {
-    fn new(config: &Jwt, ring: Arc<Keyring>) -> Self {
+    fn new(config: &Jwt, ring: Arc<Keyring>, trusts_email: bool) -> Self {
         let Jwt { issuer, user_prefix, any_client_id, roles, roles_claim, .. } = config;
         let audience =
             (config.all_audiences(), &config.audience_claim, &config.token_use, &config.user_claim);
         let terms =
             format!("{:?}", (issuer, audience, user_prefix, any_client_id, roles, roles_claim));
-        Self { config: config.clone(), terms: fingerprint(terms.as_bytes()), ring }
+        // Without the key, the terms stay those that 0.2 has stored with wills.
+        let terms = terms + &config.trust_email.map(|it| it.to_string()).unwrap_or_default();
+        Self { config: config.clone(), terms: fingerprint(terms.as_bytes()), trusts_email, ring }
     }
 
     fn verify(&self, token: &Token<'_>, clock: &CertificateClock) -> Result<Claims, JwtError> {
@@ -175,6 +184,7 @@ impl Issuer {
             leeway_s: self.config.leeway_s,
             roles_claim: self.config.roles_claim.as_deref(),
             api_role_claim: self.config.api_role_claim.as_deref(),
+            trusts_email: self.trusts_email,
         };
         let keys = self.ring.keys();
         match token.verify(&keys, &rules, clock.now_ms()) {

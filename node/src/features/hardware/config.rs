@@ -89,7 +89,15 @@ pub(super) fn with_faults(config: &Config) -> (HardwareConfig, Vec<Fault>) {
 }
 
 pub(super) fn device_topics(config: &Config) -> DeviceTopics {
-    let root = |device: &DeviceConfig| format!("{}/{}", device.topic_prefix, device.name);
+    let drivers = Drivers::built_in();
+    let only_value = |device: &DeviceConfig| {
+        let resources = (drivers.get(&device.driver)?.resources)(device).ok()?;
+        let mut writable = resources.into_iter().filter(|resource| resource.writable);
+        writable.next().filter(|_| writable.next().is_none()).map(|resource| resource.name)
+    };
+    let root = |device: &DeviceConfig| {
+        (format!("{}/{}", device.topic_prefix, device.name), only_value(device))
+    };
     DeviceTopics(hardware_config(config).device.iter().map(root).collect())
 }
 

@@ -170,7 +170,9 @@ impl<P: ShardPort> IoWorker<P> {
         }
         let (listening, host) = (Arc::clone(listening), Rc::clone(self));
         self.spawn(async move {
-            host.handshake_ended(accepted.handshake(&listening, host.reactor()).await);
+            if let Some(outcome) = accepted.handshake(&listening, host.reactor()).await {
+                host.handshake_ended(outcome);
+            }
         });
     }
 

@@ -61,18 +61,19 @@ impl Accepted {
         Established { origin: origin(listening, remote, None), stream: Stream::Tcp(socket), permit }
     }
 
-    /// `Err`: the connection was refused and counted.
+    /// `Err`: the connection was refused and counted. `None`: a proxy has checked the port, and sent at most its header.
     pub async fn handshake(
         mut self,
         listening: &Listening,
         reactor: &Rc<Reactor>,
-    ) -> Result<Established, Box<Incident>> {
+    ) -> Option<Result<Established, Box<Incident>>> {
         let socket = Socket::new(self.stream, listening.limits.before_connect.bytes_max, reactor);
         let outcome = {
             let steps = pin!(handshakes(socket, &mut self.remote, listening));
             timeout_at(self.permit.deadline(), listening.limits.cost.timed(steps)).await
         };
-        conclude(outcome, self.remote, self.permit, listening)
+        let outcome = outcome.map(Result::transpose).transpose()?;
+        Some(conclude(outcome, self.remote, self.permit, listening))
     }
 }
 
@@ -95,19 +96,29 @@ async fn handshakes(
     mut stream: Socket,
     remote: &mut SocketAddr,
     listening: &Listening,
-) -> Result<(Origin, Stream), Refused> {
+) -> Result<Option<(Origin, Stream)>, Refused> {
+    let mut of_proxy = None;
     if listening.config.proxy_protocol {
-        *remote = proxy::read(&mut stream).await?.unwrap_or(*remote);
+        if !stream.has_more().await {
+            return Ok(None);
+        }
+        let header = proxy::read(&mut stream).await?;
+        *remote = header.source.unwrap_or(*remote);
+        // A check with version 1 has addresses like a client's, so only its end identifies it.
+        if !stream.has_more().await {
+            return Ok(None);
+        }
+        of_proxy = header.certificate(&listening.config)?;
     }
     let Some(tls) = &listening.tls else {
         let stream = framed(stream, remote, listening).await?;
-        return Ok((origin(listening, *remote, None), stream));
+        return Ok(Some((origin(listening, *remote, of_proxy), stream)));
     };
     let (mut stream, certificate) = tls::accept(tls, stream).await?;
     // A TLS session takes memory for the other half of the limit.
     stream.inner.get_mut().0.at_most(listening.limits.before_connect.bytes_max / 2);
     let stream = framed(stream, remote, listening).await?;
-    Ok((origin(listening, *remote, certificate), stream))
+    Ok(Some((origin(listening, *remote, certificate), stream)))
 }
 
 async fn framed<S: ByteStream + 'static>(

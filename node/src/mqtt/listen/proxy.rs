@@ -6,12 +6,15 @@
 //! ```
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
-use outpost_security::proxy_line;
+use outpost_actors::ports::Certificate;
+use outpost_security::{proxy_line, proxy_tlv};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::connection_limits::Refusal;
 use super::handshake::Refused;
+use crate::config::{ClientCertificate, Listener, UserFrom};
 
 /// Bytes of a PROXY header after the first 16. Lower: proxies that add certificates and ids as TLVs are refused;
 /// higher: a pending connection makes the node read more.
@@ -22,17 +25,55 @@ const LINE_BYTES_MAX: usize = 107;
 
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 
-/// Reads the header. `None`: the connection is the proxy's own (a health check), or the proxy does not know the
-/// address.
+#[derive(Debug, Default)]
+pub struct Header {
+    /// `None`: the connection is the proxy's own (a health check), or the proxy does not know the address.
+    pub source: Option<SocketAddr>,
+    tlvs: Vec<u8>,
+}
+
+impl Header {
+    /// The certificate that the proxy has verified, if the listener takes such certificates.
+    pub fn certificate(&self, listener: &Listener) -> Result<Option<Arc<Certificate>>, Refused> {
+        if !listener.takes_proxy_certificates() {
+            return Ok(None);
+        }
+        let lacks = |what: &str| {
+            let text = format!(
+                "its PROXY header has no {what}; HAProxy needs `verify` and `send-proxy-v2-ssl-cn`"
+            );
+            Err(Refused::new(Refusal::Certificate, text))
+        };
+        let gives_name = listener.user_from != UserFrom::None;
+        match proxy_tlv::certified_name(&self.tlvs).map_err(refused)? {
+            None if listener.certificates() == ClientCertificate::Required => {
+                lacks("client certificate")
+            }
+            None => Ok(None),
+            Some(name) if gives_name && name.is_empty() => lacks("usable common name"),
+            Some(name) => {
+                let user = gives_name.then(|| name.as_str().into());
+                Ok(Some(Arc::new(Certificate {
+                    user,
+                    common_name: name.into(),
+                    ..Certificate::default()
+                })))
+            }
+        }
+    }
+}
+
+/// Reads the header.
 ///
 /// # Errors
 /// The header is missing or invalid.
-pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<SocketAddr>, Refused> {
+pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Header, Refused> {
     let mut head = [0; 16];
     // The shortest header of version 1 has 15 bytes.
     stream.read_exact(&mut head[..12]).await.map_err(refused)?;
     if head.starts_with(b"PROXY ") {
-        return read_line(stream, head[..12].to_vec()).await;
+        let source = read_line(stream, head[..12].to_vec()).await?;
+        return Ok(Header { source, tlvs: Vec::new() });
     }
     if head[..12] != SIGNATURE {
         return Err(refused("the connection does not begin with one"));
@@ -49,9 +90,18 @@ pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<Socket
     let mut rest = vec![0; length];
     stream.read_exact(&mut rest).await.map_err(refused)?;
     if command == 0 {
-        return Ok(None);
+        return Ok(Header::default());
     }
-    source(family, &rest)
+    let address_bytes = match family {
+        0x11 => 12,
+        0x21 => 36,
+        0x31 => 216,
+        _ => 0,
+    };
+    Ok(Header {
+        source: source(family, &rest)?,
+        tlvs: rest.get(address_bytes..).unwrap_or_default().to_vec(),
+    })
 }
 
 /// Reads byte by byte, because the bytes behind the line belong to the next layer.
@@ -102,7 +152,7 @@ mod tests {
 
     async fn parse(bytes: &[u8]) -> Result<Option<SocketAddr>, String> {
         let mut bytes = bytes;
-        read(&mut bytes).await.map_err(|refused| refused.text)
+        read(&mut bytes).await.map(|header| header.source).map_err(|refused| refused.text)
     }
 
     #[tokio::test]
@@ -114,7 +164,7 @@ mod tests {
         let mut stream = header(0x21, 0x11, &four);
         stream.extend_from_slice(b"CONNECT");
         let mut left = &stream[..];
-        assert_eq!(read(&mut left).await.expect("a header"), Some(wanted));
+        assert_eq!(read(&mut left).await.expect("a header").source, Some(wanted));
         assert_eq!(left, b"CONNECT", "nothing behind the header is read");
         let mut six = vec![0; 36];
         six[15] = 1;

@@ -47,6 +47,20 @@ impl Socket {
         !is_blocked(&result) && !matches!(result, Ok(1..))
     }
 
+    /// Waits for the next byte, and leaves it unread. `false`: the connection has ended instead.
+    pub async fn has_more(&mut self) -> bool {
+        std::future::poll_fn(|cx| {
+            loop {
+                ready!(self.watch.poll_readable(cx));
+                let result = self.stream.peek(&mut [0]);
+                if !is_blocked(&result) || self.watch.drained(&self.stream).is_err() {
+                    return Poll::Ready(matches!(result, Ok(1..)));
+                }
+            }
+        })
+        .await
+    }
+
     fn poll_take(&mut self, cx: &Context<'_>, part: &mut [u8]) -> Poll<io::Result<usize>> {
         loop {
             ready!(self.watch.poll_readable(cx));

@@ -232,7 +232,10 @@ impl NodeBackend {
             return None;
         }
         let owned = || {
-            let bridge = login.is_bridge.then_some(who);
+            let is_answer = action == Action::Publish && shadow_refusal(topic, None).is_some();
+            let is_trusted =
+                is_answer && login.is_bridge && self.admin.gate.is_shadow_bridge(who, topic);
+            let bridge = is_trusted.then_some(who);
             self.owner_refusal(topic).or_else(|| shadow_refusal(topic, bridge))
         };
         refusal(action, topic).or_else(|| owned().filter(|_| action == Action::Publish))
