@@ -9,7 +9,7 @@
 //! and a persistent session is read back from the disk.
 
 use outpost_model::{Now, QoS};
-use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, ReasonCode};
+use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, Publish, ReasonCode};
 use outpost_mqtt::session::{Effect, End, Session, SessionLimits};
 use outpost_mqtt::window::{Delivery, SendProgress};
 
@@ -19,6 +19,8 @@ pub(crate) enum SessionMsg {
     Connect(Box<Connect>, Box<Connack>),
     /// From the connection.
     Packet(Packet),
+    /// From the connection: a PUBLISH above a limit of the decoder.
+    Rejected(Box<Publish>, ReasonCode),
     /// From the connection: it has ended.
     LinkLost,
     /// From the connection: a delivery could not be written, and ends.
@@ -44,7 +46,7 @@ pub(crate) enum SessionMsg {
 impl SessionMsg {
     /// Whether a client waits for the outcome.
     pub(crate) fn is_from_client(&self) -> bool {
-        matches!(self, Self::Packet(_) | Self::Connect(..))
+        matches!(self, Self::Packet(_) | Self::Rejected(..) | Self::Connect(..))
     }
 }
 
@@ -70,6 +72,9 @@ impl SessionActor {
         let state = &mut *self.state;
         match message {
             SessionMsg::Packet(packet) => return state.handle_packet(packet, limits, now, fx),
+            SessionMsg::Rejected(publish, reason) => {
+                return state.handle_publish(publish, Some(reason), limits, fx);
+            }
             SessionMsg::LinkLost => return state.handle_connection_lost(),
             SessionMsg::Deliver { delivery, durable, waits } => {
                 return state.handle_delivery(delivery, durable, waits, now, fx);

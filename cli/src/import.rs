@@ -134,10 +134,6 @@ impl Mosquitto {
             import.rules,
             import.bridges,
         );
-        if import.rules > 0 {
-            text += "Unlike Mosquitto, the node disconnects a client of MQTT 3.1.1 that publishes a forbidden topic at QoS 1 or 2. A \
-                     bridge of another broker then sends that message again and again, so allow all topics that such a bridge sends.\n";
-        }
         if !self.dry_run {
             let _ = writeln!(
                 text,

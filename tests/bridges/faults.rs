@@ -18,7 +18,7 @@ use crate::support::outpost::outpost_in;
 use crate::support::wire::Wire;
 use crate::support::{http, until};
 
-/// A broker that refuses all but these topics: in 3.1.1 by closing the link.
+/// A broker that refuses all but these topics.
 async fn strict(filter: &str) -> TestNode {
     let rule = Acl {
         effect: Effect::Allow,
@@ -39,12 +39,38 @@ async fn refused(http: SocketAddr) -> u64 {
     stats["messages"]["dropped_total"]["by_reason"]["refused"].as_u64().expect("a number")
 }
 
+/// Passes packets on to a broker, and closes the link at a publish below `bad/`, as AWS IoT does for a forbidden topic.
+async fn close_at_bad_topic(client: tokio::net::TcpStream, broker: SocketAddr) {
+    let mut broker = tokio::net::TcpStream::connect(broker).await.expect("it listens");
+    let ((input, mut output), (mut answers, mut onward)) = (client.into_split(), broker.split());
+    let mut wire = Wire::over(tokio::io::join(input, tokio::io::sink()));
+    let forward = async {
+        while let Some(packet) = wire.packet().await {
+            let is_bad = packet[0] >> 4 == 3 && packet[4..].starts_with(b"bad/");
+            if is_bad || onward.write_all(&packet).await.is_err() {
+                break;
+            }
+        }
+        onward.shutdown().await
+    };
+    // The broker answers the earlier packets, and then closes.
+    let _ = tokio::join!(forward, tokio::io::copy(&mut answers, &mut output));
+}
+
 #[e2e]
 async fn a_message_that_the_broker_closes_the_link_for_is_given_up_and_the_rest_crosses() {
     let far = strict("ok/#").await;
+    let front = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (to, behind) = (front.local_addr().expect("bound"), far.mqtt());
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(async move {
+        while let Ok((stream, _)) = front.accept().await {
+            tokio::spawn(close_at_bad_topic(stream, behind));
+        }
+    });
     let link = Bridge {
         protocol_version: BridgeProtocol::Mqttv311,
-        ..bridge("cloud", far.mqtt(), topic("#", BridgeDirection::Out, 1))
+        ..bridge("cloud", to, topic("#", BridgeDirection::Out, 1))
     };
     let near = node(vec![link]).await;
     up(near.http(), "cloud").await;

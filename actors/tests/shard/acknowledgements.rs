@@ -302,7 +302,7 @@ fn a_qos_2_publish_sent_again_is_routed_once() {
 }
 
 #[test]
-fn more_than_the_receive_maximum_is_refused_and_takes_no_id() {
+fn a_message_above_the_receive_maximum_is_not_doubled_by_its_repeat() {
     let mut world = World::with(1, |config| config.session.receive_max = 2);
     let receiver = world.connect(v5("r"));
     world.subscribe(receiver, "t", 2);
@@ -310,7 +310,8 @@ fn more_than_the_receive_maximum_is_refused_and_takes_no_id() {
     for number in 1..=3 {
         world.publish(sender, publish("t", &number.to_string(), 2, number));
     }
-    assert!(!world.is_open(sender));
+    assert!(world.is_open(sender));
+    world.cut(sender);
     world.sync();
     let sender = world.connect(v5("s"));
     world.send_all(sender, [Packet::Pubrel(ack(1)), Packet::Pubrel(ack(2))]);

@@ -213,7 +213,7 @@ fn a_mosquitto_bridge_in_version_5_may_exceed_the_receive_maximum() {
     world.sync();
     assert_eq!(answers(&mut world, mosquitto), 100);
     assert!(world.is_open(mosquitto));
-    assert!(!world.is_open(device), "0x93: other clients keep to what CONNACK allows");
+    assert_eq!(world.shard(0).ledger().protocol_errors, 1, "only the device is counted");
     world.check_ledgers();
 }
 

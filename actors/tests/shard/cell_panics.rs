@@ -12,7 +12,7 @@ use crate::takeover::cluster;
 use crate::world::{World, node_id, publish, v4, v5};
 
 /// Panics in the turns of one cell, so many times.
-fn fault(role: &'static str, name: &'static str, times: u32) -> (Probe, Arc<AtomicU32>) {
+pub fn fault(role: &'static str, name: &'static str, times: u32) -> (Probe, Arc<AtomicU32>) {
     let left = Arc::new(AtomicU32::new(times));
     let count = Arc::clone(&left);
     let probe: Probe = Arc::new(move |its_role, its_name| {

@@ -51,10 +51,17 @@ fn peers_cannot_use_up_the_memory_of_a_small_node() {
 }
 
 #[test]
-fn a_client_of_mqtt_3_is_disconnected_at_the_limit_and_not_held_for_ever() {
+fn a_message_of_mqtt_3_loses_only_its_retain_flag_at_the_limit() {
     let mut world = World::with(1, |config| config.retained_max = 1);
     let old = world.connect(v4("old"));
-    put(&mut world, old, "t/1", "on");
-    put(&mut world, old, "t/2", "on");
-    assert!(!world.is_open(old));
+    let reader = world.connect(v4("reader"));
+    world.subscribe(reader, "t/#", 1);
+    for topic in ["t/1", "t/2"] {
+        assert_eq!(answer(&mut world, old, topic, topic), ReasonCode::Success);
+    }
+    assert_eq!(world.drain(reader), ["t/1", "t/2"]);
+    let why = world.shard(0).why_topic("t/2", world.now());
+    assert!(why.retained.is_none() && why.recent[0].detail.contains("limits.retained_max"));
+    assert_eq!(world.shard(0).ledger().refused, 1);
+    world.check_ledgers();
 }

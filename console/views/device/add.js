@@ -130,6 +130,7 @@ export function refusalSentence({ kind, reason, detail, topic, user, address: fr
     publish_refused: `The message to ${topic} was refused`,
     subscribe_refused: `The subscription to ${topic} was refused`,
     subscription_revoked: `The subscription to ${topic} was revoked`,
+    limit_exceeded: "A limit was exceeded",
     disconnected: "The connection ended",
     dropped: `A message to the device${topic ? ` on ${topic}` : ""} was dropped`,
   };

@@ -168,7 +168,7 @@ answers! {
     /// A refused packet, a closed connection or a dropped message.
     pub struct Refusal {
         pub wall_ms: u64,
-        /// `connect_refused`, `disconnected`, `publish_refused`, `subscribe_refused`, `subscription_revoked` or `dropped`.
+        /// `connect_refused`, `disconnected`, `publish_refused`, `subscribe_refused`, `subscription_revoked`, `limit_exceeded` or `dropped`.
         pub kind: String,
         /// Empty before a CONNECT.
         pub client_id: String,

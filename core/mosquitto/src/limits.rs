@@ -93,7 +93,7 @@ fn packet_bytes(global: &mut Section, notes: &mut Notes) -> Option<i64> {
         }
         if room > 0 {
             let advice = format!(
-                "listen.mqtt.packet_max_bytes counts the whole packet, and got {room} bytes more. A client that exceeds it is disconnected"
+                "listen.mqtt.packet_max_bytes counts the whole packet, and got {room} bytes more. A larger message is refused"
             );
             notes.add(Kind::Changed, &line.at, advice);
         }

@@ -8,13 +8,28 @@ use bytestring::ByteString;
 
 use crate::error::{DecodeError, PacketKind, TooLarge};
 use crate::packet::{
-    Ack, Packet, PacketId, ReasonCode, Version, ack, auth, connack, connect, disconnect, publish,
-    suback, subscribe,
+    Ack, Packet, PacketId, Publish, ReasonCode, Version, ack, auth, connack, connect, disconnect,
+    publish, suback, subscribe,
 };
 use crate::wire::{Reader, VARINT_MAX, put_with_length, read_varint};
 
 /// The largest possible packet: five bytes of fixed header and the greatest remaining length (§2.1.4).
 pub const PACKET_BYTES_MAX: u32 = VARINT_MAX + 5;
+
+/// Bytes above the packet limit up to which a client's PUBLISH is read and discarded. A larger one ends the connection. Lower: a
+/// client repeats such a message without end; higher: a damaged length swallows more of the packets behind it.
+const DISCARDED_BYTES_MAX: u32 = 64 * 1024 * 1024;
+
+/// What remains of a client's packet that [`Decoder::decode`] has rejected.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Rejected {
+    /// A well-formed PUBLISH above a limit, with the start of its payload. The next packet begins after `size` bytes.
+    Publish { publish: Box<Publish>, size: usize },
+    /// More bytes are needed, at most as many as for an accepted packet.
+    Incomplete,
+    /// The connection must be closed.
+    Fatal,
+}
 
 /// Decodes the packets of one connection. Its only state is the protocol version.
 #[derive(Debug, Clone)]
@@ -86,6 +101,27 @@ impl Decoder {
     /// rejected: no buffer is needed for it.
     pub fn need(&self, input: &[u8]) -> Option<usize> {
         self.header(input).ok().flatten().map(|header| header.fixed_len + header.body_len)
+    }
+
+    /// Looks again at the front of `input`, which has caused `error`.
+    pub fn rejected(&self, input: &[u8], error: &DecodeError) -> Rejected {
+        let is_limit =
+            matches!(error, DecodeError::TooLarge { .. } | DecodeError::TopicName { .. });
+        let packet_max = self.packet_max.saturating_add(DISCARDED_BYTES_MAX);
+        let header = Self { packet_max, ..*self }.header(input).ok().flatten();
+        let header = header.filter(|header| is_limit && header.kind == PacketKind::Publish);
+        let (Some(header), Some(version)) = (header, self.version) else { return Rejected::Fatal };
+        let (flags, size) = (header.first & 0x0F, header.fixed_len + header.body_len);
+        if version == Version::V5 && flags & 0b110 == 0 {
+            return Rejected::Fatal; // only a DISCONNECT can give the reason, and QoS 0 is not repeated
+        }
+        let end = size.min(self.packet_max as usize).max(header.fixed_len);
+        let Some(body) = input.get(header.fixed_len..end) else { return Rejected::Incomplete };
+        let publish = match publish::decode(flags, version, true, body) {
+            Err(DecodeError::TopicName { .. }) => publish::decode_deep(flags, version, body),
+            other => other.ok(),
+        };
+        publish.map_or(Rejected::Fatal, |one| Rejected::Publish { publish: Box::new(one), size })
     }
 
     fn header(&self, input: &[u8]) -> Result<Option<Header>, DecodeError> {

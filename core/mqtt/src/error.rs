@@ -72,8 +72,8 @@ impl fmt::Display for PacketKind {
     }
 }
 
-/// The input is unchanged, and the connection must be closed: the start of the next packet is
-/// unknown, or the peer violates the protocol.
+/// The input is unchanged. The connection must be closed, unless [`Decoder::rejected`](crate::codec::Decoder::rejected) finds
+/// the start of the next packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Malformed Packet (MQTT 5, §1.2).

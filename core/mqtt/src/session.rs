@@ -30,8 +30,7 @@ pub struct SessionLimits {
     pub receive_max: u16,
     /// Unacknowledged deliveries to a client, even if it allows more.
     pub in_flight_max: u16,
-    /// Largest accepted packet. Announced in CONNACK, or the client would repeat a larger one, each
-    /// time ending the connection with 0x95. 268,435,455 means no limit and is not sent.
+    /// Largest accepted packet. Announced in CONNACK. 268,435,455 means no limit and is not sent.
     pub packet_bytes_max: u32,
     /// Topic aliases a client may use. Each costs the length of its topic in memory.
     pub topic_alias_max: u16,
@@ -74,6 +73,10 @@ pub enum Effect {
     /// Route a message of the client. With a packet id, answer with [`Session::handle_accepted`]. The packet id of a
     /// QoS 2 message is recorded in the same batch as the message.
     Publish(Box<Publish>),
+    /// Count a message of the client as refused. With a packet id, answer with [`Session::handle_accepted`].
+    Refuse(Box<Publish>, ReasonCode),
+    /// The client has exceeded the receive maximum at QoS 2, for the first time on this connection. Its messages are accepted.
+    ExceededReceiveMax,
     /// Subscribe; answer with [`Session::handle_subscribed`].
     Subscribe(Subscribe),
     /// Unsubscribe; answer with [`Session::handle_unsubscribed`].
@@ -113,7 +116,7 @@ pub enum End {
 #[derive(Debug, Clone)]
 struct Link {
     version: Version,
-    /// The client may exceed the receive maximum: 3.1.1 has none, and mosquitto's bridges ignore it in version 5.
+    /// An excess over the receive maximum is not reported: 3.1.1 has none, mosquitto's bridges ignore it, or it was reported before.
     may_exceed: bool,
     receive_max: u16,
     /// Boxed: few clients use aliases.
@@ -167,7 +170,7 @@ impl Session {
         self.link.is_some()
     }
 
-    /// Whether the client may publish another QoS 1 or 2 message now.
+    /// Whether another QoS 1 or 2 message of the client is no new excess over the receive maximum.
     pub fn takes_publish(&self, limits: &SessionLimits) -> bool {
         self.link.as_ref().is_some_and(|link| link.unacked < limits.receive_max || link.may_exceed)
     }
@@ -236,7 +239,7 @@ impl Session {
         fx: &mut Vec<Effect>,
     ) {
         match packet {
-            Packet::Publish(publish) => self.handle_publish(publish, limits, fx),
+            Packet::Publish(publish) => self.handle_publish(publish, None, limits, fx),
             Packet::Puback(ack) => self.handle_puback(&ack, fx),
             Packet::Pubrec(ack) => self.handle_pubrec(&ack, fx),
             Packet::Pubrel(ack) => self.handle_pubrel(&ack, fx),
@@ -299,12 +302,17 @@ impl Session {
         same_link: bool,
         fx: &mut Vec<Effect>,
     ) {
+        // Only a DISCONNECT has a code for the size (MQTT 5, §2.4).
+        let code = match reason {
+            ReasonCode::PacketTooLarge => ReasonCode::ImplementationSpecificError,
+            other => other,
+        };
         match qos {
             QoS::AtMostOnce => {}
             QoS::AtLeastOnce => {
                 if let (Some(link), true) = (self.link.as_mut(), same_link) {
                     link.settle_one();
-                    fx.push(Effect::Send(Packet::Puback(Ack::new(id, reason))));
+                    fx.push(Effect::Send(Packet::Puback(Ack::new(id, code))));
                 }
             }
             QoS::ExactlyOnce => {
@@ -316,10 +324,10 @@ impl Session {
                 } else {
                     self.received.answer(id);
                 }
-                // 3.1.1 cannot refuse: a PUBREC would mean success.
-                let says = |link: &Link| link.version == Version::V5 || !reason.is_error();
+                // In 3.1.1 a PUBREC has no reason, and the client would not send the message again.
+                let says = |link: &Link| link.version == Version::V5 || !reason.is_transient();
                 if self.link.as_ref().is_some_and(says) {
-                    fx.push(Effect::Send(Packet::Pubrec(Ack::new(id, reason))));
+                    fx.push(Effect::Send(Packet::Pubrec(Ack::new(id, code))));
                 }
             }
         }
@@ -377,9 +385,12 @@ impl Session {
         }
     }
 
-    fn handle_publish(
+    /// Handles a PUBLISH. With a `refusal` it is not routed, but its topic alias and packet id count.
+    #[inline]
+    pub fn handle_publish(
         &mut self,
         mut publish: Box<Publish>,
+        refusal: Option<ReasonCode>,
         limits: &SessionLimits,
         fx: &mut Vec<Effect>,
     ) {
@@ -400,13 +411,11 @@ impl Session {
                 }
             }
         }
-        // Many libraries ignore the receive maximum. At QoS 1 that works with brokers whose PUBACK waits for no disk.
+        // Paho and MQTT.js send their whole backlog at once, and would do so again after a DISCONNECT. As in 3.1.1, the number of
+        // packet ids bounds the state.
         if publish.qos == QoS::ExactlyOnce && !self.takes_publish(limits) {
-            fx.push(Effect::Fail(
-                ReasonCode::ReceiveMaximumExceeded,
-                "more publishes unacknowledged than the CONNACK allowed",
-            ));
-            return;
+            self.link.iter_mut().for_each(|link| link.may_exceed = true);
+            fx.push(Effect::ExceededReceiveMax);
         }
         if publish.qos > QoS::AtMostOnce
             && let Some(link) = &mut self.link
@@ -418,7 +427,10 @@ impl Session {
         {
             self.received.begin(id, &publish.payload);
         }
-        fx.push(Effect::Publish(publish));
+        fx.push(match refusal {
+            None => Effect::Publish(publish),
+            Some(reason) => Effect::Refuse(publish, reason),
+        });
     }
 
     fn handle_puback(&mut self, ack: &Ack, fx: &mut Vec<Effect>) {

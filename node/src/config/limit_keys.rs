@@ -79,8 +79,8 @@ section! {
         /// message waits for a round trip; higher: more messages are sent again after a reconnect.
         pub inflight_max: u16 = 64, if Range(1, 65_535), applies Restart;
         /// Unacknowledged QoS 1 and 2 messages from one client: the receive maximum of CONNACK. Lower: each message
-        /// waits for a round trip; higher: more memory for each client. A QoS 2 message above the limit disconnects an
-        /// MQTT 5 client with 0x93. Metric: `outpost_mqtt_protocol_errors_total`.
+        /// waits for a round trip; higher: more memory for each client. Messages above the limit are accepted. An MQTT 5
+        /// connection that exceeds it at QoS 2 is counted once. Metric: `outpost_mqtt_protocol_errors_total`.
         pub receive_max: u16 = 20, if Range(1, 65_535), applies Restart;
         /// Topic aliases of a client. Each takes memory for a topic on its connection. 0 turns them off. Metric:
         /// `outpost_mqtt_protocol_errors_total`.
@@ -95,7 +95,8 @@ section! {
         /// Longest session expiry in seconds. Lower: devices that are off for long lose their session; higher: queues
         /// of devices that never return stay for longer. Metric: `outpost_mqtt_sessions_expired_total`.
         pub session_expiry_s_max: u32 = 35 * 24 * 3_600, if Range(0, 0xffff_ffff), applies NewConnections;
-        /// Retained messages. Above the limit a message on a new topic is refused with 0x97. Known topics can still be
+        /// Retained messages. Above the limit a message on a new topic is refused with 0x97 (MQTT 3.1.1 at QoS 1
+        /// or 2: delivered, but not retained). Known topics can still be
         /// updated. In a cluster only the messages of this node's own clients count for that. Messages of other nodes are
         /// left out once the node holds this many in all, so it holds at most twice as many. The node keeps as many
         /// removals for peers that have not confirmed them. Above that the oldest are dropped, and a peer that is away then

@@ -20,7 +20,7 @@ use crate::support::wire::{self, Wire};
 async fn go_auth_is_asked_about_live_retained_and_queued_deliveries() {
     let service = Service::go_auth().await;
     let node = start(service.keys(Dialect::GoAuth)).await;
-    let root = connect(&node, "root").await;
+    let mut root = connect(&node, "root").await;
     for version in BOTH {
         let id = format!("ann-{version:?}");
         let options = || Options::new(version, &id).login("ann", "right").kept(60);
@@ -46,7 +46,11 @@ async fn go_auth_is_asked_about_live_retained_and_queued_deliveries() {
         ann.expect_only(&root, "dev/ann/last", "no secret came before").await;
         let ann =
             Client::connect(node.mqtt(), Options::new(version, &id).login("ann", "right")).await;
-        ann.try_publish("dev/bob/a", "forged", 1).await.expect_err("not its topic");
+        root.subscribe("dev/+/a", 1).await;
+        let answer = ann.try_publish("dev/bob/a", "forged", 1).await;
+        assert_eq!(answer.is_err(), id == "ann-V5", "only MQTT 5 has a negative acknowledgement");
+        ann.publish("dev/ann/a", "its own", 1).await;
+        assert_eq!(root.next().await.payload, "its own");
     }
     let asked =
         json!({ "username": "ann", "clientid": "ann-V5", "topic": "dev/bob/queued", "acc": 1 });

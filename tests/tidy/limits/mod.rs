@@ -133,6 +133,7 @@ const MORE: &[(&str, &str, &str)] = &[
     ("core/flow", "RING_MAX", "`outpost_messages_dropped_total`"),
     ("core/security", "EVICTIONS_MAX", "`outpost_cluster_evicted`"),
     ("core/model", "TOPIC_LEVELS_MAX", "`outpost_mqtt_protocol_errors_total`"),
+    ("core/mqtt", "DISCARDED_BYTES_MAX", "`outpost_mqtt_protocol_errors_total`"),
     ("core/mqtt", "FILTERS_MAX", "`outpost_mqtt_protocol_errors_total`"),
     ("core/mqtt", "PACKET_BYTES_MAX", "`outpost_mqtt_protocol_errors_total`"),
     ("core/mqtt", "USER_PROPERTIES_MAX", "`outpost_mqtt_protocol_errors_total`"),

@@ -1,4 +1,4 @@
-//! The review of sessions after a change of rules or credentials. It ends revoked logins, and no other connection.
+//! The review of sessions after a change of rules or credentials. It ends revoked logins and the sessions of removed devices.
 
 use outpost_model::{Now, TopicFilter};
 use outpost_mqtt::packet::ReasonCode;
@@ -65,7 +65,7 @@ impl Access {
         }
     }
 
-    fn log_finding(&mut self, text: String, events: &mut Events) {
+    pub(crate) fn log_finding(&mut self, text: String, events: &mut Events) {
         self.review.findings += 1;
         if self.review.findings <= LOGGED {
             events.log(LogLevel::Warn, text);
@@ -103,6 +103,9 @@ impl Subscribing<'_> {
             let mount =
                 if self.access.is_open { None } else { self.gate.mount_point(&slot.identity()) };
             self.remount(session, mount.as_ref());
+            if !self.review_tenure(session) {
+                self.access.review.request();
+            }
         }
         self.access.end_review(self.sessions, self.events, self.now);
     }
@@ -163,6 +166,7 @@ impl Shard {
             if conn.is_some_and(|conn| !self.access.requests.contains_key(&conn)) {
                 self.review_login(session);
             }
+            self.end_if_removed(session);
             self.subscribing().review_rights(session);
             self.settle();
             session += 1;
@@ -173,7 +177,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn review_login(&mut self, session: u32) {
+    pub(crate) fn review_login(&mut self, session: u32) {
         let Some(slot) = self.sessions.get(session) else { return };
         let Some(conn) = slot.conn else { return };
         let (identity, has_will) = (slot.identity(), slot.will.is_some());

@@ -11,6 +11,7 @@ use crate::session::SessionMsg;
 use crate::shard::bridge::Kind;
 use crate::shard::connection::Connection;
 use crate::shard::connection::held_publishes::HeldPublishes;
+use crate::shard::connection::refused::is_refused;
 use crate::shard::connection::slot::Phase;
 use crate::shard::diagnostics::incident::canonical;
 use crate::shard::diagnostics::refusals;
@@ -47,6 +48,13 @@ impl Shard {
                 self.connections.touch(conn, self.now)
             }
             Phase::Open(_) if !connection.welcomed => self.close(conn, ReasonCode::Success, ""),
+            Phase::Open(_)
+                if connection.keep_alive_s == 0 && connection.extras.refused().has_exceeded =>
+            {
+                let text = "more publishes were unacknowledged than the CONNACK allowed";
+                self.report_violation(conn, ReasonCode::ReceiveMaximumExceeded, text);
+                self.close(conn, ReasonCode::ReceiveMaximumExceeded, text);
+            }
             Phase::Open(session) => {
                 if connection.keep_alive_s == self.config.session.keep_alive_s_max {
                     self.events.log_limit(
@@ -88,7 +96,11 @@ impl Shard {
         let is_open = matches!(connection.phase, Phase::Open(_)) && connection.welcomed;
         let phase = connection.phase;
         if is_open && connection.version == Version::V5 && reason != ReasonCode::Success {
-            self.send_packet(conn, &disconnect(reason, text));
+            // A silent client gets the DISCONNECT that its excess has earned. The records keep the silence as the cause.
+            let is_owed =
+                reason == ReasonCode::KeepAliveTimeout && connection.extras.refused().has_exceeded;
+            let code = if is_owed { ReasonCode::ReceiveMaximumExceeded } else { reason };
+            self.send_packet(conn, &disconnect(code, text));
         }
         if let Phase::Open(session) = phase {
             self.refusing().note_disconnected(session, refusals::name(reason), text);
@@ -152,7 +164,7 @@ impl Shard {
     fn refuse_held(&mut self, phase: Phase, held: HeldPublishes) {
         let Phase::Open(session) = phase else { return };
         for publish in held.into_all() {
-            self.ledger.refused += 1;
+            self.ledger.refused += u64::from(!is_refused(&publish));
             if let (Some(id), Some(slot)) = (publish.packet_id, self.sessions.get(session)) {
                 let (cell, qos, reason) = (slot.cell, publish.qos, ReasonCode::QuotaExceeded);
                 self.send(cell, SessionMsg::Accepted { id, qos, reason, same_link: false });

@@ -11,6 +11,7 @@ use crate::ports::Certificate;
 use crate::shard::connection::auth::Authentication;
 use crate::shard::connection::held_publishes::HeldPublishes;
 use crate::shard::connection::outrun::Doubt;
+use crate::shard::connection::refused::Refused;
 
 /// The other end, in half the space of a `SocketAddr`.
 #[derive(Debug)]
@@ -58,6 +59,7 @@ struct Parts {
     /// One of its packets waits for a login service.
     is_asking: bool,
     doubt: Option<Doubt>,
+    refused: Refused,
 }
 
 impl Extras {
@@ -97,6 +99,14 @@ impl Extras {
         if is_asking || self.0.is_some() {
             self.0.get_or_insert_default().is_asking = is_asking;
         }
+    }
+
+    pub(super) fn refused(&self) -> Refused {
+        self.0.as_ref().map(|parts| parts.refused).unwrap_or_default()
+    }
+
+    pub(super) fn refused_mut(&mut self) -> &mut Refused {
+        &mut self.0.get_or_insert_default().refused
     }
 
     pub(super) fn doubt(&self) -> Option<Doubt> {
@@ -179,6 +189,7 @@ impl Parts {
             && self.admission_end_ms.is_none()
             && !self.is_asking
             && self.doubt.is_none()
+            && self.refused == Refused::default()
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use outpost_flow::fair_share::Portion;
 use outpost_flow::{Class, Pressure};
 use outpost_model::{Now, QoS};
-use outpost_mqtt::codec::{Decoder, encode_within};
+use outpost_mqtt::codec::{Decoder, Rejected, encode_within};
 use outpost_mqtt::error::DecodeError;
 use outpost_mqtt::packet::{Packet, ReasonCode, Version};
 
@@ -208,7 +208,8 @@ impl Shard {
     }
 
     fn receive_packets(&mut self, conn: ConnId, input: &[u8], packets_max: usize) -> Received {
-        let (mut rest, mut portion) = (input, Portion::default());
+        let (mut rest, mut portion) =
+            (self.connections.discard(conn, input, self.now), Portion::default());
         let received = |rest: &[u8], portion: Portion, paused| Received {
             used: input.len() - rest.len(),
             packets: portion.counted(),
@@ -237,11 +238,19 @@ impl Shard {
             match connection.decoder.decode(&mut rest) {
                 Ok(Some(packet)) => portion += self.take_packet(conn, packet, before - rest.len()),
                 Ok(None) => break,
-                Err(error) => {
-                    self.ledger.protocol_errors += 1;
-                    self.refuse_bytes(conn, &error, rest);
-                    return received(&[], portion, false);
-                }
+                Err(error) => match self.connections.rejected(conn, rest, &error) {
+                    Rejected::Publish { publish, size } => {
+                        self.take_rejected(conn, publish, size, &error);
+                        rest = self.connections.discard(conn, rest, self.now);
+                        portion += Portion { packets: 1, surcharge: 0 };
+                    }
+                    Rejected::Incomplete => break,
+                    Rejected::Fatal => {
+                        self.ledger.protocol_errors += 1;
+                        self.refuse_bytes(conn, &error, rest);
+                        return received(&[], portion, false);
+                    }
+                },
             }
         }
         received(rest, portion, false)

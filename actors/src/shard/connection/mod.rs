@@ -14,6 +14,7 @@ mod pacing;
 mod protection;
 mod rations;
 pub(crate) mod redirect;
+pub(crate) mod refused;
 pub(crate) mod reject;
 mod slot;
 pub(crate) mod stop;

@@ -7,6 +7,7 @@ use outpost_mqtt::packet::{Connect, Publish, Version};
 
 use crate::out_buffer::OutBuffer;
 use crate::shard::connection::extras::{Extras, Remote};
+use crate::shard::connection::refused::EXCESS_SILENCE_MS;
 use crate::shard::connection::traffic::Traffic;
 
 /// Room for large payloads beside a write buffer, in multiples of its size. Lower: a picture displaces the QoS 0 messages
@@ -98,8 +99,10 @@ impl Connection {
         if !matches!(self.phase, Phase::Open(_)) {
             return None;
         }
-        let silent_ms =
-            (self.keep_alive_s > 0).then(|| now_ms + u64::from(self.keep_alive_s) * 1_500);
+        let silent_ms = match self.keep_alive_s {
+            0 => self.extras.refused().has_exceeded.then_some(now_ms + EXCESS_SILENCE_MS),
+            keep_alive_s => Some(now_ms + u64::from(keep_alive_s) * 1_500),
+        };
         silent_ms.into_iter().chain(self.extras.admission_end_ms()).min()
     }
 

@@ -278,6 +278,7 @@ impl Shard {
         for (ack_to, id, mut reason) in acks.drain(..) {
             if self.acks.crashed.contains(&id) {
                 reason = ReasonCode::UnspecifiedError;
+                self.connections.note_outcome(ack_to, reason);
             }
             if reason.is_error() {
                 self.sessions.forget_received(ack_to, &self.scheduler, &mut self.journal);
@@ -321,7 +322,7 @@ impl Shard {
                 } else {
                     self.ack_latency.record(self.now.mono_ms.saturating_sub(received_ms));
                 }
-                let close = reason.is_error() && same_link && !is_v5;
+                let close = reason.is_transient() && same_link && !is_v5;
                 // The session needs the outcome in any case, as a refused QoS 2 packet id is free again.
                 let same_link = same_link && !close;
                 self.send_now(cell, SessionMsg::Accepted { id, qos, reason, same_link });

@@ -86,6 +86,18 @@ impl Room<'_> {
         self.fits(topic, payload_bytes, self.is_full(), !has_room || self.lacks_memory())
     }
 
+    /// The key of a limit that refuses such a message, and that does not free itself when queues drain.
+    pub(crate) fn lasting_limit(
+        &self,
+        session: u32,
+        topic: &str,
+        payload_bytes: usize,
+    ) -> Option<&'static str> {
+        let has_room = self.budget.idle.has_room_for(Some(&Owner::Session(session)));
+        let key = if self.is_full() { "limits.retained_max" } else { "limits.memory_bytes_max" };
+        (!self.fits(topic, payload_bytes, self.is_full(), !has_room)).then_some(key)
+    }
+
     /// Whether this node's clients have reached `limits.retained_max`. The total has a limit too, because a topic leaves their
     /// account when another node writes it.
     pub(crate) fn is_full(&self) -> bool {

@@ -10,13 +10,13 @@ use outpost_mqtt::packet::{Publish, ReasonCode, Version};
 use outpost_shadow::ChangeOrigin;
 
 use crate::channel::{Recipient, Source};
-use crate::ledger::DropReason;
 use crate::ports::{Action, Gate, Identity};
 use crate::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
 use crate::rules::INGEST_TOPICS;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::access::service::WaitingPacket;
 use crate::shard::bridge::{Kind, Taken};
+use crate::shard::connection::refused::is_refused;
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::deliver::Outgoing;
@@ -183,8 +183,10 @@ impl Shard {
     /// Handles a PUBLISH as its client has sent it.
     pub(crate) fn take_publish(&mut self, session: u32, mut publish: Publish) {
         if let Some(mount) = self.sessions.get(session).and_then(|slot| slot.mount()) {
-            // The empty name is rejected in its turn, behind held publishes.
-            publish.topic = mounted_name(Some(mount), &publish.topic).unwrap_or_default();
+            let Some(topic) = mounted_name(Some(mount), &publish.topic) else {
+                return self.refuse_in_order(session, &publish, ReasonCode::TopicNameInvalid);
+            };
+            publish.topic = topic;
         }
         self.bridges.note_command_age(session, &mut publish, &self.sessions, self.now);
         if self.access.is_asked(session, &self.sessions) {
@@ -203,32 +205,20 @@ impl Shard {
         if !again && publish.qos > QoS::AtMostOnce && connection.held_publishes() > 0 {
             return connection.hold_behind(Box::new(publish));
         }
-        if publish.qos > QoS::AtMostOnce && self.is_stopping_for(conn) {
+        if publish.qos > QoS::AtMostOnce && (connection.is_ending() || self.is_stopping_for(conn)) {
             // Never answered, so the client sends the message again after its reconnect.
             return self.connections.hold_publish(conn, Box::new(publish));
         }
         let Some(slot) = self.sessions.get(session) else { return };
         let own_bridge = slot.kind == Kind::Own;
-        let ack_to = match publish.packet_id {
-            Some(id) => AckTo::Client {
-                session,
-                number: slot.number,
-                conn,
-                id,
-                qos: publish.qos,
-                received_ms: self.now.mono_ms,
-            },
-            None => AckTo::None,
-        };
+        let ack_to = self.ack_to(session, conn, &publish);
         if is_sys(&publish.topic) && self.take_notice(session, &publish, ack_to) {
             return;
         }
         if self.sessions.get(session).is_none() {
             return;
         }
-        if publish.topic.is_empty() {
-            self.ledger.refused += 1;
-            self.refusing().note_publish_refused(session, &publish, ReasonCode::TopicNameInvalid);
+        if is_refused(&publish) {
             return self.answer(ack_to, ReasonCode::TopicNameInvalid);
         }
         if publish.topic == DYNSEC_REQUESTS && self.take_control(session, &publish.payload, ack_to)
@@ -245,9 +235,7 @@ impl Shard {
         );
         self.raising().raise_authorized(session, "publish", &publish.topic, is_allowed);
         if !is_allowed {
-            self.ledger.drop_unqueued(DropReason::Denied, 1);
-            self.refusing().note_publish_refused(session, &publish, ReasonCode::NotAuthorized);
-            return self.answer(ack_to, ReasonCode::NotAuthorized);
+            return self.refuse_publish(session, &publish, ack_to, ReasonCode::NotAuthorized);
         }
         if !self.config.fits_format(publish.properties.as_deref(), &publish.payload) {
             return self.refuse_format(session, conn, &publish, ack_to);
@@ -293,42 +281,53 @@ impl Shard {
                 // MQTT 3.1.1 has no reason codes: this publish and later ones are held until there is room.
                 self.connections.hold_publish(conn, publish);
             }
-            Err((publish, mut reason)) => {
-                // This node's bridges recognize the limit by the other code, and publish again without the retain flag.
-                if !own_bridge
-                    && self.retained.lacks_retained_room(
+            Err((publish, reason)) => {
+                // This node's bridges recognize the limit by its own code, and publish again without the retain flag.
+                if own_bridge
+                    || !self.retained.lacks_retained_room(
                         Some(session),
                         &publish,
                         &self.budget,
                         &self.config,
                     )
                 {
-                    reason = ReasonCode::QuotaExceeded;
+                    self.refuse_publish(session, &publish, ack_to, reason);
+                } else if version == Version::V5 || publish.qos == QoS::AtMostOnce {
+                    self.refuse_publish(session, &publish, ack_to, ReasonCode::QuotaExceeded);
+                } else {
+                    self.route_unretained(session, conn, publish);
                 }
-                self.ledger.refused += 1;
-                self.refusing().note_publish_refused(session, &publish, reason);
-                self.answer(ack_to, reason);
             }
         }
+    }
+
+    /// MQTT 3.1.1 cannot refuse a retained message without room. It waits for memory, or else loses only its retain flag.
+    fn route_unretained(&mut self, session: u32, conn: ConnId, mut publish: Box<Publish>) {
+        let room = self.retained.room(&self.config, &self.budget);
+        let Some(key) = room.lasting_limit(session, &publish.topic, publish.payload.len()) else {
+            return self.connections.hold_publish(conn, publish);
+        };
+        self.ledger.refused += 1;
+        let detail = format!("the message goes to subscribers, and is not retained ({key})");
+        self.notes().note_exceeded(session, &publish.topic, ReasonCode::QuotaExceeded, detail);
+        publish.retain = false;
+        self.route_from_client(session, *publish, true);
     }
 
     /// Rejects a payload that is not UTF-8 as declared. QoS 0 has no acknowledgement, so the client gets a DISCONNECT.
     fn refuse_format(&mut self, session: u32, conn: ConnId, publish: &Publish, ack_to: AckTo) {
         let reason = ReasonCode::PayloadFormatInvalid;
-        self.ledger.refused += 1;
-        self.refusing().note_publish_refused(session, publish, reason);
-        match ack_to {
-            AckTo::None => {
-                let text = "a payload that is said to be UTF-8 and is not";
-                self.report_violation(conn, reason, text);
-                self.close(conn, reason, text);
-            }
-            _ => self.answer(ack_to, reason),
+        self.refuse_publish(session, publish, ack_to, reason);
+        if ack_to == AckTo::None {
+            let text = "a payload that is said to be UTF-8 and is not";
+            self.report_violation(conn, reason, text);
+            self.close(conn, reason, text);
         }
     }
 
     /// Rejects a publish after earlier acknowledgements that wait for the disk (MQTT-4.6.0-2).
     pub(crate) fn answer(&mut self, ack_to: AckTo, reason: ReasonCode) {
+        self.connections.note_outcome(ack_to, reason);
         if self.sessions.has_held(ack_to) && self.journal.failed().is_none() {
             self.sessions.hold_ack(ack_to, reason, &mut self.journal);
         } else {

@@ -249,6 +249,8 @@ impl Shard {
             Effect::SendDurable(packet) => self.send_when_durable(session, packet),
             Effect::Deliver { delivery, id, dup } => self.deliver(session, &delivery, id, dup),
             Effect::Publish(publish) => self.take_publish(session, *publish),
+            Effect::Refuse(publish, reason) => self.refuse_in_order(session, &publish, reason),
+            Effect::ExceededReceiveMax => self.note_excess(session),
             Effect::Subscribe(subscribe) => self.subscribe(session, subscribe),
             Effect::Unsubscribe(unsubscribe) => self.unsubscribe(session, unsubscribe),
             Effect::Released(delivery) => self.write_released(session, &delivery),

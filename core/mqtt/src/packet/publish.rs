@@ -39,6 +39,24 @@ pub(crate) fn decode(
     from_client: bool,
     body: &[u8],
 ) -> Result<Publish, DecodeError> {
+    decode_with(flags, version, from_client, body, |r| decode_topic(version, r))
+}
+
+/// Reads a client's PUBLISH whose topic has too many levels.
+pub(crate) fn decode_deep(flags: u8, version: Version, body: &[u8]) -> Option<Publish> {
+    let publish = decode_with(flags, version, true, body, |r| r.name("topic name")).ok()?;
+    // Later messages could reach the topic by its alias.
+    publish.topic_alias.is_none().then_some(publish)
+}
+
+#[inline]
+fn decode_with(
+    flags: u8,
+    version: Version,
+    from_client: bool,
+    body: &[u8],
+    topic: impl FnOnce(&mut Reader<'_>) -> Result<ByteString, DecodeError>,
+) -> Result<Publish, DecodeError> {
     let mut body = Bytes::copy_from_slice(body);
     let mut r = Reader::sharing(PacketKind::Publish, &body);
     let qos = QoS::from_bits(flags >> 1 & 3)
@@ -51,7 +69,7 @@ pub(crate) fn decode(
         dup,
         qos,
         retain: flags & RETAIN != 0,
-        topic: decode_topic(version, &mut r)?,
+        topic: topic(&mut r)?,
         packet_id: if qos == QoS::AtMostOnce { None } else { Some(r.packet_id()?) },
         payload: Bytes::new(),
         topic_alias: None,

@@ -106,4 +106,17 @@ impl ReasonCode {
     pub fn is_error(self) -> bool {
         self as u8 >= 0x80
     }
+
+    /// Whether a publish was refused for the state of the node, so that a later copy may be accepted. MQTT 3.1.1 has no negative
+    /// acknowledgement: such a publish gets none, and any other refused publish gets a positive one (MQTT-3.3.5-2).
+    pub fn is_transient(self) -> bool {
+        self.is_error()
+            && !matches!(
+                self,
+                Self::NotAuthorized
+                    | Self::TopicNameInvalid
+                    | Self::PacketTooLarge
+                    | Self::PayloadFormatInvalid
+            )
+    }
 }

@@ -48,7 +48,7 @@ enum Fault {
     ExceedsReceiveMax,
     PubcompForPubrec,
     ForgivesWrongAcks,
-    /// More publishes in flight than the CONNACK allowed are tolerated [MQTT-3.3.4-7].
+    /// More publishes in flight than the CONNACK allowed go unreported [MQTT-3.3.4-7].
     ForgivesFloods,
     ForgetsAcks,
     /// A ping is not answered [MQTT-3.12.4-1].
@@ -173,6 +173,7 @@ impl World {
         self.model.client_max = usize::from(connect.receive_max.unwrap_or(u16::MAX));
         self.model.version = Some(version);
         self.model.unsettled = 0;
+        self.model.has_exceeded = false;
         let mut fx = Vec::new();
         let connack = Connack::default();
         self.session.handle_connect(&connect, connack, &self.limits.clone(), &mut fx);
@@ -237,15 +238,16 @@ impl World {
                 model.due.push_back(Packet::Pubrec(ack(id)));
             }
             (QoS::ExactlyOnce, Some(Taken::Passed)) => {}
-            (QoS::ExactlyOnce, _) if five && model.unsettled >= usize::from(RECEIVE_MAX) => {
-                model.fails = Some(ReasonCode::ReceiveMaximumExceeded);
-            }
             (QoS::AtLeastOnce, _) => {
                 model.qos_1.push(id);
                 model.unsettled += 1;
                 model.passed_on = 1;
             }
             (QoS::ExactlyOnce, None) => {
+                if five && model.unsettled >= usize::from(RECEIVE_MAX) && !model.has_exceeded {
+                    model.has_exceeded = true;
+                    model.fails = Some(ReasonCode::ReceiveMaximumExceeded);
+                }
                 model.qos_2.insert(id, Taken::Passed);
                 model.unsettled += 1;
                 model.passed_on = 1;
@@ -492,7 +494,7 @@ impl World {
                 fx.retain(|e| !matches!(e, Effect::Fail(ReasonCode::ProtocolError, _)));
             }
             Fault::ForgivesFloods => {
-                fx.retain(|e| !matches!(e, Effect::Fail(ReasonCode::ReceiveMaximumExceeded, _)));
+                fx.retain(|e| !matches!(e, Effect::ExceededReceiveMax));
             }
             Fault::ForgetsAcks => {
                 let done = self.model.owed.iter().find(|(_, o)| o.stage == Stage::Done);

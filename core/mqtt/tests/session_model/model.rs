@@ -47,6 +47,7 @@ pub struct Model {
     pub qos_2: BTreeMap<PacketId, Taken>,
     /// Unacknowledged publishes of this connection.
     pub unsettled: usize,
+    pub has_exceeded: bool,
     /// Expected answers, in order for each kind.
     pub due: VecDeque<Packet>,
     pub passed_on: usize,
@@ -76,6 +77,10 @@ impl Model {
                 self.passed_on -= 1;
                 Ok(())
             }
+            Effect::ExceededReceiveMax => match self.fails.take() {
+                Some(ReasonCode::ReceiveMaximumExceeded) => Ok(()),
+                expected => Err(format!("reported an excess, expected {expected:?}")),
+            },
             Effect::Fail(reason, text) => match self.fails.take() {
                 Some(expected) if expected == reason => Ok(()),
                 expected => Err(format!("failed with {reason:?} ({text}), expected {expected:?}")),

@@ -6,13 +6,11 @@ use outpost_model::TopicFilter;
 use outpost_mqtt::packet::{Publish, ReasonCode, Subscribe, Will};
 
 use super::CLIENT_QUESTIONS_MAX;
-use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::questions::{Purpose, Question};
 use crate::reserved::refusal;
 use crate::session::SessionMsg;
-use crate::shard::durability::after_sync::AckTo;
-use crate::shard::{Access, ConnId, Shard};
+use crate::shard::{Access, Shard};
 
 #[derive(Debug)]
 pub(crate) enum WaitingPacket {
@@ -51,8 +49,7 @@ impl Shard {
         let verdict = match &mut packet {
             // The node refuses these by itself.
             WaitingPacket::Publish(publish)
-                if publish.topic.is_empty()
-                    || refusal(Action::Publish, &publish.topic).is_some() =>
+                if refusal(Action::Publish, &publish.topic).is_some() =>
             {
                 self.access.asked(session).refusal = None;
                 Some(true)
@@ -74,7 +71,8 @@ impl Shard {
                 self.route_from_client(session, *publish, false);
             }
             (WaitingPacket::Publish(publish), Some(false)) => {
-                self.deny_publish(session, conn, &publish);
+                self.raising().raise_authorized(session, "publish", &publish.topic, false);
+                self.refuse_in_order(session, &publish, ReasonCode::NotAuthorized);
             }
             (WaitingPacket::Subscribe(request, refusals), Some(_)) => {
                 self.subscribe_except(session, request, &refusals);
@@ -134,15 +132,5 @@ impl Shard {
             }
         }
         (ahead == 0).then_some(true)
-    }
-
-    fn deny_publish(&mut self, session: u32, conn: ConnId, publish: &Publish) {
-        let (number, received_ms) = (self.sessions[session].number, self.now.mono_ms);
-        let to_client =
-            |id| AckTo::Client { session, number, conn, id, qos: publish.qos, received_ms };
-        self.raising().raise_authorized(session, "publish", &publish.topic, false);
-        self.ledger.drop_unqueued(DropReason::Denied, 1);
-        self.refusing().note_publish_refused(session, publish, ReasonCode::NotAuthorized);
-        self.answer(publish.packet_id.map_or(AckTo::None, to_client), ReasonCode::NotAuthorized);
     }
 }
