@@ -80,6 +80,9 @@ pub struct SessionRecord {
     /// The session has come from the backup of another node, and its client has not connected since.
     #[n(14)]
     pub is_from_backup: Option<bool>,
+    /// See [`Gate::tenure`](crate::ports::Gate::tenure).
+    #[n(15)]
+    pub tenure: Option<crate::ports::Tenure>,
 }
 
 /// The roles from a client's token, and the mount point within its stored filters.

@@ -37,6 +37,9 @@ pub struct SessionClaimRecord {
     /// The nodes that may still have a session from before the last clean start, and the time of that clean start.
     #[n(10)]
     pub discarded: Option<(Vec<u64>, u64)>,
+    /// See [`Gate::tenure`](crate::ports::Gate::tenure).
+    #[n(11)]
+    pub tenure: Option<crate::ports::Tenure>,
 }
 
 /// Progress of a session's migration; see [`outpost_membership::Migration`].

@@ -20,6 +20,9 @@ pub struct SessionPart {
     /// That node runs on a copy of another node's disk, and the client has not connected there since.
     #[n(4)]
     pub copied: Option<bool>,
+    /// See [`Gate::tenure`](crate::ports::Gate::tenure).
+    #[n(5)]
+    pub tenure: Option<crate::ports::Tenure>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -438,6 +438,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         node: 2,
         kind,
         copied: None,
+        tenure: None,
     };
     let begin = |next_seq| PartKind::Begin {
         is_from_backup: None,

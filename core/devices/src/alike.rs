@@ -41,7 +41,7 @@ impl<'a> Fleet<'a> {
         let (device, _) = self.find(from).ok_or_else(|| FleetError::Unknown(from.to_owned()))?;
         // The device may have had this name before.
         let reinstated = self.reinstate(to, &device.record())?;
-        Ok([self.remove(from)?, self.add(to, &device)?, Vec::from_iter(reinstated)].concat())
+        Ok([self.remove(from)?, self.add(to, &device)?, reinstated].concat())
     }
 
     fn all_after(self, after: &str, page: usize) -> impl Iterator<Item = &'a str> + use<'a> {

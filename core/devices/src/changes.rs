@@ -6,7 +6,7 @@ use std::sync::Arc;
 use outpost_model::Role;
 use outpost_security::devices::{Device, KeyHash, KeyId};
 
-use crate::keys::{CONFLICT, DISABLED, REMOVED, REVOKED, SHARED, STORED, key, mark};
+use crate::keys::{CONFLICT, DISABLED, ENDED, REMOVED, REVOKED, SHARED, STORED, key, mark};
 use crate::{Change, Fleet, Source, key_id};
 
 /// A refused act. Nothing is changed.
@@ -50,6 +50,7 @@ impl Fleet<'_> {
     pub fn remove(self, name: &str) -> Result<Vec<Change>, FleetError> {
         self.entry(name).ok_or_else(|| unknown(name))?;
         let mut changes = self.revoke_all(name);
+        changes.extend(self.key_ids(name).iter().map(|id| mark(ENDED, format!("{name}/{id}"))));
         changes.extend([mark(REMOVED, name), (key(STORED, name), None)]);
         // The mark of a disabled name stays: its removal could reach a peer before the revocation.
         Ok(changes)
@@ -59,6 +60,7 @@ impl Fleet<'_> {
     pub fn rotate(self, name: &str, key: KeyHash) -> Result<Vec<Change>, FleetError> {
         let (device, _) = self.entry(name).ok_or_else(|| unknown(name))?;
         let mut changes = self.revoke_all(name);
+        changes.extend(self.returned(name, &device.record()));
         changes.push(stored(name, &Device { key, ..device }));
         Ok(changes)
     }
@@ -104,11 +106,16 @@ impl Fleet<'_> {
     ) -> Result<Vec<Change>, FleetError> {
         let mut changes = Vec::new();
         for &(name, record) in lines {
+            if self.stays_enabled(name, record) {
+                changes.push(mark(DISABLED, name));
+            }
             if reinstate {
                 changes.extend(self.reinstate(name, record)?);
             } else if self.is_revoked(name, record) {
                 counts.revoked += 1;
                 continue;
+            } else {
+                changes.extend(self.returned(name, record));
             }
             changes.extend(self.removal(DISABLED, name).filter(|_| self.entry(name).is_none()));
             let differs = |other: &[u8]| Device::from_record(other) != Device::from_record(record);
@@ -125,32 +132,54 @@ impl Fleet<'_> {
         Ok(changes)
     }
 
+    /// Whether an imported line is `off`, but storing it would not keep the device out: a device file wins over the store,
+    /// or the device has got a new key since.
+    fn stays_enabled(self, name: &str, record: &[u8]) -> bool {
+        let is_off = |record: &[u8]| Device::from_record(record).is_some_and(|device| device.off);
+        if !is_off(record) || self.table.get(&key(DISABLED, name)).is_some() {
+            return false;
+        }
+        let kept = self.table.get(&key(STORED, name)).filter(|_| self.is_revoked(name, record));
+        let others = [self.file.record(name), self.shared_line(name).map(|line| line.record), kept];
+        others.into_iter().flatten().any(|other| !is_off(other) && !self.is_revoked(name, other))
+    }
+
     /// Marks for those of the revocations that the registry lacks.
     pub fn revoke(self, ids: &[KeyId]) -> Vec<Change> {
         let marks = ids.iter().map(|id| mark(REVOKED, id));
         marks.filter(|(key, _)| self.table.get(key).is_none()).collect()
     }
 
-    pub(crate) fn reinstate(self, name: &str, record: &[u8]) -> Result<Option<Change>, FleetError> {
+    pub(crate) fn reinstate(self, name: &str, record: &[u8]) -> Result<Vec<Change>, FleetError> {
         let id = key_id(name, record);
         if self.file.revokes(&id) {
             return Err(FleetError::RevokedInFile(name.to_owned(), id));
         }
-        Ok(self.removal(REVOKED, &id.to_string()))
+        Ok(self
+            .removal(REVOKED, &id.to_string())
+            .into_iter()
+            .chain(self.returned(name, record))
+            .collect())
+    }
+
+    /// A key that is in use again is no longer the last key of a removed device.
+    fn returned(self, name: &str, record: &[u8]) -> Option<Change> {
+        self.removal(ENDED, &format!("{name}/{}", key_id(name, record)))
     }
 
     /// Hidden keys are revoked too, because each would take the place of the one above it.
     fn revoke_all(self, name: &str) -> Vec<Change> {
+        let revocations = self.key_ids(name).into_iter().map(|id| revocation(name, id));
+        revocations.chain(self.removal(SHARED, name)).collect()
+    }
+
+    fn key_ids(self, name: &str) -> Vec<String> {
         let shared = self.shared_line(name).map(|line| line.record);
         let records = [self.file.record(name), self.table.get(&key(STORED, name)), shared];
-        let ids = records.into_iter().flatten().map(|record| key_id(name, record));
-        let mut changes: Vec<_> = ids.map(|id| revocation(name, id)).collect();
-        let conflicts = format!("{CONFLICT}{name}/");
-        for (conflict, _) in self.table.scan(&conflicts, None) {
-            changes.push(revocation(name, &conflict[conflicts.len()..]));
-        }
-        changes.extend(self.removal(SHARED, name));
-        changes
+        let ids = records.into_iter().flatten().map(|record| key_id(name, record).to_string());
+        let prefix = format!("{CONFLICT}{name}/");
+        let conflicts = self.table.scan(&prefix, None);
+        ids.chain(conflicts.map(|(key, _)| key[prefix.len()..].to_owned())).collect()
     }
 
     /// `None` for an absent row, which needs no tombstone.

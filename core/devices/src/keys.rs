@@ -11,6 +11,10 @@ pub const PREFIX: &str = "device/";
 pub(crate) const CONFLICT: &str = "device/conflict/";
 /// Before a name.
 pub(crate) const DISABLED: &str = "device/disabled/";
+/// Before `NAME/KEY_ID`: the last key of a removed device. The value is empty, or [`LINE_DELETED`].
+pub(crate) const ENDED: &str = "device/ended/";
+/// The key has left a file without a revocation, and so may return.
+pub(crate) const LINE_DELETED: &[u8] = b"line";
 /// Before a name that a device has had. It counts while no device has the name.
 pub(crate) const REMOVED: &str = "device/removed/";
 /// Before the id of a key. The value is the device's name, or empty where the name was unknown.

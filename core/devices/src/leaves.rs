@@ -3,13 +3,14 @@
 use outpost_registry::{Down, Row, Site, Table};
 
 use crate::key_id;
-use crate::keys::{DISABLED, REMOVED, REVOKED, SHARED, STORED, key};
+use crate::keys::{DISABLED, ENDED, REMOVED, REVOKED, SHARED, STORED, key};
 use crate::sharing::SharedLine;
 
 /// A revocation from a device file or from an earlier release has no name, and so belongs to no leaf. The hub withholds the
 /// revoked key instead.
-pub const DOWN: [Down; 5] = [
+pub const DOWN: [Down; 6] = [
     Down::of_things(DISABLED),
+    Down::of_things(ENDED),
     Down::of_things(REMOVED),
     Down::all(REVOKED).only_if(names_own_device),
     Down::of_things(STORED).only_if(has_no_nameless_revocation).depends_on(may_be_nameless),

@@ -9,6 +9,7 @@ mod keys;
 mod leaves;
 pub mod presence;
 mod sharing;
+mod tenure;
 
 use std::collections::BTreeSet;
 
@@ -21,6 +22,7 @@ use keys::{DISABLED, REMOVED, REVOKED, SHARED, STORED, key};
 pub use leaves::DOWN;
 pub use sharing::Before;
 use sharing::SharedLine;
+pub use tenure::Tenure;
 
 /// A key of the registry with its new value. `None` removes the key.
 pub type Change = (String, Option<Vec<u8>>);

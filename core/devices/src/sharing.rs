@@ -9,7 +9,7 @@ use std::iter::Peekable;
 use outpost_registry::Table;
 use outpost_security::devices::DeviceFile;
 
-use crate::keys::{CONFLICT, SHARED, key, mark};
+use crate::keys::{CONFLICT, ENDED, LINE_DELETED, SHARED, STORED, key, mark};
 use crate::{Change, Fleet, key_id};
 
 /// The file at the last complete pass.
@@ -61,12 +61,16 @@ impl<'a> Fleet<'a> {
                 before.missing.contains(name)
                     || old.is_some_and(|old| key_id(name, old) == key_id(name, copy.record))
             };
-            changes.extend(match (line, copy) {
+            let change = match (line, copy) {
                 (Some(line), _) => self.share_line(name, line, old != Some(line), copy),
                 (None, Some(copy)) if !was_here(copy) => self.disown(name, copy),
-                (None, Some(_)) => Some((key(SHARED, name), None)),
+                (None, Some(copy)) => {
+                    changes.extend(self.deleted_line(name, copy.record));
+                    Some((key(SHARED, name), None))
+                }
                 (None, None) => None,
-            });
+            };
+            changes.extend(change);
         }
         (changes, last)
     }
@@ -80,8 +84,34 @@ impl<'a> Fleet<'a> {
         limit: usize,
     ) -> (Vec<Change>, Option<&'a str>) {
         let (mut changes, last) = self.share(before, after, limit);
-        changes.retain(|(_, value)| value.is_some());
+        changes.retain(|(key, value)| value.is_some() && !key.starts_with(ENDED));
         (changes, last)
+    }
+
+    /// Records the removals that the file lists, and takes back those of deleted lines that the file has.
+    pub fn share_removals(self) -> Vec<Change> {
+        let listed = self.file.removed_from("").iter();
+        let listed = listed.map(|(name, id)| mark(ENDED, format!("{name}/{id}")));
+        let is_in_file = |(name, id): (&str, &str)| {
+            self.file.record(name).is_some_and(|record| {
+                key_id(name, record).to_string() == id && !self.is_revoked(name, record)
+            })
+        };
+        let returned = self.rows(ENDED, "").filter(|(rest, value)| {
+            *value == LINE_DELETED && rest.split_once('/').is_some_and(is_in_file)
+        });
+        listed
+            .filter(|(key, value)| self.table.get(key) != value.as_deref())
+            .chain(returned.map(|(rest, _)| (key(ENDED, rest), None)))
+            .collect()
+    }
+
+    /// `None`: the device goes on in the store, or a rotation or a removal has made the line void before.
+    fn deleted_line(self, name: &str, record: &[u8]) -> Option<Change> {
+        let is_stored =
+            self.table.get(&key(STORED, name)).is_some_and(|it| !self.is_revoked(name, it));
+        let row = key(ENDED, format!("{name}/{}", key_id(name, record)));
+        (!is_stored && !self.is_revoked(name, record)).then(|| (row, Some(LINE_DELETED.into())))
     }
 
     fn share_line(

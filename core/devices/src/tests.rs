@@ -115,14 +115,75 @@ fn all_short_series_of_edits_settle_with_a_key_of_some_file() {
     }
 }
 
+#[test]
+fn a_tenure_outlasts_rotations_and_ends_with_a_removal_that_its_node_has_missed() {
+    let mut site = Site::new();
+    site.import("lamp 1", false);
+    for [rotated, next] in [["2", "lamp 3"], ["4", "lamp 5"]] {
+        let kept = site.tenure();
+        site.write(site.at(0).disable("lamp").unwrap());
+        site.write(site.at(0).rotate("lamp", KeyHash::of(rotated.as_bytes())).unwrap());
+        assert!(site.holds(kept));
+        assert!(Site::new().holds(kept), "a node without rows");
+        site.write(site.at(0).remove("lamp").unwrap());
+        assert!(!site.holds(kept));
+        site.import(next, false);
+        assert!(!site.holds(kept));
+    }
+}
+
+#[test]
+fn a_deleted_line_ends_a_tenure_in_a_cluster_when_another_key_gets_the_name() {
+    let mut site = Site::new();
+    site.edit(0, "lamp 1");
+    let kept = site.tenure();
+    for (node, lines) in [(0, ""), (1, "lamp 1"), (1, "lamp 2"), (1, "")] {
+        site.edit(node, lines);
+        assert!(site.holds(kept), "{node} {lines}");
+    }
+    site.edit(0, "lamp 3");
+    assert!(!site.holds(kept));
+}
+
+#[test]
+fn a_removal_by_an_earlier_release_ends_a_tenure() {
+    let mut site = Site::new();
+    site.import("lamp 1", false);
+    let (kept, mut changes) = (site.tenure(), site.at(0).remove("lamp").unwrap());
+    changes.retain(|(key, _)| !key.starts_with(keys::ENDED));
+    site.write(changes);
+    site.import("lamp 2", false);
+    assert!(!site.holds(kept));
+}
+
+#[test]
+fn a_file_that_may_be_cut_ends_no_tenure_at_a_single_node() {
+    let (table, alike) = (Table::new(Vec::new()), outpost_model::SiteNames::new("s"));
+    for (site, name) in [(None, "lamp"), (Some(&alike), "s:lamp")] {
+        let first =
+            Fleet { file: &file("lamp 1"), table: &table, node: None }.tenure(site, name).unwrap();
+        let holds = |files: &[&str]| {
+            let review = |kept: Tenure, lines: &&str| {
+                let fleet = Fleet { file: &file(lines), table: &table, node: None };
+                fleet.review(site, name, Tenure::from_bits(kept.to_bits()))
+            };
+            files.iter().try_fold(first, review).is_some()
+        };
+        assert!(holds(&["", "lamp 1", "lamp 2"]));
+        assert!(!holds(&["", "lamp 2"]));
+        assert!(!holds(&["#begin\n#end"]));
+    }
+}
+
 struct Site {
+    wall_ms: u64,
     files: [DeviceFile; 3],
     table: Table,
 }
 
 impl Site {
     fn new() -> Self {
-        Self { files: Default::default(), table: Table::new(Vec::new()) }
+        Self { wall_ms: 0, files: Default::default(), table: Table::new(Vec::new()) }
     }
 
     fn at(&self, node: usize) -> Fleet<'_> {
@@ -155,6 +216,14 @@ impl Site {
         counts
     }
 
+    fn tenure(&self) -> Tenure {
+        self.at(2).tenure(None, "lamp").unwrap()
+    }
+
+    fn holds(&self, kept: Tenure) -> bool {
+        self.at(2).review(None, "lamp", Tenure::from_bits(kept.to_bits())).is_some()
+    }
+
     fn settle(&mut self) {
         self.write(Vec::new());
     }
@@ -162,9 +231,15 @@ impl Site {
     /// Applies changes, and then those of all nodes' passes until there are none.
     fn write(&mut self, mut changes: Vec<Change>) {
         for _ in 0..5 {
+            self.wall_ms += 10;
             for (key, value) in changes {
-                let row =
-                    Row::after(self.table.row(&key), &key, value.as_deref(), WriteKind::Update, 0);
+                let row = Row::after(
+                    self.table.row(&key),
+                    &key,
+                    value.as_deref(),
+                    WriteKind::Update,
+                    self.wall_ms,
+                );
                 self.table.merge(row.unwrap());
             }
             changes = (0..3)
@@ -178,7 +253,7 @@ impl Site {
     }
 
     fn pass(&self, node: usize, file: &DeviceFile, missing: &BTreeSet<String>) -> Vec<Change> {
-        let (mut all, mut next) = (Vec::new(), Some(""));
+        let (mut all, mut next) = (self.at(node).share_removals(), Some(""));
         while let Some(after) = next {
             let (changes, last) = self.at(node).share(Before { file, missing }, after, 2);
             all.extend(changes);

@@ -10,6 +10,7 @@
 //! client id; afterwards the later CONNECT wins, the other node's messages go there, and none is lost.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 
 use outpost_model::NodeId;
 
@@ -17,6 +18,8 @@ use outpost_model::NodeId;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionClaim {
     pub user: Option<String>,
+    /// Distinguishes the devices that have had the name of this user.
+    pub tenure: Option<NonZeroU64>,
     /// The client discards earlier sessions (Clean Start).
     pub discards: bool,
     /// Nodes that may have had parts of the session when it was claimed: each sends its part or reports that it has

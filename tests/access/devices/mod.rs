@@ -3,6 +3,7 @@
 mod cluster;
 mod file;
 mod registry;
+mod removal;
 mod store;
 
 use std::path::PathBuf;

@@ -212,6 +212,8 @@ impl Shard {
         identity: Identity,
         waited: Waited,
     ) {
+        // Read before the check below, so that a removed device never gets the tenure of the next one.
+        let tenure = self.gate.tenure(&identity);
         // The credential may have been revoked during its check, or while the session was fetched.
         if let Standing::Revoked(why) =
             self.access.standing(conn, &identity, &self.connections, &*self.gate)
@@ -248,11 +250,16 @@ impl Shard {
         {
             return self.reject(conn, &connect, Cause::WillFormat);
         }
+        if let Some(session) = self.sessions.of_client(&identity.client_id) {
+            self.end_if_removed(session);
+        }
         self.release_will_of(&identity.client_id);
         let mut existing = self.sessions.of_client(&identity.client_id);
         let is_new = existing.is_none();
         let session_access = self.claims().session_access(&identity, existing);
-        let clean = connect.clean_start || session_access == SessionAccess::Replace;
+        let clean = connect.clean_start
+            || session_access == SessionAccess::Replace
+            || (is_new && self.is_claim_of_removed(&identity.client_id));
         if session_access == SessionAccess::Replace {
             self.sessions.log_replaced_user(existing, &identity, &mut self.events);
         }
@@ -304,7 +311,7 @@ impl Shard {
         }
         if !clean {
             existing = self.unless_outdated(existing);
-            let mut elsewhere = if self.directory().claim_to_resume(&identity, stays) {
+            let mut elsewhere = if self.directory().claim_to_resume(&identity, tenure, stays) {
                 self.takeover.recheck();
                 self.directory().linked_sources(&identity.client_id)
             } else {
@@ -360,6 +367,10 @@ impl Shard {
                 session
             }
         };
+        // An anonymous session that is older than the device of its client id stays open to that device's first login.
+        if identity.user.is_some() || existing.is_none() {
+            self.sessions.set_tenure(session, tenure);
+        }
         self.subscribing().review_rights(session);
         let is_present = existing.is_some()
             && !self.sessions.must_start_new(
@@ -394,7 +405,9 @@ impl Shard {
             self.takeover.recheck();
         }
         let owns_client_id = self.gate.owns_client_id(identity);
-        let elsewhere = self.directory().claim_clean(identity, earlier, stays, owns_client_id);
+        let tenure = self.gate.tenure(identity);
+        let elsewhere =
+            self.directory().claim_clean(identity, tenure, earlier, stays, owns_client_id);
         let claim = self.cluster_state.session_claim(&identity.client_id, &self.config);
         if claim.is_none_or(|(_, claim)| claim.discards) {
             self.peers.discard_lost_sessions(

@@ -191,6 +191,7 @@ impl Shard {
             roles: Vec::new(),
         };
         let session = self.sessions.new_session(&identity, &self.peers, &mut self.scheduler);
+        self.sessions.set_tenure(session, record.tenure);
         self.sessions.skip_to(record.number);
         // The expiry interval of a client that was connected begins with this start.
         let away_s = record.left_wall_ms.map_or(0, |left| {

@@ -29,6 +29,7 @@ impl Sessions {
         slot.renewals = peers.renewals();
         slot.set_roles(&identity.roles);
         entry.insert(slot);
+        self.set_tenure(session, None);
         self.add_to_index(session);
         session
     }
@@ -99,6 +100,7 @@ impl SessionRows<'_> {
             rights: slot.rights_record(),
             connected_ms: self.takeover.last_connects.get(session),
             is_from_backup: slot.is_from_other_backup().then_some(true),
+            tenure: self.sessions.tenure(session),
             feed: self.feeds.record(session),
         };
         let key = Bytes::copy_from_slice(slot.client_id.as_bytes());

@@ -19,6 +19,7 @@ pub(crate) mod renewal;
 pub(crate) mod restart;
 pub(crate) mod slot;
 pub(crate) mod subscriptions;
+mod tenure;
 pub(crate) mod unload;
 pub(crate) mod watermarks;
 pub(crate) mod will;
@@ -30,6 +31,7 @@ use std::ops::{Index, IndexMut};
 use outpost_flow::TimerWheel;
 use slab::Slab;
 
+use crate::ports::Tenure;
 use crate::shard::durability::journal::has_reached;
 use crate::shard::session::full_queue::FullQueues;
 use crate::shard::session::index::SessionIndex;
@@ -66,6 +68,8 @@ pub(crate) struct Sessions {
     /// Sessions of absent clients that may have deliveries in memory.
     loaded: BTreeSet<u32>,
     link_waits: LinkWaits,
+    /// By the index of the session. Empty while no client is a device.
+    tenures: Vec<Option<Tenure>>,
     pub(crate) overtaking: Overtaking,
 }
 
@@ -206,6 +210,7 @@ impl Sessions {
             queue_expiry: QueueExpiry::default(),
             heads_due: BTreeSet::new(),
             loaded: BTreeSet::new(),
+            tenures: Vec::new(),
             link_waits: LinkWaits::default(),
             overtaking: Overtaking::default(),
         }

@@ -1,5 +1,5 @@
 //! Decides who may use the session of a client id. The session goes on for its own user, and for the first login of a
-//! client that had none. Another user replaces the session when the client id is listed with that user.
+//! client that had none. Another user replaces the session when the client id is listed with that user, or is the name of that device.
 
 use crate::ports::Identity;
 use crate::shard::{Claims, Events, LogLevel, Router, Sessions};
@@ -22,7 +22,7 @@ impl Sessions {
     ) {
         let queued = existing.and_then(|session| self.get(session));
         let text = format!(
-            "client {:?} is user {:?}'s (client_ids): the session of another user ends with {} queued messages",
+            "client {:?} is user {:?}'s (by its name or client_ids): the session of another user ends with {} queued messages",
             identity.client_id,
             identity.user.as_deref().unwrap_or_default(),
             queued.map_or(0, |slot| slot.queued)
@@ -65,12 +65,25 @@ impl Claims<'_> {
             Some(user) => Some(user) == identity.user.as_deref(),
             None => !self.directory().is_of_other_user(identity),
         };
-        if may_resume {
+        if may_resume && !self.has_anonymous_squatter(identity, existing) {
             SessionAccess::Resume
         } else if self.gate.owns_client_id(identity) {
             SessionAccess::Replace
         } else {
             SessionAccess::Refuse
         }
+    }
+
+    /// Whether an anonymous client has begun the session when its id belonged to this device already.
+    fn has_anonymous_squatter(&self, identity: &Identity, existing: Option<u32>) -> bool {
+        if identity.user.is_none() {
+            return false;
+        }
+        let is_marked = match existing {
+            Some(it) => self.sessions[it].user.is_none() && self.sessions.tenure(it).is_some(),
+            None => (self.cluster_state.session_claim(&identity.client_id, self.config))
+                .is_some_and(|(_, claim)| claim.user.is_none() && claim.tenure.is_some()),
+        };
+        is_marked && self.gate.owns_client_id(identity)
     }
 }

@@ -1,7 +1,7 @@
 //! Changes one device in the text of a device file. Other lines, comments and the kind of line break stay.
 
-use super::file::{BEGIN, END, first_word, split_comment};
-use super::{Device, KeyId};
+use super::file::{BEGIN, END, REMOVED, first_word, split_comment};
+use super::{Device, KeyId, to_hex};
 
 /// The text of a file without devices.
 pub fn new_file() -> String {
@@ -15,6 +15,7 @@ pub fn edited(
     mut device: Option<&Device>,
     revoke: Option<KeyId>,
 ) -> String {
+    let is_removal = device.is_none();
     let is_crlf = text.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r'));
     let mut out = String::with_capacity(text.len() + 1_024);
     let mut push = |line: &str| out.extend([line, if is_crlf { "\r\n" } else { "\n" }]);
@@ -31,6 +32,9 @@ pub fn edited(
     }
     if let Some(key) = revoke {
         push(&key.line());
+        if is_removal {
+            push(&format!("{REMOVED}{key} {}", to_hex(name.as_bytes())));
+        }
     }
     push(END);
     out

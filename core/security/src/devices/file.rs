@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use super::{Attributes, Device, DeviceError, KeyHash, KeyId, check_name, from_hex};
 
-/// Largest device file, about 2.9 million devices. Lower: a large fleet is refused; higher: a wrong path can fill the
-/// memory.
+/// Largest device file, and largest file for `outpost device import`: about 2.9 million devices. Lower: a large fleet is refused;
+/// higher: a wrong path can fill the memory.
 pub const DEVICE_FILE_BYTES_MAX: usize = 256 << 20;
 
 /// Names for each kind of change in [`DeviceFile::changes_since`].
@@ -16,6 +16,9 @@ const NAMES_SHOWN: usize = 10;
 pub(super) const BEGIN: &str = "#begin";
 pub(super) const END: &str = "#end";
 pub(super) const REVOKED: &str = "#revoked:";
+/// Before the id of a revoked key and a name. The line distinguishes a removal from a rotation.
+/// The name is hexadecimal, so that a script that searches the file finds no removed device.
+pub(super) const REMOVED: &str = "#removed:";
 
 /// Why a text is no device file. Lines count from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,6 +51,8 @@ pub struct DeviceFile {
     records: Vec<u8>,
     index: Vec<Entry>,
     revoked: Vec<KeyId>,
+    removed: Vec<(String, KeyId)>,
+    has_end: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -59,13 +64,20 @@ struct Entry {
 impl DeviceFile {
     pub fn parse(text: &str) -> Result<Self, FileError> {
         check_whole(text)?;
+        Self::of_lines(text)
+    }
+
+    fn of_lines(text: &str) -> Result<Self, FileError> {
         let (mut file, mut unclosed) = (Self::default(), 0_isize);
         for (number, line) in (1..).zip(text.lines().map(str::trim_ascii)) {
             if let Some(id) = line.strip_prefix(REVOKED) {
                 file.revoked.push(KeyId(from_hex(id).ok_or(FileError::Revocation(number))?));
             } else if line.is_empty() || line.starts_with('#') {
                 unclosed += isize::from(line == BEGIN) - isize::from(line == END);
+                file.has_end = line == END || (file.has_end && line.is_empty());
+                file.removed.extend(removal(line));
             } else {
+                file.has_end = false;
                 file.push(line).map_err(|why| FileError::Field(number, why))?;
             }
         }
@@ -79,7 +91,7 @@ impl DeviceFile {
     /// Parses a complete text, such as an import. Its last line needs no line break.
     pub fn parse_complete(text: &str) -> Result<Self, FileError> {
         match Self::parse(text) {
-            Err(FileError::Unterminated(_)) => Self::parse(&format!("{text}\n")),
+            Err(FileError::Unterminated(_)) => Self::of_lines(text),
             parsed => parsed,
         }
     }
@@ -125,6 +137,16 @@ impl DeviceFile {
         self.revoked.binary_search(key).is_ok()
     }
 
+    /// The removed devices from this name on, in order, each with its last key.
+    pub fn removed_from(&self, name: &str) -> &[(String, KeyId)] {
+        &self.removed[self.removed.partition_point(|(other, _)| other.as_str() < name)..]
+    }
+
+    /// Whether `#end` follows the last device, so that no line can have been cut off.
+    pub fn has_end(&self) -> bool {
+        self.has_end
+    }
+
     pub fn len(&self) -> usize {
         self.index.len()
     }
@@ -152,6 +174,8 @@ impl DeviceFile {
     fn finish(&mut self) {
         self.index.sort_by_key(|entry| &self.names.as_bytes()[wide(&entry.name)]);
         self.revoked.sort_unstable();
+        self.removed.retain(|(_, id)| self.revoked.binary_search(id).is_ok());
+        self.removed.sort_unstable();
         self.names.shrink_to_fit();
         self.records.shrink_to_fit();
         self.index.shrink_to_fit();
@@ -169,6 +193,15 @@ impl DeviceFile {
     fn name(&self, entry: &Entry) -> &str {
         &self.names[wide(&entry.name)]
     }
+}
+
+/// A line of another form is a comment, as it is for earlier releases.
+fn removal(line: &str) -> Option<(String, KeyId)> {
+    let (id, name) = first_word(line.strip_prefix(REMOVED)?);
+    let bytes = (0..name.len()).step_by(2).map(|at| Some(from_hex::<1>(name.get(at..at + 2)?)?[0]));
+    let name = String::from_utf8(bytes.collect::<Option<_>>()?).ok()?;
+    check_name(&name).ok()?;
+    Some((name, KeyId(from_hex(id)?)))
 }
 
 fn change(old: Option<&[u8]>, new: &[u8]) -> &'static str {

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use outpost_api::features::devices::DeviceInfo;
-use outpost_devices::{Fleet, PREFIX, Source};
+use outpost_devices::{Fleet, PREFIX, Source, Tenure};
 use outpost_model::SiteNames;
 use outpost_security::devices::{Device, DeviceFile, format_date, key_from};
 use parking_lot::{Mutex, RwLock};
@@ -99,6 +99,16 @@ impl Devices {
         let names = [&self.whole_name(name), self.short_name(name)];
         let file = self.content().unwrap_or_default();
         self.with_file(&file, |fleet| names.iter().any(|name| fleet.is_removed(name)))
+    }
+
+    pub(crate) fn tenure(&self, name: &str) -> Option<Tenure> {
+        self.with_file(&*self.content()?, |fleet| fleet.tenure(self.0.site.get(), name))
+    }
+
+    /// See [`Fleet::review`]. Nothing ends while the file is unreadable.
+    pub(crate) fn review(&self, name: &str, kept: Tenure) -> Option<Tenure> {
+        let Some(file) = self.content() else { return Some(kept) };
+        self.with_file(&file, |fleet| fleet.review(self.0.site.get(), name, kept))
     }
 
     /// A page of the whole names greater than `after`, including those whose key is revoked.

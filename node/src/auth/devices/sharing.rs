@@ -83,6 +83,11 @@ impl Sharing {
             return Ok(());
         };
         self.record_changes(&file).await?;
+        #[allow(clippy::redundant_closure_for_method_calls, reason = "the lifetime varies")]
+        let removals = self.devices.with_file(&file, |fleet| fleet.share_removals());
+        for changes in removals.chunks(DEVICES_PAGE_MAX) {
+            self.write(changes.to_vec()).await?;
+        }
         for ids in file.revoked().chunks(DEVICES_PAGE_MAX) {
             self.write(self.devices.with_file(&file, |fleet| fleet.revoke(ids))).await?;
         }

@@ -28,9 +28,6 @@ impl Configured for DevicesFeature {}
 impl DevicesFeature {
     pub fn new(node: &Context<'_>) -> Self {
         let devices = node.devices.clone();
-        if node.config.cluster.is_some() {
-            devices.set_node(&node.config.node.name);
-        }
         Self {
             admin: Data::new(Admin::new(&devices, node.live, node.leaves)),
             sharing: Arc::new(Mutex::new(Sharing::new(&devices, node.store, node.audit))),

@@ -8,7 +8,7 @@ use outpost_membership::SessionClaim;
 use outpost_membership::takeover::{self, Discarded, may_take_over};
 use outpost_model::{LwwEntry, NodeId};
 
-use crate::ports::Identity;
+use crate::ports::{Identity, Tenure};
 use crate::record::SessionClaimRecord;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::SESSION;
@@ -29,6 +29,7 @@ impl Directory<'_> {
             },
             seq_below: migration.map_or(0, |it| it.seq_below).max(claim.seq_below),
             user: claim.user,
+            tenure: self.sessions.tenure_of(client_id).or(claim.tenure),
             ..SessionClaim::default()
         })
     }
@@ -43,18 +44,30 @@ impl Directory<'_> {
     }
 
     /// Claims the session that a client resumes. Returns whether a claim was written. `stays`: the session outlives the connection.
-    pub(crate) fn claim_to_resume(&mut self, identity: &Identity, stays: bool) -> bool {
+    pub(crate) fn claim_to_resume(
+        &mut self,
+        identity: &Identity,
+        tenure: Option<Tenure>,
+        stays: bool,
+    ) -> bool {
         let client_id = &identity.client_id;
         let is_needed = match self.cluster_state.session_claim(client_id, self.config) {
             None => stays,
             Some((owner, claim)) => {
                 owner != self.config.node
                     || claim.user.as_deref() != identity.user.as_deref()
+                    || (identity.user.is_some() && claim.tenure != tenure)
                     || self.cluster_state.is_handed_over(client_id)
                     || (claim.discards && self.sessions.of_client(client_id).is_none())
             }
         };
-        is_needed && self.claim_for(identity, self.next_claim(client_id).unwrap_or_default())
+        if !is_needed {
+            return false;
+        }
+        let next = self.next_claim(client_id);
+        let anonymous = next.as_ref().filter(|_| identity.user.is_none());
+        let tenure = anonymous.map_or(tenure, |claim| claim.tenure);
+        self.claim_for(identity, SessionClaim { tenure, ..next.unwrap_or_default() })
     }
 
     /// Writes the claim of a CONNECT. False: the client gets the session of this node, for example because the directory is full.

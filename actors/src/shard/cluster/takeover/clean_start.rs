@@ -13,7 +13,7 @@ use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, NodeId, QoS};
 use outpost_mqtt::window::SendProgress;
 
-use crate::ports::Identity;
+use crate::ports::{Identity, Tenure};
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{Arrivals, Directory};
@@ -56,6 +56,7 @@ impl Directory<'_> {
     pub(crate) fn claim_clean(
         &mut self,
         identity: &Identity,
+        tenure: Option<Tenure>,
         earlier: Option<SessionClaim>,
         stays: bool,
         owns_client_id: bool,
@@ -73,6 +74,7 @@ impl Directory<'_> {
             && !nodes.iter().all(is_linked)
             && may_take_over(user.as_deref(), identity.user.as_deref());
         let claim = SessionClaim {
+            tenure,
             discards: !collects,
             replaces: !collects && owns_client_id,
             from: nodes.iter().copied().filter(|_| collects).collect(),

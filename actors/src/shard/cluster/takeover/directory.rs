@@ -58,6 +58,7 @@ pub(super) fn record_of(claim: &SessionClaim) -> SessionClaimRecord {
         handed_over: None,
         connected_ms,
         home: None,
+        tenure: claim.tenure,
         is_after_connack: claim.is_after_connack.then_some(true),
         discarded: (!nodes.is_empty()).then(|| (numbers(nodes), *at_ms)),
     }
@@ -118,6 +119,7 @@ impl ClusterState {
                 seq_below,
                 connected_ms,
                 is_after_connack,
+                tenure: record.tenure,
                 discarded: Discarded { nodes: nodes(discarded_at), at_ms },
             },
         ))
@@ -450,7 +452,8 @@ impl Shard {
                 };
                 let user = user.as_deref().map(ToOwned::to_owned);
                 let seq_below = self.sessions[session].next_seq;
-                let claim = SessionClaim { user, seq_below, ..SessionClaim::default() };
+                let tenure = self.sessions.tenure(session);
+                let claim = SessionClaim { user, tenure, seq_below, ..SessionClaim::default() };
                 self.directory().write_state_at(hlc, &session_key(client_id), Some(encode(&claim)));
             }
             // A new node has served the client before it had the directory.

@@ -65,6 +65,7 @@ impl Shard {
             &self.peers,
             &mut self.scheduler,
         );
+        self.sessions.set_tenure(session, part.tenure);
         let expiry_s = self.config.session.session_expiry_s_max;
         self.session_rows().set_expiry(session, expiry_s.max(1));
         self.sessions[session].next_seq = claim.seq_below.clamp(1, SEQ_MAX);
@@ -126,7 +127,7 @@ impl Shard {
 
     fn begin_arrival(&mut self, part: SessionPart, message: &Message) {
         let connected_ms = part.kind.connected_ms(message);
-        let SessionPart { client_id, user, kind, node, .. } = part;
+        let SessionPart { client_id, user, kind, node, tenure, .. } = part;
         let PartKind::Begin {
             expiry_s,
             next_seq,
@@ -147,6 +148,9 @@ impl Shard {
             &self.peers,
             &mut self.scheduler,
         );
+        // Earlier releases send no tenure.
+        let identity = Some(self.sessions[session].identity()).filter(|it| it.user.is_some());
+        self.sessions.set_tenure(session, tenure.or_else(|| self.gate.tenure(&identity?)));
         self.sessions[session].restore_rights(rights);
         self.sessions[session].set_from_other_backup(is_from_backup == Some(true));
         if let Some(connected_ms) = connected_ms {

@@ -168,7 +168,8 @@ impl Shard {
             return self.events.log(LogLevel::Warn, text);
         }
         self.directory().note_discarded_begin(&part, message);
-        let part = match self.arrivals().discarded_ms(&part, is_requested) {
+        let discarded_ms = self.arrivals().discarded_ms(&part, is_requested);
+        let part = match discarded_ms.or_else(|| self.predecessor_ms(&part)) {
             Some(at_ms) => self.without_discarded(part, at_ms, message),
             None => Some(part),
         };

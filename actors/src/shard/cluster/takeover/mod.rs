@@ -284,7 +284,8 @@ impl Outboxes<'_> {
             session.map(|session| self.sessions.is_copied(session, self.peers)).filter(|is| *is);
         let (client_id, user) = (client_id.to_owned(), user.map(Into::into));
         let node = self.config.node.0;
-        let part = SessionPart { client_id, user, node, kind, copied };
+        let tenure = session.and_then(|session| self.sessions.tenure(session));
+        let part = SessionPart { client_id, user, node, kind, copied, tenure };
         self.send_whole_part(to, &part, message);
     }
 

@@ -261,6 +261,7 @@ impl Shard {
         fit_into_frame(&mut subscriptions);
         let slot = &self.sessions[session];
         let part = SessionPart {
+            tenure: None,
             client_id: slot.client_id.to_string(),
             user: slot.user.as_deref().map(Into::into),
             node: self.config.node.0,

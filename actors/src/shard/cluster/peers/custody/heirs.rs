@@ -283,6 +283,7 @@ impl Shard {
                     node: self.config.node.0,
                     kind: PartKind::Delivery { seq: 0, record: delivery },
                     copied: None,
+                    tenure: None,
                 })
             });
             record.wanted.iter_mut().for_each(|one| one.after = one.after.max(seq));
@@ -335,7 +336,7 @@ impl Shard {
     fn send_served(&mut self, (lost, client_id): &Key, (to, number): (u64, u64)) {
         let kind = PartKind::Served { lost: lost.0, number };
         let (client_id, node) = (client_id.clone(), self.config.node.0);
-        let part = SessionPart { client_id, user: None, node, kind, copied: None };
+        let part = SessionPart { client_id, user: None, node, kind, copied: None, tenure: None };
         self.send_or_receive_part(NodeId(to), &part, None);
     }
 }

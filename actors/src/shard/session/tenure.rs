@@ -1,0 +1,106 @@
+//! Ends the sessions of removed devices. A session keeps the [`Tenure`] of its device in its row, in its claim and in each
+//! part of a move, so a later device of that name inherits nothing from any node.
+
+use outpost_mqtt::packet::ReasonCode;
+
+use crate::ledger::DropReason;
+use crate::ports::{Gate, Tenure};
+use crate::record::{PartKind, SessionPart};
+use crate::shard::{Sessions, Shard, Subscribing};
+
+const REMOVED: &str = "the device was removed";
+
+impl Sessions {
+    pub(crate) fn tenure(&self, session: u32) -> Option<Tenure> {
+        self.tenures.get(session as usize).copied().flatten()
+    }
+
+    pub(crate) fn tenure_of(&self, client_id: &str) -> Option<Tenure> {
+        self.tenure(self.of_client(client_id)?)
+    }
+
+    pub(crate) fn set_tenure(&mut self, session: u32, tenure: Option<Tenure>) {
+        if self.tenure(session) != tenure {
+            self.tenures.resize(self.tenures.len().max(session as usize + 1), None);
+            self.tenures[session as usize] = tenure;
+            self[session].expiry_kept = false; // the row on disk is out of date
+        }
+    }
+}
+
+impl Subscribing<'_> {
+    /// Brings the tenure of a session up to date, and returns whether the session may go on. A session from an earlier
+    /// release has no tenure, and belongs to the present device.
+    pub(crate) fn review_tenure(&mut self, session: u32) -> bool {
+        let Some(slot) = self.sessions.get(session) else { return true };
+        let Some(user) = &slot.user else { return true };
+        let kept = self.sessions.tenure(session);
+        let tenure = match kept {
+            Some(kept) => self.gate.review_tenure(user, kept),
+            None => self.gate.tenure(&slot.identity()),
+        };
+        if tenure.is_some() && tenure != kept {
+            self.sessions.set_tenure(session, tenure);
+            self.session_rows().rewrite_session_row(session);
+        }
+        tenure.is_some() || kept.is_none()
+    }
+}
+
+impl Shard {
+    /// Ends the session of a removed device, without its will.
+    pub(crate) fn end_if_removed(&mut self, session: u32) {
+        if self.subscribing().review_tenure(session) {
+            return;
+        }
+        let slot = &self.sessions[session];
+        let (id, number, conn, queued) = (slot.client_id(), slot.number, slot.conn, slot.queued);
+        let text =
+            format!("the session of client {id:?} ends with {queued} queued messages: {REMOVED}");
+        self.access.log_finding(text, &mut self.events);
+        self.ledger.drop_unqueued(DropReason::Denied, slot.will.is_some().into());
+        self.announcer().forget_will(session);
+        if let Some(conn) = conn {
+            self.close(conn, ReasonCode::NotAuthorized, REMOVED);
+            self.run_cells();
+        }
+        if self.sessions.slot_of(session, number).is_some() {
+            self.end_session(session);
+        }
+        // Another node may wait for this session.
+        let claim = self.cluster_state.session_claim(&id, &self.config);
+        if let Some((owner, _)) = claim.filter(|(owner, _)| *owner != self.config.node) {
+            self.outboxes().send_part(owner, &id, None, PartKind::Gone, None);
+        }
+    }
+
+    /// Whether a node without a link has the session of a removed device. Messages that are held for that node
+    /// have no tenure, so the next device needs a clean start.
+    pub(crate) fn is_claim_of_removed(&self, client_id: &str) -> bool {
+        self.cluster_state.session_claim(client_id, &self.config).is_some_and(|(owner, claim)| {
+            self.peers.state_confirmed_by(owner).is_none()
+                && is_removed(&*self.gate, claim.user.as_deref(), claim.tenure)
+        })
+    }
+
+    /// For a part from the session of a removed device, or of an anonymous client under the name of the device here:
+    /// the time from which its messages may be meant for the present session.
+    pub(crate) fn predecessor_ms(&self, part: &SessionPart) -> Option<u64> {
+        part.tenure?;
+        let session = self.sessions.of_client(&part.client_id);
+        let is_replaced = part.user.is_none()
+            && session.is_some_and(|it| self.gate.owns_client_id(&self.sessions[it].identity()));
+        if !is_replaced && !is_removed(&*self.gate, part.user.as_deref(), part.tenure) {
+            return None;
+        }
+        let claim = self.cluster_state.session_claim(&part.client_id, &self.config);
+        if session.is_none() && claim.is_some_and(|(owner, _)| owner != self.config.node) {
+            return None; // the part goes on to the owner
+        }
+        Some(session.and_then(|it| self.takeover.last_connects.get(it)).unwrap_or(u64::MAX))
+    }
+}
+
+fn is_removed(gate: &dyn Gate, user: Option<&str>, tenure: Option<Tenure>) -> bool {
+    user.zip(tenure).is_some_and(|(user, kept)| gate.review_tenure(user, kept).is_none())
+}
