@@ -38,6 +38,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "[hardware.home_assistant.entities]\n",
     "backlog_wait_s = 86400",
     "leaf_shadows_max = 20000",
+    "shadow_queue_bytes_max = 1048576",
     "[history]\ntopics = []\nmessages_days = 30\nsummaries_days = 400\n",
     "[sink.columns]\n",
     "[cpu]\nshed = [\"spans\", \"history\", \"console\", \"metrics\", \"downloads\"]\nshed_above_percent = 95\n\
