@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::path;
 use crate::relay::Remote;
 use crate::topics::Rules;
-use own_values::OwnValues;
+use own_values::{OwnValues, key_of};
 pub use queues::Crossing;
 use queues::Queues;
 
@@ -67,6 +67,8 @@ pub struct RetainedSync {
     changed: BTreeSet<ByteString>,
     /// Topics on which this node got a message and may not have retained it.
     given: BTreeSet<ByteString>,
+    /// Digests of topic and value that those messages replace. This node may still retain such a value, which is no change here.
+    replaced: BTreeSet<u64>,
     sent: BTreeMap<ByteString, Sent>,
     /// The foreign broker may have lost its retained messages, and [`Self::settle`] has not run since.
     is_lost: bool,
@@ -107,6 +109,7 @@ impl RetainedSync {
             agreed: before.agreed,
             changed: before.changed,
             given: before.given,
+            replaced: before.replaced,
             own: before.own.for_next_link(before.sent.into_keys()),
             queues: before.queues.for_next_link(),
             // A session from an earlier, failed link proves nothing.
@@ -164,7 +167,12 @@ impl RetainedSync {
     ) {
         let local: BTreeMap<ByteString, u64> = local.into_iter().collect();
         for topic in self.given.clone() {
-            self.handle_kept(&topic, local.get(&topic).copied());
+            let here = local.get(&topic).copied();
+            if self.is_behind(&topic, here) {
+                self.agree(&topic, here, true);
+            } else {
+                self.handle_kept(&topic, here);
+            }
         }
         if std::mem::take(&mut self.is_lost) {
             self.forget_absent(&local);
@@ -209,7 +217,7 @@ impl RetainedSync {
                     self.agree(&topic, there, true);
                     self.queues.won.insert(topic);
                 }
-                Some(_) if self.own.has_sent(&topic, there) => {
+                Some(_) if self.own.has_crossed(&topic, there) => {
                     self.agree(&topic, there, true);
                     own.insert(topic);
                 }
@@ -313,7 +321,7 @@ impl RetainedSync {
 
     /// The digest of this node's message on a topic from [`Self::given`].
     pub fn handle_kept(&mut self, topic: &ByteString, here: Value) {
-        if !self.given.remove(topic) {
+        if self.is_behind(topic, here) || !self.given.remove(topic) {
             return;
         }
         match self.agreed.get_mut(topic) {
@@ -354,6 +362,12 @@ impl RetainedSync {
         }
     }
 
+    /// Whether this node has yet to take the broker's last message on a topic.
+    fn is_behind(&self, topic: &str, here: Value) -> bool {
+        here != self.value_of(topic)
+            && key_of(topic, here).is_some_and(|key| self.replaced.contains(&key))
+    }
+
     fn value_of(&self, topic: &str) -> Value {
         self.agreed.get(topic).map(|agreed| agreed.digest)
     }
@@ -361,6 +375,13 @@ impl RetainedSync {
     /// This node is to retain the foreign broker's message.
     fn give(&mut self, topic: &ByteString, value: Value) {
         let before = self.value_of(topic);
+        if self.given.is_empty() || self.replaced.len() >= AGREED_MAX {
+            self.replaced.clear();
+        }
+        self.replaced.extend(key_of(topic, before));
+        if self.rules.outgoing(topic).is_some() {
+            self.own.note(topic, value);
+        }
         self.queues.note_current(topic, value);
         self.agree(topic, value, true);
         if value != before

@@ -13,8 +13,13 @@ use crate::retained_sync::Crossing;
 /// missing; higher: memory.
 const LOOSE_MAX: usize = 64;
 
+/// Unfinished QoS 2 messages at a broker that cannot announce its limit (MQTT 3.1.1). Beyond its default of 20, Mosquitto
+/// acknowledges messages and drops them.
+const OPEN_QOS2_MAX: usize = 20;
+
 #[derive(Debug)]
 pub(super) struct InFlight {
+    qos: QoS,
     pub(super) sent: Sent,
     /// The broker has answered; for QoS 2 that is not the end.
     is_taken: bool,
@@ -27,7 +32,7 @@ impl Relay<'_> {
             let publish = &self.waiting[index];
             let is_given_up = decision == SendDecision::GiveUp;
             let counts = publish.qos > QoS::AtMostOnce && !is_given_up;
-            if counts && self.in_flight.len() >= self.window.size() {
+            if counts && self.is_window_full() {
                 return; // an answer makes room
             }
             let bytes = if is_given_up { 0 } else { publish.payload.len() };
@@ -40,6 +45,12 @@ impl Relay<'_> {
                 self.outgoing(publish, is_given_up, now_ms);
             }
         }
+    }
+
+    fn is_window_full(&self) -> bool {
+        let open = self.in_flight.values().filter(|one| one.qos == QoS::ExactlyOnce);
+        self.in_flight.len() >= self.window.size()
+            || (self.remote.version != Version::V5 && open.count() >= OPEN_QOS2_MAX)
     }
 
     /// The next message to send or drop: the first, unless the broker has closed links because of its topic.
@@ -142,7 +153,7 @@ impl Relay<'_> {
                 if publish.qos < here {
                     self.lowered.insert(id);
                 }
-                self.in_flight.insert(id, InFlight { sent, is_taken: false });
+                self.in_flight.insert(id, InFlight { qos: publish.qos, sent, is_taken: false });
             }
             (None, _) => self.note_loose(sent),
         }

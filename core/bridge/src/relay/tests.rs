@@ -357,3 +357,18 @@ fn an_old_command_has_dup_where_its_age_cannot_cross() {
         );
     }
 }
+
+#[test]
+fn a_broker_of_3_1_1_gets_at_most_twenty_unfinished_qos_2_messages() {
+    let mut relay = relay(Remote { version: Version::V4, ..remote() }, 10);
+    for number in 1..=200 {
+        relay.handle_local(publish("a", QoS::ExactlyOnce, number), 0);
+    }
+    let mut most = 0;
+    for number in 1..=200 {
+        most = most.max(relay.in_flight());
+        relay.handle_remote(Packet::Pubrec(ack(number)), 0);
+        relay.handle_remote(Packet::Pubcomp(ack(number)), 0);
+    }
+    assert_eq!((most, relay.take_counts().acked), (20, 200));
+}

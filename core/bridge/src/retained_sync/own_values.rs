@@ -1,4 +1,4 @@
-//! A message that this node has sent is no change at the foreign broker. The broker shows such a message when it has returned with
+//! A message that has crossed the bridge before is no change at the foreign broker. The broker shows such a message when it has returned with
 //! older data, or when the link broke before the message was confirmed.
 
 use std::collections::BTreeSet;
@@ -10,13 +10,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{AGREED_MAX, RetainedSync, Value, value};
 use crate::path::{self, PathCheck};
 
-/// Retained values that a bridge remembers having sent over MQTT 3.1.1; the older half goes first. Lower: an older value of
+/// Retained values that a bridge remembers having received, or having sent over MQTT 3.1.1; the older half goes first. Lower: an older value of
 /// a restarted broker counts as a change there; higher: some 16 bytes each.
 const OWN_VALUES_MAX: usize = 262_144;
 
 #[derive(Debug, Default)]
 pub(super) struct OwnValues {
-    /// The messages carry their path, so nothing needs to be remembered.
+    /// Sent messages carry their path, so they need not be remembered.
     pub(super) is_marked: bool,
     /// Digests of topic and value.
     newer: BTreeSet<u64>,
@@ -35,16 +35,19 @@ impl OwnValues {
     }
 
     pub(super) fn note_sent(&mut self, topic: &str, value: Value) {
-        if self.is_marked {
-            return;
+        if !self.is_marked {
+            self.note(topic, value);
         }
+    }
+
+    pub(super) fn note(&mut self, topic: &str, value: Value) {
         if self.newer.len() >= OWN_VALUES_MAX / 2 {
             self.older = std::mem::take(&mut self.newer);
         }
         self.newer.extend(key_of(topic, value));
     }
 
-    pub(super) fn has_sent(&self, topic: &str, value: Value) -> bool {
+    pub(super) fn has_crossed(&self, topic: &str, value: Value) -> bool {
         let is_noted = |key| self.newer.contains(&key) || self.older.contains(&key);
         self.marked.contains(topic) || key_of(topic, value).is_some_and(is_noted)
     }
@@ -78,6 +81,6 @@ impl RetainedSync {
     }
 }
 
-fn key_of(topic: &str, value: Value) -> Option<u64> {
+pub(super) fn key_of(topic: &str, value: Value) -> Option<u64> {
     value.map(|digest| xxh3_64_with_seed(topic.as_bytes(), digest))
 }

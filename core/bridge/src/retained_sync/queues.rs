@@ -30,7 +30,7 @@ pub(super) struct Queues {
     /// Topics won by the foreign broker, with the winning payload if there was room for it.
     lost: BTreeMap<ByteString, Option<Bytes>>,
     lost_bytes: usize,
-    /// Topics won by this node.
+    /// Topics won by this node, until the broker's queue is empty. That may take several links.
     pub(super) won: BTreeSet<ByteString>,
     /// Topics that changed on this node, with the former common digest.
     pub(super) outdated: BTreeMap<ByteString, u64>,
@@ -44,7 +44,12 @@ pub(super) struct Queues {
 
 impl Queues {
     pub(super) fn for_next_link(self) -> Self {
-        Self { stale_here: self.stale_here, stale_there: self.stale_there, ..Self::default() }
+        Self {
+            won: self.won,
+            stale_here: self.stale_here,
+            stale_there: self.stale_there,
+            ..Self::default()
+        }
     }
 
     pub(super) fn expect(&mut self, backlog: u32, current: BTreeMap<ByteString, u64>) {

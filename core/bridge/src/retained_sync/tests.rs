@@ -450,3 +450,35 @@ fn a_message_of_this_node_at_the_broker_is_taken_only_if_it_is_the_later_one() {
         );
     }
 }
+
+#[test]
+fn a_cut_within_the_brokers_queue_changes_no_winner() {
+    let (mut pair, lamp) = (Pair::new(Direction::Both, true), topic("near/lamp"));
+    pair.link();
+    pair.receive("far/lamp", "1");
+    // The link breaks before this node has taken the second message.
+    pair.bridge.handle_incoming(&lamp, b"2");
+    pair.bridge.handle_kept(&lamp, Some(digest(b"1")));
+    set(&mut pair.there, "far/lamp", "3");
+    pair.link();
+    pair.check(&[("near/lamp", "3")], &[("far/lamp", "3")]);
+
+    for there in ["5", "here"] {
+        pair.bridge.begin(true);
+        pair.bridge.found(Box::new(message("far/lamp", there)));
+        pair.bridge.settle([(lamp.clone(), digest(b"here"))], 0, &remote(true), true);
+        assert_eq!(pair.bridge.handle_incoming(&lamp, b"4"), Superseded);
+    }
+}
+
+#[test]
+fn an_earlier_value_of_the_broker_does_not_beat_a_new_one() {
+    let mut pair = Pair::new(Direction::Both, false);
+    pair.link();
+    pair.receive("far/lamp", "saved");
+    pair.receive("far/lamp", "unsaved");
+    set(&mut pair.there, "far/lamp", "saved");
+    set(&mut pair.here, "near/lamp", "new");
+    pair.link();
+    pair.check(&[("near/lamp", "new")], &[("far/lamp", "new")]);
+}

@@ -105,8 +105,8 @@ impl CatchingUp {
     }
 
     /// Notes the answer to a ping. The broker would have sent queued messages first.
-    pub(super) fn handle_pong(&mut self) {
-        self.has_queue &= self.came;
+    pub(super) fn handle_pong(&mut self, now_ms: u64) {
+        self.has_queue &= self.came && now_ms < self.since_ms + QUEUE_MS_MAX;
     }
 }
 
@@ -193,13 +193,12 @@ pub(super) async fn read_node(
 impl Link<'_> {
     /// Takes the next step that is due.
     pub(super) async fn catch_up(&mut self, now_ms: u64) -> Result<(), LinkError> {
-        if self.catching_up.has_queue && now_ms < self.catching_up.since_ms + QUEUE_MS_MAX {
+        if self.catching_up.has_queue {
             if self.ping_ms.is_none() && now_ms >= self.catching_up.pinged_ms + PING_PAUSE_MS {
                 self.ping(now_ms)?;
             }
             return Ok(());
         }
-        self.catching_up.has_queue = false;
         let due = self.relay.retained().map(RetainedSync::handle_quiet).unwrap_or_default();
         self.take_over(due);
         self.send_owed(now_ms).await?;
@@ -223,8 +222,7 @@ impl Link<'_> {
     pub(super) fn catch_up_due_ms(&mut self) -> u64 {
         let state = &self.catching_up;
         if state.has_queue {
-            let ping_ms = self.ping_ms.map_or(state.pinged_ms + PING_PAUSE_MS, |_| u64::MAX);
-            return ping_ms.min(state.since_ms + QUEUE_MS_MAX);
+            return self.ping_ms.map_or(state.pinged_ms + PING_PAUSE_MS, |_| u64::MAX);
         }
         let write_ms = state.written_ms + WRITE_MS;
         let idle_ms = state.idle_ms.map_or(u64::MAX, |idle_ms| idle_ms + IDLE_MS);

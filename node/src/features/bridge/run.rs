@@ -319,7 +319,7 @@ impl Link<'_> {
         if matches!(packet, Packet::Pingresp)
             && let Some(sent_ms) = self.ping_ms.take()
         {
-            self.catching_up.handle_pong();
+            self.catching_up.handle_pong(now_ms);
             self.backlog.handle_pong();
             self.relay.handle_pong(now_ms.saturating_sub(sent_ms), now_ms);
         } else {
