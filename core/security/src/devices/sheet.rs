@@ -24,8 +24,16 @@ const HASH: &[&str] = &["hash", "keyhash", "sha256"];
 const KEY: &[&str] = &["key", "devicekey", "password"];
 const ROLES: &[&str] = &["role", "roles"];
 const CLIENT: &[&str] = &["client", "clientid"];
-const UNTIL: &[&str] =
-    &["until", "expires", "expiry", "expirydate", "expiration", "expirationdate", "validuntil"];
+const UNTIL: &[&str] = &[
+    "until",
+    "expires",
+    "expiry",
+    "expirydate",
+    "expiration",
+    "expirationdate",
+    "validuntil",
+    "activeuntil",
+];
 
 /// Messages quote only headings, because a misplaced cell may be a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

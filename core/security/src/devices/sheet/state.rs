@@ -39,7 +39,11 @@ const STATE: [&str; 4] = ["state", "état", "estado", "stato"];
 
 /// Parts of a heading that leave its meaning as it is, as in `is_active` and `disabled_at`.
 const PREFIXES: [&str; 7] = ["", "is", "device", "account", "user", "login", "key"];
-const SUFFIXES: [&str; 8] = ["", "flag", "yn", "yesno", "at", "on", "date", "since"];
+const SUFFIXES: [&str; 4] = ["", "flag", "yn", "yesno"];
+const TIME_SUFFIXES: [&str; 6] = ["at", "on", "date", "since", "am", "seit"];
+
+/// Below an unknown heading these describe something else, such as a warranty or a door.
+const EVERYDAY_WORDS: [&str; 2] = ["expired", "locked"];
 
 static WORDS: LazyLock<BTreeMap<&str, Word>> = LazyLock::new(|| {
     let lists = VOCABULARY.into_iter();
@@ -109,7 +113,8 @@ impl Column {
     }
 
     pub fn disables(&mut self, cell: &str, line: usize) -> Result<bool, SheetError> {
-        if cell.is_empty() || matches!(self.kind, Kind::Field | Kind::Ignored) {
+        // Databases export an empty cell as NULL.
+        if cell.is_empty() || cell == "NULL" || matches!(self.kind, Kind::Field | Kind::Ignored) {
             return Ok(self.needs_yes());
         }
         self.is_blank = false;
@@ -117,6 +122,9 @@ impl Column {
         // Folding would make a yes of `-1`.
         let found = word(&folded(cell)).filter(|_| !cell.starts_with("-1"));
         let off = match (self.kind, found) {
+            (Kind::Other, Some(Word::Disabled)) if EVERYDAY_WORDS.contains(&&*folded(cell)) => {
+                false
+            }
             (Kind::Suspect | Kind::Other, Some(Word::Disabled))
             | (Kind::Suspect, Some(Word::Yes | Word::No)) => {
                 return Err(SheetError::PerhapsState(line, self.label.clone()));
@@ -159,10 +167,11 @@ impl Column {
 fn kind(heading: &str) -> Kind {
     let whole = folded(heading);
     let rests = PREFIXES.into_iter().filter_map(|prefix| whole.strip_prefix(prefix));
-    let mut stems =
-        rests.flat_map(|rest| SUFFIXES.map(|suffix| rest.strip_suffix(suffix))).flatten();
+    let mut stems = rests.flat_map(|rest| {
+        SUFFIXES.iter().chain(&TIME_SUFFIXES).filter_map(|suffix| rest.strip_suffix(suffix))
+    });
     // `Disabled on` holds a state, but `Activated on` and `Status date` do not.
-    let is_time = ["at", "on", "date", "since"].iter().any(|end| whole.ends_with(end));
+    let is_time = TIME_SUFFIXES.iter().any(|end| whole.ends_with(end));
     let found = stems.find_map(kind_of_word).filter(|kind| !is_time || *kind == Kind::Disabling);
     found.unwrap_or_else(|| {
         let starts = heading.match_indices(char::is_uppercase).map(|(at, _)| &heading[at..]);

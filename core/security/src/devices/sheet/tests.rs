@@ -68,6 +68,8 @@ fn a_marked_row_is_disabled() {
         ("revoked_at", "", "3/4/2020"),
         ("Device Status", "installed", "Out of service"),
         ("State", "Active", "Disabled"),
+        ("Gesperrt am", "", "03.04.2025"),
+        ("deleted_at", "NULL", "2025-04-03"),
         ("active,blocked", "yes,no", "yes,yes"),
     ] {
         let sheet = two_rows(heading, [on, off], &[]).unwrap();
