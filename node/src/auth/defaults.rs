@@ -71,8 +71,12 @@ impl Defaults {
         let Some(problems) = &self.earlier else { return };
         let security = &config.security;
         let has_rule = |effect, fits: fn(&[&str]) -> bool| {
-            let mut rules =
-                security.acl.iter().filter(|it| it.effect == effect && it.access != Access::Read);
+            // Every node of `outpost init` gives its administrators all shadows, so that rule alone is no problem.
+            let mut rules = security.acl.iter().filter(|it| {
+                it.effect == effect
+                    && it.access != Access::Read
+                    && (effect == Effect::Deny || it.who != "role:admin")
+            });
             rules.any(|rule| fits(&rule.filter.split('/').collect::<Vec<_>>()))
         };
         let denies_value = config.cluster.is_some()
