@@ -142,3 +142,18 @@ fn answers(world: &mut World, client: Client) -> Vec<(u16, bool)> {
     };
     world.take(client).into_iter().map(answer).collect()
 }
+
+#[test]
+fn a_carriage_return_in_a_topic_costs_only_that_message() {
+    for connect in [v4("meter"), v5("meter")] {
+        let mut world = World::new();
+        let (meter, reader) = (world.connect(connect), world.connect(v5("reader")));
+        world.subscribe(reader, "#", 1);
+        world.publish(meter, publish("count\r", "1", 1, 1));
+        world.publish(meter, publish("count", "2", 1, 2));
+        world.sync();
+        assert!(matches!(world.take(meter)[..], [Packet::Puback(_), Packet::Puback(_)]));
+        assert_eq!(world.drain(reader), ["2"]);
+        assert_eq!(world.shard(0).ledger().refused, 1);
+    }
+}

@@ -105,8 +105,16 @@ impl Decoder {
 
     /// Looks again at the front of `input`, which has caused `error`.
     pub fn rejected(&self, input: &[u8], error: &DecodeError) -> Rejected {
-        let is_limit =
-            matches!(error, DecodeError::TooLarge { .. } | DecodeError::TopicName { .. });
+        let has_qos = input.first().is_some_and(|first| first & 0b110 != 0);
+        let is_of_topic = |error: &DecodeError| match error {
+            DecodeError::Malformed {
+                field: "topic name",
+                problem: crate::wire::HAS_CONTROL,
+                ..
+            } => has_qos,
+            other => matches!(other, DecodeError::TopicName { .. }),
+        };
+        let is_limit = matches!(error, DecodeError::TooLarge { .. }) || is_of_topic(error);
         let packet_max = self.packet_max.saturating_add(DISCARDED_BYTES_MAX);
         let header = Self { packet_max, ..*self }.header(input).ok().flatten();
         let header = header.filter(|header| is_limit && header.kind == PacketKind::Publish);
@@ -118,7 +126,9 @@ impl Decoder {
         let end = size.min(self.packet_max as usize).max(header.fixed_len);
         let Some(body) = input.get(header.fixed_len..end) else { return Rejected::Incomplete };
         let publish = match publish::decode(flags, version, true, body) {
-            Err(DecodeError::TopicName { .. }) => publish::decode_deep(flags, version, body),
+            Err(error) if is_of_topic(&error) => {
+                publish::decode_with_bad_topic(flags, version, body)
+            }
             other => other.ok(),
         };
         publish.map_or(Rejected::Fatal, |one| Rejected::Publish { publish: Box::new(one), size })

@@ -146,14 +146,7 @@ impl<'a> Reader<'a> {
             return Ok(text);
         }
         let nul = text.as_bytes().contains(&0);
-        Err(self.malformed(
-            field,
-            if nul {
-                "contains U+0000 (MQTT-1.5.4-2)"
-            } else {
-                "contains a control character (§1.5.4)"
-            },
-        ))
+        Err(self.malformed(field, if nul { "contains U+0000 (MQTT-1.5.4-2)" } else { HAS_CONTROL }))
     }
 
     /// A response topic: a topic name, but a wildcard is a Protocol Error (MQTT-3.3.2-14).
@@ -258,6 +251,8 @@ fn has_control(text: &str) -> bool {
     kinds & CONTROL != 0
         || (kinds & LONG != 0 && bytes.windows(2).any(|pair| pair[0] == 0xC2 && pair[1] < 0xA0))
 }
+
+pub(crate) const HAS_CONTROL: &str = "contains a control character (§1.5.4)";
 
 const CONTROL: u8 = 1;
 /// Part of a character of several bytes.

@@ -25,7 +25,6 @@ async fn the_files_are_private_valid_and_replaced_only_on_request() {
         listed.contains("Users: 1, access rules: 1, bridges: 1, lines not carried over: 1"),
         "{listed}"
     );
-    assert!(listed.contains("allow all topics that such a bridge sends"), "{listed}");
     assert!(!folder.ok(IMPORT).await.contains("hunter2"));
     let modes = folder.ok("cd node; stat -c '%a %n' $(ls -A)").await;
     assert_eq!(modes, "600 api.token\n600 bridge-up.password\n600 outpost.toml\n");

@@ -85,7 +85,10 @@ impl Shard {
         let Some(connection) = self.connections.get_mut(conn) else { return };
         connection.extras.refused_mut().bytes_left = size as u32;
         let Some(session) = connection.session() else { return };
-        let reason = error.reason().unwrap_or(ReasonCode::UnspecifiedError);
+        let reason = match error {
+            DecodeError::TooLarge { .. } => ReasonCode::PacketTooLarge,
+            _ => ReasonCode::TopicNameInvalid,
+        };
         if reason == ReasonCode::PacketTooLarge {
             let client = self.sessions.client_id(session);
             let effect = format!("a message of {size} bytes is dropped");

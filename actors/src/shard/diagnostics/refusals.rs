@@ -446,7 +446,9 @@ fn why_refused(action: Action, topic: &str, reason: ReasonCode) -> &'static str 
         }
         ReasonCode::NotAuthorized => refusal(action, topic).unwrap_or("no access rule allows it"),
         ReasonCode::PacketTooLarge => "the message is too large (listen.mqtt.packet_max_bytes)",
-        ReasonCode::TopicNameInvalid => "the topic is too long, or has too many levels",
+        ReasonCode::TopicNameInvalid => {
+            "the topic is too long, or has too many levels or a control character"
+        }
         _ => "",
     }
 }

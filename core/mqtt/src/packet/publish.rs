@@ -42,9 +42,10 @@ pub(crate) fn decode(
     decode_with(flags, version, from_client, body, |r| decode_topic(version, r))
 }
 
-/// Reads a client's PUBLISH whose topic has too many levels.
-pub(crate) fn decode_deep(flags: u8, version: Version, body: &[u8]) -> Option<Publish> {
-    let publish = decode_with(flags, version, true, body, |r| r.name("topic name")).ok()?;
+/// Reads a client's PUBLISH whose topic has too many levels or a control character. The topic is escaped for the log.
+pub(crate) fn decode_with_bad_topic(flags: u8, version: Version, body: &[u8]) -> Option<Publish> {
+    let mut publish = decode_with(flags, version, true, body, |r| r.string("topic name")).ok()?;
+    publish.topic = publish.topic.escape_debug().to_string().into();
     // Later messages could reach the topic by its alias.
     publish.topic_alias.is_none().then_some(publish)
 }
