@@ -139,6 +139,15 @@ impl Fleet<'_> {
         if !is_off(record) || self.table.get(&key(DISABLED, name)).is_some() {
             return false;
         }
+        // The last key of a removed device says nothing about the next device of that name.
+        let id = key_id(name, record);
+        let mut removed =
+            self.file.removed_from(name).iter().take_while(|(other, _)| other == name);
+        let has_ended = self.table.get(&key(ENDED, format!("{name}/{id}"))).is_some()
+            || removed.any(|(_, last)| *last == id);
+        if has_ended && self.is_revoked(name, record) {
+            return false;
+        }
         let kept = self.table.get(&key(STORED, name)).filter(|_| self.is_revoked(name, record));
         let others = [self.file.record(name), self.shared_line(name).map(|line| line.record), kept];
         others.into_iter().flatten().any(|other| !is_off(other) && !self.is_revoked(name, other))

@@ -106,6 +106,14 @@ async fn no_disabled_row_of_a_spreadsheet_logs_in() {
         gw.run(&format!("enable {name}")).await;
         assert!(gw.admits(name, key).await, "{name}");
     }
+
+    gw.run("rm new").await;
+    let successor = gw.key("add new").await;
+    gw.run(&import).await;
+    assert!(
+        gw.admits("new", &successor).await,
+        "the disabled row has the key of the removed device"
+    );
 }
 
 #[e2e]
