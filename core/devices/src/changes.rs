@@ -124,12 +124,22 @@ impl Fleet<'_> {
             counts.overridden += u64::from(own.is_some());
             if self.table.get(&key(STORED, name)).is_none_or(differs) {
                 counts.stored += 1;
+                changes.extend(self.revoke_replaced(name, record));
                 changes.push((key(STORED, name), Some(record.to_vec())));
             } else {
                 counts.unchanged += 1;
             }
         }
         Ok(changes)
+    }
+
+    /// Revokes the stored key that `record` replaces, because a later removal could not find that key.
+    /// A key that also stands in a device file stays valid, since the file wins over the store.
+    fn revoke_replaced(self, name: &str, record: &[u8]) -> Option<Change> {
+        let old = self.table.get(&key(STORED, name)).filter(|old| !self.is_revoked(name, old))?;
+        let id = Some(key_id(name, old)).filter(|id| *id != key_id(name, record))?.to_string();
+        let is_only_stored = self.key_ids(name).iter().filter(|other| **other == id).count() == 1;
+        is_only_stored.then(|| revocation(name, id))
     }
 
     /// Whether an imported line is `off`, but storing it would not keep the device out: a device file wins over the store,

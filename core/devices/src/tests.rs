@@ -68,6 +68,32 @@ fn a_rotated_key_does_not_return_by_an_old_file_or_export() {
 }
 
 #[test]
+fn a_key_that_an_import_replaced_does_not_return_by_an_older_list() {
+    let mut site = Site::new();
+    site.import("lamp 1", false);
+    let kept = site.tenure();
+    for list in ["lamp 2", "lamp 2 pump", "lamp 1"] {
+        site.import(list, false);
+        assert_eq!(site.keys(), "222", "{list}");
+        assert!(site.holds(kept), "{list}");
+    }
+    site.write(site.at(0).remove("lamp").unwrap());
+    assert_eq!(site.import("lamp 1", false), Imported { revoked: 1, ..Imported::default() });
+    assert_eq!(site.keys(), "---");
+    site.import("lamp 1", true);
+    assert_eq!(site.keys(), "111");
+}
+
+#[test]
+fn an_import_revokes_no_key_of_a_device_file() {
+    let mut site = Site::new();
+    site.edit(1, "lamp 1");
+    site.import("lamp 1", false);
+    site.import("lamp 2", false);
+    assert_eq!(site.keys(), "212");
+}
+
+#[test]
 fn a_line_deleted_while_its_node_was_stopped_is_withdrawn() {
     let mut site = Site::new();
     site.edit(0, "door 1\nfan 1\nlamp 1\npump 1");
