@@ -9,7 +9,7 @@ use outpost_api::Route as _;
 use outpost_api::features::devices::{ImportDevices, ImportDevicesQuery};
 use outpost_node::auth::devices::DEFAULT_ROLE;
 use outpost_security::devices::{
-    DEVICE_FILE_BYTES_MAX, Device, DeviceFile, FileError, Sheet, SheetOptions,
+    DEVICE_FILE_BYTES_MAX, Device, DeviceFile, Doubt, FileError, Sheet, SheetOptions,
 };
 use outpost_security::text;
 
@@ -91,6 +91,11 @@ fn read(import: &Import) -> Result<DeviceFile, Failure> {
         warn(&format!(
             "{:?} may hold a yes or no; if such a column keeps devices out, name it `enabled` or `disabled` and import again",
             sheet.unused_flags
+        ));
+    }
+    for Doubt { column, first_line, rows } in &sheet.doubts {
+        warn(&format!(
+            "rows that are disabled because column {column:?} may mean so: {rows}, the first in line {first_line}; to admit them, correct the cells or pass --ignore-column {column:?}, and import again"
         ));
     }
     if sheet.disabled > 0 {

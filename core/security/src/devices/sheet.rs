@@ -59,10 +59,6 @@ pub enum SheetError {
     )]
     State(usize, String),
     #[error(
-        "line {0}: column {1:?} may mark devices as disabled; if it does, name it `enabled`, `disabled` or `status`, and otherwise pass --ignore-column {1:?}"
-    )]
-    PerhapsState(usize, String),
-    #[error(
         "line {0}: the date can be read in several ways; pass --date-order dmy, mdy or ymd, or write dates like 2031-05-17"
     )]
     AmbiguousDate(usize),
@@ -100,6 +96,15 @@ pub struct Sheet {
     pub unused_flags: Vec<String>,
     /// The number of rows that are marked as disabled.
     pub disabled: usize,
+    pub doubts: Vec<Doubt>,
+}
+
+/// Rows that are disabled because their cell in one column may mean so.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Doubt {
+    pub column: String,
+    pub first_line: usize,
+    pub rows: usize,
 }
 
 impl Sheet {
@@ -125,7 +130,7 @@ impl Sheet {
     }
 
     fn of_rows(
-        mut written: usize,
+        line: usize,
         mut headings: Vec<String>,
         rows: Rows<'_>,
         options: SheetOptions<'_>,
@@ -142,6 +147,25 @@ impl Sheet {
         }
         let fields = [NAME, HASH, KEY, ROLES, CLIENT, UNTIL].map(|words| column(&headings, words));
         fields.iter().flatten().for_each(|at| columns[*at].use_as_field());
+        let mut sheet = Self::pass(line, rows.fork(), &mut columns, fields, options)?;
+        if columns.iter().any(Column::needs_second_pass) {
+            drop(sheet);
+            columns.iter_mut().for_each(Column::rewind);
+            sheet = Self::pass(line, rows, &mut columns, fields, options)?;
+        }
+        for column in columns {
+            column.finish(&mut sheet);
+        }
+        Ok(sheet)
+    }
+
+    fn pass(
+        mut written: usize,
+        rows: Rows<'_>,
+        columns: &mut [Column],
+        fields: [Option<usize>; 6],
+        options: SheetOptions<'_>,
+    ) -> Result<Self, SheetError> {
         let last_enabling = columns.iter().rposition(Column::needs_yes);
         let mut sheet = Self { text: "#\n".repeat(written), ..Self::default() };
         for row in rows {
@@ -163,9 +187,6 @@ impl Sheet {
             sheet.text.push('\n');
             sheet.disabled += usize::from(off);
             written = line;
-        }
-        for column in columns {
-            column.finish(&mut sheet)?;
         }
         Ok(sheet)
     }

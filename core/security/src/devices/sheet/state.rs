@@ -1,11 +1,11 @@
 //! The columns that mark a device as disabled.
 //!
-//! No list has every heading. The cells of all other columns are therefore checked too, and a sign of a state stops the import.
+//! No list has every heading. The cells of all other columns are therefore checked too, and a doubtful row is disabled and named.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::{Sheet, SheetError, dates};
+use super::{Doubt, Sheet, SheetError, dates};
 
 /// The words of headings and cells, as [`folded`] returns them.
 const VOCABULARY: [(Word, &str); 6] = [
@@ -36,6 +36,9 @@ const VOCABULARY: [(Word, &str); 6] = [
 
 /// Headings of a status, and also of a part of an address.
 const STATE: [&str; 4] = ["state", "état", "estado", "stato"];
+
+/// An unreadable cell below these headings stops the import. Lists with any other heading must import, as in 0.2.0.
+const STRICT: [&str; 6] = ["disabled", "enabled", "active", "inactive", "blocked", "revoked"];
 
 /// Parts of a heading that leave its meaning as it is, as in `is_active` and `disabled_at`.
 const PREFIXES: [&str; 7] = ["", "is", "device", "account", "user", "login", "key"];
@@ -74,17 +77,23 @@ enum Kind {
     /// A status if one of its cells is a state, and otherwise unused.
     StatusOrPlace,
     /// A part of the heading is a state, as in `Blocked by IT`.
-    Suspect,
+    Suspect {
+        disabled_by: Word,
+    },
     Other,
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about a column")]
 pub(super) struct Column {
     label: String,
     kind: Kind,
+    is_strict: bool,
     is_blank: bool,
     has_flags: bool,
     has_states: bool,
+    /// The first unreadable cell above all states of the column.
     first_unreadable: Option<usize>,
+    doubt: Option<Doubt>,
 }
 
 impl Column {
@@ -92,10 +101,12 @@ impl Column {
         Self {
             label: if heading.is_empty() { number.to_string() } else { heading.to_owned() },
             kind: kind(heading),
+            is_strict: STRICT.contains(&&*folded(heading)),
             is_blank: heading.is_empty(),
             has_flags: false,
             has_states: false,
             first_unreadable: None,
+            doubt: None,
         }
     }
 
@@ -125,11 +136,13 @@ impl Column {
             (Kind::Other, Some(Word::Disabled)) if EVERYDAY_WORDS.contains(&&*folded(cell)) => {
                 false
             }
-            (Kind::Suspect | Kind::Other, Some(Word::Disabled))
-            | (Kind::Suspect, Some(Word::Yes | Word::No)) => {
-                return Err(SheetError::PerhapsState(line, self.label.clone()));
+            (Kind::Suspect { .. } | Kind::Other, Some(Word::Disabled)) => {
+                self.disable_in_doubt(line)
             }
-            (Kind::Suspect | Kind::Other, _) => {
+            (Kind::Suspect { disabled_by }, Some(word)) if word == disabled_by => {
+                self.disable_in_doubt(line)
+            }
+            (Kind::Suspect { .. } | Kind::Other, _) => {
                 self.has_flags |= matches!(found, Some(Word::Yes | Word::No | Word::Enabled));
                 false
             }
@@ -140,27 +153,43 @@ impl Column {
             (_, Some(Word::Yes)) if self.needs_yes() || !cell.eq_ignore_ascii_case("x") => false,
             (Kind::Status | Kind::StatusOrPlace, Some(Word::Working)) => false,
             (Kind::Enabling | Kind::Disabling, None) if is_date() => !self.needs_yes(),
-            (Kind::StatusOrPlace, _) => {
+            _ if self.is_strict => return Err(SheetError::State(line, self.label.clone())),
+            _ if self.has_states || self.kind == Kind::Disabling => self.disable_in_doubt(line),
+            _ => {
                 self.first_unreadable.get_or_insert(line);
-                false
+                return Ok(false);
             }
-            _ => return Err(SheetError::State(line, self.label.clone())),
         };
-        self.has_states |= off || found == Some(Word::Enabled);
+        // `ON` and `OK` are places too.
+        self.has_states |= off || found == Some(Word::Enabled) || self.kind != Kind::StatusOrPlace;
         Ok(off)
     }
 
-    /// Names the column in `sheet` if it was not used.
-    pub fn finish(self, sheet: &mut Sheet) -> Result<(), SheetError> {
-        match (self.kind, self.first_unreadable) {
-            (_, Some(line)) if self.has_states => return Err(SheetError::State(line, self.label)),
-            (Kind::Ignored | Kind::Suspect | Kind::Other, _) | (_, Some(_)) if !self.is_blank => {
-                sheet.unused_flags.extend(self.has_flags.then(|| self.label.clone()));
-                sheet.unused.push(self.label);
-            }
-            _ => {}
+    /// Whether an unreadable cell passed before the column proved to hold states.
+    pub fn needs_second_pass(&self) -> bool {
+        self.has_states && self.first_unreadable.is_some()
+    }
+
+    pub fn rewind(&mut self) {
+        (self.first_unreadable, self.doubt) = (None, None);
+    }
+
+    /// Names the column in `sheet` if it was doubtful or not used.
+    pub fn finish(self, sheet: &mut Sheet) {
+        let is_unused = self.first_unreadable.is_some()
+            || matches!(self.kind, Kind::Ignored | Kind::Suspect { .. } | Kind::Other);
+        if let Some(doubt) = self.doubt {
+            sheet.doubts.push(doubt);
+        } else if is_unused && !self.is_blank {
+            sheet.unused_flags.extend(self.has_flags.then(|| self.label.clone()));
+            sheet.unused.push(self.label);
         }
-        Ok(())
+    }
+
+    fn disable_in_doubt(&mut self, first_line: usize) -> bool {
+        let first = || Doubt { column: self.label.clone(), first_line, rows: 0 };
+        self.doubt.get_or_insert_with(first).rows += 1;
+        true
     }
 }
 
@@ -175,9 +204,13 @@ fn kind(heading: &str) -> Kind {
     let found = stems.find_map(kind_of_word).filter(|kind| !is_time || *kind == Kind::Disabling);
     found.unwrap_or_else(|| {
         let starts = heading.match_indices(char::is_uppercase).map(|(at, _)| &heading[at..]);
-        let mut parts = heading.split(|c: char| !c.is_alphanumeric()).chain(starts.rev().take(1));
-        let has_state = parts.any(|part| kind_of_word(&folded(part)).is_some());
-        if has_state { Kind::Suspect } else { Kind::Other }
+        let parts = heading.split(|c: char| !c.is_alphanumeric()).chain(starts.rev().take(1));
+        let kinds = parts.filter_map(|part| kind_of_word(&folded(part)));
+        match kinds.max_by_key(|kind| *kind == Kind::Disabling) {
+            Some(Kind::Disabling) => Kind::Suspect { disabled_by: Word::Yes },
+            Some(_) => Kind::Suspect { disabled_by: Word::No },
+            None => Kind::Other,
+        }
     })
 }
 

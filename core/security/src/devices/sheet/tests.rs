@@ -39,6 +39,7 @@ fn a_fault_is_named_with_its_line() {
         ("name,key\nlamp,0123456789abcdef\nbig lamp,k2", SheetError::Cell(3, DeviceError::Name)),
         ("name;key\nlamp;1,23456789012345E+31", SheetError::Key(2)),
         ("name,key,Disabled\nlamp,0123456789abcdef,soon", SheetError::State(2, "Disabled".into())),
+        ("name,key,active\nlamp,0123456789abcdef,#N/A", SheetError::State(2, "active".into())),
         ("name,key\nlamp,", SheetError::Key(2)),
         ("name,key\nlamp,#N/A", SheetError::Key(2)),
         ("name,key\nlamp,0", SheetError::Key(2)),
@@ -80,23 +81,34 @@ fn a_marked_row_is_disabled() {
 }
 
 #[test]
-fn a_doubtful_column_stops_the_import_until_it_is_ignored() {
+fn a_doubtful_row_is_disabled_and_named_until_its_column_is_ignored() {
     for (heading, cells) in [
         ("Status", ["active", "RMA"]),
         ("Status", ["1", "-1"]),
         ("State", ["active", "RMA"]),
-        ("active", ["yes", "#N/A"]),
+        ("is_active", ["yes", "#N/A"]),
+        ("Retired", ["", "last year"]),
         ("Remark", ["hall", "Stolen!"]),
-        ("Blocked by IT", ["", "x"]),
-        ("mqttEnabled", ["", "false"]),
+        ("Blocked by IT", ["no", "x"]),
+        ("mqttEnabled", ["true", "false"]),
     ] {
-        let error = two_rows(heading, cells, &[]).unwrap_err().to_string();
-        assert!(error.starts_with("line 3") && error.contains(heading), "{error}");
+        for (cells, first_line) in [(cells, 3), ([cells[1], cells[0]], 2)] {
+            let sheet = two_rows(heading, cells, &[]).unwrap();
+            let states: Vec<_> = sheet.text.lines().map(|line| line.ends_with(" off")).collect();
+            assert_eq!(states, [false, first_line == 2, first_line == 3], "{heading}");
+            assert_eq!(sheet.doubts, [Doubt { column: heading.into(), first_line, rows: 1 }]);
+        }
         for name in [heading, "3"] {
             assert_eq!(two_rows(heading, cells, &[name.into()]).unwrap().unused, [heading]);
         }
     }
     assert_eq!(two_rows("a", ["", ""], &["4".into()]), Err(SheetError::NoColumn("4".into())));
+}
+
+#[test]
+fn a_status_without_any_known_state_is_unused() {
+    let sheet = two_rows("Status", ["shipped", "RMA"], &[]).unwrap();
+    assert_eq!((sheet.unused, sheet.disabled), (vec!["Status".to_owned()], 0));
 }
 
 #[test]
