@@ -5,6 +5,7 @@ mod file;
 mod import;
 mod list;
 mod paste;
+mod pending;
 mod target;
 
 use std::path::PathBuf;

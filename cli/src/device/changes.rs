@@ -111,6 +111,7 @@ impl Target {
             (Err(why), Ok(None)) | (Err(_), Err(why)) => return Err(why),
         }
         self.warn_of_pre_shared_keys(name, is_unknown);
+        self.withdraw_commands(name);
         output::print(&format!("{name} is removed, and its key is revoked\n"))
     }
 

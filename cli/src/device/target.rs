@@ -56,8 +56,13 @@ impl Target {
 
     /// Sends a request. A refusal is a failure.
     pub fn fetch<R: Route>(&self, call: Call<R>) -> Result<Reply<R::Answer>, Failure> {
+        self.attempt(call)?.accepted()
+    }
+
+    /// Sends a request. Returns any answer, whatever its status.
+    pub fn attempt<R: Route>(&self, call: Call<R>) -> Result<Reply<R::Answer>, Failure> {
         self.node.clone()?;
-        self.api.fetch(call)
+        self.api.attempt(call)
     }
 
     /// Sends a request about one device. Returns any answer, whatever its status.
@@ -72,8 +77,7 @@ impl Target {
                 "{name} is not in {file}, and the store needs its node: {why}"
             )));
         }
-        self.node.clone()?;
-        self.api.attempt(call.at(name))
+        self.attempt(call.at(name))
     }
 
     /// Sends a request about one device. A refusal is a failure.
