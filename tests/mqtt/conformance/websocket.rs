@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use super::packet::{Connect, PINGREQ, PINGRESP};
+use super::packet::{Connect, PINGREQ, PINGRESP, framed};
 use super::peer::{BOTH, unique, web};
 
 const TEXT: u8 = 0x1;
@@ -43,6 +43,20 @@ fn both_6_0_0_2_packets_are_not_frames() {
         }
         assert_eq!(got[0], 0x20);
     }
+}
+
+#[test]
+fn a_too_large_packet_in_one_frame_costs_only_that_packet() {
+    let (mut socket, _) = Socket::open(Some("mqtt"));
+    socket.send(BINARY, &Connect::new(BOTH[1], &unique("c")).encode());
+    assert_eq!(socket.frame().expect("CONNACK").1[0], 0x20);
+    let publish = framed(0x32, &[&[0, 1, b't', 0, 7, 0][..], &vec![0; 20 << 20]].concat());
+    let head = [&[0x80 | BINARY, 0xff][..], &(publish.len() as u64).to_be_bytes(), &[0; 4]];
+    socket.0.write_all(&[head.concat(), publish].concat()).expect("sent");
+    let puback = socket.frame().expect("PUBACK").1;
+    assert_eq!((puback[0], &puback[2..5]), (0x40, &[0, 7, 0x83][..]));
+    socket.send(BINARY, &PINGREQ);
+    assert_eq!(socket.frame().expect("open").1, [PINGRESP, 0]);
 }
 
 /// MQTT 5: 6.0.0-4

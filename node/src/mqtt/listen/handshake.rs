@@ -127,13 +127,12 @@ async fn framed<S: ByteStream + 'static>(
     listening: &Listening,
 ) -> Result<Stream, Refused> {
     if listening.config.transport.has_websocket() {
-        let Listening { config, origins, message_bytes_max, .. } = listening;
+        let Listening { config, origins, .. } = listening;
         // Boxed: connections without WebSocket do not keep room for this handshake.
         let accepting = Box::pin(websocket::accept(
             stream,
             config.path.as_deref(),
             origins,
-            *message_bytes_max,
             (remote, &config.trusted_proxies),
         ));
         return Ok(Box::new(accepting.await?).into());

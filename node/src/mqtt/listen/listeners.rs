@@ -21,9 +21,6 @@ use crate::mqtt::listen::tls::{FilesError, Tls};
 use crate::mqtt::listen::{Listening, ROLE};
 use crate::system::clock::CertificateClock;
 
-/// Room in a WebSocket message beyond one packet, because a client may put several packets into a message.
-const MESSAGE_HEADROOM_BYTES: usize = 64 << 10;
-
 /// The API among the listeners with certificates. No `[[listener]]` can have this name.
 const HTTPS: &str = "listen.http";
 
@@ -39,7 +36,6 @@ struct Inner {
     limits: PendingLimits,
     /// By listener.
     connections_max: Mutex<BTreeMap<String, usize>>,
-    message_bytes_max: usize,
     sockets: Arc<Sockets>,
     stored: StoredSockets,
     is_open: watch::Sender<bool>,
@@ -96,8 +92,6 @@ impl Listeners {
                 time_max: Duration::from_secs(config.limits.connect_timeout_s.into()),
             },
             connections_max: Mutex::default(),
-            message_bytes_max: config.listen.mqtt.packet_max_bytes as usize
-                + MESSAGE_HEADROOM_BYTES,
             sockets: Sockets::new(descriptors::sockets_max()),
             stored: StoredSockets::inherit(config),
             is_open: watch::Sender::new(false),
@@ -307,19 +301,11 @@ impl Inner {
         } else {
             "its bind"
         };
-        let (bytes_max, is_open) = (self.message_bytes_max, self.is_open.subscribe());
+        let is_open = self.is_open.subscribe();
         let is_dual = self.has_ipv6_loopback && name == crate::config::MQTT_LISTENER;
-        Listening::open(
-            listener,
-            limits,
-            tls,
-            bytes_max,
-            is_open,
-            self.outages.clone(),
-            &self.stored,
-        )
-        .map(|open| Listening { gateway, ..open })
-        .map(|open| if is_dual { open.with_ipv6_loopback(&self.stored) } else { open })
-        .map_err(|source| OpenError::Address { address, key, source })
+        Listening::open(listener, limits, tls, is_open, self.outages.clone(), &self.stored)
+            .map(|open| Listening { gateway, ..open })
+            .map(|open| if is_dual { open.with_ipv6_loopback(&self.stored) } else { open })
+            .map_err(|source| OpenError::Address { address, key, source })
     }
 }

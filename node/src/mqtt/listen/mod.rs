@@ -59,8 +59,6 @@ pub struct Listening {
     pub origins: Origins,
     /// Reports when the listener ends.
     pub outages: Outages,
-    /// Longest WebSocket message of a client.
-    pub message_bytes_max: usize,
     /// Whether clients are admitted: not yet during the start, and no longer during the stop.
     is_open: watch::Receiver<bool>,
     socket: Socket,
@@ -85,7 +83,6 @@ impl Listening {
         config: Listener,
         limits: Arc<ConnectionLimits>,
         tls: Option<Arc<Tls>>,
-        message_bytes_max: usize,
         is_open: watch::Receiver<bool>,
         outages: Outages,
         stored: &StoredSockets,
@@ -108,7 +105,6 @@ impl Listening {
             gateway: None,
             origins,
             outages,
-            message_bytes_max,
             is_open,
             socket,
             is_inherited,

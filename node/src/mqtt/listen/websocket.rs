@@ -1,5 +1,7 @@
 //! MQTT in WebSocket frames (RFC 6455; MQTT 5, §6): the HTTP request, and the frames as a stream of bytes.
 
+mod pieces;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -15,6 +17,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
+use self::pieces::Pieces;
 use super::connection_limits::Refusal;
 use super::handshake::Refused;
 use crate::config::origins::{self, Origins};
@@ -29,9 +32,8 @@ const FRAME_BYTES: usize = 8 * 1024;
 /// Header lines of a request. A request with more is refused.
 const HEADERS_MAX: usize = 64;
 
-/// Reads the client's HTTP request, answers it, and continues in frames. A client's frame or message has at most
-/// `message_bytes_max` bytes, because it is buffered whole. Web pages outside `origins` are refused. Behind a trusted
-/// proxy, `remote` becomes the address of the client.
+/// Reads the client's HTTP request, answers it, and continues in frames. Web pages outside `origins` are refused. Behind a
+/// trusted proxy, `remote` becomes the address of the client.
 ///
 /// # Errors
 /// The reason for refusing the request. The client has the answer already.
@@ -39,9 +41,8 @@ pub async fn accept<S: ByteStream>(
     mut stream: S,
     path: Option<&str>,
     origins: &Origins,
-    message_bytes_max: usize,
     (remote, trusted_proxies): (&mut SocketAddr, &[String]),
-) -> Result<Frames<S>, Refused> {
+) -> Result<Frames<Pieces<S>>, Refused> {
     let failed = |why: io::Error| Refused::new(Refusal::WebSocket, why);
     let mut head = Vec::with_capacity(1_024);
     let asked = loop {
@@ -59,9 +60,9 @@ pub async fn accept<S: ByteStream>(
         Ok(request) => {
             stream.write_all(&request.answer()).await.map_err(failed)?;
             stream.flush().await.map_err(failed)?;
-            let rest = head.split_off(request.length);
-            let config = Some(config(message_bytes_max));
-            let frames = WebSocketStream::from_partially_read(stream, rest, Role::Server, config);
+            let pieces = Pieces::new(stream, &head[request.length..]).map_err(failed)?;
+            let frames =
+                WebSocketStream::from_raw_socket(pieces, Role::Server, Some(config(FRAME_BYTES)));
             Ok(Frames::new(frames.await))
         }
         Err(NotServed { status, why, text }) => {
@@ -237,13 +238,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Frames<S> {
                 None => return Poll::Ready(Ok(())),
             }
         }
-        let count = self.rest.len().min(buffer.remaining());
-        buffer.put_slice(&self.rest[..count]);
-        self.rest.advance(count);
-        if self.rest.is_empty() {
-            self.rest = Bytes::new();
-        }
+        hand_over(&mut self.rest, buffer);
         Poll::Ready(Ok(()))
+    }
+}
+
+/// Moves as many bytes as fit. An idle connection keeps no allocation.
+fn hand_over(bytes: &mut Bytes, buffer: &mut ReadBuf<'_>) {
+    let count = bytes.len().min(buffer.remaining());
+    buffer.put_slice(&bytes[..count]);
+    bytes.advance(count);
+    if bytes.is_empty() {
+        *bytes = Bytes::new();
     }
 }
 
