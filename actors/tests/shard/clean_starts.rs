@@ -31,6 +31,24 @@ fn a_clean_start_behind_a_cut_gets_only_later_messages_of_its_new_filters() {
 }
 
 #[test]
+fn a_clean_start_before_a_cut_is_noticed_gets_the_later_messages() {
+    let (mut world, client) = cluster_with_client(2, "t", 2);
+    world.cut(client);
+    publish_at(&mut world, 0, "t", (91, 91));
+    world.pass(1_000);
+    world.hold_all_frames();
+    let client = world.start_connect(1, Connect { clean_start: true, ..v5("c") });
+    rest(&mut world);
+    assert!(world.connack(client).is_some());
+    world.lose_link(0, 1);
+    world.release_all_frames();
+    world.subscribe(client, "t", 2);
+    publish_at(&mut world, 0, "t", (1, 20));
+    world.relink(0, &[1]);
+    assert_eq!(read(&mut world, client), numbers(1, 20));
+}
+
+#[test]
 fn a_clean_session_that_has_ended_still_ends_the_session_behind_a_cut() {
     let mut world = cut_off_from_the_session();
     clean_start(&mut world, v4("c"));

@@ -4,8 +4,8 @@
 //!  A: session ─── cut ─── queues messages 1 ─────────────────── 2 ─── link ─── sends its session
 //!  B:                                         clean start, SUBSCRIBE ─ link ─── keeps only message 2
 //! ```
-//! A node that learns of the clean start at once ends its session. A node that is out of reach goes on collecting messages, and the new
-//! session may want the later ones. So that session moves as usual, and the owner takes from it only these messages.
+//! The earlier node collects messages until it learns of the clean start, and a link that seems alive may be cut already. The new
+//! session may want the later messages. So the earlier session moves as usual, and the owner takes from it only these messages.
 
 use outpost_membership::SessionClaim;
 use outpost_membership::takeover::{Discarded, may_take_over};
@@ -71,7 +71,7 @@ impl Directory<'_> {
         let is_linked = |node: &NodeId| self.peers.state_confirmed_by(*node).is_some();
         let linked = nodes.iter().copied().find(is_linked);
         let collects = stays
-            && !nodes.iter().all(is_linked)
+            && !nodes.is_empty()
             && may_take_over(user.as_deref(), identity.user.as_deref());
         let claim = SessionClaim {
             tenure,
