@@ -16,7 +16,7 @@ mod session_part;
 mod summary;
 
 pub use custody::{AbsenceRecord, FormerRecord, HeirRecord, LostFilters, WantedRecord};
-pub use directory::{MigrationRecord, SessionClaimRecord};
+pub use directory::{MigrationRecord, SessionClaimRecord, SubscriptionEntry};
 pub use feed::{EntryRecord, FeedRecord};
 pub use retained_mark::decode_retained_mark;
 pub use session_part::{ParkedRecord, PartKind, SessionPart};
@@ -304,6 +304,9 @@ pub struct PeerRecord {
     pub retained_echo: Option<u64>,
     #[n(20)]
     pub state_echo: Option<u64>,
+    /// At its last link, the peer kept subscriptions in the cluster state.
+    #[n(21)]
+    pub shares_subscriptions: Option<bool>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

@@ -2,6 +2,8 @@
 
 use minicbor::{Decode, Encode};
 
+use super::{RightsRecord, SubscriptionRecord};
+
 /// Entry of a client id in the directory; see [`outpost_membership::SessionClaim`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct SessionClaimRecord {
@@ -63,4 +65,25 @@ pub struct MigrationRecord {
     /// Further nodes with a session from before the last clean start.
     #[n(5)]
     pub discarded: Option<Vec<u64>>,
+}
+
+/// The last request of a client about one filter, with all that a node needs to build the session again.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct SubscriptionEntry {
+    /// `None`: the client has removed the filter.
+    #[n(0)]
+    pub subscription: Option<SubscriptionRecord>,
+    /// See [`outpost_membership::subscriptions::Request`].
+    #[n(1)]
+    pub asked: u64,
+    #[n(2)]
+    pub asked_ms: u64,
+    #[n(3)]
+    pub expiry_s: u32,
+    #[n(4)]
+    pub user: Option<String>,
+    #[n(5)]
+    pub tenure: Option<crate::ports::Tenure>,
+    #[n(6)]
+    pub rights: Option<RightsRecord>,
 }

@@ -3,7 +3,7 @@
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
-use super::{AbsenceRecord, DeliveryRecord, RightsRecord, SubscriptionRecord};
+use super::{AbsenceRecord, DeliveryRecord, RightsRecord, StateRecord, SubscriptionRecord};
 
 /// A part of a session that moves from one node to another.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -88,6 +88,9 @@ pub enum PartKind {
         /// The node answers [`PartKind::Parked`]. An earlier release does not.
         #[n(5)]
         reports: Option<bool>,
+        /// The session's entries in the cluster state, by filter. An earlier release sends none.
+        #[n(6)]
+        entries: Option<Vec<(String, StateRecord)>>,
     },
     /// There is no such session.
     #[n(3)]

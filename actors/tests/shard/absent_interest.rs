@@ -73,6 +73,7 @@ fn a_site_that_notices_the_loss_last_asks_for_the_filters() {
 #[test]
 fn an_older_list_replaces_no_newer_one_even_after_the_loss_of_disk_and_clock() {
     let mut world = World::with(3, |_| {});
+    world.mix_releases();
     subscribe_and_leave(&mut world, "old");
     world.join();
     world.cut_link();

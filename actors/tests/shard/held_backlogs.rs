@@ -199,6 +199,7 @@ fn a_long_backlog_waits_for_the_devices_of_a_new_gateway() {
 /// The messages wait at the site for the client `app` of the cloud, which is down.
 fn with_backlog(limits: impl Fn(&mut ShardConfig)) -> World {
     let mut world = paged(2, limits);
+    world.mix_releases();
     subscriber(&mut world, CLOUD, "app", "t/#");
     world.take_down(CLOUD);
     publish_at(&mut world, SITE, "t/a", (1, COUNT));

@@ -89,6 +89,7 @@ fn a_forced_leave_moves_what_it_can_and_names_what_is_lost() {
 #[test]
 fn a_leave_waits_for_the_clients_of_a_lost_disk_until_it_is_forced() {
     let mut world = cluster(3);
+    world.mix_releases();
     sleep(&mut world, 2, v5("c"));
     world.take_down(2);
     fill(&mut world, 0, (1, 2));

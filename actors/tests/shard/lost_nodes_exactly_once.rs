@@ -54,7 +54,11 @@ fn a_client_of_the_second_lost_store_gets_no_message_that_was_held_for_the_first
     world.forget_at(&[1, 2], 0);
     let [client, early] = ["c", "early"].map(|name| subscriber(&mut world, 1, name, "t"));
     assert_eq!(read(&mut world, client), numbers(11, 20));
-    assert_eq!(read(&mut world, early), numbers(1, 20));
+    assert_eq!(
+        read(&mut world, early),
+        numbers(11, 20),
+        "the others were queued on the second disk"
+    );
 }
 
 #[test]

@@ -71,6 +71,7 @@ mod share_groups;
 mod share_groups_cluster;
 mod stop;
 mod subacks;
+mod subscription_entries;
 mod sys_topics;
 mod takeover;
 mod takeover_chains;

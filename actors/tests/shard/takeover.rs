@@ -472,6 +472,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
     let client = world.connect_to(0, v5("known"));
     world.subscribe(client, "t", 1);
     let end = PartKind::End {
+        entries: None,
         ahead: None,
         notified: None,
         runs: None,

@@ -96,6 +96,8 @@ pub enum PeerFrame {
     },
     /// The sender has sent all cluster state that it had when the link began. Older nodes skip it, and never send it.
     StateComplete,
+    /// The sender keeps subscriptions in the cluster state. It precedes the hello. Older nodes skip it, and never send it.
+    SharesSubscriptions,
     /// Asks for [`PeerFrame::BarrierPassed`] once the receiver has stored all earlier interest and delivered
     /// everything that waits for the sender. Includes all lower numbers.
     Barrier {
@@ -199,6 +201,7 @@ impl PeerFrame {
             | Self::AheadAck { .. }
             | Self::Hello(_)
             | Self::RuleRoles(_)
+            | Self::SharesSubscriptions
             | Self::InterestAll(_)
             | Self::InterestAdd(_)
             | Self::InterestRemove(_)

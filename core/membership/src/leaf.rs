@@ -216,6 +216,7 @@ pub fn crosses(frame: &PeerFrame) -> bool {
         | PeerFrame::State { .. }
         | PeerFrame::StateSeen { .. }
         | PeerFrame::StateComplete
+        | PeerFrame::SharesSubscriptions
         | PeerFrame::Barrier { .. }
         | PeerFrame::BarrierPassed { .. }
         | PeerFrame::Custody(_)

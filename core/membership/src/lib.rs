@@ -14,6 +14,7 @@ pub mod presence;
 pub mod receipts;
 pub mod repeats;
 pub mod retained;
+pub mod subscriptions;
 pub mod swim;
 pub mod takeover;
 pub mod topic_cursors;

@@ -110,6 +110,7 @@ pub const DUPLICATE: u8 = 17;
 /// Older nodes skip it.
 const CLOCK: u8 = 18;
 const STATE_COMPLETE: u8 = 70;
+const SHARES_SUBSCRIPTIONS: u8 = 72;
 const TOPIC_CURSORS: u8 = 24;
 /// Has the versions and bodies of [`EVENT`].
 const EVENT_AHEAD: u8 = 25;
@@ -249,6 +250,7 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         }
         PeerFrame::StateSeen { feed_seq } => written(STATE_SEEN, feed_seq),
         PeerFrame::StateComplete => raw(STATE_COMPLETE, &[]),
+        PeerFrame::SharesSubscriptions => raw(SHARES_SUBSCRIPTIONS, &[]),
         PeerFrame::Barrier { number } => written(BARRIER, number),
         PeerFrame::BarrierPassed { number } => written(BARRIER_PASSED, number),
         PeerFrame::Custody(note) => custody::encode(note),
@@ -346,6 +348,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         STATE => state(kind, body)?,
         STATE_SEEN => PeerFrame::StateSeen { feed_seq: read(kind, body)? },
         STATE_COMPLETE => PeerFrame::StateComplete,
+        SHARES_SUBSCRIPTIONS => PeerFrame::SharesSubscriptions,
         BARRIER => PeerFrame::Barrier { number: read(kind, body)? },
         BARRIER_PASSED => PeerFrame::BarrierPassed { number: read(kind, body)? },
         custody::CUSTODY => return Ok(custody::decode(body)?.map(PeerFrame::Custody)),

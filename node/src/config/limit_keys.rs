@@ -107,7 +107,9 @@ section! {
         /// Client ids of all nodes in the directory of sessions. Above the limit, and with 0, a new client has its
         /// session where it connects and does not find it on other nodes. Each entry takes memory and a row on the disk
         /// of every node. The node keeps as many removals for peers that have not confirmed them, and lists as many
-        /// connections. A connection that is not listed is not closed by a later one at another node. Metrics:
+        /// connections. A connection that is not listed is not closed by a later one at another node. Persistent
+        /// subscriptions have 1 KiB for each client id, which is enough for about three. A subscription that is not listed is
+        /// lost with the disk of its node. Metrics: `outpost_mqtt_directory_subscription_bytes`,
         /// `outpost_mqtt_directory`, `outpost_mqtt_directory_connections`, `outpost_mqtt_directory_refused_total`, `outpost_mqtt_directory_tombstones`.
         pub directory_max: usize = 100_000, if Range(0, 10_000_000);
         /// Bytes that wait to be sent on one connection before the node stops reading from it. `[[limits.overload]]`

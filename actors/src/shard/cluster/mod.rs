@@ -3,4 +3,5 @@
 pub(crate) mod leave;
 pub(crate) mod peers;
 pub(crate) mod presence;
+pub(crate) mod subscriptions;
 pub(crate) mod takeover;

@@ -39,7 +39,7 @@ impl Connections {
 
 impl Sessions {
     /// Whether there is no room for another session. Clients with a session may return, as they take messages away.
-    fn is_at_capacity(&self, budget: &Budget, config: &ShardConfig) -> bool {
+    pub(crate) fn is_at_capacity(&self, budget: &Budget, config: &ShardConfig) -> bool {
         budget.pressure() >= Pressure::Closed || self.len() >= config.sessions_max
     }
 }
@@ -393,11 +393,13 @@ impl Shard {
         stays: bool,
     ) -> Ended {
         let earlier = self.directory().next_claim(&identity.client_id);
+        let subscriptions = self.earlier_subscriptions(identity);
         let here = existing.is_some() && self.journal.failed().is_none();
         if let Some(session) = existing {
             self.end_session(session);
         }
-        if self.peers.is_alone() {
+        self.share_clean_start(identity, subscriptions, stays);
+        if self.peers.is_alone() && !(stays && self.peers.is_new_member(&self.config)) {
             return Ended { here, elsewhere: None };
         }
         self.cancel_connect(&identity.client_id);
@@ -481,6 +483,12 @@ impl Shard {
         self.sessions.cancel_wake(session);
         self.session_rows().set_expiry(session, expiry_s);
         self.session_rows().write_connected(session, in_flight_max);
+        self.sync_subscriptions(session);
+        if session_present {
+            self.takeover.reported_new.remove(&session);
+        } else if self.sessions[session].subscriptions.len() > 0 {
+            self.takeover.reported_new.insert(session);
+        }
         self.announcer().begin_presence(session);
         let keeps_will = self.set_will(session, connect.will.as_deref());
         // A node that has passed the session on has closed its connection before.

@@ -108,6 +108,7 @@ impl Shard {
         self.sessions[session].expiry_kept = false;
         self.session_rows().set_expiry(session, expiry_s);
         self.session_rows().rewrite_session_row(session);
+        self.share_all_subscriptions(session);
         self.router.receivers_changed();
     }
 

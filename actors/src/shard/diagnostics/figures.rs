@@ -40,6 +40,7 @@ impl ShardStats {
         meter.set("mqtt.retained_left_out_total", self.retained_left_out);
         meter.set("mqtt.directory", self.directory);
         meter.set("mqtt.directory_connections", self.directory_connections);
+        meter.set("mqtt.directory_subscription_bytes", self.directory_subscription_bytes);
         meter.set("mqtt.wills_skipped_total", self.wills_skipped);
         meter.set("mqtt.directory_tombstones", self.directory_tombstones);
         meter.set("mqtt.directory_refused_total", self.directory_refused);

@@ -67,6 +67,8 @@ pub struct ShardStats {
     pub directory: usize,
     /// Connections of all nodes that the directory lists.
     pub directory_connections: usize,
+    /// Memory of the subscriptions of all nodes that the directory lists.
+    pub directory_subscription_bytes: usize,
     /// Wills that were not published because their client had connected again at another node.
     pub wills_skipped: u64,
     /// Removals from the directory without the confirmation of every peer.
@@ -243,6 +245,7 @@ impl Shard {
             retained_left_out: self.retained.counts().left_out,
             directory: self.cluster_state.len(),
             directory_connections: self.cluster_state.connections(),
+            directory_subscription_bytes: self.cluster_state.subscription_bytes(),
             wills_skipped: self.presence.wills_skipped(),
             directory_tombstones: self.cluster_state.tombstones(),
             directory_refused: self.cluster_state.refused(),

@@ -331,10 +331,14 @@ impl Shard {
             );
             reasons.push(match outcome {
                 Ok((filter, is_new)) => {
+                    if self.journal.stalled().is_none() {
+                        self.share_subscription(session, filter.as_str());
+                    }
+                    let seems_new = is_new || self.takeover.reported_new.contains(&session);
                     needs.number = needs.number.max(self.peers.announcement_of(filter.as_str()));
                     needs.leaves |= self.peers.awaits_leaves_for(filter.as_str());
                     if filter.share_group().is_none()
-                        && wants_retained(options.retain_handling, is_new)
+                        && wants_retained(options.retain_handling, seems_new)
                     {
                         if is_new {
                             self.retained.note_subscribed(session, &filter, &self.sessions);
@@ -390,7 +394,9 @@ impl Shard {
             } else {
                 ReasonCode::NoSubscriptionExisted
             });
+            self.share_subscription(session, &filter);
         }
+        self.limit_removed_filters(session);
         self.raising().raise_subscriptions(session, &removed, false);
         let unsuback = SessionMsg::Subscribed(request.packet_id, reasons, true);
         self.answer_when_confirmed(session, unsuback, Needs::default());

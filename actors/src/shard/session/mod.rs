@@ -19,7 +19,7 @@ pub(crate) mod renewal;
 pub(crate) mod restart;
 pub(crate) mod slot;
 pub(crate) mod subscriptions;
-mod tenure;
+pub(crate) mod tenure;
 pub(crate) mod unload;
 pub(crate) mod watermarks;
 pub(crate) mod will;

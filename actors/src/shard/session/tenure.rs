@@ -101,6 +101,6 @@ impl Shard {
     }
 }
 
-fn is_removed(gate: &dyn Gate, user: Option<&str>, tenure: Option<Tenure>) -> bool {
+pub(crate) fn is_removed(gate: &dyn Gate, user: Option<&str>, tenure: Option<Tenure>) -> bool {
     user.zip(tenure).is_some_and(|(user, kept)| gate.review_tenure(user, kept).is_none())
 }

@@ -140,6 +140,7 @@ fn every_frame() -> Vec<PeerFrame> {
         }),
         PeerFrame::Shadow(Bytes::from_static(b"opaque")),
         PeerFrame::RuleRoles(Bytes::new()),
+        PeerFrame::SharesSubscriptions,
         PeerFrame::Query(Bytes::from_static(b"{}")),
         PeerFrame::Firmware(Bytes::from_static(b"chunk")),
         PeerFrame::Health(Bytes::from_static(b"report")),

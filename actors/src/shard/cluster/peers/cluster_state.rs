@@ -13,7 +13,8 @@ use outpost_store::{ReadError, Space};
 
 use crate::record::{self, RetainedFloor, StateRecord};
 use crate::shard::cluster::peers::peer_clocks::stamps_of;
-use crate::shard::cluster::presence::directory::CONNECTION;
+use crate::shard::cluster::peers::state_room::{Kind, Used};
+use crate::shard::cluster::subscriptions::entries::SUBSCRIPTION;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::replication::COLLECTED_AT_ONCE;
 use crate::shard::{
@@ -39,8 +40,7 @@ const CONFIG: &str = "config/";
 #[derive(Debug, Default)]
 pub(crate) struct ClusterState {
     map: LwwMap<Arc<str>, Bytes>,
-    /// Entries of the directory of connections. They have `limits.directory_max` to themselves.
-    connections: usize,
+    used: Used,
     /// Peers that are still sent the backlog of their link, with the last change of that backlog.
     backlogs: BTreeMap<NodeId, u64>,
     /// Peers whose changes came in this turn.
@@ -52,13 +52,17 @@ pub(crate) struct ClusterState {
 }
 
 impl ClusterState {
-    /// Entries, without those of connections.
+    /// Entries, without those of connections and subscriptions.
     pub(crate) fn len(&self) -> usize {
-        self.map.len() - self.connections
+        self.used.of(Kind::Other)
     }
 
     pub(crate) fn connections(&self) -> usize {
-        self.connections
+        self.used.of(Kind::Connection)
+    }
+
+    pub(crate) fn subscription_bytes(&self) -> usize {
+        self.used.of(Kind::Subscription)
     }
 
     pub(crate) fn count_refused(&mut self) {
@@ -100,6 +104,10 @@ impl ClusterState {
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a LwwEntry<Bytes>)> {
         let entries = self.map.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         entries.take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    pub(crate) fn keys_from<'a>(&'a self, first: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        self.map.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|(key, _)| key)
     }
 
     /// All entries with their stamps, the oldest first.
@@ -157,10 +165,9 @@ impl ClusterState {
             let stamp = LwwStamp { hlc: Hlc(record.stamp), node: NodeId(record.node) };
             let value = record.value.map(|value| Vec::from(value).into());
             newest = newest.max(stamp.hlc);
+            self.used.replace(key, None, value.as_ref());
             self.map.restore(key.into(), LwwEntry { stamp, value }, record.feed_seq);
         })?;
-        let connections = self.entries(CONNECTION);
-        self.connections = connections.filter(|(_, it)| it.value.is_some()).count();
         if let Some(row) = store.get(Space::Meta, FLOOR_KEY)? {
             match record::decode::<RetainedFloor>("state floor", &row) {
                 Ok(floor) => {
@@ -173,15 +180,19 @@ impl ClusterState {
         Ok(newest)
     }
 
-    fn has_state_room(&self, key: &str, value: Option<&Bytes>, config: &ShardConfig) -> bool {
+    pub(crate) fn has_state_room(
+        &self,
+        key: &str,
+        value: Option<&Bytes>,
+        config: &ShardConfig,
+    ) -> bool {
         let fits = key.len() <= STATE_BYTES_MAX && value.is_none_or(|v| v.len() <= STATE_BYTES_MAX);
         let is_there = self.map.get(key).is_some();
-        let used = if key.starts_with(CONNECTION) { self.connections } else { self.len() };
-        fits && (is_there || used < config.directory_max)
+        fits && (is_there || self.used.has_room(key, config.directory_max))
     }
 
     /// Applies an entry if it is newer, writes it, and sends it to the peers once it is durable.
-    fn merge_state(
+    pub(crate) fn merge_state(
         &mut self,
         key: &Arc<str>,
         entry: &LwwEntry<Bytes>,
@@ -191,10 +202,7 @@ impl ClusterState {
         let Some(joined) = self.map.join(Arc::clone(key), entry.clone()) else {
             return false;
         };
-        if key.starts_with(CONNECTION) {
-            self.connections += usize::from(entry.value.is_some());
-            self.connections -= usize::from(joined.replaced.is_some());
-        }
+        self.used.replace(key, joined.replaced.as_ref(), entry.value.as_ref());
         peers.write_entry(key, entry, joined.seq, journal);
         true
     }
@@ -262,8 +270,8 @@ impl ClusterState {
     ) {
         for (_, key) in self.stamps() {
             if self.map.entry(&*key).is_some_and(|entry| entry.stamp.node != config.node) {
-                let had_value = self.map.discard(&key).is_some_and(|entry| entry.value.is_some());
-                self.connections -= usize::from(had_value && key.starts_with(CONNECTION));
+                let value = self.map.discard(&key).and_then(|entry| entry.value);
+                self.used.replace(&key, value.as_ref(), None);
                 journal.delete(Space::Meta, row_key(&key));
             }
         }
@@ -300,6 +308,11 @@ impl ClusterState {
         };
         let ends = (config.node, id);
         while let Some((feed_seq, key, entry)) = peer.state.next(ends, &self.map) {
+            // An earlier release would count a subscription as a session. A removal with the oldest stamp changes nothing there.
+            let void =
+                LwwEntry { stamp: LwwStamp { hlc: OLDEST_STAMP, ..entry.stamp }, value: None };
+            let is_unknown = !peer.shares_subscriptions && key.starts_with(SUBSCRIPTION);
+            let entry = if is_unknown { &void } else { entry };
             let (stamp, node, value) = (entry.stamp.hlc, entry.stamp.node, entry.value.clone());
             let entry = StateEntry { key: key.to_string(), stamp, node, value };
             let frame = PeerFrame::State { feed_seq, entry };
@@ -380,11 +393,7 @@ impl Directory<'_> {
         if value.is_some() && !self.cluster_state.has_state_room(key, value.as_ref(), self.config) {
             self.cluster_state.refused += 1;
             if self.config.directory_max > 0 {
-                let effect = if key.starts_with(CONNECTION) {
-                    "other nodes do not learn of new connections and their wills"
-                } else {
-                    "new sessions do not follow their clients"
-                };
+                let effect = Kind::of(key).effect_when_full();
                 self.events.log_limit("limits.directory_max", None, effect, self.now);
             }
             return false;
@@ -430,6 +439,7 @@ impl Shard {
             self.cluster_state.restamp_state(&key, hlc, &self.peers, &mut self.journal);
         }
         self.directory().defend_user(&key, &entry);
+        let mut is_new = self.directory().defend_request(&key, &entry);
         // The stamp of a handover is older than other writes of its node.
         let is_handover = self.claims().defend_connection(&key, &entry);
         let writer = self.peers.get(node).filter(|_| node != id && !is_handover);
@@ -437,16 +447,15 @@ impl Shard {
             was_removed(&self.cluster_state.map, &key, &entry, writer.state.seen_own())
         });
         let before = self.cluster_state.map.entry(&*key).map(|entry| entry.stamp.node);
-        let mut is_new = false;
         let lacks_room = entry.value.is_some()
             && !self.cluster_state.has_state_room(&key, entry.value.as_ref(), &self.config);
-        if lacks_room && key.starts_with(CONNECTION) {
+        if lacks_room && Kind::of(&key) != Kind::Other {
             // Not asked for again: the changes behind it would stay unconfirmed, and CONNACKs wait for that.
             self.cluster_state.refused += 1;
             self.events.log_limit(
                 "limits.directory_max",
                 None,
-                "connections of other nodes are left out",
+                "connections or subscriptions of other nodes are left out",
                 self.now,
             );
         } else if !is_late {
@@ -461,7 +470,7 @@ impl Shard {
                 }
                 return Ok(());
             }
-            is_new = self.cluster_state.merge_state(&key, &entry, &self.peers, &mut self.journal);
+            is_new |= self.cluster_state.merge_state(&key, &entry, &self.peers, &mut self.journal);
             if !is_new && (stamp == OLDEST_STAMP || node == id) && entry.value.is_some() {
                 self.cluster_state.repeat_removal(&key, &self.peers, &mut self.journal);
             }
@@ -499,6 +508,7 @@ impl Shard {
             self.now,
         );
         self.takeover.review_all(&self.sessions);
+        self.look_for_lost_sessions();
         self.takeover.recheck();
     }
 

@@ -69,6 +69,11 @@ impl Peers {
         config.expects_peers && self.is_empty() && self.gone.is_empty()
     }
 
+    /// The same, and this node is no leaf.
+    pub(crate) fn is_new_member(&self, config: &ShardConfig) -> bool {
+        self.awaits_first_link(config) && self.hub().is_none()
+    }
+
     /// Divides the packet ids among all nodes of the cluster.
     pub(crate) fn assign_packet_ids(&self, takeover: &mut Takeover, config: &ShardConfig) {
         let packet_ids = PacketIdRange::of(config.node, self.ids());
@@ -144,7 +149,7 @@ impl Shard {
         peer.begin_link(link, now.mono_ms, relayed);
         peer.relayed_until_ms = if relayed { u64::MAX } else { 0 };
         peer.state.begin_link(relayed);
-        peer.supports_state = false;
+        (peer.supports_state, peer.shares_subscriptions) = (false, false);
         self.presence.set_complete(id, false);
         self.cluster_state.begin_link(id);
         peer.barriers.begin(self.peers.forgotten_barrier);
@@ -193,6 +198,7 @@ impl Shard {
             .former_frames(id)
             .into_iter()
             .for_each(|frame| self.peers.send_to_peer(id, frame, &mut self.events));
+        self.peers.send_to_peer(id, PeerFrame::SharesSubscriptions, &mut self.events);
         self.peers.send_to_peer(id, PeerFrame::Hello(hello), &mut self.events);
         self.peers.send_roles(id, &mut self.events, &self.config);
         self.peers.send_to_peer(
@@ -297,6 +303,7 @@ impl Shard {
                 | PeerFrame::FormerStore { .. }
                 | PeerFrame::Clock { .. }
                 | PeerFrame::TopicCursors(_)
+                | PeerFrame::SharesSubscriptions
         );
         if !peer.phase.has_received_hello() && !is_handshake && frame.lane() == Lane::Control {
             return Err("a control frame before its hello".to_owned());
@@ -383,6 +390,7 @@ impl Shard {
             PeerFrame::StateHello { feed_seq } => self.peer_state_hello(id, feed_seq),
             PeerFrame::State { feed_seq, entry } => self.peer_state(id, feed_seq, entry)?,
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
+            PeerFrame::SharesSubscriptions => peer.shares_subscriptions = true,
             PeerFrame::StateComplete => {
                 self.presence.set_complete(id, true);
                 self.departures.handed_over.try_again();
@@ -436,6 +444,11 @@ impl Shard {
             peer.retained.progress =
                 LwwPeer::from_disk(0, Hlc(peer.record.retained_own.unwrap_or(0)));
             peer.state.progress = LwwPeer::from_disk(0, Hlc(peer.record.state_own.unwrap_or(0)));
+            self.peers.write_peer(id, &mut self.journal);
+        }
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let shares = peer.shares_subscriptions;
+        if peer.record.shares_subscriptions.replace(shares) != Some(shares) {
             self.peers.write_peer(id, &mut self.journal);
         }
         if is_first {

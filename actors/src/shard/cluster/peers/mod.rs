@@ -26,6 +26,7 @@ pub(crate) mod peer;
 pub(crate) mod peer_clocks;
 mod peer_map;
 pub(crate) mod send_window;
+mod state_room;
 pub(crate) mod subacks;
 mod tail;
 pub(crate) mod topics_ahead;

@@ -60,6 +60,8 @@ pub(crate) struct Peer {
     pub(super) state: Feed,
     /// The peer takes part in the cluster state. Peers of earlier releases never do.
     pub(super) supports_state: bool,
+    /// The peer has announced on this link that it keeps subscriptions in the cluster state.
+    pub(super) shares_subscriptions: bool,
     /// The peer's hello named this node's present store.
     pub(super) has_our_store_id: bool,
     /// The last hello has named an id that this store had before a restore.
@@ -230,6 +232,11 @@ impl Peer {
 
     pub(crate) fn lead(&self) -> Option<ClockLead> {
         self.lead
+    }
+
+    /// False: the peer ran an earlier release at its last link.
+    pub(crate) fn may_share_subscriptions(&self) -> bool {
+        self.record.shares_subscriptions.unwrap_or(self.record.store_id == 0)
     }
 
     pub(crate) fn set_lead(&mut self, lead: ClockLead, counts_as_equal: bool) {

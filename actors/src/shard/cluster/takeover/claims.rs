@@ -73,7 +73,8 @@ impl Directory<'_> {
     /// Writes the claim of a CONNECT. False: the client gets the session of this node, for example because the directory is full.
     pub(super) fn claim_for(&mut self, identity: &Identity, claim: SessionClaim) -> bool {
         let client_id = &identity.client_id;
-        if self.peers.is_alone()
+        let is_early_clean_start = claim.discards && self.peers.is_new_member(self.config);
+        if (self.peers.is_alone() && !is_early_clean_start)
             || self.config.is_local_client(client_id)
             || (!claim.replaces && self.is_of_other_user(identity))
         {

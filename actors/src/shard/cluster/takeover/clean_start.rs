@@ -70,9 +70,8 @@ impl Directory<'_> {
         }
         let is_linked = |node: &NodeId| self.peers.state_confirmed_by(*node).is_some();
         let linked = nodes.iter().copied().find(is_linked);
-        let collects = stays
-            && !nodes.is_empty()
-            && may_take_over(user.as_deref(), identity.user.as_deref());
+        let collects =
+            stays && !nodes.is_empty() && may_take_over(user.as_deref(), identity.user.as_deref());
         let claim = SessionClaim {
             tenure,
             discards: !collects,

@@ -122,6 +122,7 @@ impl Answers<'_> {
             }
             // The subscriptions of the session here count.
             PartKind::End { given, ahead, runs, reports, .. } => Copied::New(PartKind::End {
+                entries: None,
                 subscriptions: Vec::new(),
                 given,
                 ahead,

@@ -15,6 +15,7 @@ use crate::record::{self, MigrationRecord, PartKind, SessionClaimRecord};
 use crate::shard::cluster::peers::cluster_state::OLDEST_STAMP;
 use crate::shard::cluster::peers::custody::LOST;
 use crate::shard::cluster::presence::directory::CONNECTION;
+use crate::shard::cluster::subscriptions::entries::{SUBSCRIPTION, local_prefix};
 use crate::shard::feed::shadow_readers::SHADOW_READER;
 use crate::shard::{
     Answers, Clocks, ClusterState, Directory, LogLevel, Sessions, Shard, ShardConfig, Takeover,
@@ -79,8 +80,10 @@ impl Takeover {
     }
 
     pub(crate) fn review_due_ms(&self, now: Now) -> Option<u64> {
-        let is_due =
-            self.pending.review_from.is_some() || self.migrations.is_due() || self.pending.is_due;
+        let is_due = self.pending.review_from.is_some()
+            || self.rebuild_from.is_some()
+            || self.migrations.is_due()
+            || self.pending.is_due;
         is_due.then_some(now.mono_ms).or(self.parkings.due_ms(now.mono_ms))
     }
 }
@@ -246,6 +249,17 @@ impl Directory<'_> {
         if self.cluster_state.is_empty() {
             return; // a node without peers has no directory
         }
+        self.withdraw_claim(client_id);
+        match self.cluster_state.session_claim(client_id, self.config) {
+            None => self.forget_subscriptions(client_id),
+            Some((owner, _)) if owner == self.config.node => {
+                self.forget_own_subscriptions(client_id)
+            }
+            Some(_) => {}
+        }
+    }
+
+    fn withdraw_claim(&mut self, client_id: &str) {
         let me = self.config.node;
         let claim = self.cluster_state.stored_claim(client_id).filter(|(owner, _)| *owner == me);
         if let Some((_, claim)) = claim {
@@ -340,6 +354,9 @@ impl Shard {
 
     /// Handles a change of the cluster state by a peer. `before`: the node that wrote the entry last.
     pub(crate) fn state_changed(&mut self, key: &str, before: Option<NodeId>) {
+        if key.starts_with(SUBSCRIPTION) {
+            return self.subscription_changed(key);
+        }
         self.departure_changed(key);
         self.takeover.pending.recheck();
         if let Some(client_id) = key.strip_prefix(CONNECTION) {
@@ -356,14 +373,18 @@ impl Shard {
             if self.cluster_state.get(key).is_some() {
                 self.takeover.repeat_requests();
             }
+            self.look_for_lost_sessions();
             return self.takeover.review_all(&self.sessions); // the claims of that node may have come first
         }
         self.directory().repeat_entry(key);
         if let Some(key) = key.strip_prefix(MIGRATION) {
             self.takeover.recheck();
+            self.rebuild_if_lost(key.split_once('/').unwrap_or_default().1);
             return self.answers().check_arrival(key);
         }
         let Some(client_id) = key.strip_prefix(SESSION) else { return };
+        self.check_subscription_support(client_id);
+        self.rebuild_if_lost(client_id);
         if let Some(owner) = self.offers().lost_owner(client_id) {
             self.obey(owner);
         }
@@ -401,7 +422,12 @@ impl Shard {
             return;
         }
         if self.config.is_local_client(client_id) {
-            return self.directory().leave_directory(client_id); // claimed before the id became local
+            if self.cluster_state.stored_claim(client_id).is_some_and(|it| it.0 == self.config.node)
+            {
+                self.directory().forget_from_before_local(client_id);
+            }
+            self.directory().withdraw_claim(client_id); // claimed before the id became local
+            return self.sync_subscriptions(session);
         }
         self.announcer().review_presence(session);
         let slot = &self.sessions[session];
@@ -495,12 +521,16 @@ impl Shard {
                 {
                     self.outboxes().send_part(owner, client_id, None, PartKind::Gone, None);
                 }
+                self.directory().forget_own_subscriptions(client_id);
                 self.close_session(session, text);
                 if let Some(session) = self.sessions.of_client(client_id) {
                     self.end_session(session);
                 }
             }
             TakeoverAction::Claim | TakeoverAction::OtherUser(_) => {}
+        }
+        if let Some(session) = self.sessions.of_client(client_id) {
+            self.sync_subscriptions(session);
         }
     }
 
@@ -514,6 +544,7 @@ impl Shard {
     }
 
     pub(crate) fn review_timeout(&mut self) {
+        self.continue_rebuilding();
         let Some(from) = self.takeover.pending.review_from else { return };
         let upto = (from + REVIEWED_AT_ONCE).min(self.sessions.end() as usize);
         for index in from..upto {
@@ -530,9 +561,11 @@ impl Shard {
     pub(crate) fn forget_session_claims(&mut self, node: NodeId) {
         let keeps_sessions = self.peers.holds_for(node); // their clients still get the held messages
         let of_node = format!("{MIGRATION}{}/", node.0);
+        let local = local_prefix(node);
         let is_theirs = |key: &str, writer| {
-            let is_session =
-                key.starts_with(&*of_node) || (key.starts_with(SESSION) && writer == node);
+            let is_session = key.starts_with(&*of_node)
+                || key.starts_with(&*local)
+                || (key.starts_with(SESSION) && writer == node);
             let is_of_node = key.starts_with(CONNECTION) || key.starts_with(SHADOW_READER);
             (is_session && !keeps_sessions) || (is_of_node && writer == node)
         };
@@ -541,6 +574,9 @@ impl Shard {
         let theirs: Vec<Arc<str>> = theirs.map(|(key, _)| Arc::clone(key)).collect();
         for key in theirs {
             self.directory().remove_in_place(&key);
+            if let Some(client_id) = key.strip_prefix(SESSION) {
+                self.directory().forget_subscriptions(client_id);
+            }
         }
         self.keep_sessions_of(node);
         self.expect_nothing_of(node);

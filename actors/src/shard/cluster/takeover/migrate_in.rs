@@ -28,7 +28,7 @@ use crate::shard::{
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
 /// above.
-pub(super) const SEQ_MAX: u64 = 1 << 62;
+pub(crate) const SEQ_MAX: u64 = 1 << 62;
 
 impl Takeover {
     /// Stores the unfinished QoS 2 packet ids of a session that comes back, before its client may connect.
@@ -104,25 +104,32 @@ impl Answers<'_> {
 }
 
 impl Subscribing<'_> {
-    /// Restores a subscription. True when the session gets more messages than before.
+    /// Restores a subscription of a moved session. True when the session gets more messages than before.
     fn subscribe_again(&mut self, session: u32, filter: &str, record: SubscriptionRecord) -> bool {
+        let cell = self.sessions[session].subscriptions.get(filter);
+        // Without an entry it is unknown which subscription is newer. With the higher QoS no message is lost.
+        cell.and_then(|cell| self.scheduler.subscription_of(cell))
+            .is_none_or(|(here, _)| here.qos < options_of(record.options).qos)
+            && self.set_subscription(session, filter, record)
+    }
+
+    /// Adds or changes a subscription that was made at another node. False: this node cannot take it.
+    pub(crate) fn set_subscription(
+        &mut self,
+        session: u32,
+        filter: &str,
+        record: SubscriptionRecord,
+    ) -> bool {
         let slot = &self.sessions[session];
         let Ok(parsed) = TopicFilter::new(filter.to_owned()) else { return false };
         if filter.len() > NAME_BYTES_MAX {
             return false; // too long for any client
         }
         let options = options_of(record.options);
-        if let Some(cell) = slot.subscriptions.get(filter) {
-            // It is unknown which subscription is newer. With the higher QoS no message is lost.
-            let is_higher = self
-                .scheduler
-                .subscription_of(cell)
-                .is_some_and(|(here, _)| here.qos < options.qos);
-            if is_higher {
-                self.change_subscription(session, &parsed, options, record.id);
-                self.sessions.write_subscription(session, filter, options, record.id, self.journal);
-            }
-            return is_higher;
+        if slot.subscriptions.get(filter).is_some() {
+            self.change_subscription(session, &parsed, options, record.id);
+            self.sessions.write_subscription(session, filter, options, record.id, self.journal);
+            return true;
         }
         if slot.subscriptions.len() >= self.config.subscriptions_max {
             self.notes().note_revoked(
@@ -141,7 +148,7 @@ impl Subscribing<'_> {
 impl Shard {
     /// Handles a part of a session from another node.
     pub(crate) fn receive_part(&mut self, from: NodeId, bytes: &[u8], message: &Arc<Message>) {
-        let part: SessionPart = match record::decode("session part", bytes) {
+        let mut part: SessionPart = match record::decode("session part", bytes) {
             Ok(part) => part,
             Err(error) => {
                 return self
@@ -169,6 +176,7 @@ impl Shard {
         }
         self.directory().note_discarded_begin(&part, message);
         let discarded_ms = self.arrivals().discarded_ms(&part, is_requested);
+        self.receive_entries(&mut part, discarded_ms.is_some());
         let part = match discarded_ms.or_else(|| self.predecessor_ms(&part)) {
             Some(at_ms) => self.without_discarded(part, at_ms, message),
             None => Some(part),
@@ -291,7 +299,7 @@ impl Shard {
                 }
                 self.receive_delivery(session, seq, record, message);
             }
-            PartKind::End { subscriptions, given, ahead, notified, runs, reports } => {
+            PartKind::End { subscriptions, given, ahead, notified, runs, reports, .. } => {
                 self.takeover.parkings.handle_end(session, from, reports == Some(true));
                 self.takeover.add_notified(session, &notified.unwrap_or_default(), &self.sessions);
                 self.takeover.receive_receipts(session, runs, &self.sessions, &mut self.journal);
@@ -453,8 +461,11 @@ impl Shard {
         self.takeover.migrations.arrived_total += 1;
         let mut is_more = false;
         for (filter, record) in subscriptions {
-            is_more |= !self.answers().reject_unsubscribed(session, from, &filter)
-                && self.subscribing().subscribe_again(session, &filter, record);
+            if self.answers().reject_unsubscribed(session, from, &filter) {
+                self.share_subscription(session, &filter);
+            } else {
+                is_more |= self.subscribing().subscribe_again(session, &filter, record);
+            }
         }
         let (is_last, was_arriving) = match self.takeover.migrations.all.get(&session) {
             Some(MigrationState::Arriving(arriving)) => {

@@ -96,7 +96,7 @@ impl Sessions {
         self.wake_at(session, now.mono_ms + REREAD_MS);
     }
 
-    pub(super) fn subscriptions_to_send(
+    pub(crate) fn subscriptions_to_send(
         &self,
         session: u32,
         scheduler: &Scheduler,
@@ -378,6 +378,7 @@ impl Shard {
             notified: self.takeover.take_notified(session, &self.sessions),
             runs: self.takeover.receipts_to_send(session),
             reports: Some(true),
+            entries: Some(self.cluster_state.subscriptions_to_move(&client_id, &self.config)),
         };
         self.outboxes().send_part(to, &client_id, user.as_deref(), end, None);
         self.takeover.migrations.advance(session, MoveEvent::LastPartSent);

@@ -26,6 +26,7 @@ pub(crate) mod requests;
 pub(crate) mod sorting;
 mod taken;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_flow::QueueFull;
@@ -63,6 +64,10 @@ pub(crate) struct Takeover {
     absences: Absences,
     parkings: parking::Parkings,
     pub(crate) last_connects: clean_start::LastConnects,
+    /// The entry at which the search for lost sessions goes on.
+    pub(crate) rebuild_from: Option<Arc<str>>,
+    /// Sessions with subscriptions whose clients have got `session present = 0`.
+    pub(crate) reported_new: BTreeSet<u32>,
 }
 
 impl Takeover {
@@ -114,6 +119,7 @@ impl Takeover {
         self.migrations.remove(session);
         self.migrations.unsorted.remove(&session);
         self.last_connects.forget(session);
+        self.reported_new.remove(&session);
         self.absences.ended.extend(self.absences.all.remove(&session));
     }
 
@@ -460,6 +466,7 @@ impl Shard {
     fn handle_absent(&mut self, client_id: &str, node: NodeId) {
         if self.claims().note_absent(client_id, node) {
             self.admit_waiting(client_id);
+            self.rebuild_if_lost(client_id);
         }
     }
 }

@@ -177,7 +177,7 @@ impl Takeover {
     }
 
     /// The session unsubscribes or leaves, so it may miss the next messages.
-    pub(super) fn close_receipts(&mut self, session: u32) {
+    pub(crate) fn close_receipts(&mut self, session: u32) {
         if let Some(absence) = self.absences.all.get_mut(&session) {
             absence.receipts.close();
         }
@@ -341,8 +341,17 @@ impl Arrivals<'_> {
         }
     }
 
-    /// The client of a session from a backup is about to subscribe again, perhaps to filters that the backup lacks.
+    /// A session that is built from its entries has none of the messages for these lost stores.
+    pub(crate) fn request_all_held(&mut self, session: u32, lost: Vec<NodeId>) {
+        self.keep_receipts(session, lost.clone(), lost);
+        self.note_in_backup(session, Some(Vec::new()));
+    }
+
+    /// A session from a backup is about to get filters that the backup may lack.
     pub(crate) fn request_for_later_filters(&mut self, session: u32) {
+        if self.takeover.absences.all.get(&session).is_some_and(|it| it.in_backup.is_some()) {
+            return;
+        }
         let (me, slot) = (self.config.node, &self.sessions[session]);
         let loss = |node| self.peers.loss_of(node, self.cluster_state, self.clocks, self.now);
         let mut lost: Vec<NodeId> =

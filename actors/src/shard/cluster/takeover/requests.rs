@@ -58,7 +58,7 @@ impl Takeover {
         self.absences.due.map(|(due_ms, _)| due_ms)
     }
 
-    fn is_arriving_or_leaving(&self, session: u32) -> bool {
+    pub(crate) fn is_arriving_or_leaving(&self, session: u32) -> bool {
         let state = self.migrations.all.get(&session);
         matches!(state, Some(MigrationState::Leaving(_) | MigrationState::Arriving(_)))
     }

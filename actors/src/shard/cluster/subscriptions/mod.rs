@@ -1,0 +1,228 @@
+//! Keeps the subscriptions of persistent sessions equal to their [entries] in the cluster state.
+
+pub(crate) mod entries;
+mod rebuild;
+
+use std::collections::BTreeSet;
+
+use outpost_membership::takeover::may_take_over;
+use outpost_model::NodeId;
+
+use self::entries::{CLEAN_START, Known, key_of, parts_of};
+use crate::ports::Identity;
+use crate::record::{PartKind, SessionPart, SubscriptionEntry, SubscriptionRecord};
+use crate::shard::Shard;
+use crate::shard::routing::subscribe::options_byte;
+use crate::shard::session::tenure::is_removed;
+
+/// The subscriptions that a clean start ends.
+pub(crate) struct Earlier(Vec<Known>);
+
+impl Shard {
+    /// A client has subscribed to a filter, or has removed it. An unchanged subscription is written too, because the client may have
+    /// removed it at another node in between.
+    pub(crate) fn share_subscription(&mut self, session: u32, filter: &str) {
+        if self.has_entries(session) {
+            self.write_subscription_entry(session, filter);
+        }
+    }
+
+    pub(crate) fn share_all_subscriptions(&mut self, session: u32) {
+        for (filter, _) in self.sessions.subscriptions_to_send(session, &self.scheduler) {
+            self.share_subscription(session, &filter);
+        }
+    }
+
+    pub(crate) fn limit_removed_filters(&mut self, session: u32) {
+        if self.has_entries(session) {
+            let slot = &self.sessions[session];
+            let (client_id, live) = (slot.client_id(), slot.subscriptions.len());
+            self.directory().limit_removed_filters(&client_id, live);
+        }
+    }
+
+    /// Read before the session ends.
+    pub(crate) fn earlier_subscriptions(&self, identity: &Identity) -> Earlier {
+        let mut all = self.cluster_state.subscriptions_of(&identity.client_id, &self.config);
+        all.retain(|it| {
+            it.is_live() && may_take_over(it.entry.user.as_deref(), identity.user.as_deref())
+        });
+        Earlier(all)
+    }
+
+    /// A clean session of a client without a claim leaves no entry, because most clients are such.
+    pub(crate) fn share_clean_start(&mut self, identity: &Identity, earlier: Earlier, stays: bool) {
+        let (client_id, Earlier(earlier)) = (&identity.client_id, earlier);
+        let is_known = !earlier.is_empty()
+            || self.cluster_state.session_claim(client_id, &self.config).is_some();
+        let mut directory = self.directory();
+        if !(stays || is_known) || !directory.keeps_subscriptions(client_id) {
+            return;
+        }
+        directory.limit_removed_filters(client_id, earlier.len());
+        for Known { filter, entry, .. } in earlier {
+            let removal = SubscriptionEntry { subscription: None, ..entry };
+            directory.write_request(client_id, &filter, removal);
+        }
+        let user = identity.user.as_deref().map(Into::into);
+        let entry = SubscriptionEntry { user, ..SubscriptionEntry::default() };
+        directory.write_request(client_id, CLEAN_START, entry);
+    }
+
+    /// Applies all entries of a session, and writes those that are missing.
+    pub(crate) fn sync_subscriptions(&mut self, session: u32) {
+        if !self.has_entries(session) {
+            return;
+        }
+        let slot = &self.sessions[session];
+        let known = self.cluster_state.subscriptions_of(&slot.client_id, &self.config);
+        let own = slot.subscriptions.iter().map(|(filter, _)| filter.to_string());
+        let filters: BTreeSet<_> = known.into_iter().map(|it| it.filter).chain(own).collect();
+        for filter in filters {
+            self.sync_subscription(session, &filter);
+        }
+    }
+
+    /// An entry has come from a peer.
+    pub(crate) fn subscription_changed(&mut self, key: &str) {
+        let Some((client_id, filter)) = parts_of(key, &self.config) else { return };
+        match self.sessions.of_client(client_id) {
+            Some(session) if self.has_entries(session) => self.sync_subscription(session, filter),
+            Some(_) => {}
+            None => self.rebuild_if_lost(client_id),
+        }
+    }
+
+    /// The claim of a session has changed. A node of an earlier release may own the session now.
+    pub(crate) fn check_subscription_support(&mut self, client_id: &str) {
+        self.directory().keeps_subscriptions(client_id);
+    }
+
+    /// Merges the entries in the last part of a move, and leaves out the subscriptions that have ended since.
+    /// `is_discarded`: the part is from before a clean start.
+    pub(crate) fn receive_entries(&mut self, part: &mut SessionPart, is_discarded: bool) {
+        let SessionPart { client_id, kind, node, .. } = part;
+        let PartKind::End { subscriptions, entries, .. } = kind else { return };
+        let Some(session) = self.sessions.of_client(client_id).filter(|it| self.has_entries(*it))
+        else {
+            return;
+        };
+        let (from, mut merged) = (NodeId(*node), BTreeSet::new());
+        let entries = entries.take().filter(|_| !self.peers.has_clock_skew(from));
+        for (filter, moved) in entries.into_iter().flatten() {
+            if self.directory().merge_moved(client_id, &filter, moved) {
+                merged.insert(filter);
+            }
+        }
+        subscriptions.retain_mut(|(filter, record)| {
+            let Some(known) = self.entry_of(session, filter) else { return true };
+            if is_discarded {
+                if known.is_live() && known.stamp.node == from {
+                    self.write_subscription_entry(session, filter);
+                }
+                return true;
+            }
+            if !merged.contains(filter) {
+                // The order is unknown, and a subscription loses no message.
+                let key = key_of(client_id, filter, &self.config);
+                self.directory().remove_in_place(&key);
+                return true;
+            }
+            *record = known.entry.subscription.unwrap_or(*record);
+            known.is_live()
+        });
+    }
+
+    fn has_entries(&mut self, session: u32) -> bool {
+        let slot = self.sessions.get(session).filter(|slot| slot.durable);
+        let is_single = !self.config.expects_peers && self.peers.is_alone();
+        let Some(slot) = slot.filter(|_| !(is_single && self.cluster_state.is_empty())) else {
+            return false;
+        };
+        let client_id = slot.client_id();
+        self.directory().keeps_subscriptions(&client_id)
+    }
+
+    /// The entry for a filter, unless it is of another user, of a removed device or of another mount point.
+    fn entry_of(&self, session: u32, filter: &str) -> Option<Known> {
+        let slot = &self.sessions[session];
+        let known = self.cluster_state.subscription(&slot.client_id, filter, &self.config)?;
+        let SubscriptionEntry { user, tenure, rights, .. } = &known.entry;
+        let mount = rights.as_ref().and_then(|it| it.mount.as_deref());
+        let is_own = user.as_deref() == slot.user.as_deref()
+            && !is_removed(&*self.gate, user.as_deref(), *tenure)
+            && (!known.is_live() || mount == slot.mount().map(|it| &*it.prefix));
+        is_own.then_some(known)
+    }
+
+    /// The entry that says what the session has now.
+    fn present_entry(&self, session: u32, filter: &str) -> SubscriptionEntry {
+        let slot = &self.sessions[session];
+        let found =
+            slot.subscriptions.get(filter).and_then(|it| self.scheduler.subscription_of(it));
+        SubscriptionEntry {
+            subscription: found
+                .map(|(options, id)| SubscriptionRecord { options: options_byte(options), id }),
+            user: slot.user.as_deref().map(Into::into),
+            tenure: self.sessions.tenure(session),
+            expiry_s: slot.expiry_s,
+            rights: slot.rights_record(),
+            ..SubscriptionEntry::default()
+        }
+    }
+
+    fn write_subscription_entry(&mut self, session: u32, filter: &str) {
+        let entry = self.present_entry(session, filter);
+        let client_id = self.sessions[session].client_id();
+        if filter != CLEAN_START {
+            self.directory().write_request(&client_id, filter, entry);
+        }
+    }
+
+    /// Each copy of a session follows a removal. Only the owner adds subscriptions and writes entries.
+    fn sync_subscription(&mut self, session: u32, filter: &str) {
+        let known = self.entry_of(session, filter);
+        if known.as_ref().is_some_and(|it| !it.is_live()) {
+            if self.subscribing().remove_subscription(session, filter) {
+                self.takeover.close_receipts(session);
+            }
+            return;
+        }
+        let (me, slot) = (self.config.node, &self.sessions[session]);
+        let claim = self.cluster_state.session_claim(&slot.client_id, &self.config);
+        let is_owner = match &claim {
+            Some((owner, _)) => *owner == me,
+            None => self.config.is_local_client(&slot.client_id),
+        };
+        if !is_owner || self.takeover.is_arriving_or_leaving(session) {
+            return;
+        }
+        let present = self.present_entry(session, filter);
+        let Some(Known { stamp, entry, .. }) = known else {
+            if present.subscription.is_some() {
+                self.write_subscription_entry(session, filter);
+            }
+            return;
+        };
+        if let Some(record) = entry.subscription.filter(|it| Some(*it) != present.subscription) {
+            let migration = self.cluster_state.migration(me, &slot.client_id);
+            let discarded = claim.map(|(_, it)| it.discarded.unanswered(me, migration.as_ref()));
+            if discarded.is_none_or(|nodes| !nodes.contains(&stamp.node)) {
+                self.add_from_entry(session, filter, record);
+            }
+        } else if slot.conn.is_some()
+            && (entry.expiry_s, entry.tenure, entry.rights)
+                != (present.expiry_s, present.tenure, present.rights)
+        {
+            self.write_subscription_entry(session, filter);
+        }
+    }
+
+    fn add_from_entry(&mut self, session: u32, filter: &str, record: SubscriptionRecord) {
+        if self.sessions.is_from_backup(session, &self.peers) {
+            self.arrivals().request_for_later_filters(session);
+        }
+        self.subscribing().set_subscription(session, filter, record);
+        self.arrivals().keep_receipts_if_cut(session);
+    }
+}

@@ -1,0 +1,192 @@
+//! Subscriptions as cluster state: the last request of a client holds, and a lost disk silences no client.
+
+use outpost_actors::shard::HELD_MS_MAX;
+use outpost_membership::{Lane, PeerFrame};
+use outpost_mqtt::packet::{Connect, RetainHandling, SubscribeOptions};
+
+use crate::lost_nodes::{publish_at, read, subscriber};
+use crate::retained::retained;
+use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
+use crate::world::{World, fleeting, v4, v5};
+
+#[test]
+fn a_sleeper_of_an_emptied_node_gets_all_later_messages_without_subscribing() {
+    for (node, restarts) in [(0, false), (1, false), (0, true)] {
+        let mut world = sleeper();
+        world.restart_alone(0, |world| world.wipe(0));
+        publish_at(&mut world, 1, "t", (1, 3));
+        world.relink(0, &[1, 2]);
+        rest(&mut world);
+        if restarts {
+            world.take_down(0);
+            world.relink(0, &[1, 2]);
+        }
+        publish_at(&mut world, 0, "t", (4, 5));
+        publish_at(&mut world, 2, "t", (6, 7));
+        let (client, is_present) = resume(&mut world, node, "c");
+        assert_eq!((is_present, read(&mut world, client)), (false, numbers(1, 7)), "node {node}");
+    }
+}
+
+#[test]
+fn a_rebuilt_session_outlasts_the_held_messages_and_may_be_local() {
+    for local_clients in [Vec::new(), vec!["c".to_owned()]] {
+        let mut world = World::with(2, |it| it.local_clients.clone_from(&local_clients));
+        world.relink(0, &[1]);
+        let client = world.connect_to(0, v4("c"));
+        world.subscribe(client, "t", 1);
+        world.restart_alone(0, |world| world.wipe(0));
+        publish_at(&mut world, 1, "t", (1, 2));
+        world.relink(0, &[1]);
+        rest(&mut world);
+        world.skip(2 * HELD_MS_MAX);
+        publish_at(&mut world, 1, "t", (3, 4));
+        let client = world.connect_to(0, v4("c"));
+        assert_eq!(read(&mut world, client), numbers(1, 4), "{local_clients:?}");
+    }
+}
+
+#[test]
+fn a_client_of_a_forgotten_node_need_not_subscribe_again() {
+    let mut world = sleeper();
+    world.take_down(0);
+    publish_at(&mut world, 1, "t", (1, 3));
+    world.forget_at(&[1, 2], 0);
+    let (client, is_present) = resume(&mut world, 2, "c");
+    publish_at(&mut world, 2, "t", (4, 5));
+    assert_eq!((is_present, read(&mut world, client)), (false, numbers(1, 5)));
+}
+
+#[test]
+fn a_backup_gets_the_later_changes_of_subscriptions() {
+    let mut world = sleeper();
+    let backup = world.back_up(0);
+    let client = subscriber(&mut world, 0, "c", "new");
+    world.unsubscribe(client, "t");
+    subscriber(&mut world, 0, "later", "new");
+    rest(&mut world);
+    world.restart_alone(0, |world| world.restore(0, backup));
+    publish_at(&mut world, 1, "new", (1, 2));
+    world.relink(0, &[1, 2]);
+    rest(&mut world);
+    publish_at(&mut world, 0, "new", (3, 4));
+    publish_at(&mut world, 0, "t", (91, 91));
+    for name in ["c", "later"] {
+        let (client, _) = resume(&mut world, 0, name);
+        assert_eq!(read(&mut world, client), numbers(1, 4), "{name}");
+    }
+}
+
+/// Each sequence of three requests, each on either side of a cut.
+#[test]
+fn the_last_request_holds_after_a_cut() {
+    for story in 0..6_usize.pow(3) {
+        let (mut world, mut is_subscribed) = (sleeper(), true);
+        world.unlink(0, 1);
+        world.unlink(1, 2);
+        let steps = [story % 6, story / 6 % 6, story / 36].map(|it| (it % 2, it / 2));
+        for (node, request) in steps {
+            world.pass(3_000);
+            let client = world.connect_to(node, Connect { clean_start: request == 2, ..v5("c") });
+            is_subscribed = request == 0;
+            match request {
+                0 => world.subscribe(client, "t", 2),
+                1 => world.unsubscribe(client, "t"),
+                _ => {}
+            }
+            world.disconnect(client);
+        }
+        world.pass(3_000);
+        world.relink(1, &[0, 2]);
+        rest(&mut world);
+        publish_at(&mut world, 2, "t", (1, 1));
+        let (client, _) = resume(&mut world, 2, "c");
+        assert_eq!(read(&mut world, client), numbers(1, is_subscribed.into()), "{steps:?}");
+    }
+}
+
+#[test]
+fn a_session_that_overtakes_its_entries_keeps_a_renewed_subscription() {
+    let (mut world, client) = cluster_with_client(2, "t", 2);
+    world.unsubscribe(client, "t");
+    world.hold_lane(0, 1, Lane::Sync);
+    world.subscribe(client, "t", 2);
+    let (client, _) = resume(&mut world, 1, "c");
+    publish_at(&mut world, 1, "t", (1, 2));
+    world.release_events();
+    assert_eq!(read(&mut world, client), numbers(1, 2));
+}
+
+#[test]
+fn a_clean_start_at_a_new_member_ends_the_earlier_session() {
+    let mut world = World::with(3, |it| it.expects_peers = true);
+    world.relink(0, &[1]);
+    let client = subscriber(&mut world, 0, "c", "old");
+    world.cut(client);
+    publish_at(&mut world, 1, "old", (91, 91));
+    world.pass(3_000);
+    let client = world.connect_to(2, Connect { clean_start: true, ..v5("c") });
+    world.subscribe(client, "t", 2);
+    world.relink(2, &[0, 1]);
+    rest(&mut world);
+    publish_at(&mut world, 0, "old", (92, 92));
+    publish_at(&mut world, 0, "t", (1, 1));
+    assert_eq!(read(&mut world, client), ["1"]);
+}
+
+#[test]
+fn a_rebuilt_subscription_is_new_for_retained_messages() {
+    let mut world = sleeper();
+    let sender = world.connect_to(1, fleeting("s"));
+    world.publish(sender, retained("t", "1", 0, 1));
+    world.take_down(0);
+    let (client, _) = resume(&mut world, 1, "c");
+    let retain_handling = RetainHandling::SendIfNew;
+    world.subscribe_with(client, "t", SubscribeOptions { retain_handling, ..Default::default() });
+    assert_eq!(world.drain(client), ["1"]);
+}
+
+#[test]
+fn the_entries_are_bounded_and_end_with_their_session() {
+    let (mut world, client) = cluster_with_client(2, "t", 2);
+    let one = bytes(&world, 1);
+    for number in 0..400 {
+        world.subscribe(client, &number.to_string(), 1);
+        world.unsubscribe(client, &number.to_string());
+    }
+    assert!((60 * one..140 * one).contains(&bytes(&world, 1)));
+    let client = world.connect_to(1, Connect { clean_start: true, ..v4("c") });
+    world.disconnect(client);
+    rest(&mut world);
+    assert!(!has_session(&world, 0, "c"));
+    assert_eq!([bytes(&world, 0), bytes(&world, 1)], [0, 0]);
+}
+
+#[test]
+fn there_are_entries_only_while_no_member_has_an_earlier_release() {
+    let (mut world, _) = cluster_with_client(2, "t", 2);
+    let one = bytes(&world, 0);
+    world.unlink(0, 1);
+    world.hold_lane(1, 0, Lane::Control);
+    world.relink(0, &[1]);
+    world.release_some(|frame| *frame != PeerFrame::SharesSubscriptions);
+    rest(&mut world);
+    assert_eq!(bytes(&world, 0), 0);
+    world.unlink(0, 1);
+    world.release_events();
+    world.relink(0, &[1]);
+    rest(&mut world);
+    assert!(one > 0 && [bytes(&world, 0), bytes(&world, 1)] == [one, one]);
+}
+
+/// Three nodes. The client has the filter `t` at node 0, and is away.
+fn sleeper() -> World {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.cut(client);
+    rest(&mut world);
+    world
+}
+
+fn bytes(world: &World, node: usize) -> usize {
+    world.shard(node).stats().directory_subscription_bytes
+}
