@@ -170,6 +170,10 @@ pub struct DeliveryRecord {
 }
 
 impl DeliveryRecord {
+    pub(crate) fn message_id(&self) -> MessageId {
+        MessageId { node: NodeId(self.node), seq: self.seq }
+    }
+
     /// Widens the delivery of a message by one more matching subscription.
     pub(crate) fn add_subscription(
         &mut self,

@@ -140,6 +140,24 @@ pub enum PartKind {
     },
 }
 
+impl PartKind {
+    /// The name in the debug log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Begin { .. } => "begin",
+            Self::Delivery { .. } => "delivery",
+            Self::End { .. } => "end",
+            Self::Absent => "absent",
+            Self::Gone => "gone",
+            Self::Unsubscribed { .. } => "unsubscribed",
+            Self::Wanted { .. } => "wanted",
+            Self::Served { .. } => "served",
+            Self::Parked => "parked",
+            Self::Senders { .. } => "senders",
+        }
+    }
+}
+
 /// A message that waits for older ones (`Space::Meta`, key: `parked/`, session number, a rising number).
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct ParkedRecord {

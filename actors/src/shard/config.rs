@@ -63,6 +63,8 @@ pub struct ShardConfig {
     pub leaf_outboxes_bytes_max: u64,
     /// At a leaf: QoS 0 messages for the hub wait through a cut.
     pub keeps_qos0: bool,
+    /// Emit [`Event::Protocol`](super::Event::Protocol), for the debug log.
+    pub logs_protocol: bool,
     /// Replaces some of the limits in bytes above.
     pub disk_share: Option<DiskShare>,
     /// Fixed at the start.
@@ -193,6 +195,7 @@ impl ShardConfig {
             leaf_outboxes_messages_max: 4_000_000,
             leaf_outboxes_bytes_max: 1 << 30,
             keeps_qos0: false,
+            logs_protocol: false,
             disk_share: None,
             paging: Paging::default(),
             peer_window_bytes: PEER_WINDOW_BYTES_MIN..=PEER_WINDOW_BYTES_MAX,

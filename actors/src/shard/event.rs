@@ -11,8 +11,9 @@ use outpost_model::{Message, NodeId, Now};
 use outpost_mqtt::packet::ReasonCode;
 
 use super::diagnostics::incident::quoted;
+use super::diagnostics::protocol_log::ProtocolLimits;
 use super::diagnostics::refusals::cut;
-use super::{ConnId, ControlRequest, ControlTicket, Incident, Service, TraceRecord};
+use super::{ConnId, ControlRequest, ControlTicket, Incident, ProtocolLine, Service, TraceRecord};
 use crate::ports::{Credentials, Method, Origin};
 use crate::questions::{AccessQuestion, LoginQuestion};
 
@@ -77,6 +78,8 @@ pub enum Event {
     /// [`super::Shard::drain_phase`] may have changed.
     DrainChanged,
     Log(LogLevel, String),
+    /// A line for the debug log. See [`super::ShardConfig::logs_protocol`].
+    Protocol(Box<ProtocolLine>),
     /// An incident for the audit log.
     Audit(Box<Incident>),
 }
@@ -86,6 +89,7 @@ pub enum Event {
 pub(crate) struct Events {
     waiting: VecDeque<Event>,
     limit_notices: LimitNotices,
+    pub(super) protocol_limits: ProtocolLimits,
 }
 
 impl Events {

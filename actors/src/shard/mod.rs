@@ -97,6 +97,8 @@ pub use diagnostics::incident::{Incident, IncidentKind};
 pub use diagnostics::interest::InterestStats;
 pub use diagnostics::logins::{ENDED_LOGINS_MAX, Login};
 pub use diagnostics::outlook::Outlook;
+pub use diagnostics::protocol_line::{ProtocolLine, ProtocolSubject};
+pub use diagnostics::protocol_log::PROTOCOL_LINES_MAX;
 pub use diagnostics::queues::{
     DRAIN_AT_ONCE_MAX, Drained, QUEUE_PAGE_MAX, QueueInfo, QueuePage, QueuedMessage,
 };
@@ -150,10 +152,10 @@ use routing::Router;
 use routing::shadow_queues::ShadowQueues;
 use scheduler::Scheduler;
 use scopes::{
-    AbsentFilters, Announcer, Answers, Arrivals, Claims, Directory, Forwarding, History,
-    LeafCustody, Lives, Losses, MemoryUse, Notes, Offers, Outboxes, Protection, Queues, Raising,
-    Refusing, Releases, Replaying, Replica, Room, SessionRows, ShadowReaders, Signing, Spans,
-    Stamps, Subscribing, Subscriptions, SysTree, Transit, Unfinished, Why,
+    AbsentFilters, Announcer, Answers, Arrivals, ClaimLog, Claims, Directory, Forwarding, History,
+    LeafCustody, Lives, Losses, MemoryUse, Notes, Offers, Outboxes, Protection, ProtocolLog,
+    Queues, Raising, Refusing, Releases, Replaying, Replica, Room, SessionRows, ShadowReaders,
+    Signing, Spans, Stamps, Subscribing, Subscriptions, SysTree, Transit, Unfinished, Why,
 };
 use session::Sessions;
 

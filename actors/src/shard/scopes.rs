@@ -92,6 +92,24 @@ scope! {
 }
 
 scope! {
+    /// Logs the steps of links and moves, and the verdicts on repeats.
+    ProtocolLog = protocol_log() of [Shard, Outboxes, Arrivals, ClaimLog] {
+        changes events;
+        reads peers, sessions, config;
+        copies now;
+    }
+}
+
+scope! {
+    /// Logs the changes of claims.
+    ClaimLog = claim_log() of [Shard, Directory, Claims] {
+        changes events;
+        reads cluster_state, peers, sessions, config;
+        copies now;
+    }
+}
+
+scope! {
     /// Finds the recipients of a topic.
     Subscriptions = subscriptions() of [Shard, Replica, Raising, Why] {
         reads peers, router, sessions, scheduler, feeds, access, gate;

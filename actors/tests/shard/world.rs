@@ -70,6 +70,7 @@ pub struct World {
     /// QoS 2 packet ids each client remembers, by client id: it survives its connections.
     taken: BTreeMap<String, BTreeSet<PacketId>>,
     pub logs: Vec<String>,
+    pub protocol: Vec<(usize, outpost_actors::shard::ProtocolLine)>,
     /// The numbers and payloads of the requests to services.
     pub requests: VecDeque<(u64, bytes::Bytes)>,
     pub audits: Vec<Incident>,
@@ -108,6 +109,7 @@ impl World {
             frames: 0,
             taken: BTreeMap::new(),
             logs: Vec::new(),
+            protocol: Vec::new(),
             requests: VecDeque::new(),
             audits: Vec::new(),
             corrected: Vec::new(),
@@ -525,6 +527,7 @@ impl World {
             }
             Event::Renewed(_) => drop(self.links.ends.insert(node)),
             Event::Log(_, text) | Event::PeerFailed(_, text) => self.logs.push(text),
+            Event::Protocol(line) => self.protocol.push((node, *line)),
             Event::Request { request_id, payload, .. } => {
                 self.requests.push_back((request_id, payload))
             }

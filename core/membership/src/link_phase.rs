@@ -34,6 +34,17 @@ impl LinkPhase {
         *self = next.unwrap_or_else(|| panic!("{event:?} in the phase {self:?} of a link"));
     }
 
+    /// The name in the debug log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Down => "down",
+            Self::Opened => "opened",
+            Self::Greeting => "greeting",
+            Self::Greeted => "greeted",
+            Self::Established => "established",
+        }
+    }
+
     pub fn is_up(self) -> bool {
         self != Self::Down
     }

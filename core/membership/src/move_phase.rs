@@ -39,6 +39,17 @@ impl MovePhase {
         *self = next.unwrap_or_else(|| panic!("{event:?} in the phase {self:?} of a move"));
     }
 
+    /// The name in the debug log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Claimed => "claimed",
+            Self::Sending => "sending",
+            Self::Paused => "paused",
+            Self::Forwarding => "forwarding",
+            Self::Confirmed => "confirmed",
+        }
+    }
+
     pub fn has_sent_all(self) -> bool {
         matches!(self, Self::Forwarding | Self::Confirmed)
     }

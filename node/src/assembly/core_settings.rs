@@ -25,6 +25,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
     let (limits, cluster) = (&config.limits, config.cluster.as_ref());
     let mut shard = ShardConfig {
         durable: config.listen.mqtt.durability == Durability::Disk,
+        logs_protocol: crate::telemetry::protocol::is_logged(),
         session: SessionLimits {
             receive_max: limits.receive_max,
             in_flight_max: limits.inflight_max,

@@ -81,6 +81,7 @@ impl ShardStats {
         meter.set("peers.events_ahead_total", self.peer_events_ahead);
         meter.set("peers.topics_ahead", self.peer_topics_ahead);
         meter.set("peers.duplicates_in_total", self.peer_duplicates_in);
+        meter.set("peers.log_lines_suppressed_total", self.protocol_lines_suppressed);
     }
 
     fn observe_listeners(&self, meter: &mut dyn Meter) {

@@ -10,6 +10,8 @@ pub(crate) mod latency;
 pub(crate) mod logins;
 mod modes;
 pub(crate) mod outlook;
+pub(crate) mod protocol_line;
+pub(crate) mod protocol_log;
 mod queries;
 pub(crate) mod queues;
 pub(crate) mod refusals;

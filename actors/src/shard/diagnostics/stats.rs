@@ -134,6 +134,8 @@ pub struct ShardStats {
     /// Duplicate events from peers.
     pub peer_duplicates_in: u64,
     pub peer_events_out: u64,
+    /// Lines beyond [`PROTOCOL_LINES_MAX`](crate::shard::PROTOCOL_LINES_MAX).
+    pub protocol_lines_suppressed: u64,
     /// Events sent ahead of a backlog.
     pub peer_events_ahead: u64,
     /// Topics that are ahead of a backlog now.
@@ -287,6 +289,7 @@ impl Shard {
             peer_events_ahead: peers.clone().map(|p| p.traffic().ahead_out).sum(),
             peer_topics_ahead: peers.clone().map(|p| p.overtaking().topics()).sum(),
             peer_events_out: peers.map(|p| p.traffic().events_out).sum(),
+            protocol_lines_suppressed: self.events.protocol_limits.suppressed,
             store_stalled: self.journal.stalled().map(ToOwned::to_owned),
             store_failed: self.journal.failed().map(ToOwned::to_owned),
         }

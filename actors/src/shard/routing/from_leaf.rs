@@ -138,6 +138,10 @@ impl Shard {
         }
         let is_repeat = self.peers.is_repeat(first_id(leaf, sent));
         let owed = self.peers.routed_before(leaf, sent).filter(|_| numbered).cloned();
+        if is_repeat || owed.is_some() {
+            let evidence = if is_repeat { "origin" } else { "earlier_hub" };
+            self.protocol_log().repeat(evidence, leaf, first_id(leaf, sent), &sent.topic);
+        }
         if (is_repeat && sent.qos == QoS::AtMostOnce)
             || owed.as_ref().is_some_and(BTreeSet::is_empty)
         {
@@ -218,8 +222,10 @@ impl Shard {
         }
         if !self.peers.is_repeat(origin) {
             self.route_from_peer(from, message, target, numbered);
-            self.peers.note_origin(origin, numbered);
-        } else if let Some(target) = target {
+            return self.peers.note_origin(origin, numbered);
+        }
+        self.protocol_log().repeat("origin", from, origin, &message.topic);
+        if let Some(target) = target {
             // The former hub may have chosen another node for the share groups.
             let only_groups = EventTarget { hops: 1, ..target.clone() };
             self.route_from_peer(from, message, Some(&only_groups), numbered);
@@ -229,7 +235,11 @@ impl Shard {
     /// At a hub: raises the event in a message of a leaf. `false`: the message is no event about a device of the share.
     fn raise_for_leaf(&mut self, leaf: NodeId, sent: &Message, numbered: bool) -> bool {
         let Some(event) = self.peers.event_of_leaf(leaf, sent) else { return false };
-        if !self.peers.is_repeat(sent.id) && self.peers.routed_before(leaf, sent).is_none() {
+        if self.peers.is_repeat(sent.id) {
+            self.protocol_log().repeat("origin", leaf, sent.id, &sent.topic);
+        } else if self.peers.routed_before(leaf, sent).is_some() {
+            self.protocol_log().repeat("earlier_hub", leaf, sent.id, &sent.topic);
+        } else {
             let feeds = [HEALTH, ALARM].map(|topic| self.raising().readers_of(topic)).concat();
             let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
             self.raising().raise_health(event);

@@ -42,6 +42,9 @@ impl Shard {
         self.sessions.overtaking.forget(session, &mut self.journal);
         self.budget.idle.forget(&Owner::Session(session));
         self.retained.cancel_replays(session);
+        if self.config.logs_protocol && self.takeover.is_in_move(session) {
+            self.protocol_log().moved("ended", session, None);
+        }
         let slot = self.sessions.slots.remove(session as usize);
         self.sessions.remove_from_index(&slot.client_id, session);
         self.diagnostics.note_login_ended(&slot, &self.clocks, self.now);

@@ -228,7 +228,7 @@ impl Shard {
             return self.transmit_again(session); // see `reread_later`
         }
         if self.takeover.has_migrations() && self.takeover.is_leaving(session) {
-            return self.takeover.retry_leaving(session, &mut self.journal);
+            return self.retry_leaving(session);
         }
         if slot.expires_ms.get().is_some_and(|due_ms| due_ms <= now_ms) {
             if slot.expiry_s == self.config.session.session_expiry_s_max {

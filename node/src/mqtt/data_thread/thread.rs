@@ -343,6 +343,7 @@ impl DataThread {
             Event::DrainChanged => self.ports.drain_changed(),
             Event::Log(LogLevel::Info, text) => info!("{text}"),
             Event::Log(LogLevel::Warn, text) => warn!("{text}"),
+            Event::Protocol(line) => crate::telemetry::protocol::log(&line),
         }
     }
 

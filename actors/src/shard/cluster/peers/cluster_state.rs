@@ -399,12 +399,12 @@ impl Directory<'_> {
             return false;
         }
         let stamp = LwwStamp { hlc, node: self.config.node };
-        self.cluster_state.merge_state(
-            &key.into(),
-            &LwwEntry { stamp, value },
-            self.peers,
-            self.journal,
-        )
+        let entry = LwwEntry { stamp, value };
+        let is_new = self.cluster_state.merge_state(&key.into(), &entry, self.peers, self.journal);
+        if is_new {
+            self.claim_log().changed("written", key);
+        }
+        is_new
     }
 }
 
@@ -437,6 +437,7 @@ impl Shard {
         {
             let hlc = self.clocks.new_stamp(&mut self.journal, self.now);
             self.cluster_state.restamp_state(&key, hlc, &self.peers, &mut self.journal);
+            self.claim_log().changed("renewed", &key);
         }
         self.directory().defend_user(&key, &entry);
         let mut is_new = self.directory().defend_request(&key, &entry);
@@ -481,6 +482,7 @@ impl Shard {
             self.peers.write_peer(id, &mut self.journal);
         }
         if is_new {
+            self.claim_log().changed("received", &key);
             self.state_changed(&key, before);
         }
         Ok(())

@@ -252,6 +252,10 @@ impl Shard {
                 return false;
             }
             self.route_event(id, event);
+        } else {
+            let evidence =
+                if event.seq > peer.record.events_seen { "topic_cursor" } else { "cursor" };
+            self.protocol_log().repeat(evidence, id, event.message.id, topic);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return true };
         peer.traffic.events_in += u64::from(is_new);

@@ -164,6 +164,7 @@ impl Shard {
             retained_seen: peer.retained.seen(),
         };
         let state_seen = peer.state.seen();
+        self.protocol_log().link(id);
         self.router.receivers_changed();
         self.journal.hold(AfterSync::Retained { peer: id, feed_seq: self.retained.last_seq() });
         self.journal.hold(AfterSync::State { peer: id, feed_seq: self.cluster_state.last_seq() });
@@ -185,6 +186,7 @@ impl Shard {
         };
         peer.phase.handle(LinkEvent::HelloSent);
         let cursors = peer.ahead.cursors().iter().collect();
+        self.protocol_log().link(id);
         self.peers.send_to_peer(id, PeerFrame::TopicCursors(cursors), &mut self.events);
         self.peers.send_to_peer(id, self.clocks.clock_frame(self.now), &mut self.events);
         if self.peers.has_leaf_link(id) {
@@ -236,6 +238,7 @@ impl Shard {
                 self.peers.watch_stranded(id, self.now);
             }
             self.takeover.recheck(); // sessions that expect parts need receipts now
+            self.protocol_log().link(id);
         }
         self.peers.report_version(id, &mut self.events);
         self.peers.node_lost(id, &self.feeds, &mut self.journal, &mut self.events, self.now);
@@ -459,6 +462,7 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.phase.handle(LinkEvent::HelloReceived);
         peer.begin_overtaking(has_our_store_id, &self.journal, &self.config);
+        self.protocol_log().link(id);
         // Sends events already, so the state of this link must be complete.
         if !self.check_history(id, hello) {
             return;

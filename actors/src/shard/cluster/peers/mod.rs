@@ -85,6 +85,11 @@ impl Peers {
         name.or_else(|| self.names.get(&id).cloned()).unwrap_or_else(|| id.to_string())
     }
 
+    /// A member, a leaf or the hub.
+    pub(crate) fn member_or_leaf(&self, id: NodeId) -> Option<&Peer> {
+        self.all.get(&id)
+    }
+
     pub(crate) fn get(&self, id: NodeId) -> Option<&Peer> {
         self.all.members.get(&id)
     }

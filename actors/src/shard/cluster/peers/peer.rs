@@ -135,6 +135,10 @@ impl Peer {
         self.earlier.clear();
     }
 
+    pub(crate) fn phase(&self) -> LinkPhase {
+        self.phase
+    }
+
     pub(crate) fn is_up(&self) -> bool {
         self.phase.is_up()
     }

@@ -16,6 +16,9 @@ impl Arrivals<'_> {
     pub(crate) fn expect_more(&mut self, session: u32) {
         let stay = self.takeover.migrations.next_step();
         let arrived = Arrived { stay, ..Arrived::default() };
+        if !self.takeover.migrations.all.contains_key(&session) {
+            self.protocol_log().moved("expecting", session, None);
+        }
         self.takeover.migrations.all.entry(session).or_insert(MigrationState::Arrived(arrived));
         self.keep_receipts_if_delayed(session);
         self.takeover.recheck();

@@ -124,6 +124,7 @@ impl Directory<'_> {
         {
             let hlc = self.clocks.new_stamp(self.journal, self.now);
             self.cluster_state.restamp_state(key, hlc, self.peers, self.journal);
+            self.claim_log().changed("renewed", key);
             let text = format!(
                 "client {client_id:?} has a session of another user at node {}; that user is served only there",
                 self.peers.name(entry.stamp.node)

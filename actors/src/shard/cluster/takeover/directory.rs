@@ -287,12 +287,14 @@ impl Directory<'_> {
         if expects || key.starts_with(&*migration_key(me, "")) {
             let hlc = self.clocks.new_stamp(self.journal, self.now);
             self.cluster_state.restamp_state(&key.into(), hlc, self.peers, self.journal);
+            self.claim_log().changed("renewed", key);
         } else if let Some(entry) =
             entry.filter(|_| claim.is_some() && self.peers.has_copy(self.config))
         {
             // A copy of that life's disk may have sent the session before the claim was here. The stamp stays below those of later claims.
             let hlc = Hlc(entry.stamp.hlc.0.saturating_add(1));
             self.cluster_state.restamp_state(&key.into(), hlc, self.peers, self.journal);
+            self.claim_log().changed("renewed", key);
         }
     }
 }

@@ -159,6 +159,7 @@ impl Shard {
         let stay = self.takeover.migrations.next_step();
         let arriving = Arriving { from: NodeId(node), taken: Taken::default(), stay };
         self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));
+        self.protocol_log().moved("arriving", session, Some(NodeId(node)));
         self.session_rows().set_expiry(session, expiry_s.max(1));
         let expires_ms = self.now.mono_ms + u64::from(expiry_s) * 1000;
         let slot = &mut self.sessions[session];

@@ -223,6 +223,7 @@ impl Claims<'_> {
         if is_connected && would_lose {
             let hlc = self.clocks.new_stamp(self.journal, self.now);
             self.cluster_state.restamp_state(key, hlc, self.peers, self.journal);
+            self.claim_log().changed("renewed", key);
         }
         true
     }

@@ -156,6 +156,7 @@ impl Shard {
                     .log(LogLevel::Warn, format!("from peer {}: {error}", self.peers.name(from)));
             }
         };
+        self.protocol_log().part("received", from, &part);
         let is_delivery = matches!(part.kind, PartKind::Delivery { .. });
         if is_delivery {
             self.ledger.accept(true, false, false);
@@ -357,6 +358,7 @@ impl Shard {
             )
         {
             self.takeover.absences.repeats += 1;
+            self.protocol_log().copy("notification", session, record.message_id(), &message.topic);
         } else if self.takeover.keeps_seq(session, seq, &self.sessions, &self.scheduler)
             || (holds_id
                 && self.takeover.is_free(
@@ -438,6 +440,7 @@ impl Shard {
             return self.notes().drop_message(session, DropReason::Revoked, message);
         }
         if !self.replica().admit_late_retained(session, part, message) {
+            self.protocol_log().copy("retained", session, record.message_id(), &message.topic);
             self.takeover.absences.repeats += 1;
             return;
         }
@@ -459,6 +462,7 @@ impl Shard {
         given: Given,
     ) {
         self.takeover.migrations.arrived_total += 1;
+        self.protocol_log().moved("arrived", session, Some(from));
         let mut is_more = false;
         for (filter, record) in subscriptions {
             if self.answers().reject_unsubscribed(session, from, &filter) {

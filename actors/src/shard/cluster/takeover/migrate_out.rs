@@ -22,9 +22,7 @@ use crate::shard::durability::disk_queue::seq_of;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::Deadline;
-use crate::shard::{
-    LogLevel, Peers, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
-};
+use crate::shard::{LogLevel, Peers, Scheduler, Sessions, Shard, ShardConfig, Takeover};
 
 /// Sequence numbers left free for deliveries that a returning session got at other nodes. Each node uses a few of every 65,535
 /// numbers, so this is enough for about a million deliveries.
@@ -69,15 +67,6 @@ impl Takeover {
                 (Some(leaving.to.0), Some(leaving.phase.has_sent_all()))
             }
             _ => (None, None),
-        }
-    }
-
-    /// Tries again to read the deliveries of a leaving session.
-    pub(crate) fn retry_leaving(&mut self, session: u32, journal: &mut ShardJournal) {
-        if let Some(leaving) = self.migrations.leaving_mut(session) {
-            leaving.phase.handle(MoveEvent::Retry);
-            let step = leaving.step;
-            journal.hold_for_reading(AfterSync::Leave { session, step });
         }
     }
 
@@ -170,11 +159,31 @@ impl Shard {
             catch_up,
             reported: None,
         };
+        self.protocol_log().moved(leaving.phase.name(), session, Some(to));
         self.takeover.migrations.all.insert(session, MigrationState::Leaving(leaving));
         self.takeover.close_receipts(session);
         self.takeover.forget_requests(session);
         self.session_rows().write_session(session, None);
         self.journal.hold_for_reading(AfterSync::Leave { session, step });
+    }
+
+    /// Does nothing for a session that does not leave.
+    fn advance_move(&mut self, session: u32, event: MoveEvent) {
+        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
+        let before = leaving.phase;
+        leaving.phase.handle(event);
+        let Leaving { phase, to, .. } = *leaving;
+        if phase != before {
+            self.protocol_log().moved(phase.name(), session, Some(to));
+        }
+    }
+
+    /// Tries again to read the deliveries of a leaving session.
+    pub(crate) fn retry_leaving(&mut self, session: u32) {
+        self.advance_move(session, MoveEvent::Retry);
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            self.journal.hold_for_reading(AfterSync::Leave { session, step: leaving.step });
+        }
     }
 
     /// At start: continues a migration.
@@ -218,7 +227,7 @@ impl Shard {
                 &self.config,
             )
         {
-            return self.takeover.migrations.advance(session, MoveEvent::NoRoom);
+            return self.advance_move(session, MoveEvent::NoRoom);
         }
         if !has_begun
             && self.takeover.sort_rows(
@@ -270,7 +279,7 @@ impl Shard {
                 absence: self.takeover.absence_to_send(session),
             };
             self.outboxes().send_part(to, &client_id, user.as_deref(), begin, None);
-            self.takeover.migrations.advance(session, MoveEvent::FirstPartSent);
+            self.advance_move(session, MoveEvent::FirstPartSent);
         }
         if rows.is_empty() {
             if self.journal.is_synced(self.sessions[session].rows_mark) {
@@ -381,7 +390,7 @@ impl Shard {
             entries: Some(self.cluster_state.subscriptions_to_move(&client_id, &self.config)),
         };
         self.outboxes().send_part(to, &client_id, user.as_deref(), end, None);
-        self.takeover.migrations.advance(session, MoveEvent::LastPartSent);
+        self.advance_move(session, MoveEvent::LastPartSent);
         if let Some(body) = self.scheduler.session_mut(cell) {
             *body = Session::default(); // its deliveries were sent
             self.sessions[session].set_loading(None);
@@ -390,13 +399,9 @@ impl Shard {
     }
 
     pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {
-        self.takeover.resume_if_room(
-            session,
-            &self.peers,
-            &self.sessions,
-            &mut self.journal,
-            &self.config,
-        );
+        if self.takeover.may_resume(session, &self.peers, &self.sessions, &self.config) {
+            self.retry_leaving(session);
+        }
         let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id();
         let Some(leaving) = self
@@ -416,8 +421,8 @@ impl Shard {
             return self.begin_leaving(session, to, false);
         }
         let Some(migration) = migration.filter(has_all) else { return };
+        self.advance_move(session, MoveEvent::OwnerHasAll);
         let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
-        leaving.phase.handle(MoveEvent::OwnerHasAll);
         let mut senders = std::mem::take(&mut leaving.senders);
         for (node, asked) in &mut senders {
             if asked.is_none() && migration.known_by.contains(node) {
@@ -447,6 +452,7 @@ impl Shard {
             let user = self.sessions[session].user.clone();
             self.outboxes().send_part(to, &client_id, user.as_deref(), PartKind::Gone, None);
             self.takeover.migrations.left_total += 1;
+            self.protocol_log().moved("left", session, Some(to));
             self.end_session(session);
         } else {
             self.answers().report_senders(session);
@@ -488,6 +494,7 @@ impl Shard {
         let arrived =
             Arrived { stay: step, step: Some(step), back, lacks_ids, given, ..Arrived::default() };
         self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
+        self.protocol_log().moved("kept", session, None);
         self.takeover.begin_parking(
             session,
             &self.peers,

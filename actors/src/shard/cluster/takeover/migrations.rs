@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_membership::move_phase::{MoveEvent, MovePhase};
+use outpost_membership::move_phase::MovePhase;
 use outpost_membership::repeats::{Given, SeenMessages, Stay};
 use outpost_model::{Hlc, MessageId, NodeId};
 use outpost_mqtt::packet_id_range::PacketIdRange;
@@ -180,13 +180,6 @@ impl Migrations {
         match self.all.get_mut(&session)? {
             MigrationState::Leaving(leaving) => Some(leaving),
             _ => None,
-        }
-    }
-
-    /// Does nothing for a session that does not leave.
-    pub(super) fn advance(&mut self, session: u32, event: MoveEvent) {
-        if let Some(leaving) = self.leaving_mut(session) {
-            leaving.phase.handle(event);
         }
     }
 

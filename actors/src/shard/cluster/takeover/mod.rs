@@ -76,6 +76,11 @@ impl Takeover {
         !self.migrations.all.is_empty() || !self.absences.all.is_empty()
     }
 
+    /// Whether a session is in any phase of a move, at either end.
+    pub(crate) fn is_in_move(&self, session: u32) -> bool {
+        self.migrations.all.contains_key(&session)
+    }
+
     pub(crate) fn absences(&self) -> &Absences {
         &self.absences
     }
@@ -306,6 +311,7 @@ impl Outboxes<'_> {
         let target = EventTarget { session: Some(record::encode(part)), ..EventTarget::default() };
         let target = Some(Arc::new(target));
         if self.peers.contains(to) {
+            self.protocol_log().part("sent", to, part);
             self.enqueue_peer(to, true, target, false, message);
         } else if matches!(part.kind, PartKind::Delivery { .. }) {
             self.hold_new(to, target, &message);
@@ -408,6 +414,7 @@ impl Shard {
                     if is_over {
                         self.end_parking(session);
                         self.takeover.migrations.remove(session);
+                        self.protocol_log().moved("settled", session, None);
                     }
                 }
                 _ => {}

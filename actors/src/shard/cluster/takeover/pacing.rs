@@ -12,7 +12,7 @@
 use outpost_membership::move_phase::MovePhase;
 use outpost_model::{NodeId, Now};
 
-use crate::shard::{Events, MessageIds, Peers, Sessions, ShardConfig, ShardJournal, Takeover};
+use crate::shard::{Events, MessageIds, Peers, Sessions, ShardConfig, Takeover};
 
 /// Bytes by which full queues with the policy `refuse` grow, so that moving sessions get through a link. Lower: more clients miss
 /// their sessions; higher: these queues exceed their limits by more. `outpost_peers_link_waits_total`
@@ -102,21 +102,16 @@ impl Takeover {
         }
     }
 
-    /// Goes on with a leaving session that has waited for room.
-    pub(super) fn resume_if_room(
+    /// Whether a leaving session has waited for room, and has room now.
+    pub(super) fn may_resume(
         &mut self,
         session: u32,
         peers: &Peers,
         sessions: &Sessions,
-        journal: &mut ShardJournal,
         config: &ShardConfig,
-    ) {
+    ) -> bool {
         let leaving = self.migrations.leaving_mut(session);
-        let Some(to) = leaving.filter(|it| it.phase == MovePhase::Paused).map(|it| it.to) else {
-            return;
-        };
-        if self.has_room_to_move(session, to, peers, sessions, config) {
-            self.retry_leaving(session, journal);
-        }
+        let to = leaving.filter(|it| it.phase == MovePhase::Paused).map(|it| it.to);
+        to.is_some_and(|to| self.has_room_to_move(session, to, peers, sessions, config))
     }
 }

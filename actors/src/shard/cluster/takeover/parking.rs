@@ -244,6 +244,7 @@ impl Shard {
         record: DeliveryRecord,
         message: &Arc<Message>,
     ) {
+        self.protocol_log().parking("parked", session, record.message_id(), &message.topic);
         let parkings = &mut self.takeover.parkings;
         let Some(parking) = parkings.all.get_mut(&session) else { return };
         if parking.poll_timeout().is_none() && self.peers.has_stalled_events() {
@@ -265,6 +266,7 @@ impl Shard {
         if parkings.bytes > PARKED_BYTES_MAX {
             parking.give_up();
             parkings.unordered += 1;
+            self.protocol_log().moved("unordered", session, None);
             self.events.log_limit(
                 "PARKED_BYTES_MAX",
                 self.sessions.client_id(session),
@@ -277,6 +279,7 @@ impl Shard {
     /// Queues the messages that need not wait any more, and asks earlier nodes about the others.
     pub(super) fn continue_parking(&mut self) {
         for session in self.takeover.parkings.handle_timeout(self.now.mono_ms) {
+            self.protocol_log().moved("unordered", session, None);
             let effect = "its earlier node is too slow, and older messages may follow newer ones";
             self.events.log_limit(
                 "PARKED_MS_MAX",
@@ -318,6 +321,7 @@ impl Shard {
     }
 
     fn queue_parked(&mut self, session: u32, record: DeliveryRecord, message: &Arc<Message>) {
+        self.protocol_log().parking("released", session, record.message_id(), &message.topic);
         self.note_moved_delivery(session);
         if (record.node, record.seq) != (message.id.node.0, message.id.seq) {
             return self.receive_delivery(session, 0, record, message);

@@ -421,6 +421,7 @@ impl Shard {
         if !self.connections.await_session(conn, connect, due_ms) {
             return;
         }
+        self.protocol_log().connect("connect_waits", &client_id, &from);
         if !from.is_empty() && self.peers.has_stalled_events() {
             self.connections.retry_held_publishes();
         }
@@ -440,6 +441,7 @@ impl Shard {
     /// Completes a CONNECT: its session is here, or will not come in time.
     pub(crate) fn complete_connect(&mut self, client_id: &str) {
         let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else { return };
+        self.protocol_log().connect("connect_goes_on", client_id, &waiting.from);
         let waited = if waiting.from.is_empty() { Waited::ForAll } else { Waited::ForNodes };
         self.enter_again(waiting.conn, waiting.identity, waited);
     }

@@ -3,7 +3,7 @@
 use outpost_membership::TopicId;
 use outpost_membership::receipts::{Recorded, Way};
 use outpost_membership::repeats::{Candidate, Evidence, Stay, Verdict};
-use outpost_model::{Message, MessageId, NodeId, Now};
+use outpost_model::{Message, Now};
 use outpost_shadow::is_notification;
 
 use crate::record::DeliveryRecord;
@@ -93,18 +93,10 @@ impl Takeover {
 impl Arrivals<'_> {
     /// Decides on a message that comes from the node which accepted it.
     pub(crate) fn is_new_directly(&mut self, session: u32, message: &Message) -> bool {
-        !self.takeover.has_migrations()
-            || matches!(
-                self.takeover.decide(
-                    session,
-                    &self.takeover.direct(message, self.peers, self.config, self.now),
-                    self.sessions,
-                    self.journal,
-                    self.events,
-                    self.now
-                ),
-                Verdict::New(_)
-            )
+        !self.takeover.has_migrations() || {
+            let candidate = self.takeover.direct(message, self.peers, self.config, self.now);
+            matches!(self.decide(session, &candidate, &message.topic), Verdict::New(_))
+        }
     }
 
     /// Decides on a delivery from another node of the session.
@@ -119,14 +111,19 @@ impl Arrivals<'_> {
         if record.share.is_some() || (record.retain && holds_id) {
             return Verdict::New(None);
         }
-        self.takeover.decide(
-            session,
-            &Candidate { holds_id, ..forwarded(record, topic) },
-            self.sessions,
-            self.journal,
-            self.events,
-            self.now,
-        )
+        self.decide(session, &Candidate { holds_id, ..forwarded(record, topic) }, topic)
+    }
+
+    fn decide(&mut self, session: u32, candidate: &Candidate, topic: &str) -> Verdict {
+        let Self { takeover, sessions, journal, events, config, now, .. } = self;
+        let verdict = takeover.decide(session, candidate, sessions, journal, events, *now);
+        // Any other session takes each message as new.
+        if config.logs_protocol
+            && (takeover.is_in_move(session) || takeover.absences.all.contains_key(&session))
+        {
+            self.protocol_log().verdict(verdict, session, candidate.id, topic);
+        }
+        verdict
     }
 }
 
@@ -139,7 +136,7 @@ fn stretch(peer: &Peer, message: &Message, now: Now) -> u64 {
 
 pub(super) fn forwarded(record: &DeliveryRecord, topic: &str) -> Candidate {
     Candidate {
-        id: MessageId { node: NodeId(record.node), seq: record.seq },
+        id: record.message_id(),
         topic: TopicId::of(topic),
         store_id: None,
         way: needs_receipt(record).then_some(Way::Forwarded),

@@ -169,6 +169,7 @@ impl Shard {
             retained_seen: peer.retained.seen(),
         };
         self.journal.hold(AfterSync::Hello { peer: id, link, hello, state_seen: 0 });
+        self.protocol_log().link(id);
         if self.peers.hub().is_some() {
             self.subscribing().begin_counting_interest();
         }
@@ -187,6 +188,7 @@ impl Shard {
         (peer.inbox, peer.early) = (Inbox::default(), Vec::new());
         (peer.sent, peer.window) = (0, AdaptiveWindow::default());
         self.peers.leaves.stalled.remove(&id);
+        self.protocol_log().link(id);
         if self.peers.is_leaf(id) {
             self.peers.free_leaf_memory(id, &mut self.budget, &self.config);
         } else {
@@ -358,6 +360,7 @@ impl Shard {
         peer.phase.handle(LinkEvent::HelloReceived);
         peer.has_our_store_id = is_ours;
         peer.begin_overtaking(is_ours, &self.journal, &self.config);
+        self.protocol_log().link(id);
         if !self.check_history(id, hello) {
             let why = "it names messages that this store never sent; its cursors start again";
             return if is_leaf { Err(why.to_owned()) } else { Ok(()) };
