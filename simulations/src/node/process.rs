@@ -123,6 +123,7 @@ impl Process {
             | Event::Feed(_)
             | Event::Traced(..)
             | Event::TraceEnded(_) => {}
+            Event::Protocol(line) => wanted.push_back(Wanted::Log(line.to_string())),
             Event::Log(LogLevel::Info | LogLevel::Warn, text) => {
                 wanted.push_back(Wanted::Log(text))
             }
