@@ -1,5 +1,6 @@
 //! Runs seeds: `cargo sim --seeds 0..1000`, and one again with `cargo sim --replay 7 --trace`.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
@@ -19,6 +20,9 @@ struct Arguments {
     /// Run this one only.
     #[arg(long, value_name = "SEED")]
     replay: Option<u64>,
+    /// Draw only the faults of this line of the contract, between calm stretches.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7), conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "queued", "fleet", "leaves", "hubs"])]
+    line: Option<u8>,
     /// Let clients come back at other nodes.
     #[arg(long)]
     roam: bool,
@@ -75,6 +79,13 @@ struct Arguments {
     jobs: usize,
 }
 
+#[derive(Default)]
+struct Sums {
+    tally: Tally,
+    /// The seeds that have failed, by the first word of their violations.
+    failures: BTreeMap<String, Vec<u64>>,
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let Ok(mutant) = mutant_of(arguments.mutant.as_deref(), arguments.leaves) else {
@@ -86,6 +97,7 @@ fn main() -> ExitCode {
     let Arguments { trace, roam, restore, relay, rules, maintain, leaves, nodes, .. } = arguments;
     let options = Options {
         trace,
+        line: arguments.line,
         roam,
         restore,
         relay,
@@ -112,11 +124,18 @@ fn main() -> ExitCode {
         let exchange = turns::run(from, messages);
         return report(&exchange, &exchange.violations);
     }
-    let (failed, hash, tally) = run_all(from, to, options, &arguments);
+    let (failed, hash, Sums { tally, failures }) = run_all(from, to, options, &arguments);
     if arguments.hash {
         println!("hash {hash:016x}");
     }
     print!("{tally}");
+    for (kind, seeds) in &failures {
+        println!(
+            "{kind:<18}{:>9} seeds failed, such as {:?}",
+            seeds.len(),
+            &seeds[..seeds.len().min(8)]
+        );
+    }
     let neglected = if to - from >= SWEEP_SEEDS_MIN { tally.neglected() } else { Vec::new() };
     for kind in &neglected {
         println!("failed: less than {JUDGED_PERCENT_MIN} % of \"{kind}\" were judged");
@@ -146,7 +165,7 @@ fn run_fleet(from: u64, to: u64) -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
-fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64, u64, Tally) {
+fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64, u64, Sums) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = if options.trace {
         1
@@ -158,7 +177,7 @@ fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64,
     let next = std::sync::atomic::AtomicU64::new(from);
     let failed = std::sync::atomic::AtomicU64::new(0);
     let hash = std::sync::atomic::AtomicU64::new(0);
-    let tally = std::sync::Mutex::new(Tally::default());
+    let sums = std::sync::Mutex::new(Sums::default());
     let show_progress = std::io::stderr().is_terminal() && !options.trace;
     std::thread::scope(|scope| {
         for _ in 0..jobs {
@@ -168,7 +187,7 @@ fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64,
                     if seed >= to {
                         return;
                     }
-                    match run_one(seed, options, arguments, &tally) {
+                    match run_one(seed, options, arguments, &sums) {
                         // Added up, as the threads finish in any order.
                         Ok(its) => drop(hash.fetch_add(its, std::sync::atomic::Ordering::Relaxed)),
                         Err(()) => drop(failed.fetch_add(1, std::sync::atomic::Ordering::Relaxed)),
@@ -185,14 +204,14 @@ fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64,
     if show_progress {
         eprint!("\r                \r");
     }
-    (failed.into_inner(), hash.into_inner(), tally.into_inner().expect("no panic while counting"))
+    (failed.into_inner(), hash.into_inner(), sums.into_inner().expect("no panic while counting"))
 }
 
 fn run_one(
     seed: u64,
     options: Options,
     arguments: &Arguments,
-    tally: &std::sync::Mutex<Tally>,
+    sums: &std::sync::Mutex<Sums>,
 ) -> Result<u64, ()> {
     let again = options.replay_command(seed) + if arguments.hubs { " --hubs" } else { "" };
     let run =
@@ -201,7 +220,17 @@ fn run_one(
         println!("seed {seed} PANICKED; again: {again}");
         return Err(());
     };
-    tally.lock().expect("no panic while counting").add(&outcome.tally);
+    let mut sums = sums.lock().expect("no panic while counting");
+    sums.tally.add(&outcome.tally);
+    for text in outcome.violations.iter().filter(|it| !it.starts_with('…')) {
+        let words: Vec<_> =
+            text.split(' ').take_while(|it| it.chars().all(char::is_uppercase)).collect();
+        let seeds = sums
+            .failures
+            .entry(if words.is_empty() { "other".to_owned() } else { words.join(" ") })
+            .or_default();
+        seeds.extend((seeds.last() != Some(&seed)).then_some(seed));
+    }
     if arguments.replay.is_some() {
         println!(
             "seed {seed}: hash {:016x}, {} steps, {} published, {} delivered, faults {:?}",

@@ -1,12 +1,15 @@
 //! A simulated MQTT client that sends real bytes and never loses its session state.
 
+mod session;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use outpost_chaos::record;
 use outpost_model::QoS;
 use outpost_mqtt::codec::{Decoder, encode};
 use outpost_mqtt::packet::{
-    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Suback, Subscribe,
+    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Subscribe,
     SubscribeOptions, Unsubscribe, Version, Will,
 };
 
@@ -66,12 +69,17 @@ pub struct Client {
     pub session: u32,
     /// The next CONNECT asks for a new session.
     pub start_clean: bool,
+    /// It subscribes again after `session present = 0`.
+    pub subscribes_again: bool,
+    /// What the judge reads.
+    pub record: record::Client,
+    /// Requests that a node has refused. The client repeats them after the faults.
+    refused: Vec<Operation>,
     /// It never connects again.
     pub is_off: bool,
     /// The server has confirmed the session.
     confirmed: bool,
     link: Option<Link>,
-    connected_at: Micros,
     operations: VecDeque<Operation>,
     pub(crate) outgoing: VecDeque<Outgoing>,
     /// Incomplete QoS 2 packet ids, with their message numbers.
@@ -86,6 +94,13 @@ pub struct Client {
 impl Client {
     pub fn new(profile: Profile) -> Self {
         Self {
+            record: record::Client {
+                node: profile.node,
+                is_persistent: profile.durable,
+                ..record::Client::default()
+            },
+            subscribes_again: true,
+            refused: Vec::new(),
             profile,
             client_id: None,
             link_number: 0,
@@ -94,7 +109,6 @@ impl Client {
             is_off: false,
             confirmed: false,
             link: None,
-            connected_at: 0,
             operations: VecDeque::new(),
             outgoing: VecDeque::new(),
             received: BTreeMap::new(),
@@ -114,13 +128,8 @@ impl Client {
         self.link.as_ref().is_some_and(|link| link.welcomed)
     }
 
-    pub fn has_answer(&self) -> bool {
-        self.roaming.has_answer()
-    }
-
     pub fn is_idle(&self) -> bool {
-        let is_half_over = !self.received.is_empty() && self.roaming.ambiguous_spans.is_empty();
-        self.has_sent_all() && !is_half_over
+        self.has_sent_all() && self.received.is_empty()
     }
 
     pub fn has_sent_all(&self) -> bool {
@@ -140,9 +149,9 @@ impl Client {
 
     /// Opens a connection: the bytes of CONNECT.
     pub fn connect(&mut self, will: Option<usize>, at: Micros, history: &mut History) -> Vec<u8> {
-        (self.link_number, self.connected_at) = (self.link_number + 1, at);
+        self.link_number += 1;
         let clean = self.start_clean || !self.profile.durable;
-        self.roaming.connecting(self.profile.node, at);
+        self.note_connect(clean, at);
         if clean {
             self.forget_session(at, history);
         }
@@ -178,16 +187,22 @@ impl Client {
         self.encode(&Packet::Connect(Box::new(connect)))
     }
 
-    pub fn disconnected(&mut self) {
+    pub fn disconnected(&mut self, at: Micros) {
+        let visits = if self.is_welcomed() {
+            &mut self.record.connections
+        } else {
+            &mut self.record.attempts
+        };
+        visits.last_mut().into_iter().for_each(|it| it.ended = Some(at));
         self.link = None;
         self.outgoing.iter_mut().for_each(|out| out.sent = false);
     }
 
     /// The bytes of DISCONNECT.
-    pub fn disconnect_bytes(&mut self) -> Vec<u8> {
+    pub fn disconnect_bytes(&mut self, at: Micros) -> Vec<u8> {
         let bytes = self.encode(&Packet::Disconnect(Box::default()));
         self.will = None;
-        self.disconnected();
+        self.disconnected(at);
         bytes
     }
 
@@ -203,10 +218,6 @@ impl Client {
 
     pub fn enqueue(&mut self, operation: Operation) {
         self.operations.push_back(operation);
-    }
-
-    pub(crate) fn enqueue_first(&mut self, operation: Operation) {
-        self.operations.push_front(operation);
     }
 
     /// Returns the client's answer.
@@ -256,6 +267,7 @@ impl Client {
                 continue;
             }
             let id = self.free_id();
+            self.note_request(&operation, at, history);
             let outgoing = Outgoing { id, operation, stage: Stage::Publish, sent: true };
             out.extend(self.encode_outgoing(&outgoing, false, at, history));
             self.outgoing.push_back(outgoing);
@@ -332,11 +344,8 @@ impl Client {
     ) -> Vec<u8> {
         let publish = &mut history.publishes[number];
         publish.sent.get_or_insert(at);
-        history.transmissions += 1;
-        let transmission = Transmission { seq: history.transmissions, at, node: self.profile.node };
+        let transmission = Transmission { at, node: self.profile.node };
         publish.transmissions.push(transmission);
-        let is_twice = dup && publish.qos == QoS::ExactlyOnce;
-        publish.is_doubled |= is_twice && self.roaming.is_ambiguous();
         self.encode(&Packet::Publish(Box::new(Publish {
             dup,
             qos: publish.qos,
@@ -364,9 +373,7 @@ impl Client {
             Packet::Pubrec(ack) => self.pubrec(&ack, at, history, out),
             Packet::Pubcomp(ack) => self.forget_outgoing(ack.packet_id),
             Packet::Pubrel(ack) => {
-                if let Some(Some(number)) = self.received.remove(&ack.packet_id) {
-                    history.released.entry((self.profile.index, number)).or_insert(at);
-                }
+                self.received.remove(&ack.packet_id);
                 out.extend(
                     self.encode(&Packet::Pubcomp(Ack::new(ack.packet_id, ReasonCode::Success))),
                 );
@@ -385,61 +392,24 @@ impl Client {
             history.step(at, &[1], || format!("{} refused: {:?}", self.name(), connack.reason));
             return;
         }
-        self.welcomed((connack.session_present, self.confirmed), at, history);
+        self.note_connack(connack.session_present, at, history);
         if (self.start_clean || !self.profile.durable) && connack.session_present {
             let text = format!("{}: an old session where a new one was asked for", self.name());
             history.violation(at, text);
         }
-        let is_new = self.start_clean || !self.profile.durable;
         self.start_clean = false;
         self.confirmed = self.profile.durable;
         let window = connack.receive_max.map_or(WINDOW_311, usize::from);
         if let Some(link) = self.link.as_mut() {
             (link.welcomed, link.window) = (true, window);
         }
-        let (index, name) = (self.profile.index, self.name());
-        history.step(at, &[2], || format!("{name} welcomed"));
-        for subscription in history.subscriptions.iter_mut().filter(|s| s.client == index) {
-            if is_new && subscription.ended.is_some() {
-                subscription.end_confirmed.get_or_insert(at);
-            }
-        }
-    }
-
-    /// A clean start: publishes in flight become uncertain, subscriptions end.
-    fn forget_session(&mut self, at: Micros, history: &mut History) {
-        self.session += 1;
-        self.confirmed = false;
-        self.received.clear();
-        for outgoing in std::mem::take(&mut self.outgoing) {
-            match outgoing.operation {
-                Operation::Publish { number, .. } => {
-                    if history.publishes[number].acked.is_none() {
-                        history.publishes[number].uncertain = true;
-                    }
-                }
-                Operation::Unsubscribe(index) => {
-                    history.subscriptions[index].ended.get_or_insert(at);
-                }
-                Operation::Subscribe(_) => {} // asked for again below
-            }
-        }
-        let mut again = Vec::new();
-        for (index, subscription) in history.subscriptions.iter_mut().enumerate() {
-            let is_old = subscription.client == self.profile.index && subscription.ended.is_none();
-            if is_old && subscription.asked <= at {
-                subscription.ended = Some(at);
-                again.push(index);
-            }
-        }
-        for index in again.into_iter().rev() {
-            let mut next = history.subscriptions[index].clone();
-            (next.asked, next.granted, next.ended, next.end_confirmed) =
-                (Micros::MAX, None, None, None);
-            (next.homes, next.stored_since) = Default::default();
-            history.subscriptions.push(next);
-            self.operations.push_front(Operation::Subscribe(history.subscriptions.len() - 1));
-        }
+        history.step(at, &[2], || {
+            format!(
+                "{} welcomed, session present = {}",
+                self.name(),
+                u8::from(connack.session_present)
+            )
+        });
     }
 
     fn delivery(
@@ -464,7 +434,7 @@ impl Client {
             _ => false,
         };
         if publish.topic.ends_with("/update/accepted") {
-            history.shadow_accepted(&publish.topic, &publish.payload);
+            history.shadow_accepted(&publish.topic, &publish.payload, at);
         }
         if self.profile.role == Role::Watcher {
             history.seen.push(Seen {
@@ -484,7 +454,7 @@ impl Client {
                 .and_then(|id| self.received.get(&id))
                 .is_some_and(|before| *before != Some(number));
             // A client that was at two nodes may hold a packet id for ever. A message that it misses for that counts as lost.
-            if self.roaming.ambiguous_spans.is_empty() && (!publish.dup || is_another) {
+            if !self.may_hold_ids(history) && (!publish.dup || is_another) {
                 let text =
                     format!("{}: id {:?} reused before PUBREL", self.name(), publish.packet_id);
                 history.violation(at, text);
@@ -505,15 +475,8 @@ impl Client {
     }
 
     fn settled(&mut self, ack: &Ack, at: Micros, history: &mut History) {
-        if let Some(number) = self.number_of(ack.packet_id) {
-            if ack.reason.is_error() {
-                history.publishes[number].uncertain = true;
-            } else {
-                history.publishes[number].acked.get_or_insert(at);
-                if let Some(write) = history.shadow_writes.get_mut(&number) {
-                    write.accepted = true;
-                }
-            }
+        if let Some(number) = self.number_of(ack.packet_id).filter(|_| !ack.reason.is_error()) {
+            history.publishes[number].acked.get_or_insert(at);
         }
         self.forget_outgoing(ack.packet_id);
     }
@@ -531,33 +494,10 @@ impl Client {
         out.extend(self.encode(&Packet::Pubrel(Ack::new(ack.packet_id, ReasonCode::Success))));
     }
 
-    fn suback(&mut self, suback: &Suback, at: Micros, history: &mut History) {
-        let operation = self
-            .outgoing
-            .iter()
-            .find(|out| out.id == suback.packet_id)
-            .map(|out| out.operation.clone());
-        match operation {
-            // The SUBACK has outlived the disk with the subscription.
-            Some(Operation::Subscribe(_))
-                if history.has_lost_disk(self.profile.node, self.connected_at) => {}
-            Some(Operation::Subscribe(index)) => {
-                history.subscriptions[index].granted.get_or_insert(at);
-                history.subscriptions[index].homes.entry(self.profile.node).or_insert(at);
-                history.record_propagation();
-            }
-            Some(Operation::Unsubscribe(index)) => {
-                history.subscriptions[index].end_confirmed.get_or_insert(at);
-            }
-            _ => {}
-        }
-        self.forget_outgoing(suback.packet_id);
-    }
-
     fn handle_disconnect(&mut self, disconnect: &Disconnect, at: Micros, history: &mut History) {
         let expected = [ReasonCode::SessionTakenOver, ReasonCode::KeepAliveTimeout];
         let is_renewed =
-            self.roaming.is_lost && disconnect.reason == ReasonCode::AdministrativeAction;
+            history.has_lost_disk() && disconnect.reason == ReasonCode::AdministrativeAction;
         let by_operator = [ReasonCode::ServerShuttingDown, ReasonCode::UseAnotherServer];
         let is_planned = history.has_maintenance && by_operator.contains(&disconnect.reason);
         if !expected.contains(&disconnect.reason) && !is_renewed && !is_planned {

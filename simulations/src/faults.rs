@@ -2,22 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use outpost_chaos::scenario::Fault;
 use outpost_mqtt::packet::Version;
 
+use crate::Options;
 use crate::clock::{MS, Micros, SECOND};
 use crate::links::IDLE_TIMEOUT;
-use crate::node::Node;
 use crate::random::Random;
+use crate::schedule::cut;
 use crate::world::{Happening, Undo, World};
 
 /// Largest wall clock error. Two nodes then differ by less than the minute at which stamps are
 /// refused.
 pub(crate) const WALL_OFF_MS: u64 = 25_000;
+/// Before the first fault, the nodes link and the clients subscribe.
+const WARM_UP: Micros = 5 * SECOND;
+/// A node compares its clocks so often.
+const CLOCK_LOOK: Micros = 2 * SECOND;
 /// Range by which a clock is ahead at boot.
 const AHEAD_MS: (u64, u64) = (3 * 60_000, 100 * 3_600_000);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(crate) enum Kind {
+    /// Only the runs of one line draw these two.
+    Stall,
+    FullDisk,
     Crash,
     CrashAtAck,
     BreakLink,
@@ -64,12 +73,18 @@ pub struct Faults {
     random: Random,
     kinds: Vec<(Kind, u64)>,
     pub(crate) pause: Micros,
+    /// When work and faults begin.
+    pub begins: Micros,
     /// When the last one strikes and everything is healed.
     pub ends: Micros,
     /// Nodes that crash as soon as they acknowledge something.
     pub crash_at_ack: BTreeSet<usize>,
     pub slow_disks: BTreeSet<usize>,
     pub tight_disks: BTreeSet<usize>,
+    /// With whether the disk still syncs.
+    pub full_disks: BTreeMap<usize, bool>,
+    /// The nodes that stand still, with the events that wait for them and their times.
+    pub stalled: BTreeMap<usize, Vec<(Micros, Happening)>>,
     /// By node, with the offset that remains after correction.
     pub clocks_ahead: BTreeMap<usize, i64>,
     /// Nodes whose clock was ahead, until they have told a peer the right time.
@@ -78,7 +93,7 @@ pub struct Faults {
 
 impl Faults {
     /// Draws which kinds there are, how often they strike and how long.
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, options: Options) -> Self {
         let mut random = Random::new(seed, 3);
         let mut kinds: Vec<_> = KINDS.into_iter().filter(|_| random.permille(600)).collect();
         if kinds.is_empty() {
@@ -89,12 +104,16 @@ impl Faults {
             kinds.retain(|(kind, _)| *kind != Kind::ClockJump);
         }
         let pause = random.range(80, 1_500) * MS;
-        let ends = random.range(4, 16) * SECOND;
+        let begins = if random.permille(100) && options.line.is_none() { 0 } else { WARM_UP };
+        let ends = begins + random.range(4, 16) * SECOND;
         Self {
             random,
             kinds,
             pause,
+            begins,
             ends,
+            full_disks: BTreeMap::new(),
+            stalled: BTreeMap::new(),
             crash_at_ack: BTreeSet::new(),
             slow_disks: BTreeSet::new(),
             tight_disks: BTreeSet::new(),
@@ -125,12 +144,6 @@ impl Faults {
         }
     }
 
-    pub fn draw_clocks(&mut self, nodes: &mut [Node]) {
-        for node in nodes {
-            node.wall_offset_ms = self.wall_offset();
-        }
-    }
-
     fn wall_offset(&mut self) -> i64 {
         self.random.range(0, 2 * WALL_OFF_MS) as i64 - WALL_OFF_MS as i64
     }
@@ -149,8 +162,26 @@ impl Faults {
 }
 
 impl World {
+    /// The faults that a run has from its start.
+    pub(crate) fn prepare_faults(&mut self) {
+        for node in 0..self.nodes.len() {
+            if !self.options.maintain || !self.maintenance.has_true_clocks {
+                let offset_ms = self.faults.wall_offset();
+                self.offset_clock(node, offset_ms);
+            }
+            if self.faults.begins == 0 {
+                self.begin_fault(cut(node, None), Some(0));
+            }
+            // Long bursts meet tiny queues and windows, so a node is overloaded until the first rest.
+            if !self.options.maintain {
+                self.begin_fault(Fault::Cpu { node }, None);
+            }
+        }
+    }
+
     pub(crate) fn plan_fault(&mut self) {
-        let delay = self.faults.random.range(self.faults.pause / 4, self.faults.pause * 2);
+        let delay = self.faults.begins.saturating_sub(self.clock.now())
+            + self.faults.random.range(self.faults.pause / 4, self.faults.pause * 2);
         if self.clock.now() + delay < self.faults.ends {
             self.clock.after(delay, Happening::Fault);
         }
@@ -159,61 +190,63 @@ impl World {
     pub(crate) fn fault(&mut self) {
         let kind = self.faults.draw();
         let node = self.faults.random.index(self.topology.nodes);
+        let lasts = self.faults.random.range(50 * MS, 4 * SECOND);
+        self.strike(kind, node, lasts);
+        self.plan_fault();
+    }
+
+    pub(crate) fn strike(&mut self, kind: Kind, node: usize, lasts: Micros) {
         let peer =
             (node + 1 + self.faults.random.index(self.topology.nodes - 1)) % self.topology.nodes;
         let peer = self.neighbour_or(node, peer);
         let client = self.faults.random.index(self.clients.len());
-        let lasts = self.faults.random.range(50 * MS, 4 * SECOND);
         let at = self.clock.now();
-        if !kind.is_of_a_client() {
-            self.history.calm.note_accident(at);
-        }
         match kind {
+            Kind::Stall => self.stall(node, lasts),
+            Kind::FullDisk => self.fill_disk(node, lasts, lasts.is_multiple_of(2)),
             Kind::Crash => self.crash(node, "crash"),
             Kind::CrashAtAck => drop(self.faults.crash_at_ack.insert(node)),
             Kind::BreakLink if !self.topology.has(node, peer) && self.link(node, peer) == 0 => {
                 self.history.fault(at, "extra link", || format!("{node} - {peer}"));
+                self.begin_fault(cut(node, Some(peer)), Some(0));
                 self.dial(node, peer);
             }
             Kind::BreakLink => {
                 self.history.fault(at, "break link", || format!("{node} - {peer}"));
+                self.begin_fault(cut(node, Some(peer)), Some(0));
                 self.break_link(node, peer);
             }
-            Kind::BlockOneWay => self.block(&[(node, peer)], lasts),
+            Kind::BlockOneWay => {
+                self.begin_fault(cut(node, Some(peer)), Some(lasts));
+                self.block(&[(node, peer)], lasts);
+            }
             Kind::Partition => {
-                let both = |a: usize, b: usize| [(a, b), (b, a)];
-                let others = (0..self.topology.nodes).filter(|other| *other != node);
-                let ways: Vec<_> = others.flat_map(|other| both(node, other)).collect();
-                self.block(&ways, lasts + SECOND);
+                self.begin_fault(cut(node, None), Some(lasts + SECOND));
+                self.block(&self.ways_of(node), lasts + SECOND);
             }
             Kind::ClientCut => self.cut_client(client),
             Kind::ClientLeaves => {
                 let delay = self.faults.random.range(10 * MS, 3 * SECOND);
                 self.client_leaves(client, delay);
             }
-            Kind::ClientStartsClean => {
-                self.history.fault(at, "clean start", || format!("client-{client}"));
-                // In 3.1.1 a clean session would also end with this connection. Partitioned nodes
-                // cannot detect the clean start.
-                self.clients[client].roaming.roams = false;
-                self.clients[client].start_clean =
-                    self.clients[client].profile.version == Version::V5;
-                self.cut_client(client);
-            }
+            Kind::ClientStartsClean => self.start_clean(client),
             Kind::SlowDisk => {
                 self.history.fault(at, "slow disk", || format!("{node} for {lasts} us"));
                 self.faults.slow_disks.insert(node);
+                self.begin_fault(Fault::SlowDisk { node, millis: 600 }, Some(lasts));
                 self.clock.after(lasts, Happening::Undo(Undo::SlowDisk, node));
             }
             Kind::TightDisk => {
                 self.history.fault(at, "tight disk", || format!("{node} for {lasts} us"));
                 self.nodes[node].disk.be_tight(true);
                 self.faults.tight_disks.insert(node);
+                self.begin_fault(Fault::SlowDisk { node, millis: 0 }, Some(lasts));
                 self.clock.after(lasts, Happening::Undo(Undo::TightDisk, node));
             }
             Kind::SlowClient => {
                 self.history.fault(at, "slow client", || format!("client-{client} for {lasts} us"));
                 self.history.calm.disturb(at, at + lasts);
+                self.clients[client].record.pauses.push((at, at + lasts));
                 let home = self.clients[client].profile.node;
                 self.nodes[home].set_slow(client, true);
                 self.clock.after(lasts, Happening::Undo(Undo::SlowClient, client));
@@ -221,11 +254,33 @@ impl World {
             Kind::ClockJump => {
                 let offset = self.faults.wall_offset();
                 self.history.fault(at, "clock jump", || format!("{node} to {offset} ms"));
-                self.nodes[node].wall_offset_ms = offset;
+                let unnoticed =
+                    Undo::ClockUnnoticed(offset.abs_diff(self.nodes[node].wall_offset_ms));
+                self.offset_clock(node, offset);
+                self.clock.after(lasts % CLOCK_LOOK, Happening::Undo(unnoticed, node));
             }
             Kind::ClockAhead => self.boot_ahead(node, lasts),
         }
-        self.plan_fault();
+    }
+
+    /// A roaming client may make its clean start at another node.
+    pub(crate) fn start_clean(&mut self, client: usize) {
+        self.history.fault(self.clock.now(), "clean start", || format!("client-{client}"));
+        // In 3.1.1 a clean session would also end with this connection.
+        self.clients[client].start_clean = self.clients[client].profile.version == Version::V5;
+        if self.clients[client].roaming.roams && self.faults.random.permille(600) {
+            self.turn_up_elsewhere(client);
+        } else {
+            self.cut_client(client);
+        }
+    }
+
+    /// Both directions between a member and each other member.
+    pub(crate) fn ways_of(&self, node: usize) -> Vec<(usize, usize)> {
+        (0..self.topology.nodes)
+            .filter(|other| *other != node)
+            .flat_map(|other| [(node, other), (other, node)])
+            .collect()
     }
 
     /// Most pairs of a large cluster have no link to break, so half of the faults go to the first link towards `peer`.
@@ -245,6 +300,11 @@ impl World {
                 self.nodes[index].disk.be_tight(false);
             }
             Undo::ClockAhead => self.set_clock_right(index),
+            Undo::ClockUnnoticed(step_ms) => {
+                _ = self.at(index, |node, now| node.clock_set(step_ms, now))
+            }
+            Undo::Stall => self.wake(index),
+            Undo::FullDisk => self.free_disk(index),
             Undo::SlowClient => {
                 self.nodes.iter_mut().for_each(|node| node.set_slow(index, false));
                 (0..self.nodes.len()).for_each(|node| self.plan_turn(node));
@@ -263,7 +323,7 @@ impl World {
         self.crash(node, "clock ahead at boot");
         let right_ms = self.nodes[node].wall_offset_ms;
         self.faults.clocks_ahead.insert(node, right_ms);
-        self.nodes[node].wall_offset_ms = right_ms + ahead_ms as i64;
+        self.offset_clock(node, right_ms + ahead_ms as i64);
         self.clock.after(2 * lasts, Happening::Undo(Undo::ClockAhead, node));
     }
 
@@ -284,13 +344,13 @@ impl World {
     pub(crate) fn set_clock(&mut self, node: usize, right_ms: i64) {
         let at = self.clock.now();
         self.history.step(at, &[31, node as u64], || format!("clock of node {node} is set right"));
-        self.nodes[node].wall_offset_ms = right_ms;
+        self.offset_clock(node, right_ms);
         let now = self.now_at(node);
-        self.nodes[node].clock_set(now);
+        self.nodes[node].clock_set(u64::MAX, now);
         self.plan_turn(node);
     }
 
-    /// Ends all faults except small wall clock errors.
+    /// Ends all faults except small wall clock errors. Cuts end by themselves.
     pub(crate) fn heal(&mut self) {
         let at = self.clock.now();
         self.history.step(at, &[30], || "---- everything is healed".to_owned());
@@ -301,25 +361,24 @@ impl World {
         for node in 0..self.nodes.len() {
             self.nodes[node].disk.be_tight(false);
             self.set_clock_right(node);
-            for other in self.topology.peers_of(node) {
-                self.network.direction(node, other).blocked_until = at;
-            }
             self.start(node);
         }
         for client in 0..self.clients.len() {
             self.undo(Undo::SlowClient, client);
+            self.clients[client].repeat_refused();
+            self.let_send(client);
             if !self.clients[client].is_connected() {
                 self.plan_connect(client, 10 * MS);
             }
         }
     }
 
-    fn block(&mut self, ways: &[(usize, usize)], lasts: Micros) {
+    pub(crate) fn block(&mut self, ways: &[(usize, usize)], lasts: Micros) {
         let at = self.clock.now();
         self.history.fault(at, "block", || format!("{ways:?} for {lasts} us"));
-        self.history.calm.disturb(at, at + lasts); // healing does not speed up the frames that wait
         for (from, to) in ways {
-            self.network.direction(*from, *to).blocked_until = at + lasts;
+            let way = self.network.direction(*from, *to);
+            way.blocked_until = way.blocked_until.max(at + lasts);
             let (a, b) = (*from.min(to), *from.max(to));
             if let (Some(number), true) = (self.pairs.get(&(a, b)).copied(), lasts > IDLE_TIMEOUT) {
                 self.clock.after(IDLE_TIMEOUT, Happening::Silent(a, b, number));
@@ -334,11 +393,10 @@ impl World {
         let at = self.clock.now();
         let torn = self.faults.random.permille(500).then(|| self.faults.random.bits());
         self.history.fault(at, name, || format!("node {node}, torn {}", torn.is_some()));
-        if self.nodes[node].disk.waiting() > 0 {
-            self.history.unsynced_crashes.push((node, at));
-        }
+        self.begin_fault(Fault::Kill { node }, None);
         self.nodes[node].crash(torn);
         self.handle_process_end(node, true);
+        self.wake(node);
     }
 
     /// The process ends in order: its disk is synced, and its last bytes reach the clients.
@@ -354,10 +412,9 @@ impl World {
         let at = self.clock.now();
         if self.is_member(node) {
             self.history.calm.disturb(at, at);
-            self.history.stable_since = at; // a waiting client may get its CONNACK before the next tick
         }
         self.note_process_ended(node);
-        self.interest_pending.retain(|key| key.0 != node);
+        self.faults.full_disks.remove(&node);
         for lost in self.wills_unsynced.extract_if(.., |will| will.node == node) {
             self.wills_off.remove(&lost.will);
         }
@@ -410,7 +467,7 @@ impl World {
         self.history.fault(at, "client leaves", || format!("client-{client}"));
         self.note_ended(link, true);
         let will = self.clients[client].will();
-        let bytes = self.clients[client].disconnect_bytes();
+        let bytes = self.clients[client].disconnect_bytes(at);
         self.send_to_node(link, bytes, will);
         let due = self.wires.get(&link).map_or(at, |wire| wire.to_node);
         self.clock.at(due, Happening::LostAtNode(link, true));

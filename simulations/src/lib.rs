@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!  workload ─▶ clients ⇄ bytes ⇄ Node(Shard, Hub, Disk) ⇄ frames ⇄ Node …      faults strike all of them
-//!                 └──────────── history ◀── interest, versions ──┘
-//!                                  └─▶ checkers, once everything is healed and at rest
+//!                 └──────────── history ◀───── versions ─────────┘
+//!                                  └─▶ the judge and the checkers, once everything is healed and at rest
 //! ```
 //! What is real: the shard, the shadow hub, the rule engine, the MQTT codec, the peers' protocol, the memory store. What is played: sockets,
 //! QUIC, disks, clocks and threads.
@@ -16,7 +16,9 @@ pub mod disk;
 pub mod faults;
 pub mod fleet;
 pub mod history;
+mod judged;
 pub mod leaves;
+mod lines;
 pub mod links;
 pub mod maintain;
 mod mesh;
@@ -29,7 +31,9 @@ pub mod random;
 pub mod restoring;
 pub mod roaming;
 pub mod rules;
+mod schedule;
 mod stages;
+mod stalls;
 pub mod tally;
 pub mod topology;
 pub mod workload;
@@ -165,6 +169,8 @@ impl Mutant {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
     pub trace: bool,
+    /// Draws only the faults of this line of the contract, from 1 to 7. It cannot be combined with the modes below.
+    pub line: Option<u8>,
     /// Clients reconnect at other nodes. When off, this has no effect on a seed's run.
     pub roam: bool,
     /// Disks are restored and copied. When off, this has no effect on a seed's run.
@@ -203,6 +209,7 @@ impl Options {
             ("--leaves", self.leaves),
         ];
         let mut words = vec![format!("cargo sim --replay {seed} --trace")];
+        words.extend(self.line.map(|line| format!("--line {line}")));
         words.extend(modes.iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| (*flag).to_owned()));
         words.extend(self.nodes.map(|nodes| format!("--nodes {nodes}")));
         let mutant =
@@ -225,7 +232,16 @@ pub struct Outcome {
 
 /// Runs one seed: breaks things, heals them, waits for rest, and checks.
 pub fn run(seed: u64, options: Options) -> Outcome {
-    let mut world = World::new(seed, options);
+    if options.line == Some(7) {
+        return leaves::hubs::run_line(seed, options.trace);
+    }
+    let mut world = World::new(
+        seed,
+        Options { maintain: options.maintain || options.line.is_some(), ..options },
+    );
+    if let Some(line) = options.line {
+        lines::play(&mut world, seed, line);
+    }
     world.run();
     Outcome::of(world)
 }

@@ -4,18 +4,15 @@ use outpost_membership::{EventTarget, Lane, PeerFrame};
 use outpost_model::NodeId;
 
 use crate::Mutant;
-use crate::client::number_in;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::Transmission;
 use crate::network::{Carried, End};
 use crate::node::{Link, PeerState};
 use crate::workload::shared_filters_of;
-use crate::world::{Happening, Stage, UnsyncedWill, Wire, World, packets};
+use crate::world::{Happening, Stage, UnsyncedWill, Wire, World};
 
 /// A link over which nothing passes in one direction for this long breaks.
 pub const IDLE_TIMEOUT: Micros = 3 * SECOND;
-
-const PUBLISH: u8 = 3;
 
 fn pair(a: usize, b: usize) -> (usize, usize) {
     (a.min(b), a.max(b))
@@ -208,10 +205,6 @@ impl World {
             self.at(to, |node, now| node.frame(id, frame, now));
             return;
         }
-        self.note_interest(to, from, &frame);
-        if let PeerFrame::Shadow(bytes) = &frame {
-            self.history.shadow_frame(to, at, bytes);
-        }
         if let PeerFrame::Clock { ms, .. } = frame {
             self.note_clock(from, ms);
         }
@@ -220,20 +213,11 @@ impl World {
         {
             entry.stamp = outpost_model::Hlc::from_ms(now.wall_ms);
         }
-        if self.options.restore {
-            self.history.note_confirmations((from, to), at, &frame);
-        }
         if let PeerFrame::Event { message, target, .. }
         | PeerFrame::EventAhead { message, target, .. } = &mut frame
         {
-            if target.as_ref().is_none_or(|target| target.session.is_none())
-                && let Some(number) = number_in(&message.payload)
-            {
-                self.history.publishes[number].crossed = Some(at);
-                self.history.came_directly.entry((number, to)).or_insert(at);
-            }
-            if let Some(target) = target {
-                self.note_part((from, to), message, target);
+            if let Some(target) = target.as_mut().filter(|_| self.options.mutant.is_some()) {
+                self.damage_part(message, target);
             }
             if self.mutant(Mutant::ShareNamesLost) {
                 *target = None;
@@ -247,55 +231,6 @@ impl World {
             }
         }
         self.at(to, |node, now| node.frame(id, frame, now));
-    }
-
-    /// Records the durable interest that a node receives from a peer.
-    fn note_interest(&mut self, receiver: usize, origin: usize, frame: &PeerFrame) {
-        let key = |pattern: &str| (receiver, origin, pattern.to_owned());
-        let (set, gone) = match frame {
-            PeerFrame::InterestAll(all) => {
-                let mine = |key: &(usize, usize, String)| (key.0, key.1) == (receiver, origin);
-                let still = |pattern: &str| all.iter().any(|i| i.durable && i.pattern == pattern);
-                self.history.interest.retain(|key, _| !mine(key) || still(&key.2));
-                self.interest_pending.retain(|key| !mine(key));
-                (all.as_slice(), &[][..])
-            }
-            PeerFrame::Hello(_) => {
-                self.history.greeted_by.insert((receiver, origin));
-                return;
-            }
-            PeerFrame::InterestAdd(more) => (more.as_slice(), &[][..]),
-            PeerFrame::InterestRemove(gone) => (&[][..], gone.as_slice()),
-            _ => return,
-        };
-        for interest in set {
-            let key = key(&interest.pattern);
-            if !interest.durable {
-                self.history.interest.remove(&key);
-                self.interest_pending.remove(&key);
-            } else if !self.history.interest.contains_key(&key) {
-                self.interest_pending.insert(key);
-            }
-        }
-        for pattern in gone {
-            self.history.interest.remove(&key(pattern));
-            self.interest_pending.remove(&key(pattern));
-        }
-    }
-
-    /// Marks the interest that a node has received as synced.
-    pub(crate) fn promote_interest(&mut self, node: usize) {
-        if self.interest_pending.is_empty() || self.nodes[node].disk.waiting() > 0 {
-            return;
-        }
-        let at = self.clock.now();
-        let mine: Vec<_> =
-            self.interest_pending.iter().filter(|key| key.0 == node).cloned().collect();
-        for key in mine {
-            self.interest_pending.remove(&key);
-            self.history.interest.insert(key, at);
-        }
-        self.history.record_propagation();
     }
 
     // ---- clients -----------------------------------------------------------------------------------------------
@@ -320,13 +255,10 @@ impl World {
         let will = self.new_will(client);
         let at = self.clock.now();
         if let Some(will) = will {
-            let transmission = Transmission { seq: 0, at, node };
+            let transmission = Transmission { at, node };
             self.history.publishes[will].transmissions.push(transmission);
         }
         let bytes = self.clients[client].connect(will, at, &mut self.history);
-        if self.clients[client].roaming.roams {
-            self.note_sides(client);
-        }
         let link = (client, self.clients[client].link_number);
         self.history.step(at, &[20, client as u64, link.1], || {
             format!("client-{client} connects to node {node}, connection {}", link.1)
@@ -375,12 +307,6 @@ impl World {
             format!("client-{} -> node {node} {}", link.0, text_of(bytes))
         });
         self.history.bytes(bytes);
-        for (_, publish) in packets(bytes).filter(|(kind, _)| *kind == PUBLISH) {
-            let payload = publish.iter().rposition(|byte| *byte == b'm').map(|at| &publish[at..]);
-            let publish =
-                payload.and_then(number_in).and_then(|it| self.history.publishes.get_mut(it));
-            publish.into_iter().for_each(|publish| _ = publish.reached.insert(node));
-        }
         let now = self.now_at(node);
         // The client's next CONNECT may overtake its DISCONNECT. Then one broker publishes the will too.
         let mut later = self.history.connections.range((link.0, link.1 + 1)..=(link.0, u64::MAX));
@@ -418,9 +344,6 @@ impl World {
         });
         self.history.bytes(bytes);
         self.watch_client(client, bytes);
-        if self.clients[client].roaming.roams && !self.clients[client].has_answer() {
-            self.note_sides(client);
-        }
         let answer = self.clients[client].receive(bytes, at, &mut self.history);
         self.send_to_node(link, answer, None);
         self.note_read(link);
@@ -451,7 +374,7 @@ impl World {
         self.history.step(at, &[23, client as u64, link.1], || {
             format!("client-{client} lost its connection")
         });
-        self.clients[client].disconnected();
+        self.clients[client].disconnected(at);
         self.note_ended(link, false);
         self.look_elsewhere(client);
         let most = if self.stage == Stage::Break { 3 * SECOND } else { 300 * MS };

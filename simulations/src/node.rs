@@ -37,6 +37,8 @@ const OUT_BYTES_MAX: usize = 16 * 1024;
 const QUEUE_MESSAGES_MAX: u32 = 60;
 /// Messages a peer may be owed: small, so that outboxes fill.
 const OUTBOX_MESSAGES_MAX: u64 = 80;
+/// A node opens its links again after such a step of its clock.
+const RELINK_STEP_MS: u64 = 20_000;
 
 /// An effect for the world to carry out.
 #[derive(Debug)]
@@ -101,6 +103,7 @@ pub struct Node {
     /// The first start at which the summaries of backlogs were wrong.
     pub(crate) miscount: Option<String>,
     pub(crate) may_stall: bool,
+    pub(crate) logs_protocol: bool,
     pub(crate) mutant: Option<Mutant>,
     process: Option<Process>,
     pub(crate) wanted: VecDeque<Wanted>,
@@ -129,6 +132,7 @@ impl Node {
             paging: None,
             miscount: None,
             may_stall: false,
+            logs_protocol: false,
             process: None,
             wanted: VecDeque::new(),
         }
@@ -143,6 +147,7 @@ impl Node {
         self.boot += 1;
         let mut config = ShardConfig::new(self.id, self.disk.store_id());
         config.life = random;
+        (config.expects_peers, config.logs_protocol) = (true, self.logs_protocol);
         // No accepted message is dropped, so the checkers can demand all of them.
         config.queue_full = vec![(TopicFilter::new("#").expect("a filter"), QueueFull::Refuse)];
         if !self.has_default_limits {
@@ -252,6 +257,15 @@ impl Node {
         }
     }
 
+    /// A connection has waited in the kernel.
+    pub fn connect_is_old(&mut self, link: Link, age_ms: u64, now: Now) {
+        if let Some(process) = &mut self.process
+            && let Some(conn) = process.by_link.get(&link)
+        {
+            process.shard.connect_is_old(*conn, age_ms as u32, now);
+        }
+    }
+
     /// Returns whether all bytes were read at once.
     pub fn receive(&mut self, link: Link, bytes: &[u8], now: Now) -> bool {
         let Some(process) = self.process.as_mut() else { return false };
@@ -337,11 +351,11 @@ impl Node {
         }
     }
 
-    pub fn clock_set(&mut self, now: Now) {
+    pub fn clock_set(&mut self, step_ms: u64, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
         process.shard.handle_clock_set(now);
         process.shadows.hub_mut().handle_clock_set(now);
-        self.wanted.push_back(Wanted::Relink(None));
+        self.wanted.extend((step_ms >= RELINK_STEP_MS).then_some(Wanted::Relink(None)));
     }
 
     pub fn tick(&mut self, now: Now) {

@@ -1,195 +1,15 @@
-//! Clients that reconnect at other nodes, and their guarantees (decision 0011).
-//!
-//! Nothing acknowledged is lost, and in the end one node has the session. While a session moves (a
-//! [`Span`] of `moves`), messages may be reordered. While a client is at two nodes (`ambiguous_spans`), QoS 2
-//! may arrive twice.
+//! Clients that reconnect at other nodes. At rest, only the node of a client has its session.
 
-use std::collections::BTreeSet;
-
-use outpost_actors::record::{MigrationRecord, StateRecord, decode};
-use outpost_store::{Space, Store as _};
-
-use crate::client::{Client, Operation};
-use crate::clock::{MS, Micros, SECOND};
-use crate::history::History;
-use crate::network::End;
+use crate::client::Client;
+use crate::clock::{MS, Micros};
 use crate::random::Random;
-use crate::tally::{Kind, Promise};
 use crate::world::{Happening, Stage, World};
 
-/// After this long without faults, a session arrives before its client's CONNACK.
-const STABLE_AFTER: Micros = 3 * SECOND;
-
-/// Inclusive; without `to`, until now.
-#[derive(Debug, Clone, Copy)]
-pub struct Span {
-    pub from: Micros,
-    pub to: Option<Micros>,
-    /// The client moved on before it was over.
-    pub moved_again: bool,
-}
-
-impl Span {
-    pub fn touches(&self, from: Micros, to: Micros) -> bool {
-        self.from <= to && self.to.is_none_or(|end| end >= from)
-    }
-}
-
-/// A client's history across nodes.
 #[derive(Debug, Default)]
 pub struct Roaming {
     pub roams: bool,
-    /// While more than one node had something of its session.
-    pub moves: Vec<Span>,
-    /// While it may have been at two nodes at once.
-    pub ambiguous_spans: Vec<Span>,
-    /// The nodes at which it has asked for its session since its last move ended, and the node before them.
-    visited: BTreeSet<usize>,
-    /// Like these, each up to its last connect or crash. One node at a time has the messages that are sent afterwards.
-    repeating_spans: Vec<Span>,
-    /// Its node's disk was restored, so its session may be gone.
-    pub(crate) is_lost: bool,
-    /// CONNACKs without a session although the client had one.
-    pub sessions_restarted: u64,
-    /// Where its last CONNECT went, when, and whether that was answered.
-    asked: Option<(usize, Micros, bool)>,
-}
-
-impl Roaming {
-    pub fn connecting(&mut self, node: usize, at: Micros) {
-        if let Some((.., answered)) = self.asked.filter(|(before, ..)| *before != node) {
-            if let Some(span) = self.moves.last_mut().filter(|span| span.to.is_none()) {
-                span.moved_again = true;
-                self.begin_ambiguous_span(at); // what it had before it went on is not remembered where it is now
-            } else {
-                self.moves.push(Span { from: at, to: None, moved_again: false });
-            }
-            if !answered {
-                self.begin_ambiguous_span(at);
-            }
-        }
-        self.asked = Some((node, at, false));
-        self.visited.insert(node);
-    }
-
-    pub fn has_answer(&self) -> bool {
-        self.asked.is_none_or(|(.., answered)| answered)
-    }
-
-    /// A drain moves the session without its client, to any of so many nodes.
-    pub fn begin_move(&mut self, nodes: usize, at: Micros) {
-        self.visited.extend(0..nodes);
-        if !is_open(&self.moves) {
-            self.moves.push(Span { from: at, to: None, moved_again: false });
-        }
-    }
-
-    /// Its node's disk has lost everything since `from`. `to`: a backup of the disk was put back then.
-    pub fn lose(&mut self, from: Micros, to: Option<Micros>) {
-        self.ambiguous_spans.push(Span { from, to: None, moved_again: false });
-        // The backup brings back what waited at its time, and peers repeat what was on its way at the end.
-        let spans = to.map_or(vec![(from, None)], |to| vec![(from, Some(from)), (to, Some(to))]);
-        self.repeating_spans.extend(spans.into_iter().map(|(from, to)| Span {
-            from,
-            to,
-            moved_again: false,
-        }));
-        self.is_lost = true;
-    }
-
-    /// Whether two nodes may each have given it a message that was on its way in this period.
-    pub fn may_repeat(&self, from: Micros, to: Micros) -> bool {
-        self.repeating_spans.iter().any(|span| span.touches(from, to))
-    }
-
-    fn answered(&mut self, at: Micros) {
-        // A client that only returns to its restored node has been at no other.
-        if self.is_ambiguous() && (self.roams || !self.is_lost) {
-            self.begin_ambiguous_span(at);
-        }
-        if let Some((.., answered)) = &mut self.asked {
-            *answered = true;
-        }
-    }
-
-    fn begin_ambiguous_span(&mut self, at: Micros) {
-        if !self.is_ambiguous() {
-            self.ambiguous_spans.push(Span { from: at, to: None, moved_again: false });
-            self.repeating_spans.push(Span { from: at, to: Some(at), moved_again: false });
-        } else if let Some(Span { to: Some(to), .. }) = self.repeating_spans.last_mut() {
-            *to = at;
-        }
-    }
-
-    /// The kind of a promise to this client.
-    pub fn kind(&self, promise: Promise) -> Kind {
-        Kind { promise, has_moved: !self.moves.is_empty() }
-    }
-
-    /// Whether it may be at two nodes at once.
-    pub fn is_ambiguous(&self) -> bool {
-        is_open(&self.ambiguous_spans)
-    }
-
-    /// Whether the session may be missing because a fault delays its move.
-    fn may_find_none(&self, history: &History) -> bool {
-        let asked_at = self.asked.map_or(0, |(_, at, _)| at);
-        self.is_lost || is_open(&self.moves) && asked_at < history.stable_since + STABLE_AFTER
-    }
-}
-
-fn is_open(spans: &[Span]) -> bool {
-    spans.last().is_some_and(|span| span.to.is_none())
-}
-
-fn close(spans: &mut [Span], at: Micros) {
-    if let Some(span) = spans.last_mut() {
-        span.to.get_or_insert(at);
-    }
-}
-
-impl Client {
-    /// Compares the CONNACK's session flag with the client's state.
-    pub(crate) fn welcomed(
-        &mut self,
-        (is_there, is_expected): (bool, bool),
-        at: Micros,
-        history: &mut History,
-    ) {
-        self.roaming.answered(at);
-        if is_there || !is_expected {
-            return;
-        }
-        if self.roaming.may_find_none(history) {
-            self.restart_session(at, history);
-        } else {
-            let text = format!("client-{}: its session is lost", self.profile.index);
-            history.violation(at, text);
-        }
-    }
-
-    /// Starts a new session (MQTT-3.2.2-5): publishes in flight become uncertain, and the client
-    /// subscribes again. The old session is merged later.
-    fn restart_session(&mut self, at: Micros, history: &mut History) {
-        self.roaming.begin_ambiguous_span(at);
-        self.roaming.sessions_restarted += 1;
-        self.received.clear();
-        for outgoing in std::mem::take(&mut self.outgoing) {
-            match outgoing.operation {
-                Operation::Publish { number, .. } => {
-                    let publish = &mut history.publishes[number];
-                    publish.uncertain |= publish.acked.is_none();
-                }
-                Operation::Subscribe(_) | Operation::Unsubscribe(_) => {}
-            }
-        }
-        for (index, subscription) in history.subscriptions.iter_mut().enumerate() {
-            let is_mine = subscription.client == self.profile.index && subscription.asked <= at;
-            if is_mine && subscription.ended.is_none() {
-                self.enqueue_first(Operation::Subscribe(index));
-            }
-        }
-    }
+    /// It has connected to a second node, or the operator has stopped its node.
+    pub has_moved: bool,
 }
 
 #[derive(Debug)]
@@ -220,7 +40,7 @@ impl World {
         for client in self.clients.iter_mut().filter(|client| client.profile.durable) {
             client.roaming.roams = self.roams.random.permille(self.roams.roamers);
         }
-        self.clock.after(self.roams.pause, Happening::Roam);
+        self.clock.after(self.faults.begins + self.roams.pause, Happening::Roam);
     }
 
     pub(crate) fn roam(&mut self) {
@@ -228,13 +48,19 @@ impl World {
             return;
         }
         let client = self.roams.random.index(self.clients.len());
-        let patient = !self.roams.random.permille(self.roams.early_move_permille);
-        let waits = patient && !self.clients[client].has_answer();
-        if self.clients[client].roaming.roams && !waits {
+        if self.may_move(client) {
             self.turn_up_elsewhere(client);
         }
         let delay = self.roams.random.range(self.roams.pause / 8, self.roams.pause * 2);
         self.clock.after(delay, Happening::Roam);
+    }
+
+    pub(crate) fn may_move(&mut self, client: usize) -> bool {
+        let this = &self.clients[client];
+        // No client waits for ever at a node that stands still.
+        let is_impatient = self.roams.random.permille(self.roams.early_move_permille)
+            || self.faults.stalled.contains_key(&this.profile.node);
+        this.roaming.roams && (this.has_answer() || is_impatient)
     }
 
     pub(crate) fn turn_up_elsewhere(&mut self, client: usize) {
@@ -273,21 +99,8 @@ impl World {
         }
     }
 
-    /// Called when each client is at one node with an intact disk.
-    pub(crate) fn close_ambiguous_spans(&mut self) {
-        let at = self.clock.now();
-        for client in &mut self.clients {
-            let Roaming { ambiguous_spans, repeating_spans, .. } = &mut client.roaming;
-            for span in ambiguous_spans.iter_mut().chain(repeating_spans) {
-                span.to.get_or_insert(at);
-            }
-            client.roaming.is_lost = false;
-        }
-    }
-
     /// Without faults, every roaming client moves once more while all publish.
     pub(crate) fn roam_without_faults(&mut self) {
-        self.close_ambiguous_spans();
         for client in 0..self.workload.workers {
             self.enqueue_roaming_bursts(client);
         }
@@ -311,68 +124,8 @@ impl World {
             || self.members().iter().any(|node| !node.is_up());
         // A node whose clock is far ahead gets no directory.
         if is_broken || !self.faults.clocks_ahead.is_empty() {
-            self.history.stable_since = at;
             self.history.calm.disturb(at, at);
         }
-    }
-
-    /// Records clients admitted by a node that cannot reach their session, and completed moves.
-    pub(crate) fn note_moves(&mut self) {
-        let at = self.clock.now();
-        for client in 0..self.clients.len() {
-            let roaming = &self.clients[client].roaming;
-            if is_open(&roaming.moves) && !roaming.has_answer() {
-                self.note_sides(client);
-            }
-        }
-        if self.members().iter().any(|node| !node.is_up()) {
-            // A killed process loses its record of deliveries made before the session arrived.
-            for client in &mut self.clients {
-                let is_down = |node: &usize| !self.nodes[*node].is_up();
-                if is_open(&client.roaming.moves) && client.roaming.visited.iter().any(is_down) {
-                    client.roaming.begin_ambiguous_span(at);
-                }
-            }
-            return;
-        }
-        for client in 0..self.clients.len() {
-            let this = &self.clients[client];
-            let is_on_its_way = is_open(&this.roaming.moves);
-            let is_due = is_on_its_way || this.roaming.is_ambiguous();
-            if is_due && this.is_welcomed() && self.is_home(client) && self.is_all(client) {
-                let roaming = &mut self.clients[client].roaming;
-                close(&mut roaming.moves, at);
-                roaming.visited = roaming.asked.iter().map(|(node, ..)| *node).collect();
-                if !roaming.is_lost {
-                    close(&mut roaming.ambiguous_spans, at);
-                }
-            }
-        }
-    }
-
-    /// A connecting or connected client may be on both sides of a partition.
-    pub(crate) fn note_sides(&mut self, client: usize) {
-        let (at, home) = (self.clock.now(), self.clients[client].profile.node);
-        let name = self.clients[client].name();
-        let is_partitioned = (0..self.topology.nodes).filter(|node| *node != home).any(|other| {
-            let node = &self.nodes[other];
-            let was_there = self.clients[client].roaming.visited.contains(&other);
-            (was_there && !node.is_up())
-                || (node.has_session(&name) && !self.is_linked(home, other))
-        });
-        if is_partitioned {
-            self.clients[client].roaming.begin_ambiguous_span(at);
-        }
-    }
-
-    pub(crate) fn is_linked(&mut self, a: usize, b: usize) -> bool {
-        let at = self.clock.now();
-        self.path(a, b).windows(2).flat_map(|hop| [(hop[0], hop[1]), (hop[1], hop[0])]).all(
-            |(from, to)| {
-                let way = self.network.direction(from, to);
-                way.sender != End::Down && way.blocked_until <= at
-            },
-        )
     }
 
     /// Whether the node a client is at is the only one that has its session.
@@ -381,23 +134,11 @@ impl World {
         self.members().iter().all(|node| node.has_session(&name) == (node.index == home))
     }
 
-    /// Whether the whole session has reached the client's node.
-    fn is_all(&self, client: usize) -> bool {
-        let home = &self.nodes[self.clients[client].profile.node];
-        let key = format!("state/arrival/{}/{}", home.id.0, self.clients[client].name());
-        let row = home.disk.get(Space::Meta, key.as_bytes());
-        let row = row.expect("reads of a memory store do not fail");
-        let record = row.and_then(|row| decode::<StateRecord>("state", &row).ok());
-        let value = record.and_then(|record| record.value);
-        let migration = value.and_then(|row| decode::<MigrationRecord>("migration", &row).ok());
-        migration.is_none_or(|migration| migration.received_from.is_empty())
-    }
-
-    /// Sessions that are not where their clients are, or not there alone, or not all there.
+    /// Sessions that are not where their clients are, or not there alone.
     pub(crate) fn on_their_way(&self) -> Vec<String> {
         let clients = self.kept_clients();
         let indexes = clients.map(|client| client.profile.index);
-        let moving = indexes.filter(|index| !self.is_home(*index) || !self.is_all(*index));
+        let moving = indexes.filter(|index| !self.is_home(*index));
         moving
             .map(|index| {
                 let name = self.clients[index].name();

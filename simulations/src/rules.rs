@@ -12,6 +12,7 @@ use outpost_rule_sql::{Dialect, StateLimits};
 use outpost_store::Store;
 use outpost_wasm::Catalog;
 
+use crate::client::number_in;
 use crate::random::Random;
 
 pub const FILTER: &str = "plant/#";
@@ -33,6 +34,8 @@ const FLUSH_MS: u64 = 100 * 365 * 86_400_000;
 pub struct Rules {
     /// The results that the far side of the sink has got, by their numbers. They outlive crashes.
     pub archive: BTreeMap<u64, Vec<u8>>,
+    /// The results from a disk that is lost.
+    pub earlier: Vec<Vec<u8>>,
     /// The run ends, so all windows close.
     pub is_flushing: bool,
     running: Option<Running>,
@@ -91,6 +94,14 @@ impl Rules {
             dice: Dice(Random::new(seed, 9), 0),
             phase: Phase::Idle,
         });
+    }
+
+    /// The number of the message in each result of the rule that copies.
+    pub fn copies(&self) -> impl Iterator<Item = usize> {
+        self.archive.values().chain(&self.earlier).filter_map(|json| {
+            let result: serde_json::Value = serde_json::from_slice(json).expect("a result is JSON");
+            number_in(result["copy"].as_str()?.as_bytes())
+        })
     }
 
     pub fn flush(&mut self) {

@@ -1,5 +1,6 @@
 //! The stages of a run after its faults, and the rest that ends each of them.
 
+use outpost_chaos::scenario::Fault;
 use outpost_model::age_clock::SETTLED_AFTER_MS;
 
 use crate::checkers;
@@ -15,7 +16,7 @@ const REST_WITHIN: Micros = 120 * SECOND;
 impl World {
     pub(crate) fn look(&mut self) {
         let now = self.clock.now();
-        let is_at_rest = self.stage > Stage::Break && self.workload.is_done() && self.is_at_rest();
+        let is_at_rest = self.stage > Stage::Break && self.is_at_rest();
         let within = REST_WITHIN + if self.has_leaves() { SETTLED_AFTER_MS * MS } else { 0 };
         match self.stage {
             Stage::Break => {
@@ -24,14 +25,22 @@ impl World {
             }
             _ if is_at_rest => {
                 self.quiet_looks += 1;
-                if self.quiet_looks >= 3 {
+                self.end_faults(|it| matches!(it.fault, Fault::Cpu { .. }));
+                // A turn lasts long enough for contact. The later stages begin when no fault lasts.
+                let is_over = self.stage > Stage::Heal
+                    || if self.has_turns() {
+                        self.quiet_looks >= 8
+                    } else {
+                        now >= self.history.faults_last_until()
+                    };
+                if self.quiet_looks >= 3 && is_over {
                     self.next_stage();
                 }
             }
             _ if now - self.stage_began > within => {
                 let why = self.unsettled_reasons();
                 self.history
-                    .violation(now, format!("no rest {} s after healing: {why}", within / SECOND));
+                    .violation(now, format!("NO REST {} s after healing: {why}", within / SECOND));
                 self.stage = Stage::Done;
             }
             _ => self.quiet_looks = 0,
@@ -42,11 +51,13 @@ impl World {
     fn next_stage(&mut self) {
         if self.give_next_turn() {
             (self.stage_began, self.quiet_looks) = (self.clock.now(), 0);
-        } else if self.stage == Stage::Heal && (self.has_roamers() || self.options.restore) {
+        } else if self.stage == Stage::Heal
+            && self.options.line.is_none()
+            && (self.has_roamers() || self.options.restore)
+        {
             self.roam_without_faults();
             self.enter(Stage::Roam);
         } else if self.stage < Stage::Probe {
-            self.close_ambiguous_spans();
             self.probe();
             self.probe_sites();
             self.enter(Stage::Probe);
@@ -125,7 +136,9 @@ impl World {
 
     fn is_settled(&self, client: &Client) -> bool {
         let is_done = client.is_idle()
-            || ((self.keeps_expired() || !self.is_member(client.profile.node))
+            || ((client.may_hold_ids(&self.history)
+                || self.keeps_expired()
+                || !self.is_member(client.profile.node))
                 && client.has_sent_all());
         client.is_off || (client.is_welcomed() && is_done)
     }

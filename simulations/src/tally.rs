@@ -1,9 +1,11 @@
-//! Counts the cases that the checkers have judged, and those that they would have excused if they had gone wrong.
+//! Adds up the deliveries that the judge has judged, and those that the contract would have excused if they had gone wrong.
 //!
-//! A checker that excuses most cases cannot fail. So a sweep fails when it has judged too few cases of a kind.
+//! A judge that excuses most cases cannot fail. So a sweep fails when it has judged too few cases of a kind.
 
 use std::collections::BTreeMap;
 use std::fmt;
+
+use outpost_chaos::judge::{Coverage, Verdict};
 
 /// Of each kind, a sweep judges at least so many cases in a hundred.
 pub const JUDGED_PERCENT_MIN: u64 = 80;
@@ -11,83 +13,59 @@ pub const JUDGED_PERCENT_MIN: u64 = 80;
 /// From so many seeds on, a sweep has to reach that. A few seeds may be all faults.
 pub const SWEEP_SEEDS_MIN: u64 = 100;
 
-/// A promise, and its case.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Promise {
-    /// An acknowledged message reaches a persistent subscription.
-    Arrives,
-    /// A delivery of QoS 2 is not repeated.
-    Once,
-    /// A delivery keeps the order of its publisher and topic.
-    InOrder,
-}
-
-/// A promise to one kind of receiver.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Kind {
-    pub promise: Promise,
-    /// The receiver's session has moved in this run.
-    pub has_moved: bool,
-}
-
-/// The cause of an excuse. `None`: the case is judged.
-pub type Excuse = Option<&'static str>;
-
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tally(BTreeMap<Kind, BTreeMap<Excuse, u64>>);
+pub struct Tally {
+    /// By kind, such as `once, moving`.
+    kinds: BTreeMap<String, Coverage>,
+    /// The wrong results that the contract allows, by check and line.
+    allowed: BTreeMap<(&'static str, &'static str), u64>,
+}
 
 impl Tally {
-    /// Counts a case. Returns whether it is judged.
-    pub fn judges(&mut self, kind: Kind, excuse: Excuse) -> bool {
-        *self.0.entry(kind).or_default().entry(excuse).or_default() += 1;
-        excuse.is_none()
+    pub fn of(verdict: &Verdict) -> Self {
+        let mut tally = Self::default();
+        for outcome in &verdict.checks {
+            let name = outcome.check.name();
+            let kinds = ["staying", "moving"].into_iter().zip(outcome.coverage);
+            let kinds = kinds.filter(|(_, it)| *it != Coverage::default());
+            tally.kinds.extend(kinds.map(|(clients, it)| (format!("{name}, {clients}"), it)));
+            tally.allowed.extend(outcome.excused.iter().map(|it| ((name, it.limit), it.count)));
+        }
+        tally
     }
 
     pub fn add(&mut self, other: &Self) {
-        for (kind, counts) in &other.0 {
-            for (excuse, count) in counts {
-                *self.0.entry(*kind).or_default().entry(*excuse).or_default() += count;
-            }
+        for (kind, more) in &other.kinds {
+            let sum = self.kinds.entry(kind.clone()).or_default();
+            sum.judged += more.judged;
+            sum.excusable += more.excusable;
+        }
+        for (key, count) in &other.allowed {
+            *self.allowed.entry(*key).or_default() += count;
         }
     }
 
     /// The kinds of which less than [`JUDGED_PERCENT_MIN`] percent were judged.
-    pub fn neglected(&self) -> Vec<Kind> {
-        let is_neglected = |counts| percent_judged(counts) < JUDGED_PERCENT_MIN;
-        self.0.iter().filter(|(_, counts)| is_neglected(counts)).map(|(kind, _)| *kind).collect()
+    pub fn neglected(&self) -> Vec<&str> {
+        let kinds = self.kinds.iter().filter(|(_, it)| percent_judged(it) < JUDGED_PERCENT_MIN);
+        kinds.map(|(kind, _)| kind.as_str()).collect()
     }
 }
 
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let promise = match self.promise {
-            Promise::Arrives => "arrives",
-            Promise::Once => "once",
-            Promise::InOrder => "in order",
-        };
-        f.pad(&format!("{promise}, {}", if self.has_moved { "moving" } else { "staying" }))
-    }
-}
-
-/// A line for each kind.
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (kind, counts) in &self.0 {
-            let judged = counts.get(&None).unwrap_or(&0);
-            write!(f, "{kind:<18}{judged:>9} judged ({:>3} %)", percent_judged(counts))?;
-            for (cause, count) in
-                counts.iter().filter_map(|(cause, count)| Some(((*cause)?, count)))
-            {
-                write!(f, ", {count} excused by {cause}")?;
-            }
-            writeln!(f)?;
+        for ((check, limit), count) in &self.allowed {
+            writeln!(f, "{check:<18}{count:>9} allowed. {limit}")?;
+        }
+        for (kind, it) in &self.kinds {
+            writeln!(f, "{kind:<18}{:>9} judged ({:>3} %)", it.judged, percent_judged(it))?;
         }
         Ok(())
     }
 }
 
-fn percent_judged(counts: &BTreeMap<Excuse, u64>) -> u64 {
-    100 * counts.get(&None).unwrap_or(&0) / counts.values().sum::<u64>()
+fn percent_judged(it: &Coverage) -> u64 {
+    100 * it.judged / (it.judged + it.excusable)
 }
 
 #[cfg(test)]
@@ -96,19 +74,15 @@ mod tests {
 
     #[test]
     fn a_kind_with_too_many_excuses_is_neglected_however_well_the_others_are_judged() {
-        let [staying, moving] =
-            [false, true].map(|has_moved| Kind { promise: Promise::Once, has_moved });
-        let (mut sweep, mut run) = (Tally::default(), Tally::default());
-        for (kind, excuse, count) in
-            [(staying, None, 100), (moving, None, 4), (moving, Some("a cut"), 1)]
-        {
-            (0..count).for_each(|_| assert_eq!(run.judges(kind, excuse), excuse.is_none()));
-        }
-        sweep.add(&run);
-        sweep.add(&run);
-        assert_eq!(sweep.neglected(), []);
-        assert!(sweep.to_string().ends_with("8 judged ( 80 %), 2 excused by a cut\n"), "{sweep}");
-        sweep.judges(moving, Some("a crash"));
-        assert_eq!(sweep.neglected(), [moving]);
+        let run = |kind: &str, judged, excusable| Tally {
+            kinds: [(kind.to_owned(), Coverage { judged, excusable })].into(),
+            ..Tally::default()
+        };
+        let mut sweep = run("staying", 100, 0);
+        sweep.add(&run("moving", 8, 2));
+        assert_eq!(sweep.neglected(), [""; 0]);
+        assert!(sweep.to_string().contains("8 judged ( 80 %)\n"), "{sweep}");
+        sweep.add(&run("moving", 0, 1));
+        assert_eq!(sweep.neglected(), ["moving"]);
     }
 }

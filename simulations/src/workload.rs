@@ -1,8 +1,6 @@
 //! The workload: clients subscribe, publish numbered messages, set and clear retained ones, and
 //! write shadows.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{QoS, TopicFilter};
@@ -64,10 +62,6 @@ impl Workload {
     pub fn keep_bursts_short(&mut self) {
         self.burst_max = self.burst_max.min(5);
     }
-
-    pub fn is_done(&self) -> bool {
-        self.actions == 0
-    }
 }
 
 impl World {
@@ -118,7 +112,7 @@ impl World {
             self.enqueue_subscribe(index);
         }
         let delay = self.workload.random.range(0, 200 * MS);
-        self.plan_connect(index, delay);
+        self.plan_connect(index, self.faults.begins / 2 + delay);
     }
 
     /// The will of a client's next connection.
@@ -161,7 +155,9 @@ impl World {
     /// Every client publishes on every topic, to check that all subscribers receive.
     pub(crate) fn probe(&mut self) {
         for client in 0..self.workload.workers {
-            for topic in TOPICS {
+            // A run of one line has had its calm stretch.
+            let step = if self.options.line.is_some() { TOPICS.len() } else { 1 };
+            for topic in TOPICS.into_iter().skip(client % step).step_by(step) {
                 self.enqueue_publish(client, topic, QoS::AtLeastOnce);
             }
             self.let_send(client);
@@ -189,6 +185,17 @@ impl World {
         self.clients[client].enqueue(Operation::Publish { number, payload: payload_of(number) });
     }
 
+    /// A client without a connection measures nothing.
+    pub(crate) fn publish_one(&mut self, client: usize, drawn: u64) {
+        let topic = TOPICS[(drawn % TOPICS.len() as u64) as usize];
+        let qos =
+            [QoS::ExactlyOnce, QoS::AtLeastOnce, qos_of(client, topic)][(drawn >> 32) as usize % 3];
+        if self.clients[client].is_connected() {
+            self.enqueue_publish(client, topic, qos);
+            self.let_send(client);
+        }
+    }
+
     fn enqueue_burst(&mut self, client: usize) {
         let random = &mut self.workload.random;
         let count = random.range(1, self.workload.burst_max + 1);
@@ -207,7 +214,7 @@ impl World {
         self.let_send(client);
     }
 
-    fn enqueue_retained(&mut self, client: usize) {
+    pub(crate) fn enqueue_retained(&mut self, client: usize) {
         let random = &mut self.workload.random;
         let topic = RETAINED[random.index(RETAINED.len())];
         let qos = QoS::from_bits(random.range(0, 3) as u8).unwrap_or_default();
@@ -218,7 +225,7 @@ impl World {
         self.clients[client].enqueue(Operation::Publish { number, payload });
     }
 
-    fn enqueue_shadow(&mut self, client: usize) {
+    pub(crate) fn enqueue_shadow(&mut self, client: usize) {
         if self.workload.shadow_writes >= SHADOW_WRITES_MAX {
             return;
         }
@@ -233,13 +240,13 @@ impl World {
         let key = format!("k{number}");
         let payload = format!("{{\"state\":{{\"{section}\":{{\"{key}\":{number}}}}}}}");
         let thing = THINGS[thing].to_owned();
-        let write = ShadowWrite { thing, section, key, accepted: false, forwarded: Vec::new() };
+        let write = ShadowWrite { thing, section, key, accepted: None };
         self.history.shadow_writes.insert(number, write);
         self.clients[client]
             .enqueue(Operation::Publish { number, payload: payload.into_bytes().into() });
     }
 
-    fn enqueue_subscribe(&mut self, client: usize) {
+    pub(crate) fn enqueue_subscribe(&mut self, client: usize) {
         let random = &mut self.workload.random;
         let group = self.clients[client].profile.group;
         let filter = if let Some(group) = group {
@@ -250,7 +257,10 @@ impl World {
         } else {
             FILTERS[random.index(FILTERS.len())]
         };
-        let drawn = QoS::from_bits(random.range(0, 3) as u8).unwrap_or_default();
+        let drawn = QoS::from_bits(
+            random.range(0, if self.options.line.is_some() { 6 } else { 3 }).min(2) as u8,
+        )
+        .unwrap_or_default();
         let position = GROUPS.iter().position(|name| Some(*name) == group);
         let qos = position.map_or(drawn, |position| self.workload.share_qos[position]);
         let is_there =
@@ -271,15 +281,12 @@ impl World {
             asked: Micros::MAX,
             granted: None,
             ended: None,
-            end_confirmed: None,
-            homes: BTreeMap::new(),
-            stored_since: BTreeMap::new(),
         });
         self.clients[client].enqueue(Operation::Subscribe(index));
         index
     }
 
-    fn enqueue_unsubscribe(&mut self, client: usize) {
+    pub(crate) fn enqueue_unsubscribe(&mut self, client: usize) {
         let is_one =
             |s: &Subscribed| s.client == client && s.granted.is_some() && s.ended.is_none();
         let Some(index) = self.history.subscriptions.iter().position(is_one) else { return };

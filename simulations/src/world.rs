@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_actors::shard::Paging;
 use outpost_actors::shard::Shard;
+use outpost_chaos::scenario::Fault;
 use outpost_mesh::Mesh;
 use outpost_model::Now;
 use outpost_store::Lsn;
@@ -64,6 +65,8 @@ pub enum Happening {
     Ping(Link),
     /// The next step of the workload.
     Work,
+    /// A client publishes on the topic that this number draws.
+    Publish(usize, u64),
     Fault,
     Roam,
     /// A backup is made, or put back.
@@ -91,6 +94,10 @@ pub enum Undo {
     SlowClient,
     /// A clock that is hours ahead.
     ClockAhead,
+    /// A step of the clock by so many milliseconds, which the node has not noticed yet.
+    ClockUnnoticed(u64),
+    Stall,
+    FullDisk,
 }
 
 /// The connection between a client and its node.
@@ -150,8 +157,6 @@ pub struct World {
     pub(crate) net_random: Random,
     pub(crate) disk_random: Random,
     pub(crate) stage: Stage,
-    /// Interest received but not yet durable: (node, peer, filter).
-    pub(crate) interest_pending: BTreeSet<(usize, usize, String)>,
     /// Wills cancelled by a DISCONNECT that the node read.
     pub(crate) wills_off: BTreeSet<usize>,
     /// Cancelled wills that a crash may bring back, since DISCONNECT is not acknowledged.
@@ -171,8 +176,7 @@ impl World {
 
     /// Stopped nodes without clients.
     pub(crate) fn empty(seed: u64, options: Options, topology: Topology) -> Self {
-        let mut history = if options.trace { History::printing() } else { History::default() };
-        history.nodes = topology.nodes;
+        let history = if options.trace { History::printing() } else { History::default() };
         Self {
             options,
             clock: Clock::default(),
@@ -188,7 +192,7 @@ impl World {
             connecting: BTreeSet::new(),
             history,
             workload: Workload::new(seed),
-            faults: Faults::new(seed),
+            faults: Faults::new(seed, options),
             roams: Roams::new(seed, options.roam),
             restores: Restores::new(seed),
             maintenance: Maintenance::new(seed),
@@ -196,7 +200,6 @@ impl World {
             net_random: Random::new(seed, 1),
             disk_random: Random::new(seed, 2),
             stage: Stage::Break,
-            interest_pending: BTreeSet::new(),
             wills_off: BTreeSet::new(),
             wills_unsynced: Vec::new(),
             versions: BTreeMap::new(),
@@ -206,7 +209,6 @@ impl World {
     }
 
     fn prepare(&mut self, seed: u64) {
-        self.faults.draw_clocks(&mut self.nodes);
         // Maintenance has deadlines, which a link with four events in flight misses.
         let outbox_linked = if self.options.maintain { 64 } else { Paging::TINY.outbox_linked };
         let paging = self.options.paged.then_some(Paging { outbox_linked, ..Paging::TINY });
@@ -215,6 +217,7 @@ impl World {
             (node.has_io_threads, node.paging) = (self.options.queued, paging);
         }
         self.prepare_calm();
+        self.prepare_faults();
         self.prepare_clients();
         self.prepare_roaming();
         self.prepare_restores();
@@ -225,7 +228,10 @@ impl World {
         }
         self.start_all();
         self.add_leaves(seed);
-        self.clock.after(20 * MS, Happening::Work);
+        if self.options.line.is_some() {
+            return;
+        }
+        self.clock.after(self.faults.begins + 20 * MS, Happening::Work);
         self.plan_fault();
         self.clock.at(self.faults.ends, Happening::Look);
     }
@@ -264,7 +270,8 @@ impl World {
         }
     }
 
-    fn happen(&mut self, happening: Happening) {
+    pub(crate) fn happen(&mut self, happening: Happening) {
+        let Some(happening) = self.unless_stalled(happening) else { return };
         match happening {
             Happening::Tick(node) => self.tick(node),
             Happening::Turn(node, boot) => self.end_turn(node, boot),
@@ -283,6 +290,7 @@ impl World {
             Happening::LostAtClient(link) => self.lost_at_client(link),
             Happening::Ping(link) => self.ping(link),
             Happening::Work => self.work(),
+            Happening::Publish(client, topic) => self.publish_one(client, topic),
             Happening::Fault => self.fault(),
             Happening::Roam => self.roam(),
             Happening::Restore => self.restore(),
@@ -342,6 +350,13 @@ impl World {
         }
         let (now, random) = (self.now_at(node), self.disk_random.bits());
         self.history.step(self.clock.now(), &[3, node as u64], || format!("node {node} starts"));
+        // A leave goes on after a crash.
+        let is_leaving = self.is_leaving(node);
+        let goes_on = |fault| is_leaving && matches!(fault, Fault::Drain { .. });
+        self.end_faults(|it| {
+            it.fault.ends_process() && it.fault.node() == node && !goes_on(it.fault)
+        });
+        self.nodes[node].logs_protocol = self.options.trace;
         self.nodes[node].start(random, now);
         self.nodes[node].mesh =
             self.options.relay.then(|| MeshNode::new(node, self.nodes[node].boot));
@@ -350,8 +365,10 @@ impl World {
 
     fn tick(&mut self, node: usize) {
         let now = self.now_at(node);
-        // Idle turns would count as the CPU time of a leaf.
-        if !self.has_leaves()
+        // Idle turns would make calm stretches dear. Relays, I/O threads and rules have timers of their own.
+        if self.options.relay
+            || self.options.queued
+            || self.options.rules
             || self.nodes[node].rules.as_ref().is_some_and(|rules| !rules.is_idle())
             || self.nodes[node].next_tick_ms(now).is_some_and(|due| due <= now.mono_ms)
         {
@@ -360,9 +377,8 @@ impl World {
             self.plan_turn(node);
         }
         self.clock.after(TICK, Happening::Tick(node));
-        if node == 0 {
+        if node == 0 && self.options.maintain {
             self.record_stability();
-            self.note_moves();
         }
     }
 
@@ -397,7 +413,6 @@ impl World {
         }
         self.write_mesh(node);
         self.plan_sync(node);
-        self.promote_interest(node);
         if acked && self.faults.crash_at_ack.remove(&node) {
             self.crash(node, "crash at an ack");
         }
@@ -426,7 +441,6 @@ impl World {
                 let others: Vec<usize> =
                     self.topology.peers_of(node).into_iter().filter(is_affected).collect();
                 if others.iter().any(|other| self.is_member(*other)) {
-                    self.interest_pending.retain(|(receiver, ..)| *receiver != node);
                     self.watch_renewal(node, "the store or the stamps");
                 }
                 for other in others {
@@ -436,13 +450,10 @@ impl World {
                 }
             }
             Wanted::Log(text) => {
-                if text.contains("the oldest messages for the lost store") {
-                    self.history.held_overflows.push((node, at));
-                }
                 if text.contains("FeedRestarted") {
                     self.watch_renewal(node, "the feed of shadows");
                 }
-                self.history.step(at, &[4], || format!("node {node} says: {text}"))
+                self.history.print(at, || format!("node {node} says: {text}"))
             }
             Wanted::Violation(text) => self.history.violation(at, format!("node {node}: {text}")),
             Wanted::Documents(topic, json) => self.documents(node, &topic, &json),
@@ -462,7 +473,10 @@ impl World {
 
     fn plan_sync(&mut self, node: usize) {
         let this = &mut self.nodes[node];
-        if this.syncing || this.disk.waiting() == 0 {
+        if this.syncing
+            || this.disk.waiting() == 0
+            || self.faults.full_disks.get(&node) == Some(&false)
+        {
             return;
         }
         this.syncing = true;

@@ -2,6 +2,7 @@
 //!
 //! Each message carries the index of its [`Stream`] and its number in that stream.
 
+use outpost_model::TopicFilter;
 use outpost_model::topic::pattern_matches;
 
 use crate::scenario::{NodeIndex, Role, Scenario};
@@ -11,6 +12,8 @@ use crate::timeline::Micros;
 pub type ClientIndex = usize;
 /// A stream's position in [`Record::streams`].
 pub type StreamIndex = usize;
+/// A set of nodes, with one bit for each.
+pub type Nodes = u128;
 
 pub const SECOND: Micros = 1_000_000;
 /// The length of the windows of the lab's rules.
@@ -34,6 +37,8 @@ pub struct Record {
     pub acknowledges_from_memory: bool,
     /// The configuration has a rule of `limits.queue_full` with the policy `refuse`.
     pub has_refusing_queues: bool,
+    /// The time in which nodes dial again after a fault, if the network is simulated. Real nodes have the whole aftermath.
+    pub redial: Option<Micros>,
     pub clients: Vec<Client>,
     pub streams: Vec<Stream>,
     /// In the order of their time.
@@ -44,6 +49,8 @@ pub struct Record {
     pub windows: Vec<Window>,
     /// In the order of their time.
     pub rows: Vec<Row>,
+    /// The filter of a rule that copies each message at the members, and the stream and number of each copy.
+    pub copies: Option<(String, Vec<(StreamIndex, u32)>)>,
     pub sensors: Vec<Sensor>,
     pub drops: Vec<Dropped>,
     /// One for each node that has answered at the end.
@@ -58,7 +65,12 @@ pub struct Client {
     /// It chooses another member for each connection.
     pub roams: bool,
     pub is_persistent: bool,
+    /// The filters to which a client of the lab subscribes whenever it lacks a session.
     pub filters: Vec<String>,
+    /// One for each filter of each SUBSCRIBE.
+    pub subscriptions: Vec<Subscription>,
+    /// The times in which the client did not read, by their beginning.
+    pub pauses: Vec<(Micros, Micros)>,
     /// The connections that got a CONNACK, in their order.
     pub connections: Vec<Connection>,
     /// The CONNECTs that got no answer, or a late refusal, in their order. A node may have taken the session all the same.
@@ -66,8 +78,22 @@ pub struct Client {
 }
 
 #[derive(Debug, Clone, Default)]
+pub struct Subscription {
+    pub filter: String,
+    pub qos: u8,
+    /// The times of SUBSCRIBE, SUBACK, UNSUBSCRIBE and UNSUBACK.
+    pub asked: Micros,
+    pub granted: Option<Micros>,
+    pub unsubscribed: Option<Micros>,
+    pub removed: Option<Micros>,
+}
+
+#[derive(Debug, Clone, Default)]
 pub struct Connection {
     pub node: NodeIndex,
+    /// The time of the CONNECT, and whether it had a clean start.
+    pub asked: Micros,
+    pub is_clean: bool,
     pub opened: Micros,
     pub session_present: bool,
     /// The time of the SUBACK, if the client has subscribed on this connection.
@@ -83,9 +109,14 @@ pub struct Stream {
     /// For a shadow, the thing and the path, such as `edge-pump desired.k3`.
     pub topic: String,
     pub kind: Kind,
+    /// The QoS of the next message.
     pub qos: u8,
     /// The position is the message's number.
     pub sent: Vec<Sent>,
+    /// The nodes whose clients are owed these messages. `None`: the shares of the lab decide.
+    pub audience: Option<Nodes>,
+    /// The number of each message in a trace of the simulator.
+    pub labels: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +128,8 @@ pub enum Kind {
     /// Retained. Each attempt to connect has two numbers: an even one for "online", and the next one for the will. A will
     /// counts as sent and acknowledged at the end of its connection.
     Presence,
+    /// Wills that are not retained. Each counts as sent with its CONNECT, and has no answer.
+    Will,
     Shadow,
     /// The signs of life of a [`Sensor`].
     Beat,
@@ -108,6 +141,9 @@ pub struct Sent {
     pub node: u16,
     /// It deletes the retained message or the value of the shadow.
     pub removes: bool,
+    pub qos: u8,
+    /// It has an expiry that is longer than the run.
+    pub expires: bool,
     pub at: Micros,
     pub answer: Answer,
 }
@@ -127,6 +163,7 @@ pub struct Arrival {
     pub number: u32,
     pub client: u32,
     pub node: u16,
+    pub qos: u8,
     /// It had the retain flag, so it is a copy of the node's retained message.
     pub is_retained_copy: bool,
 }
@@ -266,6 +303,35 @@ impl Client {
         self.filters.iter().any(|filter| pattern_matches(filter, topic))
     }
 
+    /// The last connection that had its CONNACK by then.
+    pub fn connection_at(&self, at: Micros) -> Option<&Connection> {
+        self.connections[..self.connections.partition_point(|it| it.opened <= at)].last()
+    }
+
+    /// The connections that have carried a request. A client repeats a request until the answer, or until it gets a new session.
+    pub fn carriers(&self, sent: Micros, answered: Option<Micros>) -> &[Connection] {
+        let all = self.connections_in(sent, answered.unwrap_or(Micros::MAX));
+        let new =
+            all.iter().position(|it| answered.is_none() && it.opened > sent && !it.session_present);
+        &all[..new.unwrap_or(all.len())]
+    }
+
+    /// Those of them that have brought no answer.
+    pub fn unanswered(&self, sent: Micros, answered: Option<Micros>) -> &[Connection] {
+        let all = self.carriers(sent, answered);
+        &all[..all.len().saturating_sub(answered.is_some().into())]
+    }
+
+    /// The nodes to which the client has sent a CONNECT in this time.
+    pub fn visited(&self, from: Micros, until: Micros) -> Nodes {
+        let visits = self
+            .connections
+            .iter()
+            .chain(&self.attempts)
+            .filter(|it| (from..=until).contains(&it.asked));
+        visits.fold(0, |all, it| all | only(it.node))
+    }
+
     /// The connections that were open at some time from `from` to `until`.
     pub fn connections_in(&self, from: Micros, until: Micros) -> &[Connection] {
         let first = self.connections.partition_point(|it| it.ended.is_some_and(|end| end < from));
@@ -274,13 +340,37 @@ impl Client {
     }
 }
 
+impl Subscription {
+    pub fn matches(&self, topic: &str) -> bool {
+        pattern_matches(TopicFilter::pattern_of(&self.filter), topic)
+    }
+
+    pub fn is_shared(&self) -> bool {
+        self.filter.starts_with("$share/")
+    }
+}
+
 impl Stream {
+    pub fn new(topic: &str, kind: Kind, qos: u8) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            kind,
+            qos,
+            sent: Vec::new(),
+            audience: None,
+            labels: Vec::new(),
+        }
+    }
+
     pub fn is_plain(&self) -> bool {
         matches!(self.kind, Kind::Plain | Kind::Meter)
     }
 
     /// Whether the share of `node` has this stream.
     pub fn reaches(&self, scenario: &Scenario, node: NodeIndex) -> bool {
+        if let Some(audience) = self.audience {
+            return audience & only(node) != 0;
+        }
         let is_leaf = |node: NodeIndex| scenario.nodes[node].role != Role::Member;
         let follows_name = |node: NodeIndex, separator: char| {
             self.topic.strip_prefix(scenario.name(node)).is_some_and(|it| it.starts_with(separator))
@@ -306,6 +396,11 @@ impl Sent {
             _ => None,
         }
     }
+}
+
+/// The set of one node.
+pub fn only(node: NodeIndex) -> Nodes {
+    1 << node
 }
 
 /// The field `v` of a message of a meter: one digit.

@@ -108,6 +108,10 @@ pub enum Fault {
     LoseDisk {
         node: NodeIndex,
     },
+    /// SIGKILL, `outpost restore` of a backup from some seconds before, then a start.
+    Restore {
+        node: NodeIndex,
+    },
     FullDisk {
         node: NodeIndex,
     },
@@ -189,6 +193,7 @@ impl Fault {
             | Self::Restart { node }
             | Self::Drain { node, .. }
             | Self::LoseDisk { node }
+            | Self::Restore { node }
             | Self::FullDisk { node }
             | Self::SlowDisk { node, .. }
             | Self::Clock { node, .. }
@@ -209,7 +214,11 @@ impl Fault {
     pub fn ends_process(self) -> bool {
         matches!(
             self,
-            Self::Kill { .. } | Self::Restart { .. } | Self::Drain { .. } | Self::LoseDisk { .. }
+            Self::Kill { .. }
+                | Self::Restart { .. }
+                | Self::Drain { .. }
+                | Self::LoseDisk { .. }
+                | Self::Restore { .. }
         )
     }
 
@@ -226,6 +235,7 @@ impl Fault {
             Self::Restart { .. } => "restart",
             Self::Drain { .. } => "drain",
             Self::LoseDisk { .. } => "lose-disk",
+            Self::Restore { .. } => "restore",
             Self::FullDisk { .. } => "full-disk",
             Self::SlowDisk { .. } => "slow-disk",
             Self::Clock { .. } => "clock",

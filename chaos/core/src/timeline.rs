@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use crate::judge::{AFTERMATH, CONTACT};
 use crate::scenario::{Fault, NodeIndex};
 
 /// Microseconds since the run began, on the lab's monotonic clock.
@@ -40,6 +41,19 @@ pub struct Episode {
     pub took_effect: bool,
     /// The node came back without data that no other node had taken over.
     pub lost_data: bool,
+    /// The node came back with this copy instead of an empty disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Backup {
+    /// The copy has all that was acknowledged before this time.
+    pub at: Micros,
+    /// The node that was copied. Another node than that of the fault makes a clone.
+    pub of: NodeIndex,
+    /// The copy was put back without `outpost restore`.
+    pub is_silent: bool,
 }
 
 /// A node ended or panicked by itself, did not stop, or did not start again. Each is a violation.
@@ -51,4 +65,13 @@ pub struct Crash {
     pub what: String,
     /// The lines of the node's log that belong to it.
     pub log: Vec<String>,
+}
+
+impl Timeline {
+    /// Whether all faults so far are over, with some time for their backlogs.
+    pub fn is_calm(&self, at: Micros) -> bool {
+        self.episodes
+            .iter()
+            .all(|it| it.ended.is_some_and(|ended| ended + AFTERMATH + CONTACT < at))
+    }
 }

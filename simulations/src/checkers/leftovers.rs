@@ -62,5 +62,5 @@ pub fn check(world: &World) -> Vec<String> {
 /// ends with the session.
 fn is_given_up(world: &World, space: Space, key: &[u8]) -> bool {
     let is_received_id = space == Space::Queues && key.get(8) == Some(&1);
-    is_received_id && world.clients.iter().any(|client| !client.roaming.ambiguous_spans.is_empty())
+    is_received_id && world.clients.iter().any(|client| client.may_hold_ids(&world.history))
 }

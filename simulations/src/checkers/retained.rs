@@ -1,14 +1,10 @@
-//! All nodes have the same retained messages, without tombstones or messages replaced by a later
-//! acknowledged write on the same node.
+//! All nodes have the same retained messages, without tombstones.
 
 use std::collections::BTreeMap;
 
 use outpost_actors::record::decode_retained;
 use outpost_store::Space;
 
-use crate::client::number_in;
-use crate::history::{History, Published};
-use crate::profile::Role;
 use crate::world::World;
 
 type Slots = BTreeMap<String, (u64, u64, Vec<u8>)>;
@@ -31,7 +27,6 @@ pub fn check(world: &World) -> Vec<String> {
             ));
         }
     }
-    found.extend(replaced(world, &all[0]));
     found
 }
 
@@ -56,61 +51,4 @@ fn slots(world: &World, node: usize, found: &mut Vec<String>) -> Slots {
         }
     }
     slots
-}
-
-fn replaced(world: &World, slots: &Slots) -> Vec<String> {
-    let history = &world.history;
-    let mut found = Vec::new();
-    for (number, publish) in history.publishes.iter().enumerate() {
-        let (true, Some(sent), Some(_)) =
-            (publish.retain && !publish.clears, publish.sent, publish.acked)
-        else {
-            continue;
-        };
-        // The devices of leaves have a judge that knows the shares.
-        if history.is_taken_back(publish)
-            || world.clients[publish.client].profile.role == Role::SiteDevice
-        {
-            continue;
-        }
-        // Any later removal, acknowledged or not.
-        let is_removal = |other: &Published| {
-            let before = is_of_one_node(history, other, publish)
-                && !history.is_taken_back(other) // by a clock that its node has forgotten
-                && other.acked.is_some_and(|at| at < sent);
-            other.clears && other.topic == publish.topic && other.sent.is_some() && !before
-        };
-        let Some((_, _, kept)) = slots.get(&publish.topic) else {
-            if history.publishes.iter().any(is_removal) {
-                continue;
-            }
-            found.push(format!(
-                "RETAINED m{number} on {} was acknowledged and is nowhere",
-                publish.topic
-            ));
-            continue;
-        };
-        let winner = number_in(kept).and_then(|number| history.publishes.get(number));
-        if let Some(winner) = winner
-            && is_of_one_node(history, winner, publish)
-            && !history.is_taken_back(winner) // by a clock that its node has forgotten
-            && winner.acked.is_some_and(|acked| acked < sent)
-        {
-            found.push(format!(
-                "RETAINED m{number} on {} was acknowledged and lost to an older one",
-                publish.topic
-            ));
-        }
-    }
-    found
-}
-
-/// Messages accepted by different nodes are ordered by clocks.
-fn is_of_one_node(history: &History, one: &Published, other: &Published) -> bool {
-    let (first, last) = (one.sent.min(other.sent), one.acked.max(other.acked));
-    let is_replaced = |node: usize| {
-        let mut all = history.replacements.iter();
-        all.any(|(replaced, at)| *replaced == node && (first..=last).contains(&Some(*at)))
-    };
-    one.only_node().is_some_and(|node| other.only_node() == Some(node) && !is_replaced(node))
 }

@@ -1,9 +1,11 @@
 //! The faults of leaves, their links and their hubs. Each seed draws a subset of the kinds.
 
+use outpost_chaos::scenario::Fault;
+
 use super::rights::Rights;
 use crate::clock::{MS, Micros, SECOND};
 use crate::random::Random;
-use crate::restoring::Lost;
+use crate::schedule::cut;
 use crate::world::{self, Happening, World};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,16 +101,17 @@ impl Faults {
         let mut note =
             |name, node| world.history.fault(at, name, || format!("node {node} for {lasts} us"));
         match self.kinds[self.random.index(self.kinds.len())] {
-            Kind::Crash => world.strike_down(node, "crash"),
+            Kind::Crash => world.crash(node, "crash"),
             kind @ (Kind::CrashAtAck | Kind::SlowDisk) => {
                 note("slow disk", node);
-                world.note_accident_at(node, at);
+                world.begin_fault(Fault::SlowDisk { node, millis: 600 }, Some(lasts / 4));
                 world.faults.slow_disks.insert(node);
                 world.clock.after(lasts / 4, Happening::Undo(world::Undo::SlowDisk, node));
                 world.leaves.crash_at_ack.extend((kind == Kind::CrashAtAck).then_some(node));
             }
             Kind::BreakLink => {
                 note("break uplink", any_leaf);
+                world.begin_fault(cut(any_leaf, None), Some(0));
                 world.break_link(world.uplink(any_leaf).0, any_leaf);
             }
             Kind::Cut if self.by_turns => {}
@@ -120,10 +123,13 @@ impl Faults {
             Kind::WrongClock if !world.leaves.wrong_clocks.insert(leaf) => {}
             Kind::WrongClock => {
                 world.crash(leaf, "wrong clock");
-                let offset_ms = &mut world.nodes[leaf].wall_offset_ms;
-                self.undos.push((at + lasts, Undo::WrongClock(leaf, *offset_ms)));
+                let offset_ms = world.nodes[leaf].wall_offset_ms;
+                self.undos.push((at + lasts, Undo::WrongClock(leaf, offset_ms)));
                 let error_ms = self.random.range(3 * 60_000, 20 * 3_600_000) as i64;
-                *offset_ms += if self.random.permille(500) { error_ms } else { -error_ms };
+                world.offset_clock(
+                    leaf,
+                    offset_ms + if self.random.permille(500) { error_ms } else { -error_ms },
+                );
             }
             Kind::LostDisk if self.random.permille(600) => {}
             Kind::LostDisk => {
@@ -134,17 +140,11 @@ impl Faults {
                 {
                     client.start_clean = true;
                 }
-                world.history.lost.push(Lost {
-                    node: leaf,
-                    of: leaf,
-                    from: 0,
-                    backed_up: 0,
-                    to: at,
-                    has_restarted: false,
-                });
+                world.begin_loss(leaf, None);
             }
             Kind::Reshare => {
                 note("reshare", leaf);
+                world.begin_fault(cut(leaf, None), Some(0)); // the hub closes the link
                 let rights = Rights::of(world.name(leaf), self.random.permille(500));
                 world.set_share(self.random.index(world.topology.nodes), leaf, &rights);
             }

@@ -8,8 +8,8 @@ use outpost_model::NodeId;
 
 use super::hubs::Bug;
 use crate::Mutant;
-use crate::clock::Micros;
 use crate::network::{Carried, End};
+use crate::schedule::cut;
 use crate::world::World;
 
 /// A hub and its leaf.
@@ -26,12 +26,16 @@ impl World {
 
     /// A link that is cut is not dialled again until it is mended.
     pub(super) fn cut(&mut self, leaf: usize) {
-        self.leaves.cut.insert(leaf);
+        if self.leaves.cut.insert(leaf) {
+            self.begin_fault(cut(leaf, None), None);
+        }
         self.break_link(self.uplink(leaf).0, leaf);
     }
 
     pub(super) fn mend(&mut self, leaf: usize) {
-        self.leaves.cut.remove(&leaf);
+        if self.leaves.cut.remove(&leaf) {
+            self.end_faults(|it| it.fault == cut(leaf, None));
+        }
     }
 
     /// Cuts all leaves but one.
@@ -90,7 +94,7 @@ impl World {
             self.deliver(from, to, frame);
         }
         if is_ack && self.leaves.crash_at_ack.remove(&from) {
-            self.strike_down(from, "crash at an ack");
+            self.crash(from, "crash at an ack");
         }
     }
 
@@ -122,17 +126,5 @@ impl World {
             _ => {}
         }
         true
-    }
-
-    /// A crash that the faults of leaves cause.
-    pub(super) fn strike_down(&mut self, node: usize, name: &'static str) {
-        self.note_accident_at(node, self.clock.now());
-        self.crash(node, name);
-    }
-
-    pub(super) fn note_accident_at(&mut self, node: usize, at: Micros) {
-        if self.is_member(node) {
-            self.history.calm.note_accident(at);
-        }
     }
 }

@@ -39,7 +39,6 @@ pub(crate) use site::Site;
 use thief::Thief;
 use watch::Watch;
 pub(crate) use watch::describe;
-pub(crate) use workload::GROUP;
 use workload::Workload;
 
 use crate::clock::{MS, Micros};
@@ -86,7 +85,7 @@ pub(crate) fn draw(seed: u64) -> (Vec<usize>, bool) {
     ((0..honest + usize::from(has_thief)).map(|leaf| leaf % hubs).collect(), has_thief)
 }
 
-fn small_windows(config: &mut ShardConfig, _: &mut Limits, random: u64) {
+pub(crate) fn small_windows(config: &mut ShardConfig, _: &mut Limits, random: u64) {
     crate::node::narrow_window(config, random);
 }
 
@@ -125,7 +124,7 @@ impl World {
         self.leaves.watch = Some(Watch::default());
         self.leaves.faults = Some(Faults::new(seed));
         self.leaves.workload = Some(Workload::new(seed, self));
-        self.clock.after(MS, Happening::Sites);
+        self.clock.after(self.faults.begins + MS, Happening::Sites);
     }
 
     /// The operator adds the leaves, at the running hubs.
@@ -169,6 +168,10 @@ impl World {
             self.leaves.turns = self.honest_leaves().collect::<Vec<_>>().repeat(ROUNDS);
             self.give_next_turn();
         }
+    }
+
+    pub(crate) fn has_turns(&self) -> bool {
+        !self.leaves.turns.is_empty()
     }
 
     /// False: all leaves have had their turns in this stage.

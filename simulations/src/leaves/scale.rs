@@ -11,10 +11,8 @@ use outpost_shadow::ShadowKey;
 
 use super::meter;
 use super::script::HUB;
-use crate::checkers::delivery;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::Published;
-use crate::tally::Tally;
 use crate::world::World;
 
 /// The size of the small fleet. The figures of a leaf are the mean of so many leaves in both fleets.
@@ -63,6 +61,21 @@ impl Comparison {
 /// Measures a fleet of 10 leaves and a fleet of `leaves`, with so many shadows at each leaf.
 pub fn compare(leaves: usize, shadows: usize) -> Comparison {
     Comparison { few: measure(FEW, shadows), many: measure(leaves.max(FEW), shadows) }
+}
+
+/// The judge takes at most 128 nodes. No fault of this measurement allows a loss, so a count is enough.
+fn shortfall(world: &World) -> Option<String> {
+    let filters: Vec<_> = world.clients.iter().flat_map(|it| &it.record.subscriptions).collect();
+    let messages = world
+        .history
+        .publishes
+        .iter()
+        .filter(|it| it.acked.is_some() && !it.topic.starts_with('$'));
+    let due: usize = messages
+        .map(|message| filters.iter().filter(|it| it.matches(&message.topic)).count())
+        .sum();
+    let received = world.history.received().len();
+    (received != due).then(|| format!("LOST: {received} of {due} deliveries have arrived"))
 }
 
 fn measure(leaves: usize, shadows: usize) -> Figures {
@@ -114,7 +127,7 @@ fn measure(leaves: usize, shadows: usize) -> Figures {
     figures.hub_memory_returning = weigh(world, HUB);
     world.settle();
 
-    figures.violations.extend(delivery::check(world, &mut Tally::default()).into_iter().take(3));
+    figures.violations.extend(shortfall(world));
     change_hub(world, &mut figures);
     figures.violations.append(&mut world.history.violations);
     figures.violations.extend(

@@ -62,7 +62,7 @@ impl World {
         {
             if self.clock.now() > began + REST_WITHIN {
                 let text = format!(
-                    "no rest after {} s: {}",
+                    "NO REST after {} s: {}",
                     REST_WITHIN / SECOND,
                     self.unsettled_reasons()
                 );

@@ -4,11 +4,9 @@ use std::fmt;
 
 use outpost_model::QoS;
 
-use crate::checkers::{delivery, exactly_once, order};
 use crate::clock::MS;
 use crate::history::Published;
 use crate::random::Random;
-use crate::tally::Tally;
 use crate::world::World;
 
 const LEAVES: [usize; 2] = [1, 2];
@@ -34,6 +32,7 @@ pub fn run(seed: u64, messages: usize) -> Exchange {
         world.add_device(leaf, &[format!("mail/{}/#", world.name(leaf))]);
     }
     let mut is_going = world.settle_by_turns();
+    world.history.warm_since = world.clock.now();
     let turns = messages.div_ceil(TURN_MESSAGES_MAX).max(TURNS_MIN);
     let mut kills = [0; 3];
     for turn in 0..turns {
@@ -55,9 +54,7 @@ pub fn run(seed: u64, messages: usize) -> Exchange {
         is_going = is_going && (turn % 3 == 2 || world.settle());
     }
     if is_going && world.settle_by_turns() && world.settle_by_turns() {
-        let found = [delivery::check, exactly_once::check, order::check]
-            .map(|check| check(&world, &mut Tally::default()));
-        world.history.violations.extend(found.concat());
+        world.judge();
     }
     let acknowledged = world.history.publishes.iter().filter(|it| it.acked.is_some()).count();
     let delivered = world.history.deliveries.len();

@@ -1,5 +1,7 @@
 //! Calm periods: all nodes run, all links are up, and no disk or client is slow. Only then can a cluster equal one broker.
 
+use outpost_chaos::judge::AFTERMATH;
+
 use crate::clock::{Micros, SECOND};
 
 /// Time after a disturbance in which the nodes catch up with each other.
@@ -24,16 +26,14 @@ impl Calm {
         }
     }
 
-    pub fn note_accident(&mut self, at: Micros) {
+    /// The contract gives the nodes more time after an accident.
+    pub fn note_accident(&mut self, at: Micros, until: Micros) {
+        self.disturb(at, until + AFTERMATH - SETTLE);
         self.accidents.push(at);
     }
 
     pub fn is_before_accidents(&self, at: Micros) -> bool {
         self.accidents.first().is_none_or(|first| at < *first)
-    }
-
-    pub fn has_one_accident(&self, until: Micros) -> bool {
-        self.accidents.iter().filter(|at| **at <= until).count() == 1
     }
 
     pub fn covers(&self, from: Micros, to: Micros) -> bool {

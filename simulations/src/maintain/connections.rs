@@ -25,8 +25,6 @@ pub struct Connection {
     pub ended: Option<Micros>,
     /// The end, as the node saw it.
     pub closed: Option<Micros>,
-    /// The node had no link to one of the running nodes when the client connected.
-    pub is_unlinked: bool,
     /// The client sent DISCONNECT.
     pub has_left: bool,
     /// The reason code in the node's DISCONNECT.
@@ -90,11 +88,7 @@ impl World {
             let profile = &self.clients[link.0].profile;
             let (node, is_v5) = (profile.node, profile.version == Version::V5);
             let began = self.clock.now();
-            let is_unlinked = (0..self.topology.nodes).any(|other| {
-                other != node && self.nodes[other].is_up() && !self.is_linked(node, other)
-            });
-            let connection =
-                Connection { node, is_v5, began, is_unlinked, will, ..Connection::default() };
+            let connection = Connection { node, is_v5, began, will, ..Connection::default() };
             self.history.connections.insert(link, connection);
         }
     }

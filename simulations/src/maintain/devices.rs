@@ -48,7 +48,7 @@ impl World {
             role,
         }));
         let delay = random.range(0, 200 * MS);
-        self.plan_connect(index, delay);
+        self.plan_connect(index, self.faults.begins / 2 + delay);
         index
     }
 
@@ -68,6 +68,12 @@ impl World {
             return;
         }
         let client = self.maintenance.random.index(self.clients.len());
+        self.act_as(client);
+        let delay = self.maintenance.random.range(20 * MS, 400 * MS);
+        self.clock.after(delay, Happening::Act);
+    }
+
+    pub(crate) fn act_as(&mut self, client: usize) {
         let this = &self.clients[client];
         if this.is_welcomed() {
             let (role, may_subscribe) = (this.profile.role, this.profile.group.is_none());
@@ -80,8 +86,6 @@ impl World {
                 _ => {}
             }
         }
-        let delay = self.maintenance.random.range(20 * MS, 400 * MS);
-        self.clock.after(delay, Happening::Act);
     }
 
     /// A device loses power, for some seconds or for the rest of the run.

@@ -20,6 +20,7 @@ use crate::random::Random;
 use crate::world::{Happening, World};
 
 pub(crate) use devices::{WATCHED, status_topic};
+pub(crate) use operator::Operation;
 
 /// The state of the operator and of the additional clients.
 #[derive(Debug)]
@@ -52,6 +53,9 @@ impl World {
             return;
         }
         self.history.has_maintenance = true;
+        if let Some(line) = self.options.line {
+            self.maintenance.has_true_clocks = line != 4;
+        }
         self.faults.ends += 4 * SECOND;
         if self.maintenance.random.permille(400) {
             self.faults.spare_nodes();
@@ -61,11 +65,12 @@ impl World {
         if self.maintenance.has_true_clocks {
             self.faults.spare_clocks();
         }
+        let is_narrow = self.options.line.is_some() && self.maintenance.random.permille(250);
         for node in &mut self.nodes {
-            node.has_default_limits = true;
-            if self.maintenance.has_true_clocks {
-                node.wall_offset_ms = 0;
+            if is_narrow {
+                node.tune = Some(crate::leaves::small_windows);
             }
+            node.has_default_limits = true;
         }
         self.workload.keep_bursts_short();
     }
@@ -75,9 +80,11 @@ impl World {
             return;
         }
         self.prepare_devices();
-        self.clock.after(300 * MS, Happening::Act);
         self.clock.after(SECOND, Happening::Inspect);
-        self.plan_operation();
+        if self.options.line.is_none() {
+            self.clock.after(self.faults.begins + 300 * MS, Happening::Act);
+            self.plan_operation();
+        }
     }
 
     /// Whether the operator has finished, and the last inspection of the calm cluster has found nothing.

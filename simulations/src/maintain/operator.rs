@@ -1,4 +1,4 @@
-//! The operator, who works on one node at a time.
+//! The operator, who works on one node at a time, unless a run of line 3 orders stops that overlap.
 //!
 //! ```text
 //!  restart:                     Stopping ─▶ Starting
@@ -7,7 +7,10 @@
 //!  destroy: Forgetting ───────▶ Replacing ─▶ Starting      (some destroyed nodes are not forgotten)
 //! ```
 
+use std::collections::BTreeMap;
+
 use outpost_actors::shard::{Drain, DrainPhase, Forgotten, Leave, Redirect, Shard};
+use outpost_chaos::scenario::Fault;
 use outpost_model::NodeId;
 
 use crate::Mutant;
@@ -26,10 +29,11 @@ const STOP_WAIT: Micros = 3 * SECOND;
 const LINKS_END: Micros = 400 * MS;
 
 #[derive(Debug, Clone, Copy)]
-enum Operation {
+pub(crate) enum Operation {
     Restart,
     Drain,
     Leave,
+    ForceLeave,
     Destroy,
 }
 
@@ -44,7 +48,9 @@ enum Step {
         until: Micros,
         open: Vec<Link>,
     },
-    Leaving,
+    Leaving {
+        force: bool,
+    },
     Forgetting,
     Replacing {
         keeps_name: bool,
@@ -56,8 +62,8 @@ enum Step {
 pub(super) struct Operator {
     operations: Vec<Operation>,
     pause: Micros,
-    /// The node in hand.
-    work: Option<(usize, Step)>,
+    /// The nodes in hand, with the time of the next look at each.
+    work: BTreeMap<usize, (Step, Micros)>,
     /// The forgotten nodes, each with the node at which the command ran.
     orders: Vec<(NodeId, usize)>,
 }
@@ -67,15 +73,20 @@ impl Operator {
     pub(super) fn new(random: &mut Random) -> Self {
         let all = [Operation::Restart, Operation::Drain, Operation::Leave, Operation::Destroy];
         let operations = all.into_iter().filter(|_| random.permille(450)).collect();
-        Self { operations, pause: random.range(SECOND, 5 * SECOND), work: None, orders: Vec::new() }
+        Self {
+            operations,
+            pause: random.range(SECOND, 5 * SECOND),
+            work: BTreeMap::new(),
+            orders: Vec::new(),
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.work.is_none()
+        self.work.is_empty()
     }
 
     pub(super) fn spares(&self, node: usize) -> bool {
-        self.work.as_ref().is_none_or(|(in_hand, _)| *in_hand != node)
+        !self.work.contains_key(&node)
     }
 }
 
@@ -83,56 +94,72 @@ impl World {
     pub(super) fn plan_operation(&mut self) {
         let pause = self.maintenance.operator.pause;
         let delay = self.maintenance.random.range(pause / 2, pause * 2);
-        if !self.maintenance.operator.operations.is_empty() {
-            self.clock.after(delay, Happening::Operate);
+        if !self.maintenance.operator.operations.is_empty() && self.options.line.is_none() {
+            self.clock.at(self.clock.now().max(self.faults.begins) + delay, Happening::Operate);
         }
     }
 
     pub(crate) fn operate(&mut self) {
-        let work = match self.maintenance.operator.work.take() {
-            Some((node, step)) => self.advance(node, step).map(|next| (node, next)),
-            None if self.stage > Stage::Break => return,
-            None => self.begin_operation(),
-        };
-        match work {
-            Some((node, (step, delay))) => {
-                self.maintenance.operator.work = Some((node, step));
-                self.clock.after(delay, Happening::Operate);
+        let (at, operator) = (self.clock.now(), &mut self.maintenance.operator);
+        let due = operator.work.extract_if(.., |_, (_, due)| *due <= at).next();
+        if let Some((node, (step, _))) = due {
+            if let Some(next) = self.advance(node, step) {
+                self.plan_step(node, next);
             }
-            None => self.plan_operation(),
+        } else if self.stage == Stage::Break {
+            let operation =
+                operator.operations[self.maintenance.random.index(operator.operations.len())];
+            let node = self.maintenance.random.index(self.topology.nodes);
+            self.order(operation, node);
         }
+        if self.maintenance.operator.is_idle() && self.stage == Stage::Break {
+            self.plan_operation();
+        }
+    }
+
+    fn plan_step(&mut self, node: usize, (step, delay): (Step, Micros)) {
+        self.maintenance.operator.work.insert(node, (step, self.clock.now() + delay));
+        self.clock.after(delay, Happening::Operate);
+    }
+
+    pub(crate) fn is_leaving(&self, node: usize) -> bool {
+        matches!(self.maintenance.operator.work.get(&node), Some((Step::Leaving { .. }, _)))
     }
 
     /// Whether the listeners of a running node are closed.
     pub(crate) fn is_stopping(&self, node: usize) -> bool {
-        let work = &self.maintenance.operator.work;
-        matches!(work, Some((in_hand, Step::Stopping { .. })) if *in_hand == node)
+        matches!(self.maintenance.operator.work.get(&node), Some((Step::Stopping { .. }, _)))
     }
 
     /// What the operator waits for.
     pub(crate) fn operation_in_hand(&self) -> Option<String> {
-        let (node, step) = self.maintenance.operator.work.as_ref()?;
+        let (node, (step, _)) = self.maintenance.operator.work.first_key_value()?;
         let remaining = self.nodes[*node].shard().map(Shard::remaining);
         Some(format!("the operator is at {step:?} of node {node}: {remaining:?}"))
     }
 
-    fn begin_operation(&mut self) -> Option<(usize, (Step, Micros))> {
-        let (random, operations) =
-            (&mut self.maintenance.random, &self.maintenance.operator.operations);
-        let operation = operations[random.index(operations.len())];
-        let node = random.index(self.topology.nodes);
-        // The nodes have met each other before the operator begins.
-        if !self.nodes[node].is_up() || self.history.calm.replicated_until(self.clock.now()) == 0 {
-            return None;
-        }
+    /// Begins an operation, if the node can take it now.
+    pub(crate) fn order(&mut self, operation: Operation, node: usize) {
         let at = self.clock.now();
-        if !self.history.calm.covers(at, at) {
-            self.history.calm.note_accident(at); // the last node has not caught up yet
+        // The nodes have met each other before the operator begins.
+        if !self.is_healthy(node)
+            || !self.faults.stalled.is_empty()
+            || self.history.calm.replicated_until(at) == 0
+        {
+            return;
+        }
+        let mut episodes = self.history.timeline.episodes.iter();
+        if episodes.any(|it| it.fault.ends_process() && it.ended.is_none_or(|end| end >= at)) {
+            self.history.calm.note_accident(at, at); // the stops overlap
+        }
+        for client in self.clients.iter_mut().filter(|it| it.profile.node == node) {
+            client.roaming.has_moved = true;
         }
         let next = match operation {
             Operation::Restart => self.begin_stop(node),
             Operation::Drain => {
-                self.begin_drain(node, false);
+                self.begin_fault(Fault::Drain { node, leave: false }, None);
+                self.begin_drain(node, None);
                 (Step::Draining { boot: self.nodes[node].boot }, POLL)
             }
             // A leave would wait for the messages that are held for the clients of a lost disk, up to a day.
@@ -141,13 +168,18 @@ impl World {
             Operation::Leave | Operation::Destroy if self.topology.is_hub(node) => {
                 self.begin_stop(node)
             }
-            Operation::Leave => {
-                self.begin_drain(node, true);
-                (Step::Leaving, POLL)
+            Operation::Leave | Operation::ForceLeave => {
+                let force = matches!(operation, Operation::ForceLeave);
+                self.begin_fault(Fault::Drain { node, leave: true }, None);
+                if force {
+                    self.begin_fault(Fault::Drain { node, leave: true }, None).lost_data = true;
+                }
+                self.begin_drain(node, Some(Leave { force, ..Leave::default() }));
+                (Step::Leaving { force }, POLL)
             }
             Operation::Destroy => self.destroy(node),
         };
-        Some((node, next))
+        self.plan_step(node, next);
     }
 
     /// Returns the next step and the time until it.
@@ -161,7 +193,6 @@ impl World {
             }
             Step::Draining { .. } if self.is_drained(node) => Some(self.begin_stop(node)),
             Step::Stopping { boot, open, .. } if this.shard().is_some_and(Shard::hands_over) => {
-                self.note_handover(node);
                 Some((Step::Stopping { boot, until: self.clock.now() + STOP_WAIT, open }, POLL))
             }
             Step::Stopping { until, open, .. }
@@ -170,7 +201,7 @@ impl World {
                 self.end_stop(node, &open);
                 Some((Step::Starting, POLL))
             }
-            Step::Leaving => Some(self.continue_leave(node)),
+            Step::Leaving { force } => Some(self.continue_leave(node, force)),
             Step::Forgetting => Some(self.forget(node)),
             Step::Replacing { .. } if !self.repeat_lost_orders(node) => Some((step, POLL)),
             Step::Replacing { keeps_name } => {
@@ -185,12 +216,12 @@ impl World {
     fn begin_stop(&mut self, node: usize) -> (Step, Micros) {
         let at = self.clock.now();
         self.history.fault(at, "orderly stop", || format!("node {node}"));
+        self.begin_fault(Fault::Restart { node }, None);
         let connections = self.history.connections.iter();
         let open = connections.filter(|(_, c)| c.node == node && c.is_open() && c.ended.is_none());
         let open = open.map(|(link, _)| *link).collect();
         if !self.mutant(Mutant::StopIsSilent) {
             self.command(node, Shard::stop);
-            self.note_handover(node);
         }
         (Step::Stopping { boot: self.nodes[node].boot, until: at + STOP_WAIT, open }, POLL)
     }
@@ -205,18 +236,19 @@ impl World {
             self.history.connections.entry(*link).and_modify(|c| c.is_stopped = true);
         }
         self.exit(node);
-        self.history.stable_since = self.clock.now(); // a client may reach another node before the next tick
     }
 
-    fn begin_drain(&mut self, node: usize, leaves: bool) {
-        let name = if leaves { "drain and leave" } else { "drain" };
+    fn begin_drain(&mut self, node: usize, leave: Option<Leave>) {
+        let name = leave
+            .as_ref()
+            .map_or("drain", |it| if it.force { "forced leave" } else { "drain and leave" });
         self.history.fault(self.clock.now(), name, || format!("node {node}"));
         let random = &mut self.maintenance.random;
         let drain = Drain {
             to: Redirect::new("elsewhere", false).ok().filter(|_| random.permille(500)),
             grace_ms: random.range(0, 500),
             rate: random.range(5, 50) as u32,
-            leave: leaves.then(Leave::default),
+            leave,
         };
         self.command(node, |shard, now| shard.drain(drain, now));
     }
@@ -225,40 +257,34 @@ impl World {
         self.nodes[node].shard().is_some_and(|shard| shard.redirection().connected == 0)
     }
 
-    /// The sessions of a node may move without their clients.
-    fn note_handover(&mut self, node: usize) {
-        let at = self.clock.now();
-        for client in self
-            .clients
-            .iter_mut()
-            .filter(|it| it.profile.durable && it.profile.node < self.topology.nodes)
-        {
-            if self.nodes[node].has_session(&client.name()) {
-                client.roaming.begin_move(self.topology.nodes, at);
-            }
-        }
-    }
-
-    fn continue_leave(&mut self, node: usize) -> (Step, Micros) {
-        self.note_handover(node);
+    fn continue_leave(&mut self, node: usize, force: bool) -> (Step, Micros) {
         let phase = self.nodes[node].shard().map(Shard::drain_phase);
         let is_early = self.mutant(Mutant::LeavesEarly) && self.is_drained(node);
         if phase == Some(DrainPhase::Left) || is_early {
             self.exit(node);
             self.nodes[node].is_retired = true;
-            return if is_early { (Step::Forgetting, LINKS_END) } else { self.plan_replacement() };
+            if force {
+                self.note_destroyed(node, None);
+                self.end_faults(|it| it.lost_data && it.fault.node() == node);
+                self.history.calm.note_accident(self.clock.now(), self.clock.now());
+            }
+            return if is_early || force {
+                (Step::Forgetting, LINKS_END)
+            } else {
+                self.plan_replacement()
+            };
         }
         if phase == Some(DrainPhase::Serving) {
-            self.begin_drain(node, true); // a crash has lost the order
+            self.begin_drain(node, Some(Leave { force, ..Leave::default() })); // a crash has lost the order
         }
         let now = self.now_at(node);
         self.nodes[node].hand_shadows_over(now);
         self.plan_turn(node);
-        (Step::Leaving, POLL)
+        (Step::Leaving { force }, POLL)
     }
 
     fn destroy(&mut self, node: usize) -> (Step, Micros) {
-        self.note_destroyed(node);
+        self.begin_loss(node, None);
         self.crash(node, "disk destroyed");
         self.nodes[node].is_retired = true;
         let delay = self.maintenance.random.range(LINKS_END, 6 * SECOND);
@@ -280,7 +306,7 @@ impl World {
         }
         self.history.fault(at, "forget", || format!("node {node}, at node {other}"));
         self.maintenance.operator.orders.push((id, other));
-        if let Some(destroyed) = self.history.destroyed.last_mut() {
+        if let Some(destroyed) = self.history.destroyed.iter_mut().rfind(|it| it.node == node) {
             destroyed.forgotten.get_or_insert(at);
         }
         self.plan_replacement()
@@ -312,12 +338,7 @@ impl World {
     fn replace(&mut self, node: usize, keeps_name: bool) {
         let store_id = self.maintenance.random.bits();
         self.nodes[node].replace(store_id, keeps_name);
-        let home = |client: &crate::client::Client| {
-            Some(client.profile.node).filter(|_| client.is_welcomed())
-        };
-        let homes: Vec<_> = self.clients.iter().map(home).collect();
-        self.history.note_replaced(node, &homes, self.clock.now());
-        self.interest_pending.retain(|(_, origin, _)| *origin != node);
+        self.history.replacements.push((node, self.clock.now()));
         self.versions.retain(|(of, _), _| *of != node);
         let (name, id) = (&self.nodes[node].name, self.nodes[node].id);
         self.history.step(self.clock.now(), &[50, node as u64], || {

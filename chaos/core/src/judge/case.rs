@@ -1,47 +1,172 @@
 //! A run as the checks read it: arrivals by stream, questions about the faults, and words for messages.
 
-use super::{Check, MESSAGES_LISTED_MAX, Violation};
-use crate::record::{Answer, Arrival, ClientIndex, Kind, Record, SECOND, Stream, StreamIndex};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use outpost_model::counted;
+
+use super::faults::{CONTACT, Faults, Span, end, is_stop, span};
+use super::moves::Way;
+use super::{Check, Excuse, MESSAGES_LISTED_MAX, Violation};
+use crate::record::{
+    Answer, Arrival, ClientIndex, Kind, Nodes, Record, SECOND, Sent, Stream, StreamIndex, only,
+};
 use crate::scenario::{Fault, NodeIndex, Role, Scenario};
 use crate::timeline::{Episode, Micros, Timeline};
-
-/// The time after a fault in which nodes dial again and catch up.
-pub(super) const RELINK: Micros = 15 * SECOND;
-/// The time before a fault in which data may still have been on its way to other nodes.
-pub(super) const TRANSIT: Micros = 3 * SECOND;
-
-/// Another member takes a leaf that has been without its hub for this long.
-const ADOPTION: Micros = 30 * SECOND;
 
 pub(super) struct Case<'a> {
     pub scenario: &'a Scenario,
     pub record: &'a Record,
     pub episodes: &'a [Episode],
-    /// The episodes after which a node may lack data that it had.
+    pub faults: Faults<'a>,
+    /// The episodes that may have destroyed data.
     pub losses: Vec<&'a Episode>,
-    pub members: Vec<NodeIndex>,
+    /// The episodes after which a node has another disk.
+    pub emptied: Vec<&'a Episode>,
+    /// By stream and number.
+    pub messages: Vec<Vec<Message<'a>>>,
     /// By stream, then by client, then by time.
     arrivals: Vec<Arrival>,
+    ways: RefCell<BTreeMap<(ClientIndex, Nodes), Rc<Way>>>,
+}
+
+/// A message, with what the connections of its publisher show.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Message<'a> {
+    pub sent: &'a Sent,
+    /// The nodes that may have accepted it.
+    pub origins: Nodes,
+    /// How often its publisher has sent it, and when last.
+    pub sendings: usize,
+    pub last_sent: Micros,
+    /// An unanswered request may take effect at any later time.
+    pub answered: Micros,
+    pub is_will: bool,
+    pub is_retained: bool,
+}
+
+impl<'a> Message<'a> {
+    fn new(record: &Record, stream: &Stream, sent: &'a Sent, number: u32) -> Self {
+        let is_will = is_will(stream, number);
+        let answer = match sent.answer {
+            Answer::None => None,
+            Answer::Acknowledged(at) | Answer::Refused(at, _) => Some(at),
+        };
+        let carriers = if is_will || sent.qos == 0 {
+            &[]
+        } else {
+            record.clients[sent.client as usize].carriers(sent.at, answer)
+        };
+        Self {
+            sent,
+            origins: carriers.iter().fold(only(sent.node()), |all, it| all | only(it.node)),
+            sendings: carriers.len().max(1),
+            last_sent: carriers.last().map_or(sent.at, |it| it.opened.max(sent.at)),
+            answered: answer.unwrap_or(Micros::MAX),
+            is_will,
+            is_retained: matches!(stream.kind, Kind::Retained | Kind::Presence),
+        }
+    }
+
+    /// The time of the acknowledgement, if receivers can be owed the message.
+    pub fn owed_since(&self, case: &Case) -> Option<Micros> {
+        self.sent.acknowledged().filter(|_| self.sent.at >= case.record.began && !self.sent.removes)
+    }
+
+    /// Whether the process that this episode ends has acknowledged the message. An episode is noted just before it begins.
+    pub fn precedes(&self, case: &Case, episode: &Episode) -> bool {
+        let connection =
+            case.record.clients[self.sent.client as usize].connection_at(self.answered);
+        connection.is_some_and(|it| {
+            it.node == episode.fault.node() && it.asked < episode.began && it.ended.is_some()
+        })
+    }
+
+    /// Why two nodes or two disks may each have accepted the message.
+    pub fn excuse_double(&self, case: &Case) -> Option<Excuse> {
+        let way = (self.sendings > 1).then(|| case.way(self.sent.client as usize, 0))?;
+        way.trouble(span(self.sent.at, self.last_sent))
+    }
 }
 
 impl<'a> Case<'a> {
     pub fn new(scenario: &'a Scenario, timeline: &'a Timeline, record: &'a Record) -> Self {
-        let mut arrivals = record.arrivals.clone();
+        let (mut arrivals, episodes) = (record.arrivals.clone(), &timeline.episodes[..]);
         arrivals.sort_by_key(|it| (it.stream, it.client));
-        let is_loss = |it: &&Episode| match it.fault {
-            Fault::LoseDisk { .. } | Fault::Drain { leave: true, .. } => true,
-            Fault::Kill { .. } => record.acknowledges_from_memory,
-            _ => false,
+        let empties =
+            |it: &&Episode| it.lost_data || matches!(it.fault, Fault::Drain { leave: true, .. });
+        let messages = |stream: &'a Stream| {
+            stream
+                .sent
+                .iter()
+                .zip(0..)
+                .map(|(sent, number)| Message::new(record, stream, sent, number))
+                .collect()
         };
-        let is_member = |node: &usize| scenario.nodes[*node].role == Role::Member;
-        Self {
+        let mut case = Self {
             scenario,
             record,
-            episodes: &timeline.episodes,
-            losses: timeline.episodes.iter().filter(is_loss).collect(),
-            members: (0..scenario.nodes.len()).filter(is_member).collect(),
+            episodes,
+            faults: Faults::new(scenario, episodes, record),
+            losses: Vec::new(),
+            emptied: episodes.iter().filter(empties).collect(),
+            messages: record.streams.iter().map(messages).collect(),
             arrivals,
-        }
+            ways: RefCell::default(),
+        };
+        case.losses = episodes.iter().filter(|it| case.is_loss(it)).collect();
+        case
+    }
+
+    pub fn is_loss(&self, episode: &Episode) -> bool {
+        episode.lost_data
+            || (self.record.acknowledges_from_memory && matches!(episode.fault, Fault::Kill { .. }))
+    }
+
+    pub fn excuse_of(loss: &Episode) -> Excuse {
+        if loss.lost_data { Excuse::Exposed } else { Excuse::NotCovered }
+    }
+
+    /// The last moment at which data may have reached a disk that is given up.
+    pub fn gone(loss: &Episode) -> Micros {
+        if is_stop(loss.fault) { end(loss) } else { loss.began }
+    }
+
+    /// The node still has what it had stored before this time.
+    pub fn backup_of(loss: &Episode) -> Micros {
+        loss.backup.filter(|it| it.of == loss.fault.node()).map_or(0, |it| it.at)
+    }
+
+    /// Whether a restore may have brought back the state of these nodes from this time.
+    pub fn is_rolled_back(&self, nodes: Nodes, during: Span) -> bool {
+        self.losses.iter().any(|it| {
+            nodes & only(it.fault.node()) != 0
+                && it.backup.is_some_and(|backup| span(backup.at, end(it)).meets(during))
+        })
+    }
+
+    /// The loss that may have taken a change of a session, which `node` has accepted in this time.
+    pub fn exposing(&self, node: Nodes, during: Span) -> Option<&'a Episode> {
+        let members = self.faults.members;
+        let is_alone = members & node == 0 || members == node;
+        self.losses.iter().copied().find(|it| {
+            only(it.fault.node()) == node
+                && during.from <= Self::gone(it)
+                && during.until >= Self::backup_of(it)
+                && ((is_alone && it.lost_data)
+                    || self.faults.contact(members, during.until) > it.began)
+        })
+    }
+
+    /// The nodes that may have the only copy of a message between `ends`. A hub with a standby is not among them.
+    pub fn keepers(&self, ends: Nodes) -> Nodes {
+        if self.faults.hubs.is_power_of_two() { self.faults.route(ends) } else { ends }
+    }
+
+    pub fn way(&self, client: ClientIndex, origins: Nodes) -> Rc<Way> {
+        let new = || Rc::new(Way::new(self, &self.record.clients[client], origins));
+        Rc::clone(self.ways.borrow_mut().entry((client, origins)).or_insert_with(new))
     }
 
     pub fn arrivals(&self, stream: StreamIndex, client: ClientIndex) -> &[Arrival] {
@@ -58,103 +183,9 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Whether a fault strikes a member, or a link between members. The faults of leaves do not disturb a move.
-    pub fn is_among_members(&self, fault: Fault) -> bool {
-        let to = fault.path().and_then(|path| path.to);
-        [fault.node()].into_iter().chain(to).all(|node| self.hub(node).is_none())
-    }
-
-    /// The nodes that store a message between two nodes, with both ends.
-    pub fn route(&self, from: NodeIndex, to: NodeIndex) -> Vec<NodeIndex> {
-        if from == to {
-            return vec![from];
-        }
-        [vec![from], self.hubs(from), self.hubs(to), vec![to]].concat()
-    }
-
-    /// The members that may be the hub of a node at some time. A leaf moves when its hub drains, loses its disk, or stays away.
-    pub fn hubs(&self, node: NodeIndex) -> Vec<NodeIndex> {
-        let Some(first) = self.hub(node) else { return Vec::new() };
-        let moves = |it: &Episode| match it.fault {
-            Fault::Drain { node, .. } | Fault::LoseDisk { node } if node == first => true,
-            fault => {
-                let strikes_hub = fault.node() == first
-                    || fault.path().is_some_and(|path| path.to == Some(first));
-                strikes_hub
-                    && self.linked_again(&[node, first], it.began) > it.began + RELINK + ADOPTION
-            }
-        };
-        let has_moved = self.episodes.iter().any(moves);
-        let is_hub =
-            |it: &NodeIndex| *it == first || (has_moved && self.scenario.can_be_dialled(*it));
-        self.members.iter().copied().filter(is_hub).collect()
-    }
-
     /// Whether an episode that `fits` held at some time from `from` to `until`.
     pub fn during(&self, from: Micros, until: Micros, fits: &dyn Fn(Fault) -> bool) -> bool {
         self.episodes.iter().any(|it| it.began <= until && end(it) >= from && fits(it.fault))
-    }
-
-    /// Whether one of the nodes may have lacked a working link to another one, at some time from `from` to `until`.
-    pub fn were_apart(&self, nodes: &[NodeIndex], from: Micros, until: Micros) -> bool {
-        self.during(from.saturating_sub(RELINK), until + TRANSIT, &|fault| {
-            self.separates(fault, nodes)
-        })
-    }
-
-    /// The first time from `at` on at which the nodes have had [`RELINK`] without a fault between them.
-    pub fn linked_again(&self, nodes: &[NodeIndex], at: Micros) -> Micros {
-        let faults = self.episodes.iter().filter(|it| self.separates(it.fault, nodes));
-        faults.fold(at.saturating_add(RELINK), |linked, it| {
-            if it.began <= linked { linked.max(end(it).saturating_add(RELINK)) } else { linked }
-        })
-    }
-
-    fn separates(&self, fault: Fault, nodes: &[NodeIndex]) -> bool {
-        // A member behind NAT may need any other member as its relay.
-        let is_relayed = nodes.iter().any(|node| self.scenario.nodes[*node].behind_nat);
-        let has = |node| nodes.contains(&node) || (is_relayed && self.hub(node).is_none());
-        match (fault, fault.path()) {
-            (Fault::SlowDisk { .. } | Fault::Cpu { .. }, _) => false,
-            (_, Some(path)) => nodes.len() > 1 && has(path.from) && path.to.is_none_or(has),
-            (_, None) => has(fault.node()),
-        }
-    }
-
-    /// The nodes at which a client may have had its session, at some time from `from` to `until`.
-    pub fn places(&self, client: ClientIndex, from: Micros, until: Micros) -> Vec<NodeIndex> {
-        let client = &self.record.clients[client];
-        if !client.roams {
-            return vec![client.node];
-        }
-        // While the client is away, the session stays at the node of its last connection.
-        let from = from.saturating_sub(RELINK);
-        let last = client.connections.partition_point(|it| it.opened <= from).saturating_sub(1);
-        let connections = &client.connections[last..];
-        let connections = &connections[..connections.partition_point(|it| it.opened <= until)];
-        let since = connections.first().map_or(from, |it| it.opened.min(from));
-        let attempts = &client.attempts[client.attempts.partition_point(|it| it.opened < since)..];
-        let attempts = &attempts[..attempts.partition_point(|it| it.opened <= until)];
-        let visited =
-            |node: &NodeIndex| connections.iter().chain(attempts).any(|it| it.node == *node);
-        self.members.iter().copied().filter(visited).collect()
-    }
-
-    /// Whether a client's session may have moved in that time. A drain or an orderly stop moves the sessions of its node.
-    pub fn has_moved(&self, client: ClientIndex, from: Micros, until: Micros) -> bool {
-        let places = self.places(client, from, until);
-        let drains = |fault| matches!(fault, Fault::Drain { node, .. } | Fault::Restart { node } if places.contains(&node) && self.hub(node).is_none());
-        places.len() > 1 || self.during(from.saturating_sub(RELINK), until, &drains)
-    }
-
-    /// The time of a client's last move, if that may have been open until `at`. A move ends when all members have confirmed it.
-    pub fn open_move(&self, client: ClientIndex, at: Micros) -> Option<Micros> {
-        let connections = &self.record.clients[client].connections;
-        let before = &connections[..connections.partition_point(|it| it.opened <= at)];
-        let last_move = before.windows(2).rfind(|pair| pair[0].node != pair[1].node);
-        last_move
-            .map(|pair| pair[1].opened)
-            .filter(|moved| at < self.linked_again(&self.members, *moved))
     }
 
     pub fn node(&self, node: NodeIndex) -> &str {
@@ -194,6 +225,7 @@ impl<'a> Case<'a> {
     ) -> Violation {
         let mut violation = Violation {
             check,
+            sign: "",
             at: Micros::MAX,
             nodes: Vec::new(),
             clients: Vec::new(),
@@ -217,32 +249,38 @@ impl<'a> Case<'a> {
         violation
     }
 
+    /// A violation such as `2 messages of a/b never reached …`.
+    pub fn about(&self, check: Check, stream: &Stream, numbers: &[u32], what: &str) -> Violation {
+        let summary = format!("{} of {} {what}", counted(numbers.len(), "message"), stream.topic);
+        self.violation(check, summary, stream, numbers, &|_| String::new())
+    }
+
     /// Adds the receiver to a violation.
     pub fn at_client(&self, mut violation: Violation, client: ClientIndex) -> Violation {
-        violation.nodes.extend(self.places(client, violation.at, violation.at + TRANSIT));
+        let places = self.way(client, 0).places(span(violation.at, violation.at + CONTACT));
+        violation.nodes.extend((0..self.scenario.nodes.len()).filter(|it| places & only(*it) != 0));
         violation.clients.push(self.record.clients[client].name.clone());
         violation
     }
 }
 
-pub(super) fn end(episode: &Episode) -> Micros {
-    episode.ended.unwrap_or(Micros::MAX)
-}
-
 pub(super) fn is_will(stream: &Stream, number: u32) -> bool {
-    stream.kind == Kind::Presence && number % 2 == 1
+    stream.kind == Kind::Will || (stream.kind == Kind::Presence && number % 2 == 1)
 }
 
 /// Such as `message 7`, `removal 3` or `will 5`.
 pub(super) fn name(stream: &Stream, number: u32) -> String {
     let word = match stream.kind {
         _ if stream.sent.get(number as usize).is_some_and(|it| it.removes) => "removal",
-        Kind::Presence if is_will(stream, number) => "will",
+        _ if is_will(stream, number) => "will",
         Kind::Presence => "online",
         Kind::Shadow => "write",
         _ => "message",
     };
-    format!("{word} {number}")
+    match stream.labels.get(number as usize) {
+        Some(label) => format!("{word} m{label}"),
+        None => format!("{word} {number}"),
+    }
 }
 
 pub(super) fn time(at: Micros) -> String {

@@ -1,52 +1,75 @@
 //! The checks of what subscribers got: delivery, once, order, share, and the wills of presence.
 
+use std::collections::BTreeMap;
+
 use outpost_model::counted;
 
-use super::case::{Case, RELINK, TRANSIT, end, is_will, time};
-use super::missing::{self, Drops, Receiver};
-use super::moves::Moves;
+use super::case::{Case, Message, time};
+use super::missing::Drops;
+use super::owed::{Debt, Delivery, Term};
 use super::{Check, Excuse, MESSAGES_LISTED_MAX, Step, Verdict, Violation};
-use crate::record::{Arrival, ClientIndex, Kind, REMOVED, Sent, Stream};
-use crate::scenario::Fault;
+use crate::record::{Arrival, ClientIndex, Kind, Sent, Stream};
 use crate::timeline::Micros;
-
-/// From this delay of each sync on, a node may need more than the four seconds that a CONNECT waits for a session.
-const MOVE_STALLS_MS: u32 = 400;
 
 /// One stream at one subscriber.
 struct Flow<'a> {
     case: &'a Case<'a>,
-    moves: &'a Moves,
     stream: &'a Stream,
+    messages: &'a [Message<'a>],
     client: ClientIndex,
+    /// The subscriptions that match.
+    terms: &'a [Term<'a>],
     arrivals: &'a [Arrival],
-    /// The first arrival of each number.
-    arrived: Vec<Option<Micros>>,
 }
 
+/// The messages of a topic that have an order: publisher, accepting node, the count of that node's disks, and QoS.
+type Order = (u32, u16, usize, u8);
+
 pub(super) fn check(case: &Case, verdict: &mut Verdict) {
-    let (record, all_drops, moves) = (case.record, Drops::of(case), &Moves::of(case));
+    let (record, all_drops) = (case.record, Drops::of(case));
     verdict.steps = vec![Step::default(); case.episodes.len()];
-    let acknowledged = |stream: &Stream| stream.sent.iter().filter_map(Sent::acknowledged).count();
-    let counts: Vec<usize> = record.streams.iter().map(acknowledged).collect();
-    for (client, subscriber) in
-        record.clients.iter().enumerate().filter(|it| !it.1.filters.is_empty())
-    {
+    for (client, subscriber) in record.clients.iter().enumerate() {
         let mut drops = all_drops.clone();
-        for (index, stream) in record.streams.iter().enumerate() {
-            let arrivals = case.arrivals(index, client);
-            let is_wanted = stream.kind != Kind::Shadow && subscriber.wants(&stream.topic);
-            if !is_wanted && arrivals.is_empty() {
+        let terms: Vec<Term> =
+            subscriber.subscriptions.iter().map(|it| Term::new(case, subscriber, it)).collect();
+        for (index, stream) in
+            record.streams.iter().enumerate().filter(|it| it.1.kind != Kind::Shadow)
+        {
+            let (arrivals, messages) = (case.arrivals(index, client), &case.messages[index]);
+            let terms: &Vec<Term> =
+                &terms.iter().filter(|it| it.of.matches(&stream.topic)).copied().collect();
+            if terms.is_empty() && arrivals.is_empty() {
                 continue;
             }
-            let mut flow = Flow { case, moves, stream, client, arrivals, arrived: Vec::new() };
-            if is_wanted && stream.reaches(case.scenario, subscriber.node) {
-                flow.check(verdict, &mut drops);
+            let flow = Flow { case, stream, messages, client, terms, arrivals };
+            let is_meant = stream.reaches(case.scenario, subscriber.node);
+            if is_meant || stream.audience.is_some() {
+                flow.check_subscribed(verdict);
+                if terms.iter().all(|it| it.of.is_shared()) {
+                    continue;
+                }
+                // A clean start begins another session, with its own once and order.
+                let starts: Vec<Micros> = subscriber
+                    .connections
+                    .iter()
+                    .filter(|it| it.is_clean)
+                    .map(|it| it.opened)
+                    .collect();
+                let session = |it: &Arrival| starts.partition_point(|at| *at <= it.at);
+                for arrivals in arrivals.chunk_by(|one, next| session(one) == session(next)) {
+                    let flow = Flow { arrivals, ..flow };
+                    flow.check_once(verdict);
+                    flow.check_order(verdict);
+                }
+                if is_meant {
+                    flow.check_arrived(verdict, &mut drops);
+                }
             } else if arrivals.is_empty() {
-                verdict.right(Check::Share, counts[index]);
+                verdict
+                    .right(Check::Share, stream.sent.iter().filter_map(Sent::acknowledged).count());
             } else {
                 let numbers: Vec<u32> = arrivals.iter().map(|it| it.number).collect();
-                flow.wrong(verdict, Check::Share, &numbers, "from outside its share reached");
+                flow.wrong(verdict, (Check::Share, ""), &numbers, "from outside its share reached");
             }
         }
     }
@@ -57,98 +80,181 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
             (vec![client.node], vec![client.name.clone()], vec![stray.text.clone()]);
         verdict.wrong(
             1,
-            Violation { check: Check::Delivery, at: stray.at, nodes, clients, summary, messages },
+            Violation {
+                check: Check::Delivery,
+                sign: "",
+                at: stray.at,
+                nodes,
+                clients,
+                summary,
+                messages,
+            },
         );
     }
 }
 
-/// The numbers of the messages that went to another node than the message before.
-fn node_changes(stream: &Stream) -> Vec<u32> {
-    let pairs = stream.sent.windows(2).zip(1..);
-    pairs.filter(|(pair, _)| pair[0].node != pair[1].node).map(|(_, number)| number).collect()
-}
-
 impl Flow<'_> {
-    fn check(&mut self, verdict: &mut Verdict, drops: &mut Drops) {
-        let (case, stream) = (self.case, self.stream);
-        let is_persistent = case.record.clients[self.client].is_persistent;
-        self.arrived = vec![None; stream.sent.len()];
-        let (mut repeated, mut late, mut highest) = (Vec::new(), Vec::new(), None);
-        let changes = node_changes(stream);
-        let mut once = vec![None; stream.sent.len()];
-        for arrival in self.arrivals.iter().filter(|it| it.number != REMOVED) {
-            let Some(first) = self.arrived.get_mut(arrival.number as usize) else { continue };
-            let sent = &stream.sent[arrival.number as usize];
-            let is_repeat = first.is_some();
-            let first = *first.get_or_insert(arrival.at);
-            let is_late = highest.is_some_and(|highest| arrival.number < highest);
-            highest = highest.max(Some(arrival.number));
-            let next_change = changes.get(changes.partition_point(|it| *it <= arrival.number));
-            if arrival.is_retained_copy || sent.at < case.record.began {
+    fn check_subscribed(&self, verdict: &mut Verdict) {
+        let mut unasked = Vec::new();
+        for (arrival, delivery) in self.live() {
+            match delivery.was_asked_for(arrival) {
+                Ok(()) => {}
+                Err(Some(excuse)) => verdict.excuse(Check::Delivery, excuse),
+                Err(None) => unasked.push(arrival.number),
+            }
+        }
+        self.wrong(
+            verdict,
+            (Check::Delivery, "UNASKED"),
+            &unasked,
+            "came without a subscription to",
+        );
+    }
+
+    fn check_once(&self, verdict: &mut Verdict) {
+        let (mut firsts, mut repeated) = (BTreeMap::new(), Vec::new());
+        for (arrival, delivery) in self.live().filter(|it| it.0.qos == 2) {
+            match firsts.get(&arrival.number) {
+                Some(Some(excuse)) => verdict.excuse(Check::Once, *excuse),
+                Some(None) => repeated.push(arrival.number),
+                None => {
+                    let excuse = delivery.excuse_repeat(arrival.at);
+                    firsts.insert(arrival.number, excuse);
+                    cover(verdict, Check::Once, &delivery, excuse);
+                    verdict.right(Check::Once, 1);
+                }
+            }
+        }
+        self.wrong(verdict, (Check::Once, "TWICE"), &repeated, "with QoS 2 came again to");
+    }
+
+    fn check_order(&self, verdict: &mut Verdict) {
+        let check = if self.stream.kind == Kind::Presence { Check::Presence } else { Check::Order };
+        let (mut seen, mut newest, mut late) =
+            (vec![false; self.messages.len()], BTreeMap::new(), Vec::new());
+        for (arrival, delivery) in self.live() {
+            let (number, message) = (arrival.number, delivery.message);
+            let is_repeat = std::mem::replace(&mut seen[number as usize], true);
+            let is_subscribed = |it: &Term| {
+                it.of.granted.is_some_and(|at| at <= message.sent.at) && it.ended > arrival.at
+            };
+            if is_repeat || arrival.qos == 0 || !self.terms.iter().any(is_subscribed) {
                 continue;
             }
-            let roams =
-                [self.client, sent.client as usize].iter().any(|it| case.record.clients[*it].roams);
-            if stream.qos == 2 && is_persistent {
-                let excuse = self.excuse_repeat(sent, first, is_repeat.then_some(arrival.at));
-                once[arrival.number as usize] = Some((roams, excuse));
-                if !is_repeat {
-                    verdict.right(Check::Once, 1);
-                } else if let Some(excuse) = excuse {
-                    verdict.excuse(Check::Once, excuse);
-                } else {
-                    repeated.push(arrival.number);
-                }
-            }
-            let check = match stream.kind {
-                _ if is_repeat || !is_persistent => continue,
-                Kind::Plain | Kind::Meter if self.was_sent_again(sent) => continue,
-                Kind::Plain | Kind::Meter => Check::Order,
-                Kind::Presence
-                    if is_will(stream, arrival.number) && sent.acknowledged().is_some() =>
-                {
-                    Check::Presence
-                }
-                _ => continue,
+            // A will precedes the next "online" at any node.
+            let order = if check == Check::Presence {
+                Some(Order::default())
+            } else {
+                self.order_of(message)
             };
-            // Only a message of the publisher's next node may overtake.
-            let has_moved = next_change.is_some_and(|next| {
-                stream.sent[*next as usize].at <= arrival.at && (!is_late || highest >= Some(*next))
-            });
-            let excuse = self.excuse_lateness(sent, arrival.at, has_moved);
-            if check == Check::Order {
-                verdict.cover(check, roams, excuse);
+            let Some(order) = order else { continue };
+            let newest = newest.entry(order).or_insert(number);
+            *newest = number.max(*newest);
+            if message.sent.acknowledged().is_none()
+                || (check == Check::Presence && !message.is_will)
+            {
+                continue;
             }
-            if !is_late {
+            let mut excuse = delivery.excuse_lateness(arrival.at);
+            if check == Check::Order {
+                cover(verdict, check, &delivery, excuse);
+            } else {
+                excuse = excuse.or_else(|| self.excuse_will(&delivery, arrival.at));
+            }
+            if *newest == number || self.messages[*newest as usize].sent.at < message.last_sent {
                 verdict.right(check, (check == Check::Order).into());
             } else if let Some(excuse) = excuse {
                 verdict.excuse(check, excuse);
             } else {
-                late.push(arrival.number);
+                late.push(number);
             }
         }
-        for (roams, excuse) in once.into_iter().flatten() {
-            verdict.cover(Check::Once, roams, excuse);
-        }
-        let is_presence = stream.kind == Kind::Presence;
-        if is_persistent && matches!(stream.kind, Kind::Plain | Kind::Meter) {
-            self.count_steps(&mut verdict.steps);
-        }
-        self.wrong(verdict, Check::Once, &repeated, "with QoS 2 came again to");
-        self.wrong(
-            verdict,
-            if is_presence { Check::Presence } else { Check::Order },
-            &late,
-            "came behind a later one to",
-        );
+        self.wrong(verdict, (check, "ORDER"), &late, "came behind a later one to");
+    }
 
-        let check = if is_presence { Check::Presence } else { Check::Delivery };
-        let receiver = (Receiver::Client(self.client), drops);
-        let excuse = |number, sent: &Sent| self.excuse_absence(number, sent);
-        let missing =
-            missing::find(case, verdict, check, (stream, &self.arrived), receiver, &excuse);
-        verdict.owed += if is_persistent { missing.len() as u64 } else { 0 };
-        self.wrong(verdict, check, &missing, "never reached");
+    fn check_arrived(&self, verdict: &mut Verdict, drops: &mut Drops) {
+        let check =
+            if self.stream.kind == Kind::Presence { Check::Presence } else { Check::Delivery };
+        let mut arrived = vec![None; self.messages.len()];
+        for it in self.arrivals.iter().rev() {
+            arrived.get_mut(it.number as usize).into_iter().for_each(|first| *first = Some(it));
+        }
+        let (mut next, mut absent) = (BTreeMap::<Order, (Micros, Micros)>::new(), Vec::new());
+        let mut any_later = None;
+        for (number, message) in self.messages.iter().enumerate().rev() {
+            let order = self.order_of(message).filter(|_| self.stream.is_plain());
+            let later =
+                order.and_then(|it| next.get(&it)).filter(|(sent, _)| *sent >= message.last_sent);
+            let delivery = Delivery { overtaken: later.map(|it| it.1), ..self.delivery(message) };
+            if let Some(it) = arrived[number] {
+                any_later = Some(it.at);
+                next.extend(
+                    order.filter(|_| it.qos > 0).map(|order| (order, (message.sent.at, it.at))),
+                );
+            }
+            let excuse = match delivery.debt() {
+                Debt::None => continue,
+                Debt::Excused(excuse) => Some(excuse),
+                Debt::Owed => any_later
+                    .filter(|_| message.is_will)
+                    .and_then(|at| self.excuse_will(&delivery, at)),
+            };
+            if check == Check::Delivery && excuse != Some(Excuse::NotCovered) {
+                cover(verdict, check, &delivery, excuse);
+            }
+            match (arrived[number], excuse) {
+                (Some(_), _) => verdict.right(check, 1),
+                (None, Some(excuse)) => verdict.excuse(check, excuse),
+                (None, None) => absent.push((number as u32, delivery.nodes(Micros::MAX))),
+            }
+        }
+        let mut missing = Vec::new();
+        for (number, nodes) in absent.into_iter().rev() {
+            if drops.take(nodes, self.stream.sent[number as usize].at) {
+                verdict.excuse(check, Excuse::Limit);
+            } else {
+                missing.push(number);
+            }
+        }
+        if self.case.record.clients[self.client].is_persistent {
+            verdict.owed += missing.len() as u64;
+            if self.stream.is_plain() {
+                self.count_steps(&mut verdict.steps);
+            }
+        }
+        self.wrong(verdict, (check, "LOST"), &missing, "never reached");
+    }
+
+    /// The arrivals, without the retained copies for a new subscription.
+    fn live(&self) -> impl Iterator<Item = (&Arrival, Delivery<'_>)> {
+        self.arrivals.iter().filter(|it| !it.is_retained_copy).filter_map(|it| {
+            let message = self.messages.get(it.number as usize)?;
+            (message.sent.at >= self.case.record.began).then(|| (it, self.delivery(message)))
+        })
+    }
+
+    fn delivery<'a>(&'a self, message: &'a Message) -> Delivery<'a> {
+        Delivery::new(self.case, self.client, self.terms, message)
+    }
+
+    /// `None`: the accepting node is unknown.
+    fn order_of(&self, message: &Message) -> Option<Order> {
+        let Message { sent, origins, .. } = message;
+        let disks = |at| {
+            self.case
+                .emptied
+                .iter()
+                .filter(|it| {
+                    it.fault.node() == sent.node()
+                        && it.began <= at
+                        && !message.precedes(self.case, it)
+                })
+                .count()
+        };
+        (origins.is_power_of_two()
+            && !message.is_will
+            && disks(sent.at) == disks(message.last_sent))
+        .then(|| (sent.client, sent.node, disks(sent.at), sent.qos))
     }
 
     fn count_steps(&self, steps: &mut [Step]) {
@@ -161,154 +267,28 @@ impl Flow<'_> {
             if let Some(step) = begun.checked_sub(1).filter(|_| sent.acknowledged().is_some()) {
                 steps[step].due += 1;
                 steps[step].missing += u64::from(count == 0);
-                steps[step].repeated += count.saturating_sub(1) * u64::from(self.stream.qos == 2);
+                steps[step].repeated += count.saturating_sub(1) * u64::from(sent.qos == 2);
             }
         }
     }
 
-    /// After a reconnect, the client library sends a mix of QoS 1 and 2 again in the order of its packet ids. That is not
-    /// always the first order, so the node is not to blame.
-    fn was_sent_again(&self, sent: &Sent) -> bool {
-        let publisher = &self.case.record.clients[sent.client as usize];
-        let connections =
-            publisher.connections_in(sent.at, sent.acknowledged().unwrap_or(Micros::MAX));
-        connections.iter().any(|it| it.opened > sent.at)
+    /// Line 10: a will may yield to a later connection, whose status has arrived at `until`.
+    fn excuse_will(&self, delivery: &Delivery, until: Micros) -> Option<Excuse> {
+        let life = delivery.life(until);
+        let device = self.case.way(delivery.message.sent.client as usize, 0).places(life);
+        self.case
+            .faults
+            .disturb(delivery.nodes(until) | device, life)
+            .then_some(Excuse::DuringFault)
     }
 
-    /// QoS 2 holds through any crash for clients that stay at their nodes. Without `again`, this is the excuse that a repeat would have.
-    fn excuse_repeat(&self, sent: &Sent, first: Micros, again: Option<Micros>) -> Option<Excuse> {
-        let second_copy = self.moves.second_copy(self.client, sent, first);
-        let again = again.or(second_copy).unwrap_or(first);
-        let (case, from) = (self.case, sent.at.saturating_sub(RELINK));
-        let parties = [self.client, sent.client as usize];
-        let route = case.route(sent.node(), case.record.clients[self.client].node);
-        let lost =
-            |it: &&crate::timeline::Episode| it.lost_data || matches!(it.fault, Fault::Kill { .. });
-        let mut losses = case.losses.iter().copied().filter(lost);
-        if losses
-            .any(|it| route.contains(&it.fault.node()) && it.began <= again && end(it) >= sent.at)
-        {
-            return Some(Excuse::KilledInExchange);
-        }
-        // A second node accepts a message only if the publisher sends it again.
-        let is_doubled = self.was_sent_again(sent) && case.has_moved(parties[1], sent.at, again);
-        if !is_doubled && (second_copy.is_none() || !case.has_moved(self.client, sent.at, again)) {
-            return None;
-        }
-        let is_member = |fault: Fault| case.is_among_members(fault);
-        if case.during(from, again, &|it| {
-            is_member(it) && matches!(it, Fault::Kill { .. } | Fault::LoseDisk { .. })
-        }) {
-            return Some(Excuse::KilledInExchange);
-        }
-        let cuts = |it: Fault| match it {
-            Fault::Partition { .. }
-            | Fault::Loss { .. }
-            | Fault::Pause { .. }
-            | Fault::Readdress { .. }
-            | Fault::Clock { .. }
-            | Fault::FullDisk { .. }
-            | Fault::SlowDisk { millis: MOVE_STALLS_MS.., .. } => is_member(it),
-            _ => false,
-        };
-        if case.during(from, again, &cuts) {
-            return Some(Excuse::BothSidesOfCut);
-        }
-        let is_near = |it: &&crate::timeline::Episode| {
-            it.fault.ends_process() && is_member(it.fault) && it.began <= again && end(it) >= from
-        };
-        let stops: Vec<_> = case.episodes.iter().filter(is_near).collect();
-        if stops.windows(2).any(|pair| pair[1].began < end(pair[0]).saturating_add(RELINK)) {
-            return Some(Excuse::StopsTooClose);
-        }
-        let is_back_early = stops.iter().any(|stop| {
-            let (node, started) = (stop.fault.node(), end(stop).saturating_add(TRANSIT));
-            let mut connections = parties
-                .iter()
-                .flat_map(|it| case.record.clients[*it].connections_in(stop.began, started));
-            connections.any(|it| it.node == node && it.opened > stop.began)
-        });
-        is_back_early.then_some(Excuse::BackBeforeLink)
-    }
-
-    fn excuse_lateness(
+    fn wrong(
         &self,
-        sent: &Sent,
-        arrived: Micros,
-        publisher_moved: bool,
-    ) -> Option<Excuse> {
-        let (case, node) = (self.case, self.case.record.clients[self.client].node);
-        let sender = sent.client as usize;
-        if self.stream.kind == Kind::Presence {
-            let nodes = if case.record.clients[sender].roams {
-                case.members.clone()
-            } else {
-                case.route(sent.node(), node)
-            };
-            return case.were_apart(&nodes, sent.at, arrived).then_some(Excuse::LateRetained);
-        }
-        if publisher_moved {
-            return Some(Excuse::PublisherMoved);
-        }
-        // Planned work keeps the order.
-        let is_accident = |it: Fault| {
-            !matches!(it, Fault::Restart { .. } | Fault::Drain { .. }) && case.is_among_members(it)
-        };
-        let open_since = case.open_move(self.client, sent.at);
-        let from = open_since.unwrap_or(sent.at).saturating_sub(RELINK);
-        if (open_since.is_some() || case.has_moved(self.client, sent.at, arrived))
-            && self.moves.has_detour(self.client, sent, arrived)
-            && case.during(from, arrived, &is_accident)
-        {
-            return Some(Excuse::SessionMoved);
-        }
-        self.is_held(sent, arrived).then_some(Excuse::HeldMessages)
-    }
-
-    /// Whether other nodes have held the message, because the subscriber's node was gone at some time before `until`.
-    fn is_held(&self, sent: &Sent, until: Micros) -> bool {
-        let (case, node) = (self.case, self.case.record.clients[self.client].node);
-        case.losses.iter().any(|it| {
-            it.fault.node() == node
-                && it.began <= until
-                && sent.at <= case.linked_again(&case.members, end(it))
-        })
-    }
-
-    fn excuse_absence(&self, number: u32, sent: &Sent) -> Option<Excuse> {
-        let (case, subscriber) = (self.case, &self.case.record.clients[self.client]);
-        if !subscriber.is_persistent {
-            let route = case.route(sent.node(), subscriber.node);
-            let is_cut = route.len() > 1 && case.were_apart(&route, sent.at, sent.acknowledged()?);
-            return is_cut.then_some(Excuse::CleanSession);
-        }
-        // A will is skipped only in favour of a later connection, and only if that connection could overtake the will.
-        let device = &case.record.clients[sent.client as usize];
-        let next =
-            device.connections.get(device.connections.partition_point(|it| it.opened < sent.at))?;
-        if !is_will(self.stream, number) {
-            return None;
-        }
-        // The will has waited in a session that was not at its node, until the next "online" was retained.
-        let later = self.arrived[number as usize..].iter().flatten().next();
-        if later
-            .is_some_and(|at| self.is_held(sent, *at) || case.has_moved(self.client, sent.at, *at))
-        {
-            return Some(Excuse::ReplacedWill);
-        }
-        let is_overtaken = if device.roams {
-            case.were_apart(&case.members, sent.at, next.opened)
-        } else {
-            let stops = |it: Fault| {
-                it.node() == sent.node()
-                    && (it.ends_process() || matches!(it, Fault::FullDisk { .. }))
-            };
-            case.during(sent.at, next.opened, &stops)
-        };
-        is_overtaken.then_some(Excuse::WillSkipped)
-    }
-
-    fn wrong(&self, verdict: &mut Verdict, check: Check, numbers: &[u32], what: &str) {
+        verdict: &mut Verdict,
+        (check, sign): (Check, &'static str),
+        numbers: &[u32],
+        what: &str,
+    ) {
         if numbers.is_empty() {
             return;
         }
@@ -328,6 +308,13 @@ impl Flow<'_> {
             }
         };
         let violation = case.violation(check, summary, self.stream, numbers, &times);
-        verdict.wrong(numbers.len(), case.at_client(violation, self.client));
+        verdict.wrong(numbers.len(), case.at_client(Violation { sign, ..violation }, self.client));
+    }
+}
+
+fn cover(verdict: &mut Verdict, check: Check, delivery: &Delivery, excuse: Option<Excuse>) {
+    let publisher = &delivery.case.record.clients[delivery.message.sent.client as usize];
+    if delivery.client.is_persistent {
+        verdict.cover(check, delivery.client.roams || publisher.roams, excuse);
     }
 }

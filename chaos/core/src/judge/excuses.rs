@@ -1,179 +1,63 @@
-//! The limits that the docs state. The judge knows no other reason to let a wrong result pass.
+//! The limits of the contract. The judge has no other reason to let a wrong result pass.
 
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Excuse {
+    NoContact,
+    MoveInFault,
+    Clocks,
+    Exposed,
     LostDisk,
-    UnknownFilter,
-    MemoryDurability,
-    FullQueue,
-    RefusingQueue,
-    FullDisk,
-    CleanSession,
-    KilledInExchange,
-    BothSidesOfCut,
-    StopsTooClose,
-    BackBeforeLink,
-    SessionMoved,
-    PublisherMoved,
-    HeldMessages,
-    WillSkipped,
-    ReplacedWill,
-    LateRetained,
-    WrongClock,
-    ShadowTakeover,
-    UnseenWrite,
-    WindowClock,
-    SiteBacklog,
-    OwnDowntime,
-    UndoneChange,
-    SlowHandshake,
-    OpenWindow,
-    OwnBacklog,
+    Rollback,
+    SecondMember,
+    ShadowMerge,
+    DuringFault,
+    Limit,
+    NotCovered,
 }
 
 impl Excuse {
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 11] = [
+        Self::NoContact,
+        Self::MoveInFault,
+        Self::Clocks,
+        Self::Exposed,
         Self::LostDisk,
-        Self::UnknownFilter,
-        Self::MemoryDurability,
-        Self::FullQueue,
-        Self::RefusingQueue,
-        Self::FullDisk,
-        Self::CleanSession,
-        Self::KilledInExchange,
-        Self::BothSidesOfCut,
-        Self::StopsTooClose,
-        Self::BackBeforeLink,
-        Self::SessionMoved,
-        Self::PublisherMoved,
-        Self::HeldMessages,
-        Self::WillSkipped,
-        Self::ReplacedWill,
-        Self::LateRetained,
-        Self::WrongClock,
-        Self::ShadowTakeover,
-        Self::UnseenWrite,
-        Self::WindowClock,
-        Self::SiteBacklog,
-        Self::OwnDowntime,
-        Self::UndoneChange,
-        Self::SlowHandshake,
-        Self::OpenWindow,
-        Self::OwnBacklog,
+        Self::Rollback,
+        Self::SecondMember,
+        Self::ShadowMerge,
+        Self::DuringFault,
+        Self::Limit,
+        Self::NotCovered,
     ];
 
-    /// The limit, in the words of its page. A test finds these words there.
+    /// The path of the contract below the folder of the docs.
+    pub const PAGE: &str = "guarantees.md#the-contract";
+
+    /// The line or term of the contract, with its limit.
     pub fn limit(self) -> &'static str {
-        self.source().1
-    }
-
-    /// The path of the page below the folder of the docs.
-    pub fn page(self) -> &'static str {
-        self.source().0
-    }
-
-    fn source(self) -> (&'static str, &'static str) {
-        const MESSAGES: &str = "guides/one_broker.md#messages";
-        const SUBSCRIPTIONS: &str = "guides/one_broker.md#subscriptions";
         match self {
-            Self::LostDisk => (MESSAGES, "Messages that only a destroyed disk held are lost"),
-            Self::UnknownFilter => {
-                (SUBSCRIPTIONS, "does not keep messages for a filter that it lacks")
+            Self::NoContact => {
+                "Owed: a node that was apart at the SUBACK, or has lost its disk, needs contact first"
             }
-            Self::MemoryDurability => (
-                "guides/durability.md#acknowledgements",
-                "With `\"memory\"`, a power cut can lose acknowledged messages",
-            ),
-            Self::FullQueue => (
-                "guides/overload.md#full-queues",
-                "The node drops the oldest unsent messages of that queue",
-            ),
-            Self::RefusingQueue => (
-                "guides/overload.md#other-policies",
-                "MQTT 5 publishers get 0x97 in PUBACK or PUBREC",
-            ),
-            Self::FullDisk => (
-                "guides/durability.md#full-disks",
-                "refuses or delays only the requests that need the disk",
-            ),
-            Self::CleanSession => {
-                (SUBSCRIPTIONS, "A clean session misses the messages of the other side of a cut")
+            Self::MoveInFault => "Line 3: a session has changed nodes during a fault",
+            Self::Clocks => "Lines 4 and 9: the result is within the error of the clocks",
+            Self::Exposed => "Line 5: the data was exposed on a lost disk",
+            Self::LostDisk => {
+                "Line 5: once, order and the session hold again after the loss of a disk"
             }
-            Self::KilledInExchange => {
-                (MESSAGES, "QoS 2 may arrive twice when a node is killed during the exchange")
+            Self::Rollback => "Line 6: a session was resumed on a disk that was silently put back",
+            Self::SecondMember => "Line 7: a leaf has lost its hub, and a second member has failed",
+            Self::ShadowMerge => "Line 9: shadows merge by their own rule",
+            Self::DuringFault => {
+                "Line 10: during a fault, wills and rules may repeat, wills may yield, and retained values may come early"
             }
-            Self::BothSidesOfCut => (MESSAGES, "when a client was on both sides of a cut"),
-            Self::StopsTooClose => (
-                MESSAGES,
-                "QoS 2 may arrive twice when a second node stops before the first one has caught up",
-            ),
-            Self::BackBeforeLink => (
-                "decisions/0011-sessions-follow-clients.md",
-                "a client returns to its restarted node before that node has a link",
-            ),
-            Self::SessionMoved => (
-                SUBSCRIPTIONS,
-                "When a fault disturbs the move of a session, new messages may overtake older ones",
-            ),
-            Self::PublisherMoved => {
-                (SUBSCRIPTIONS, "Messages of different nodes have no common order")
+            Self::Limit => "Scope: a queue or a disk was at its limit",
+            Self::NotCovered => {
+                "Scope: the contract covers persistent sessions with QoS 1 and 2 on a disk"
             }
-            Self::HeldMessages => {
-                ("decisions/0045-messages-belong-to-receivers.md", "may follow newer messages")
-            }
-            Self::WillSkipped => (
-                "guides/cluster.md#presence",
-                "The old will is published before the new CONNACK, or not at all",
-            ),
-            Self::ReplacedWill => (
-                "guides/one_broker.md#wills-and-presence",
-                "A will never replaces what a later connection of the same client id has retained",
-            ),
-            Self::LateRetained => (
-                SUBSCRIPTIONS,
-                "After a cut, an older retained message may arrive behind a newer one",
-            ),
-            Self::WrongClock => {
-                ("guides/shadows.md#wrong-clocks", "Stamps decide which of two writes is later")
-            }
-            Self::ShadowTakeover => (
-                "guides/shadows.md#the-home-of-a-shadow",
-                "Reports of the device there win over those at the old home",
-            ),
-            Self::UnseenWrite => (
-                "guarantees.md#shadows",
-                "A request replaces only the values that its node has seen",
-            ),
-            Self::WindowClock => {
-                ("reference/rule_sql.md#windows", "at each multiple of the length since 1970 UTC")
-            }
-            Self::SiteBacklog => (
-                "guides/leaves.md#rules",
-                "a backlog gives second results for windows that had closed",
-            ),
-            Self::OwnDowntime => (
-                "guides/health.md#states-and-causes",
-                "After a restart each device has a full limit, and at least 150 s",
-            ),
-            Self::SlowHandshake => (
-                "guides/one_broker.md#clocks-and-releases",
-                "The times of that link's messages are then late by the delay",
-            ),
-            Self::OpenWindow => (
-                "guides/operations.md#removing-a-node-permanently",
-                "open windows of rules, the audit log | The command names them",
-            ),
-            Self::OwnBacklog => (
-                "guides/overload.md#slow-receivers",
-                "A new message waits behind the older messages in the queue of its receiver",
-            ),
-            Self::UndoneChange => (
-                "guides/health.md#three-remedies",
-                "A failure that ends before a full or slow disk has stored it leaves no event",
-            ),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The check of device health: a sensor is down while it is silent and only then, and each failure has one event.
 
-use super::case::{Case, end, time};
+use super::case::{Case, time};
+use super::faults::end;
 use super::{Check, Excuse, Verdict};
 use crate::record::{Look, PATIENCE, SECOND, SILENT_AFTER, Sensor, Stream};
 use crate::scenario::Fault;
@@ -68,7 +69,7 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
                             look.answered,
                             &stops,
                         ) {
-                            verdict.excuse(Check::Health, Excuse::OwnDowntime);
+                            verdict.excuse(Check::Health, Excuse::NotCovered);
                         } else {
                             wrong(
                                 verdict,
@@ -101,19 +102,23 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
                 let next_seen = failures.get(index + 1).map_or(Micros::MAX, |it| it.1);
                 match unmatched.next_if(|at| **at < next_seen.saturating_sub(SILENT_AFTER)) {
                     Some(_) => verdict.right(Check::Health, 1),
-                    None => verdict.excuse(Check::Health, Excuse::UndoneChange),
+                    None => verdict.excuse(Check::Health, Excuse::Limit),
                 }
                 continue;
             }
-            let is_lost =
-                || case.losses.iter().any(|it| it.fault.node() == node && end(it) >= seen);
+            let is_lost = || {
+                case.losses
+                    .iter()
+                    .chain(&case.emptied)
+                    .any(|it| it.fault.node() == node && end(it) >= seen)
+            };
             // The node had no time to store this state.
             let is_cut_short =
                 || case.during(seen, seen + SECOND, &|it| it == Fault::Kill { node });
             if unmatched.next().is_some() {
                 verdict.right(Check::Health, 1);
             } else if is_lost() {
-                verdict.excuse(Check::Health, Excuse::LostDisk);
+                verdict.excuse(Check::Health, Excuse::Exposed);
             } else if !is_cut_short() {
                 wrong(
                     verdict,

@@ -1,8 +1,8 @@
-//! The judge: compares what the clients saw with the promises of the docs.
+//! The judge: compares what the clients saw with the contract in `docs/guarantees.md`. It serves the lab and the simulator.
 //!
 //! ```text
 //!  Record ────┐
-//!  Timeline ──┼─▶ Case ─▶ deliveries, values, windows, sink, health, service ─▶ Verdict
+//!  Timeline ──┼─▶ Case ─▶ deliveries, sessions, values, windows, sink, health, service ─▶ Verdict
 //!  Scenario ──┘
 //! ```
 //! A wrong result is a violation, unless the time line or the record shows the conditions of an [`Excuse`].
@@ -10,11 +10,15 @@
 mod case;
 mod deliveries;
 mod excuses;
+mod faults;
+mod groups;
 mod health;
 mod missing;
 mod moves;
+mod owed;
 mod plants;
 mod service;
+mod sessions;
 mod sink;
 #[cfg(test)]
 mod tests;
@@ -24,6 +28,7 @@ mod windows;
 
 use case::Case;
 pub use excuses::Excuse;
+pub use faults::{AFTERMATH, BACKLOG_PER_MESSAGE, CONTACT};
 pub use plants::Plant;
 pub use verdict::{
     Check, Coverage, Excused, MESSAGES_LISTED_MAX, Outcome, Step, VIOLATIONS_LISTED_MAX, Verdict,
@@ -40,6 +45,7 @@ pub fn judge(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verdi
     let at = record.quiet.unwrap_or(record.began);
     let violation = |check, nodes, summary| Violation {
         check,
+        sign: "",
         at,
         nodes,
         clients: Vec::new(),
@@ -84,11 +90,24 @@ pub fn so_far(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verd
     verdict
 }
 
+/// Judges the lines of the contract. The further checks of [`judge`] need the clients of the lab.
+pub fn contract(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verdict {
+    lines(&Case::new(scenario, timeline, record))
+}
+
+fn lines(case: &Case) -> Verdict {
+    let mut verdict = Verdict::new();
+    deliveries::check(case, &mut verdict);
+    groups::check(case, &mut verdict);
+    sessions::check(case, &mut verdict);
+    values::check(case, &mut verdict);
+    sink::check_copies(case, &mut verdict);
+    verdict
+}
+
 fn all_checks(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verdict {
     let case = Case::new(scenario, timeline, record);
-    let mut verdict = Verdict::new();
-    deliveries::check(&case, &mut verdict);
-    values::check(&case, &mut verdict);
+    let mut verdict = lines(&case);
     windows::check(&case, &mut verdict);
     sink::check(&case, &mut verdict);
     health::check(&case, &mut verdict);
@@ -100,6 +119,7 @@ fn all_checks(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verd
             1,
             Violation {
                 check: Check::Nodes,
+                sign: "",
                 at: crash.at,
                 nodes,
                 clients: Vec::new(),

@@ -1,97 +1,131 @@
-//! Finds the messages that the move of a session has touched. A fault near a move excuses only these messages.
+//! The way of a session: the nodes that may have had a part of it, and the times in which lines 3, 5 and 6 limit its promises.
 //!
-//! The deliveries themselves show how long a move or a cut has lasted. For example, a node has learnt of a move when a message that it
-//! has accepted afterwards reaches the client.
+//! A fault counts only if it touches the nodes of the session or of the message. So a session has one way for each publishing node.
 
-use std::collections::BTreeMap;
+use super::Excuse;
+use super::case::Case;
+use super::faults::{CONTACT, Span, end, is_stop, span};
+use crate::record::{Client, Connection, Nodes, only};
+use crate::timeline::{Episode, Micros};
 
-use super::case::{Case, end};
-use crate::record::{Client, ClientIndex, Connection, Kind, SECOND, Sent};
-use crate::scenario::{Fault, NodeIndex};
-use crate::timeline::Micros;
-
-/// The time in which nodes store an acknowledgement, or confirm a move.
-const SETTLE: Micros = SECOND;
-
-#[derive(Debug, Clone, Copy)]
-struct Move {
-    left: Micros,
-    arrived: Micros,
+#[derive(Debug, Default)]
+pub(super) struct Way {
+    /// The last places, and the time since which the session is there.
+    present: (Nodes, Micros),
+    earlier: Vec<(Nodes, Span)>,
+    troubles: Vec<(Excuse, Span)>,
 }
 
-pub(super) struct Moves {
-    /// For each client, by the time of leaving.
-    all: Vec<Vec<Move>>,
-    /// For each subscriber and publishing node: when each message was sent that was the newest at its arrival, and when it arrived.
-    news: BTreeMap<(ClientIndex, NodeIndex), Vec<(Micros, Micros)>>,
-    /// The keys of `news` for the subscribers that stay at a member, and the members.
-    witnesses: Vec<(ClientIndex, NodeIndex)>,
+enum Event<'a> {
+    Connected(&'a Connection),
+    Unanswered(&'a Connection),
+    Fault(&'a Episode),
 }
 
-impl Moves {
-    pub fn of(case: &Case) -> Self {
-        let (record, mut news) = (case.record, BTreeMap::<_, Vec<(Micros, Micros)>>::new());
-        for arrival in &record.arrivals {
-            let stream = &record.streams[arrival.stream as usize];
-            let sent = stream.sent.get(arrival.number as usize);
-            let Some(sent) = sent.filter(|_| stream.kind == Kind::Plain) else { continue };
-            let known = news.entry((arrival.client as usize, sent.node())).or_default();
-            if known.last().is_none_or(|(newest, _)| *newest < sent.at) {
-                known.push((sent.at, arrival.at));
+impl Way {
+    /// `origins` have accepted the messages. Without any, this is the way of the session alone.
+    pub fn new(case: &Case, client: &Client, origins: Nodes) -> Self {
+        let mut events: Vec<_> =
+            case.episodes.iter().map(|it| (it.began, Event::Fault(it))).collect();
+        events.extend(client.connections.iter().map(|it| (it.asked, Event::Connected(it))));
+        events.extend(client.attempts.iter().map(|it| (it.asked, Event::Unanswered(it))));
+        events.sort_by_key(|it| it.0);
+        let mut way = Self { present: (only(client.node), 0), ..Self::default() };
+        for (at, event) in events {
+            match event {
+                Event::Connected(it) if way.present.0 != only(it.node) => {
+                    way.change(case, origins, only(it.node), span(at, it.opened));
+                }
+                Event::Unanswered(it) if way.present.0 != only(it.node) => {
+                    way.change(
+                        case,
+                        origins,
+                        way.present.0 | only(it.node),
+                        span(at, it.ended.unwrap_or(at)),
+                    );
+                }
+                Event::Fault(it) if case.is_loss(it) => way.lose(case, client, origins, it),
+                Event::Fault(it) if is_stop(it.fault) => way.hand_over(case, origins, it),
+                _ => {}
             }
         }
-        let is_witness = |(client, node): &(ClientIndex, NodeIndex)| {
-            let client = &record.clients[*client];
-            let are_members = [client.node, *node].iter().all(|it| case.hub(*it).is_none());
-            client.is_persistent && !client.roams && are_members
+        way
+    }
+
+    pub fn places(&self, during: Span) -> Nodes {
+        let present = if self.present.1 <= during.until { self.present.0 } else { 0 };
+        self.earlier.iter().filter(|it| it.1.meets(during)).fold(present, |all, it| all | it.0)
+    }
+
+    /// The line that suspends once, order and session present at some moment of this time.
+    pub fn trouble(&self, during: Span) -> Option<Excuse> {
+        self.troubles.iter().find(|it| it.1.meets(during)).map(|it| it.0)
+    }
+
+    pub fn has(&self, excuse: Excuse, during: Span) -> bool {
+        self.troubles.iter().any(|it| it.0 == excuse && it.1.meets(during))
+    }
+
+    /// The earlier nodes keep a part of the session until they have had contact, and no fault lasts.
+    fn change(&mut self, case: &Case, origins: Nodes, to: Nodes, during: Span) -> Micros {
+        let nodes = case.faults.route(self.places(during) | to | origins);
+        let mut over = case.faults.passed_on(nodes, during.until);
+        if let Some(fault) = case.faults.lasting(nodes, span(during.from, over)) {
+            over = over.max(fault.until);
+            self.troubles.push((Excuse::MoveInFault, fault));
+            for (_, open) in self.earlier.iter_mut().filter(|it| it.1.meets(during)) {
+                open.until = open.until.max(over);
+            }
+        }
+        let (left, since) = std::mem::replace(&mut self.present, (to, during.from));
+        self.earlier.push((left, span(since, over)));
+        over
+    }
+
+    /// Any member may take the sessions of a member that stops, or keep messages for those of a lost disk.
+    fn hand_over(&mut self, case: &Case, origins: Nodes, episode: &Episode) {
+        let (members, at) = (case.faults.members, episode.began);
+        let node = only(episode.fault.node()) & members;
+        if self.places(span(at, at)) & node != 0 && members != node {
+            let to = if self.present.0 & node == 0 { self.present.0 } else { members };
+            let over = self.change(case, origins, to, span(at, end(episode)));
+            self.earlier.push((to | node, span(at, over)));
+        }
+    }
+
+    fn lose(&mut self, case: &Case, client: &Client, origins: Nodes, loss: &Episode) {
+        let (node, members) = (loss.fault.node(), case.faults.members);
+        let (source, since) = loss.backup.map_or((node, loss.began), |it| (it.of, it.at));
+        let (disks, holds) = (only(node) | only(source), span(loss.began, end(loss)));
+        let places = self.places(span(since, Case::gone(loss)));
+        let until =
+            case.faults.lasting(members | disks | places | origins, holds).unwrap_or(holds).until;
+        // A restored hub sends the messages of its backup again, whether or not it has a standby.
+        let keepers = if loss.backup.is_some() {
+            case.faults.route(places | origins)
+        } else {
+            case.keepers(places | origins)
         };
-        let witnesses = news.keys().copied().filter(is_witness).collect();
-        Self { all: record.clients.iter().map(|it| moves_of(case, it)).collect(), news, witnesses }
+        if keepers & disks != 0 {
+            self.troubles.push((Excuse::LostDisk, span(since, until)));
+        }
+        if places & disks == 0 {
+            return;
+        }
+        self.hand_over(case, origins, loss);
+        self.earlier
+            .push((if disks & members == 0 { disks } else { members }, span(loss.began, until)));
+        let later =
+            &client.connections[client.connections.partition_point(|it| it.asked < loss.began)..];
+        let early = &later[..later.partition_point(|it| it.asked <= until).max(1).min(later.len())];
+        let resumed =
+            early.iter().position(|it| it.node == node).filter(|it| later[*it].session_present);
+        if let Some(resumed) = resumed.filter(|_| loss.backup.is_some_and(|it| it.is_silent)) {
+            let renewed = later[resumed..].iter().find(|it| !it.session_present);
+            self.troubles.push((
+                Excuse::Rollback,
+                span(since, renewed.map_or(Micros::MAX, |it| it.opened + CONTACT)),
+            ));
+        }
     }
-
-    /// Whether a message may have passed an earlier node of the session, before it arrived.
-    pub fn has_detour(&self, client: ClientIndex, sent: &Sent, arrived: Micros) -> bool {
-        let (before, _) = self.around(client, arrived);
-        before.last().is_some_and(|last| {
-            sent.at <= self.heard((client, sent.node()), last.arrived).saturating_add(SETTLE)
-        })
-    }
-
-    /// When the client may meet a second copy of a message that has arrived at `first`. That needs a detour, or a move while some
-    /// members are not in touch.
-    pub fn second_copy(&self, client: ClientIndex, sent: &Sent, first: Micros) -> Option<Micros> {
-        let (_, after) = self.around(client, first);
-        let next = after.first().filter(|next| {
-            let heard = self.witnesses.iter().map(|witness| self.heard(*witness, sent.at));
-            next.left <= heard.fold(first, Micros::max).saturating_add(SETTLE)
-        });
-        next.map(|next| next.arrived).or(self.has_detour(client, sent, first).then_some(first))
-    }
-
-    fn around(&self, client: ClientIndex, at: Micros) -> (&[Move], &[Move]) {
-        let moves = &self.all[client];
-        moves.split_at(moves.partition_point(|it| it.left <= at))
-    }
-
-    /// When a subscriber first got a message that a node had accepted at `since` or later.
-    fn heard(&self, key: (ClientIndex, NodeIndex), since: Micros) -> Micros {
-        let news = self.news.get(&key).map_or(&[][..], Vec::as_slice);
-        news.get(news.partition_point(|(sent, _)| *sent < since)).map_or(Micros::MAX, |it| it.1)
-    }
-}
-
-/// A CONNECT at another node moves a session, also without an answer. So does a drain or an orderly stop of the session's node.
-fn moves_of(case: &Case, client: &Client) -> Vec<Move> {
-    let mut visits: Vec<&Connection> = client.connections.iter().chain(&client.attempts).collect();
-    visits.sort_by_key(|it| it.opened);
-    let between = |pair: &[&Connection]| {
-        let (left, arrived) = (pair[0].ended.unwrap_or(pair[1].opened), pair[1].opened);
-        let is_handed_over = case.episodes.iter().any(|it| {
-            matches!(it.fault, Fault::Drain { node, .. } | Fault::Restart { node } if node == pair[0].node)
-                && it.began <= arrived
-                && end(it) >= left
-        });
-        (is_handed_over || pair[0].node != pair[1].node).then_some(Move { left, arrived })
-    };
-    visits.windows(2).filter_map(between).collect()
 }

@@ -2,9 +2,10 @@
 
 use outpost_model::counted;
 
-use super::case::{Case, end, time};
+use super::case::{Case, time};
+use super::faults::{end, span};
 use super::{Check, Excuse, Verdict, Violation};
-use crate::record::{Answer, Arrival, PATIENCE, SECOND, Sent};
+use crate::record::{Answer, Arrival, PATIENCE, SECOND, Sent, only};
 use crate::scenario::{Fault, NodeIndex};
 use crate::timeline::Micros;
 
@@ -59,12 +60,12 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
 }
 
 fn excuse_refusal(case: &Case, sent: &Sent, at: Micros) -> Option<Excuse> {
-    let places = case.places(sent.client as usize, sent.at, at);
-    let is_full = |fault| matches!(fault, Fault::FullDisk { node } if places.contains(&node));
+    let places = case.way(sent.client as usize, 0).places(span(sent.at, at));
+    let is_full = |fault| matches!(fault, Fault::FullDisk { node } if places & only(node) != 0);
     if case.during(sent.at.saturating_sub(PATIENCE), at, &is_full) {
-        return Some(Excuse::FullDisk);
+        return Some(Excuse::Limit);
     }
-    case.record.has_refusing_queues.then_some(Excuse::RefusingQueue)
+    case.record.has_refusing_queues.then_some(Excuse::Limit)
 }
 
 /// Whether the node's subscriber has got older messages all the time, and at least one each second.
@@ -128,12 +129,12 @@ fn check_gap(case: &Case, verdict: &mut Verdict, node: NodeIndex, from: Micros, 
     };
     if idle.1 - idle.0 <= patience {
         if is_full {
-            verdict.excuse(Check::Service, Excuse::FullDisk);
+            verdict.excuse(Check::Service, Excuse::Limit);
         }
-    } else if case.record.has_refusing_queues && is_refusing() {
-        verdict.excuse(Check::Service, Excuse::RefusingQueue);
-    } else if has_read_backlog(case, node, idle) {
-        verdict.excuse(Check::Service, Excuse::OwnBacklog);
+    } else if (case.record.has_refusing_queues && is_refusing())
+        || has_read_backlog(case, node, idle)
+    {
+        verdict.excuse(Check::Service, Excuse::Limit);
     } else {
         let summary = format!(
             "{} ran, and delivered no message of its own clients from {} to {}",
@@ -143,6 +144,7 @@ fn check_gap(case: &Case, verdict: &mut Verdict, node: NodeIndex, from: Micros, 
         );
         let mut violation = Violation {
             check: Check::Service,
+            sign: "",
             at: idle.0,
             nodes: vec![node],
             clients: Vec::new(),

@@ -1,6 +1,6 @@
 //! Each check on a small record: once as a sound run, then falsified, then with the conditions of each excuse.
 
-mod moves;
+mod contract;
 mod run;
 mod steps;
 mod windows;
@@ -54,7 +54,7 @@ fn no_cut_kill_or_full_disk_excuses_a_lost_message() {
     run.record.acknowledges_from_memory = true;
     run.timeline.episodes.truncate(1);
     run.fault(Fault::Kill { node: A }, 112, 113);
-    run.expect(Check::Delivery, 1, &[(Excuse::MemoryDurability, 2)]);
+    run.expect(Check::Delivery, 1, &[(Excuse::NotCovered, 2)]);
 }
 
 #[test]
@@ -66,26 +66,27 @@ fn a_lost_disk_excuses_only_what_that_disk_alone_held() {
         run.fault(Fault::LoseDisk { node }, at, at + 1);
         run
     };
-    lose(A, 125, &[0]).expect(Check::Delivery, 0, &[(Excuse::LostDisk, 2)]);
+    lose(A, 122, &[0]).expect(Check::Delivery, 1, &[(Excuse::Exposed, 1)]);
+    lose(A, 125, &[0]).expect(Check::Delivery, 2, &[]);
     lose(C, 125, &[0]).expect(Check::Delivery, 2, &[]);
     // Message 2 has passed the disk, so message 1 was lost in another way.
     lose(A, 125, &[0, 2]).expect(Check::Delivery, 1, &[]);
     lose(B, 125, &[0, 2]).expect(Check::Delivery, 1, &[]);
     // The publisher's node must hold the later messages for the subscriber of the lost node.
-    lose(B, 105, &[]).expect(Check::Delivery, 2, &[(Excuse::LostDisk, 1)]);
-    // An empty node has 15 s to learn the filters, and its first delivered message shows that it has them.
-    lose(A, 98, &[]).expect(Check::Delivery, 1, &[(Excuse::UnknownFilter, 2)]);
-    lose(A, 98, &[0, 2]).expect(Check::Delivery, 1, &[]);
+    lose(B, 105, &[]).expect(Check::Delivery, 2, &[(Excuse::Exposed, 1)]);
+    // An empty node needs contact to learn the filters.
+    lose(A, 98, &[]).expect(Check::Delivery, 1, &[(Excuse::NoContact, 2)]);
 }
 
 #[test]
 fn the_disk_of_a_hub_excuses_a_message_in_custody_only_without_a_standby() {
     let mut run = Run::new();
     run.flow(LEAF, B, 1);
+    run.fault(cut(A, B), 95, 125);
     run.fault(Fault::LoseDisk { node: A }, 125, 126);
     run.expect(Check::Delivery, 3, &[]);
     [B, C].into_iter().for_each(|node| run.scenario.nodes[node].behind_nat = true);
-    run.expect(Check::Delivery, 0, &[(Excuse::LostDisk, 3)]);
+    run.expect(Check::Delivery, 0, &[(Excuse::Exposed, 3)]);
 }
 
 #[test]
@@ -96,12 +97,12 @@ fn a_full_queue_excuses_only_the_drops_that_a_node_on_the_way_has_counted() {
         run.record.drops.push(Dropped { node, at: s(at), count });
         run
     };
-    with(B, 130, 2).expect(Check::Delivery, 1, &[(Excuse::FullQueue, 2)]);
-    with(A, 105, 9).expect(Check::Delivery, 2, &[(Excuse::FullQueue, 1)]);
+    with(B, 130, 2).expect(Check::Delivery, 1, &[(Excuse::Limit, 2)]);
+    with(A, 105, 9).expect(Check::Delivery, 2, &[(Excuse::Limit, 1)]);
     with(C, 130, 9).expect(Check::Delivery, 3, &[]);
     let mut at_both = with(B, 130, 1);
     at_both.record.drops.push(Dropped { node: A, at: s(105), count: 1 });
-    at_both.expect(Check::Delivery, 1, &[(Excuse::FullQueue, 2)]);
+    at_both.expect(Check::Delivery, 1, &[(Excuse::Limit, 2)]);
 }
 
 #[test]
@@ -109,12 +110,12 @@ fn a_clean_session_may_miss_messages_only_across_a_cut() {
     let mut run = Run::new();
     let (stream, subscriber) = run.flow(A, B, 1);
     run.record.clients[subscriber].is_persistent = false;
-    run.record.clients[subscriber].connections[0].subscribed = Some(s(105));
+    run.record.clients[subscriber].subscriptions[0].granted = Some(s(105));
     run.arrive_in_time(stream, subscriber, &[2]);
     run.fault(cut(A, C), 108, 112);
     run.expect(Check::Delivery, 1, &[]);
     run.fault(cut(A, B), 108, 112);
-    run.expect(Check::Delivery, 0, &[(Excuse::CleanSession, 1)]);
+    run.expect(Check::Delivery, 0, &[(Excuse::NotCovered, 1)]);
 }
 
 #[test]
@@ -146,18 +147,18 @@ fn qos_2_comes_once_unless_a_client_moves_during_a_fault() {
     repeat(2, true, &[(Fault::Kill { node: B }, 121)]).expect(
         Check::Once,
         0,
-        &[(Excuse::KilledInExchange, 1)],
+        &[(Excuse::MoveInFault, 1)],
     );
     let slow = |millis| repeat(2, true, &[(Fault::SlowDisk { node: B, millis }, 121)]);
-    slow(100).expect(Check::Once, 1, &[]);
-    slow(500).expect(Check::Once, 0, &[(Excuse::BothSidesOfCut, 1)]);
-    repeat(2, true, &[(cut(B, C), 121)]).expect(Check::Once, 0, &[(Excuse::BothSidesOfCut, 1)]);
-    repeat(2, true, &[(restart(A), 121), (restart(B), 125)]).expect(
+    slow(500).expect(Check::Once, 0, &[(Excuse::MoveInFault, 1)]);
+    repeat(2, true, &[(cut(B, C), 121)]).expect(Check::Once, 0, &[(Excuse::MoveInFault, 1)]);
+    repeat(2, true, &[(restart(A), 121), (restart(B), 125)]).expect(Check::Once, 1, &[]);
+    repeat(2, true, &[(restart(A), 121), (restart(B), 121)]).expect(
         Check::Once,
         0,
-        &[(Excuse::StopsTooClose, 1)],
+        &[(Excuse::MoveInFault, 1)],
     );
-    repeat(2, true, &[(restart(C), 128)]).expect(Check::Once, 0, &[(Excuse::BackBeforeLink, 1)]);
+    repeat(2, true, &[(restart(C), 128)]).expect(Check::Once, 1, &[]);
     assert_eq!(
         repeat(2, false, &[]).verdict().violations[0].messages,
         [
@@ -181,7 +182,7 @@ fn order_holds_unless_a_session_moves_or_gets_held_messages() {
     run.fault(cut(A, B), 105, 120);
     run.expect(Check::Order, 1, &[]);
     run.fault(Fault::LoseDisk { node: B }, 105, 108);
-    run.expect(Check::Order, 0, &[(Excuse::HeldMessages, 1)]);
+    run.expect(Check::Order, 0, &[(Excuse::LostDisk, 1)]);
     let (mut run, _) = swapped();
     // The publisher has sent the message again on its next connection.
     run.moves(0, A, 121);
@@ -195,18 +196,18 @@ fn order_holds_unless_a_session_moves_or_gets_held_messages() {
     run.fault(Fault::Restart { node: B }, 112, 114);
     run.expect(Check::Order, 1, &[]);
     run.fault(cut(A, B), 113, 116);
-    run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
+    run.expect(Check::Order, 0, &[(Excuse::MoveInFault, 1)]);
     // A CONNECT without an answer moves the session too.
     let client = &mut run.record.clients[subscriber];
     client.attempts = client.connections.split_off(1);
-    run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
+    run.expect(Check::Order, 0, &[(Excuse::MoveInFault, 1)]);
     // A cut keeps an old move open.
     let (mut run, subscriber) = swapped();
     run.moves(subscriber, C, 60);
     run.expect(Check::Order, 1, &[]);
     run.fault(cut(A, B), 59, 105);
     run.record.arrivals[0].at = s(110);
-    run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
+    run.expect(Check::Order, 0, &[(Excuse::MoveInFault, 1)]);
 }
 
 #[test]
@@ -254,19 +255,19 @@ fn a_will_comes_before_the_next_online_and_never_for_an_open_connection() {
     presence(&[0, 1, 2], 1).expect(Check::Presence, 1, &[]);
     presence(&[0, 1, 2, 3], 3).expect(Check::Presence, 1, &[]);
     let mut run = presence(&[0, 2], 2);
-    run.fault(cut(A, B), 105, 115);
+    run.fault(cut(A, C), 105, 115);
     run.expect(Check::Presence, 1, &[]);
     run.fault(Fault::Kill { node: A }, 110, 118);
-    run.expect(Check::Presence, 0, &[(Excuse::WillSkipped, 1)]);
+    run.expect(Check::Presence, 0, &[(Excuse::DuringFault, 1)]);
     let mut run = presence(&[0, 2], 2);
     run.fault(Fault::LoseDisk { node: C }, 105, 108);
     run.expect(Check::Presence, 1, &[]);
     run.fault(Fault::LoseDisk { node: B }, 105, 120);
-    run.expect(Check::Presence, 0, &[(Excuse::ReplacedWill, 1)]);
+    run.expect(Check::Presence, 0, &[(Excuse::DuringFault, 1)]);
     let mut run = presence(&[0, 2, 1, 2], 2);
     run.expect(Check::Presence, 1, &[]);
     run.fault(cut(A, B), 105, 115);
-    run.expect(Check::Presence, 0, &[(Excuse::LateRetained, 1)]);
+    run.expect(Check::Presence, 0, &[(Excuse::DuringFault, 1)]);
 }
 
 /// Write 0 at A at 100 s, and write 1 at B at 110 s.
@@ -300,7 +301,7 @@ fn all_nodes_end_with_the_last_write() {
 
         let mut run = two_writes(kind, [Some(0); 3]);
         run.fault(Fault::Clock { node: A, seconds: 30 }, 95, 105);
-        run.expect(check, 0, &[(Excuse::WrongClock, 1)]);
+        run.expect(check, 0, &[(Excuse::Clocks, 1)]);
         for (at, is_cut, wrong, excused) in
             [(111, false, 0, 1), (150, false, 1, 0), (150, true, 0, 1)]
         {
@@ -309,7 +310,7 @@ fn all_nodes_end_with_the_last_write() {
                 run.fault(cut(A, B), 105, 150);
             }
             run.fault(Fault::LoseDisk { node: B }, at, at + 1);
-            run.expect(check, wrong, &[(Excuse::LostDisk, 1)][..excused]);
+            run.expect(check, wrong, &[(Excuse::Exposed, 1)][..excused]);
         }
     }
 }
@@ -322,7 +323,7 @@ fn a_value_outlasts_only_a_removal_in_a_shadow_across_a_cut() {
         run.fault(cut(A, B), 108, 130);
         run.expect(check, 1, &[]);
         run.timeline.episodes[0].began = s(90);
-        let excuses = &[(Excuse::UnseenWrite, 1)][..usize::from(kind == Kind::Shadow)];
+        let excuses = &[(Excuse::ShadowMerge, 1)][..usize::from(kind == Kind::Shadow)];
         run.expect(check, excuses.is_empty().into(), excuses);
     }
 }
@@ -334,7 +335,7 @@ fn shadows_have_one_version_and_a_takeover_may_keep_an_older_report() {
     run.moves(0, B, 105);
     run.expect(Check::Shadows, 1, &[]);
     run.fault(cut(A, B), 90, 130);
-    run.expect(Check::Shadows, 0, &[(Excuse::ShadowTakeover, 1)]);
+    run.expect(Check::Shadows, 0, &[(Excuse::ShadowMerge, 1)]);
     run.record.finals[A].versions.push(("t".to_owned(), 7));
     run.record.finals[B].versions.push(("t".to_owned(), 8));
     assert_eq!(
@@ -353,7 +354,7 @@ fn the_last_message_at_a_subscriber_is_the_retained_one() {
         run.record.drops.push(Dropped { node: LEAF, at: s(131), count: 1 });
         run.expect(Check::Retained, wrong, &[]);
         run.record.drops[0].node = C;
-        run.expect(Check::Retained, 0, &[(Excuse::FullQueue, 1)][..wrong as usize]);
+        run.expect(Check::Retained, 0, &[(Excuse::Limit, 1)][..wrong as usize]);
     }
 }
 
@@ -411,7 +412,7 @@ fn a_device_is_down_while_it_is_silent_and_has_one_event() {
     run.fault(Fault::FullDisk { node: B }, 104, 140);
     run.expect(Check::Health, 1, &[]);
     run.fault(Fault::FullDisk { node: A }, 104, 140);
-    run.expect(Check::Health, 0, &[(Excuse::UndoneChange, 1)]);
+    run.expect(Check::Health, 0, &[(Excuse::Limit, 1)]);
     sensor(&noticed, &[(106, "a:1"), (107, "a:2"), (108, "a:3")]).expect(Check::Health, 1, &[]);
     let run = sensor(&[(103, true)], &[]);
     assert_eq!(
@@ -425,7 +426,7 @@ fn a_device_is_down_while_it_is_silent_and_has_one_event() {
         "sensor was not down at 116.000 s, although it was silent since 102.010 s"
     );
     run.fault(Fault::Restart { node: A }, 103, 104);
-    run.expect(Check::Health, 0, &[(Excuse::OwnDowntime, 1)]);
+    run.expect(Check::Health, 0, &[(Excuse::NotCovered, 1)]);
 }
 
 #[test]
@@ -456,7 +457,7 @@ fn a_running_node_serves_its_clients_whatever_other_nodes_do() {
     idle(&[(Fault::FullDisk { node: A }, 102, 120)]).expect(
         Check::Service,
         0,
-        &[(Excuse::FullDisk, 1)],
+        &[(Excuse::Limit, 1)],
     );
 }
 
@@ -478,7 +479,7 @@ fn only_a_steady_backlog_of_older_messages_may_delay_local_ones() {
         (run.record.began, run.record.quiet) = (s(100), Some(s(122)));
         run
     };
-    reading(50, 121).expect(Check::Service, 0, &[(Excuse::OwnBacklog, 1)]);
+    reading(50, 121).expect(Check::Service, 0, &[(Excuse::Limit, 1)]);
     reading(50, 115).expect(Check::Service, 1, &[]);
     reading(102, 121).expect(Check::Service, 1, &[]);
 }
@@ -495,11 +496,11 @@ fn a_refusal_needs_a_full_disk_or_a_policy() {
     for (code, node, wrong) in [(0x97, A, 0), (0x97, B, 1), (0x80, A, 1)] {
         let mut run = refused(code);
         run.fault(Fault::FullDisk { node }, 105, 115);
-        run.expect(Check::Service, wrong, &[(Excuse::FullDisk, 1)][wrong as usize..]);
+        run.expect(Check::Service, wrong, &[(Excuse::Limit, 1)][wrong as usize..]);
     }
     let mut run = refused(0x97);
     run.record.has_refusing_queues = true;
-    run.expect(Check::Service, 0, &[(Excuse::RefusingQueue, 1)]);
+    run.expect(Check::Service, 0, &[(Excuse::Limit, 1)]);
 }
 
 #[test]
@@ -555,7 +556,7 @@ fn latencies_are_those_of_the_asked_time() {
 }
 
 #[test]
-fn each_excuse_quotes_its_page_and_the_reference_lists_it() {
+fn the_reference_lists_each_excuse_and_each_planted_bug() {
     let read = |page: &str| {
         let text =
             std::fs::read_to_string(format!("{}/../../docs/{page}", env!("CARGO_MANIFEST_DIR")))
@@ -564,10 +565,8 @@ fn each_excuse_quotes_its_page_and_the_reference_lists_it() {
     };
     let reference = read("reference/chaos_checks.md");
     for excuse in Excuse::ALL {
-        let page = excuse.page().split('#').next().unwrap();
-        assert!(read(page).contains(excuse.limit()), "{page} no longer states: {}", excuse.limit());
         assert!(
-            reference.contains(&format!("[`{}`]", serde_json::json!(excuse).as_str().unwrap())),
+            reference.contains(&format!("| `{}` |", serde_json::json!(excuse).as_str().unwrap())),
             "{excuse:?}"
         );
     }

@@ -1,15 +1,14 @@
 //! The checks of the state that stays: retained messages, the status of devices, and shadows.
 
-use super::case::{Case, RELINK, TRANSIT, end, name, time};
+use super::case::{Case, Message, name, time};
+use super::faults::{end, span};
 use super::{Check, Excuse, Verdict, Violation};
-use crate::record::{Answer, Final, Kind, REMOVED, SECOND, Sent, Stream, StreamIndex};
-use crate::scenario::{Fault, NodeIndex};
+use crate::record::{Answer, Final, Kind, REMOVED, SECOND, Sent, Stream, StreamIndex, only};
+use crate::scenario::NodeIndex;
 use crate::timeline::Micros;
 
 /// Writes at two nodes within this time have no order, because each node stamps by its own clock.
 const SAME_TIME: Micros = SECOND / 10;
-/// A node follows a wall clock that has jumped once the clock has run steadily for a minute.
-const CLOCK_TRUSTED: Micros = 60 * SECOND + RELINK;
 
 pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     let record = case.record;
@@ -26,7 +25,7 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
             let shows =
                 || format!("{} has {} of {}", case.node(node), shown(stream, found), stream.topic);
             if !stream.reaches(case.scenario, node) {
-                if found.is_some() {
+                if found.is_some() && stream.audience.is_none() {
                     wrong(
                         case,
                         verdict,
@@ -50,7 +49,7 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
                     wrong(case, verdict, check, summary, stream, &[there, found], node);
                 }
                 (other, _) if other != node => verdict.right(check, 1),
-                _ => match newer(case, stream, found) {
+                _ => match newer(case, index, found) {
                     Ok(None) => verdict.right(check, 1),
                     Ok(Some(excuse)) => verdict.excuse(check, excuse),
                     Err(due) => {
@@ -77,15 +76,16 @@ fn shown(stream: &Stream, value: Option<u32>) -> String {
 }
 
 /// The acknowledged write that should have replaced the found value, or the excuse for its absence.
-fn newer(case: &Case, stream: &Stream, found: Option<u32>) -> Result<Option<Excuse>, u32> {
+fn newer(case: &Case, index: StreamIndex, found: Option<u32>) -> Result<Option<Excuse>, u32> {
+    let stream = &case.record.streams[index];
     let writes = || stream.sent.iter().zip(0_u32..);
-    let mut best = newer_than(case, stream, found);
+    let mut best = newer_than(case, index, found);
     if found.is_none() {
         // Any removal can be the cause of an absent value.
         for (_, number) in
             writes().filter(|it| it.0.removes && !matches!(it.0.answer, Answer::Refused(..)))
         {
-            match newer_than(case, stream, Some(number)) {
+            match newer_than(case, index, Some(number)) {
                 Ok(None) => return Ok(None),
                 Ok(excuse) => best = Ok(excuse),
                 Err(_) => {}
@@ -95,7 +95,8 @@ fn newer(case: &Case, stream: &Stream, found: Option<u32>) -> Result<Option<Excu
     best
 }
 
-fn newer_than(case: &Case, stream: &Stream, found: Option<u32>) -> Result<Option<Excuse>, u32> {
+fn newer_than(case: &Case, index: StreamIndex, found: Option<u32>) -> Result<Option<Excuse>, u32> {
+    let stream = &case.record.streams[index];
     let old = found.and_then(|number| stream.sent.get(number as usize));
     if let (Kind::Presence, Some(number)) = (stream.kind, found) {
         // The will of a connection that is still open.
@@ -106,18 +107,24 @@ fn newer_than(case: &Case, stream: &Stream, found: Option<u32>) -> Result<Option
             return Err(number - 1);
         }
     }
-    let mut excused = None;
+    let (mut excused, messages) = (None, &case.messages[index]);
+    let old = found.and_then(|number| messages.get(number as usize));
     for (number, new) in
-        stream.sent.iter().enumerate().rev().filter(|it| it.1.acknowledged().is_some())
+        messages.iter().enumerate().rev().filter(|it| it.1.sent.acknowledged().is_some())
     {
         let is_later = old.is_none_or(|old| {
+            let is_one_node = (old.origins | new.origins).is_power_of_two();
             let is_in_order = stream.kind == Kind::Presence
-                || (stream.kind == Kind::Retained && old.client == new.client);
-            let margin = if old.node == new.node { 0 } else { SAME_TIME };
+                || (stream.kind == Kind::Retained
+                    && old.sent.client == new.sent.client
+                    && is_one_node
+                    && old.sent.acknowledged().is_some()
+                    && old.last_sent <= new.sent.at);
+            let margin = if is_one_node { 0 } else { SAME_TIME };
             if is_in_order {
                 Some(number as u32) > found
             } else {
-                old.acknowledged().is_some_and(|at| at + margin < new.at)
+                old.answered.saturating_add(margin) < new.sent.at
             }
         });
         if is_later {
@@ -127,65 +134,60 @@ fn newer_than(case: &Case, stream: &Stream, found: Option<u32>) -> Result<Option
     Ok(excused)
 }
 
-fn excuse(case: &Case, stream: &Stream, old: Option<&Sent>, new: &Sent) -> Option<Excuse> {
-    let (acknowledged, is_shadow) = (new.acknowledged()?, stream.kind == Kind::Shadow);
-    let everywhere: Vec<NodeIndex> = case.members.iter().copied().chain([new.node()]).collect();
+/// Line 9: why an acknowledged write may be missing, or may have lost against an older one.
+fn excuse(case: &Case, stream: &Stream, old: Option<&Message>, new: &Message) -> Option<Excuse> {
+    let (faults, is_shadow) = (&case.faults, stream.kind == Kind::Shadow);
+    let everywhere = faults.members | new.origins;
     for loss in &case.losses {
         // A shadow's home stores the write, and any node with the shadow can be its home.
         let node = loss.fault.node();
-        let is_holder = node == new.node() || (is_shadow && stream.reaches(case.scenario, node));
-        let others: Vec<NodeIndex> = everywhere.iter().copied().chain([node]).collect();
-        let is_alone = !case.members.iter().any(|it| *it != node)
+        let is_holder =
+            new.origins & only(node) != 0 || (is_shadow && stream.reaches(case.scenario, node));
+        let is_alone = faults.members == only(node)
             || !(0..case.scenario.nodes.len())
                 .any(|it| it != node && stream.reaches(case.scenario, it));
-        let is_only_there = is_alone
-            || acknowledged + TRANSIT > loss.began
-            || case.linked_again(&others, acknowledged.saturating_sub(RELINK - TRANSIT))
-                > loss.began;
-        if is_holder && new.at <= end(loss) && is_only_there {
-            match loss.fault {
-                Fault::Kill { .. } => return Some(Excuse::MemoryDurability),
-                _ if loss.lost_data => return Some(Excuse::LostDisk),
-                _ => {}
-            }
+        let is_only_there =
+            is_alone || faults.contact(everywhere | only(node), new.answered) > loss.began;
+        let is_before = new.sent.at <= Case::gone(loss) + SAME_TIME || new.precedes(case, loss);
+        if is_holder && is_before && is_only_there && new.answered >= Case::backup_of(loss) {
+            return Some(Case::excuse_of(loss));
         }
     }
     let old = old?;
-    if is_shadow && may_outlast(case, stream, old, new) {
-        return Some(Excuse::UnseenWrite);
+    let (both, writers) = (span(old.sent.at, new.answered), old.origins | new.origins);
+    let has_new_disk = case
+        .emptied
+        .iter()
+        .any(|it| only(it.fault.node()) == writers && span(it.began, end(it)).meets(both));
+    if writers.is_power_of_two() && !has_new_disk {
+        return None;
     }
-    let moves_stamps = |fault| matches!(fault, Fault::Clock { node, .. } if is_shadow || node == old.node() || node == new.node());
+    let error = faults.clock_error(both);
     if stream.kind != Kind::Presence
-        && old.node != new.node
-        && case.during(old.at.saturating_sub(CLOCK_TRUSTED), acknowledged, &moves_stamps)
+        && error > 0
+        && new.sent.at <= old.answered.saturating_add(error + SAME_TIME)
     {
-        return Some(Excuse::WrongClock);
+        return Some(Excuse::Clocks);
     }
-    // A report without an answer is sent again at the device's next node.
-    let device = &case.record.clients[new.client as usize];
-    let visits = device.connections_in(new.at, acknowledged);
-    let is_elsewhere = old.node != new.node || visits.iter().any(|it| it.node != old.node());
-    let has_moved = is_shadow && old.client == new.client && device.roams && is_elsewhere;
-    (has_moved && case.were_apart(&everywhere, old.at, acknowledged))
-        .then_some(Excuse::ShadowTakeover)
-}
-
-/// A value of a shadow outlasts a later write that has not seen it, if that write is a removal or is removed itself.
-fn may_outlast(case: &Case, stream: &Stream, old: &Sent, new: &Sent) -> bool {
-    let Some(written) = old.acknowledged() else { return false };
-    let nodes: Vec<NodeIndex> =
-        case.members.iter().copied().chain([old.node(), new.node()]).collect();
-    let may_be_unseen = old.node != new.node
-        && case.were_apart(&nodes, old.at, new.at)
-        && case.linked_again(&nodes, written.saturating_sub(RELINK - TRANSIT)) > new.at;
-    may_be_unseen && !old.removes && stream.sent.iter().any(|it| it.removes && it.at >= new.at)
+    let nodes = everywhere | writers;
+    // A value outlasts a later write that has not seen it, if that write is a removal or is removed itself.
+    let is_unseen = faults.contact(nodes, old.answered) > new.sent.at
+        && !old.sent.removes
+        && stream.sent.iter().any(|it| it.removes && it.at >= new.sent.at);
+    // The reports of a device at its new home win over those at the old home.
+    let has_moved = old.sent.client == new.sent.client && !writers.is_power_of_two();
+    (is_shadow && (is_unseen || has_moved) && faults.were_apart(nodes, both))
+        .then_some(Excuse::ShadowMerge)
 }
 
 /// The last message of a topic at a subscriber is the retained message of the subscriber's node.
 fn check_subscribers(case: &Case, verdict: &mut Verdict, check: Check, index: StreamIndex) {
     let stream = &case.record.streams[index];
     for (client, subscriber) in case.record.clients.iter().enumerate() {
-        let Some(last) = case.arrivals(index, client).last().filter(|_| subscriber.is_resident())
+        let Some(last) = case
+            .arrivals(index, client)
+            .last()
+            .filter(|_| subscriber.is_resident() && subscriber.wants(&stream.topic))
         else {
             continue;
         };
@@ -194,16 +196,18 @@ fn check_subscribers(case: &Case, verdict: &mut Verdict, check: Check, index: St
         };
         let (seen, kept) = (Some(last.number).filter(|it| *it != REMOVED), value(state, index));
         let is_on_way = |node| {
-            stream.sent.iter().any(|it| case.route(it.node(), subscriber.node).contains(&node))
+            stream.sent.iter().any(|it| {
+                case.faults.route(only(it.node()) | only(subscriber.node)) & only(node) != 0
+            })
         };
         // A node that lacks an acknowledged value has its violation already.
         if seen == kept {
             verdict.right(check, 1);
         } else if case.losses.iter().any(|it| it.lost_data && end(it) >= last.at) {
-            verdict.excuse(check, Excuse::LostDisk);
+            verdict.excuse(check, Excuse::Exposed);
         } else if case.record.drops.iter().any(|it| it.at >= last.at && is_on_way(it.node)) {
-            verdict.excuse(check, Excuse::FullQueue);
-        } else if newer(case, stream, kept).is_ok() && stream.reaches(case.scenario, state.node) {
+            verdict.excuse(check, Excuse::Limit);
+        } else if newer(case, index, kept).is_ok() && stream.reaches(case.scenario, state.node) {
             let (name, node, topic) = (&subscriber.name, case.node(state.node), &stream.topic);
             let (last_seen, at) = (shown(stream, seen), time(last.at));
             let summary = format!(
@@ -231,6 +235,7 @@ fn check_versions(case: &Case, verdict: &mut Verdict) {
                         1,
                         Violation {
                             check: Check::Shadows,
+                            sign: "",
                             at: state.at,
                             nodes,
                             clients: Vec::new(),

@@ -60,7 +60,7 @@ pub struct Outcome {
     /// The violations that the verdict does not list.
     pub left_out: u64,
     pub excused: Vec<Excused>,
-    /// For `once` and `order`: the clients that stay at their nodes, and those that roam.
+    /// For `delivery`, `once` and `order`: the clients that stay at their nodes, and those that roam.
     pub coverage: [Coverage; 2],
     /// Why the check does not apply to these nodes. A check that applies and has no evidence is a violation.
     pub not_checked: Option<&'static str>,
@@ -74,7 +74,7 @@ pub struct Coverage {
     pub excusable: u64,
 }
 
-/// The things that would be wrong, if the docs did not state a limit.
+/// The things that would be wrong, if the contract did not state a limit.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Excused {
     pub excuse: Excuse,
@@ -88,6 +88,9 @@ pub struct Excused {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Violation {
     pub check: Check,
+    /// A word such as `LOST`, for a check that has several kinds of violations.
+    #[serde(skip)]
+    pub sign: &'static str,
     pub at: Micros,
     pub nodes: Vec<NodeIndex>,
     pub clients: Vec<String>,
@@ -224,7 +227,7 @@ impl Verdict {
             None => excused.push(Excused {
                 excuse,
                 limit: excuse.limit(),
-                page: excuse.page(),
+                page: Excuse::PAGE,
                 count: 1,
             }),
         }

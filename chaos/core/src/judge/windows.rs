@@ -5,10 +5,11 @@
 
 use outpost_model::counted;
 
-use super::case::{Case, RELINK, time};
-use super::missing::{self, Drops, Receiver};
+use super::case::{Case, time};
+use super::faults::{AFTERMATH, end, span};
+use super::missing::{self, Drops};
 use super::{Check, Excuse, MESSAGES_LISTED_MAX, Verdict};
-use crate::record::{Kind, SECOND, Sent, Stream, WINDOW, Window, weight};
+use crate::record::{Kind, Nodes, SECOND, Sent, Stream, StreamIndex, WINDOW, Window, only, weight};
 use crate::scenario::{Fault, NodeIndex};
 use crate::timeline::{Episode, Micros};
 
@@ -32,7 +33,12 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
             let rest = &all[all.partition_point(|it| (it.stream, it.at_site) < (index, at_site))..];
             let results =
                 &rest[..rest.partition_point(|it| (it.stream, it.at_site) == (index, at_site))];
-            Rule { case, stream, origin, node }.check(verdict, results, &mut drops[node]);
+            let readers = if node == origin { only(node) } else { case.faults.hubs };
+            Rule { case, stream, index, origin, node, readers }.check(
+                verdict,
+                results,
+                &mut drops[node],
+            );
         }
     }
 }
@@ -41,8 +47,11 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
 struct Rule<'a> {
     case: &'a Case<'a>,
     stream: &'a Stream,
+    index: StreamIndex,
     origin: NodeIndex,
     node: NodeIndex,
+    /// The nodes that may run the rule. A leaf can change its hub.
+    readers: Nodes,
 }
 
 impl Rule<'_> {
@@ -66,28 +75,41 @@ impl Rule<'_> {
         for pair in results.windows(2).filter(|pair| pair[0].start_ms == pair[1].start_ms) {
             let sent = stream.sent.get(pair[1].first as usize).map_or(0, |it| it.at);
             if self.origin != self.node {
-                verdict.excuse(Check::Windows, Excuse::SiteBacklog);
+                verdict.excuse(Check::Windows, Excuse::NotCovered);
             } else if self.has_wrong_clock(sent, pair[1].at) {
-                verdict.excuse(Check::Windows, Excuse::WindowClock);
+                verdict.excuse(Check::Windows, Excuse::Clocks);
+            } else if case.is_rolled_back(self.readers, span(sent, pair[0].at.max(pair[1].at))) {
+                verdict.excuse(Check::Windows, Excuse::LostDisk);
             } else if sent >= case.record.began {
                 self.wrong(verdict, "has two results for one window", pair);
             }
         }
         // The window of a clock that was ahead ends in the future.
-        let excuse = |_, sent: &Sent| {
-            let is_ahead = |fault| matches!(fault, Fault::Clock { node, seconds } if seconds > 0 && (node == self.origin || node == self.node));
-            if case.during(sent.at, sent.acknowledged()?, &is_ahead) {
-                return Some(Excuse::WindowClock);
+        let excuse = |sent: &Sent| {
+            let is_ahead = |fault| matches!(fault, Fault::Clock { node, seconds } if seconds > 0 && self.follows_clock_of(node));
+            if case.during(self.clock_read(sent.at), sent.acknowledged()?, &is_ahead) {
+                return Some(Excuse::Clocks);
             }
             let was_open = |it: &&Episode| {
-                it.fault == Fault::Drain { node: self.node, leave: true }
-                    && it.began.abs_diff(sent.at) <= WINDOW + CLOCKS_DIFFER
+                let is_reader =
+                    matches!(it.fault, Fault::Drain { node, .. } if self.readers & only(node) != 0);
+                // A hub reads the messages of its leaves until they have moved.
+                let last = if self.origin == self.node { it.began } else { end(it) };
+                is_reader
+                    && it.began <= sent.at + WINDOW + CLOCKS_DIFFER
+                    && sent.at <= last.saturating_add(WINDOW + CLOCKS_DIFFER)
             };
-            case.losses.iter().any(was_open).then_some(Excuse::OpenWindow)
+            case.emptied.iter().any(was_open).then_some(Excuse::NotCovered)
         };
-        let receiver = (Receiver::Node(self.node), drops);
-        let missing =
-            missing::find(case, verdict, Check::Windows, (stream, &counted_at), receiver, &excuse);
+        let receiver = (self.readers, drops);
+        let missing = missing::find(
+            case,
+            verdict,
+            Check::Windows,
+            (self.index, &counted_at),
+            receiver,
+            &excuse,
+        );
         if !missing.is_empty() {
             let (count, node) = (counted(missing.len(), "message"), case.node(self.node));
             let summary =
@@ -131,8 +153,12 @@ impl Rule<'_> {
                 (sent[0].at, results.iter().map(|it| it.at).max().unwrap_or_default());
             let repeats =
                 |it: &&Episode| it.fault.node() == self.node && (from..=until).contains(&it.began);
-            if self.case.losses.iter().any(repeats) {
-                return verdict.excuse(Check::Windows, Excuse::KilledInExchange);
+            let fault =
+                self.case.faults.lasting(self.readers | only(self.origin), span(from, until));
+            if self.case.losses.iter().any(repeats)
+                || (self.readers.count_ones() > 1 && fault.is_some())
+            {
+                return verdict.excuse(Check::Windows, Excuse::DuringFault);
             }
             self.wrong(
                 verdict,
@@ -160,18 +186,22 @@ impl Rule<'_> {
             return;
         }
         if self.has_wrong_clock(first.at, result.at) {
-            return verdict.excuse(Check::Windows, Excuse::WindowClock);
+            return verdict.excuse(Check::Windows, Excuse::Clocks);
         }
-        let route = self.case.route(self.origin, self.node);
+        let route = self.readers | only(self.origin);
         let loses = |it: Fault| match it {
             Fault::Loss { path, .. } => {
-                route.contains(&path.from) && path.to.is_none_or(|to| route.contains(&to))
+                route & only(path.from) != 0 && path.to.is_none_or(|to| route & only(to) != 0)
             }
             _ => false,
         };
-        let is_near = first.acknowledged().is_some_and(|at| wall(at + RELINK) >= start);
-        if is_too_late && is_near && route.len() > 1 && self.case.during(0, result.at, &loses) {
-            return verdict.excuse(Check::Windows, Excuse::SlowHandshake);
+        let is_near = first.acknowledged().is_some_and(|at| wall(at + AFTERMATH) >= start);
+        if is_too_late
+            && is_near
+            && self.origin != self.node
+            && self.case.during(0, result.at, &loses)
+        {
+            return verdict.excuse(Check::Windows, Excuse::NotCovered);
         }
         self.wrong(
             verdict,
@@ -181,8 +211,22 @@ impl Rule<'_> {
     }
 
     fn has_wrong_clock(&self, from: Micros, until: Micros) -> bool {
-        let hits = |fault| matches!(fault, Fault::Clock { node, .. } if node == self.origin || node == self.node);
-        self.case.during(from.saturating_sub(RELINK), until, &hits)
+        let hits =
+            |fault| matches!(fault, Fault::Clock { node, .. } if self.follows_clock_of(node));
+        self.case.during(self.clock_read(from).min(from.saturating_sub(AFTERMATH)), until, &hits)
+    }
+
+    /// A leaf takes the time of its hub (`cluster.hub_time`).
+    fn follows_clock_of(&self, node: NodeIndex) -> bool {
+        node == self.origin
+            || (self.case.hub(self.origin).is_some() && self.case.faults.hubs & only(node) != 0)
+    }
+
+    /// The earliest moment at which the time for a message was read. A leaf keeps its hub's time while a fault lasts.
+    fn clock_read(&self, at: Micros) -> Micros {
+        let fault =
+            self.case.faults.lasting(self.case.faults.hubs | only(self.origin), span(at, at));
+        fault.filter(|_| self.case.hub(self.origin).is_some()).map_or(at, |it| it.from)
     }
 
     fn wrong(&self, verdict: &mut Verdict, what: &str, results: &[Window]) {

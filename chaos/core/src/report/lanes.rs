@@ -8,7 +8,7 @@ use super::html::{Text, put};
 const GROUPS: [(&str, &str, &[&str]); 4] = [
     ("network", "network", &["partition", "isolate", "loss", "delay", "readdress"]),
     ("process", "process", &["pause", "kill", "restart", "drain"]),
-    ("disk", "disk", &["lose-disk", "full-disk", "slow-disk"]),
+    ("disk", "disk", &["lose-disk", "restore", "full-disk", "slow-disk"]),
     ("machine", "clock, CPU", &[]),
 ];
 /// The width of a character in the labels, rounded up.

@@ -169,6 +169,7 @@ fn failed(listed: usize, left_out: u64, summary: &str, messages: Vec<String>) ->
         coverage,
     };
     let violation = judge::Violation {
+        sign: "",
         check,
         at: 0,
         nodes: vec![0],
@@ -229,6 +230,7 @@ impl Made {
             effect: String::new(),
             took_effect: true,
             lost_data: false,
+            backup: None,
         });
     }
 

@@ -8,7 +8,7 @@ use crate::dice::Dice;
 use crate::scenario::{Fault, NodeIndex, Path, Role, Scenario, Step};
 
 /// Each first word, with an example.
-pub const STATEMENTS: [(&str, &str); 14] = [
+pub const STATEMENTS: [(&str, &str); 15] = [
     ("partition", "partition edge cloud for 60s"),
     ("isolate", "isolate edge for 10s"),
     ("loss", "loss edge cloud 20% for 30s"),
@@ -19,6 +19,7 @@ pub const STATEMENTS: [(&str, &str); 14] = [
     ("restart", "restart edge"),
     ("drain", "drain cloud leave"),
     ("lose-disk", "lose-disk edge"),
+    ("restore", "restore edge"),
     ("full-disk", "full-disk edge for 20s"),
     ("slow-disk", "slow-disk edge 200ms for 20s"),
     ("clock", "clock edge +2h for 30s"),
@@ -81,6 +82,7 @@ pub fn read(
                 "is a hub, and no other member has the list of its leaves; add a second member";
             Fault::LoseDisk { node: pick.node(name, &|it| scenario.can_lose_disk(it), unfit)? }
         }
+        ("restore", [name]) => Fault::Restore { node: pick.any(name)? },
         ("full-disk", [name]) => Fault::FullDisk { node: pick.any(name)? },
         ("slow-disk", [name, time]) => {
             Fault::SlowDisk { node: pick.any(name)?, millis: delay(time, pick.dice)? }

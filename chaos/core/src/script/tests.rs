@@ -25,6 +25,7 @@ kill site-a for 3s
 restart cloud-1
 drain cloud-2 leave
 lose-disk leaf-1
+restore leaf-1
 full-disk cloud-1 for 20s
 slow-disk cloud-1 200ms for 20s
 clock site-a -2h for 30s
@@ -52,7 +53,7 @@ fn every_statement_is_read_and_every_fault_is_written_as_it_was_read() {
     assert_eq!(sends, [("plant/7/temp".to_owned(), r#"{"temp": 40}"#.to_owned())]);
     let written: Vec<_> = scenario.steps.iter().map(|step| describe(&scenario, step)).collect();
     assert_eq!(written, EVERYTHING.lines().skip(11).collect::<Vec<_>>());
-    assert_eq!(scenario.steps[12].fault, Fault::Clock { node: 2, seconds: -7_200 });
+    assert_eq!(scenario.steps[13].fault, Fault::Clock { node: 2, seconds: -7_200 });
 }
 
 #[test]

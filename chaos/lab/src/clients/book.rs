@@ -105,7 +105,7 @@ impl Book {
     pub fn stream(&self, topic: &str, kind: Kind, qos: u8) -> StreamIndex {
         let mut record = self.record();
         *self.topics.lock().entry(topic.to_owned()).or_insert_with(|| {
-            record.streams.push(Stream { topic: topic.to_owned(), kind, qos, sent: Vec::new() });
+            record.streams.push(Stream::new(topic, kind, qos));
             record.streams.len() - 1
         })
     }
@@ -124,13 +124,15 @@ impl Book {
         may_remove: bool,
     ) -> (Id, bool) {
         let mut record = self.record();
-        let sent = &mut record.streams[stream].sent;
+        let Stream { sent, qos, .. } = &mut record.streams[stream];
         let (number, at) = (sent.len() as u32, self.clock.now());
         let removes = may_remove && number % 2 == 1;
         sent.push(Sent {
             client: client as u32,
             node: node as u16,
             removes,
+            qos: *qos,
+            expires: false,
             at,
             answer: Answer::None,
         });
@@ -188,12 +190,14 @@ impl Book {
             && (number == REMOVED || (number as usize) < known.sent.len())
         {
             let (stream, client, node) = (stream as u32, client as u32, node as u16);
+            let qos = known.qos; // all clients subscribe with QoS 2
             return record.arrivals.push(Arrival {
                 at,
                 stream,
                 number,
                 client,
                 node,
+                qos,
                 is_retained_copy,
             });
         }

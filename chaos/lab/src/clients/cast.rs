@@ -9,6 +9,7 @@
 //! | `NODE-sensor` | each node | falls silent and returns |
 //! | `NODE-operator` | each node | writes shadows by HTTP |
 //! | `roamer-N` | the members | moves with its persistent session, its will and its shadow |
+//! | `commuter-N` | the members, in a long run | reads like a roamer, and moves only between the faults |
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,6 +28,9 @@ use super::{observers, tap};
 use crate::view::View;
 
 const ROAMERS: usize = 2;
+/// The contract promises a roamer little while faults follow each other. So long runs also have clients that move in between.
+const COMMUTERS: usize = 8;
+const LONG_RUN: Duration = Duration::from_mins(3);
 /// The pace of pumps and roamers.
 const TICK: Duration = Duration::from_millis(500);
 const OPERATOR_PAUSE_MS: (u64, u64) = (500, 2_500);
@@ -77,7 +81,12 @@ impl Cast<'_> {
             )?;
             self.pump(node)?;
             let presence = format!("{name}/chaos/presence/lamp");
-            let habit = Habit { presence, stays_ms: 2_000..=6_000, away_ms: 500..=3_000 };
+            let habit = Habit {
+                presence,
+                stays_ms: 2_000..=6_000,
+                away_ms: 500..=3_000,
+                waits_for_calm: None,
+            };
             self.connect(
                 client(format!("{name}-lamp"), node, false, &["+/chaos/q1/+"]),
                 false,
@@ -122,7 +131,7 @@ impl Cast<'_> {
             let link = self.connect(
                 roamer,
                 true,
-                Some(Habit { presence, stays_ms, away_ms: 200..=2_000 }),
+                Some(Habit { presence, stays_ms, away_ms: 200..=2_000, waits_for_calm: None }),
             )?;
             self.every(
                 TICK,
@@ -133,6 +142,17 @@ impl Cast<'_> {
                     }
                 }),
             );
+        }
+        for number in (1..=COMMUTERS).filter(|_| members > 1 && scenario.length >= LONG_RUN) {
+            let (name, waits_for_calm) = (format!("commuter-{number}"), Some(self.view.clone()));
+            let habit = Habit {
+                presence: format!("roam/chaos/presence/{name}"),
+                stays_ms: 20_000..=30_000,
+                away_ms: 200..=2_000,
+                waits_for_calm,
+            };
+            let commuter = client(name, number % members, true, &["+/chaos/q1/+", "+/chaos/q2/+"]);
+            self.connect(Client { roams: true, ..commuter }, false, Some(habit))?;
         }
         Ok(())
     }

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use outpost_chaos::dice::Dice;
-use outpost_chaos::record::{Answer, Client, ClientIndex, Connection, Kind, StreamIndex};
+use outpost_chaos::record::{
+    Answer, Client, ClientIndex, Connection, Kind, StreamIndex, Subscription,
+};
 use outpost_chaos::scenario::NodeIndex;
 use outpost_chaos::timeline::Micros;
 use parking_lot::Mutex;
@@ -20,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::book::{Book, Id, Phase, payload};
 use super::socket::{self, UNANSWERED_MAX};
+use crate::view::View;
 
 const SESSION_S: u32 = 7 * 24 * 3_600;
 /// The pause after a failed or broken connection.
@@ -30,11 +33,13 @@ const PLAIN_REFUSAL_MAX: Micros = 100_000;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// A client that drops its connection without a DISCONNECT, and comes back. It has a will and a retained status.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Habit {
     pub presence: String,
     pub stays_ms: RangeInclusive<u64>,
     pub away_ms: RangeInclusive<u64>,
+    /// The client changes nodes only while no fault of this run lasts.
+    pub waits_for_calm: Option<View>,
 }
 
 /// Publishes for a client.
@@ -61,6 +66,14 @@ pub struct Session {
     has_failed: bool,
     habit: Option<Habit>,
     dice: Dice,
+}
+
+impl Habit {
+    fn may_move(&self) -> bool {
+        self.waits_for_calm
+            .as_ref()
+            .is_none_or(|view| view.timeline.lock().is_calm(view.clock.now()))
+    }
 }
 
 impl Session {
@@ -117,7 +130,7 @@ impl Session {
                 // The device stays off, so that its will is its last word.
                 return;
             }
-            if book.phase() != Phase::WarmUp {
+            if book.phase() != Phase::WarmUp && self.habit.as_ref().is_none_or(Habit::may_move) {
                 // One time in four, the client comes back to the same node.
                 let others = self.places.len() as u64 - 1;
                 let step = if self.dice.below(4) == 0 { 0 } else { 1 + self.dice.below(others) };
@@ -147,6 +160,9 @@ impl Session {
             (habit.presence.clone(), online, will)
         });
         let began = book.clock.now();
+        let is_clean =
+            !self.is_persistent || book.record().clients[link.index].connections.is_empty();
+        let asked = Connection { node, asked: began, is_clean, ..Connection::default() };
         let connack = match self.events.poll().await {
             Ok(Event::Incoming(Incoming::ConnAck(connack))) => connack,
             failed => {
@@ -155,8 +171,7 @@ impl Session {
                 self.is_subscribed &= is_refused;
                 if !is_refused || book.clock.now() - began > PLAIN_REFUSAL_MAX {
                     let (ended, why) = (Some(book.clock.now()), format!("{failed:?}"));
-                    let attempt =
-                        Connection { node, opened: began, ended, why, ..Connection::default() };
+                    let attempt = Connection { opened: began, ended, why, ..asked };
                     book.record().clients[link.index].attempts.push(attempt);
                 }
                 if failed.is_ok() {
@@ -167,10 +182,9 @@ impl Session {
         };
         self.events.options.set_clean_start(!self.is_persistent);
         let connection = Connection {
-            node,
             opened: book.clock.now(),
             session_present: connack.session_present,
-            ..Connection::default()
+            ..asked
         };
         book.record().clients[link.index].connections.push(connection);
         self.is_subscribed =
@@ -183,6 +197,14 @@ impl Session {
                 .iter()
                 .map(|it| SubscribeFilterInput::new(it.clone(), QoS::ExactlyOnce));
             let _ = link.mqtt.try_subscribe_many(filters);
+            let (client, asked) = (&mut book.record().clients[link.index], book.clock.now());
+            let new = |filter: &String| Subscription {
+                filter: filter.clone(),
+                qos: 2,
+                asked,
+                ..Subscription::default()
+            };
+            client.subscriptions.extend(client.filters.iter().map(new));
         }
         if let Some((topic, online, _)) = &presence {
             link.hand_over(
@@ -221,8 +243,12 @@ impl Session {
     async fn serve(&mut self, node: NodeIndex) -> Option<String> {
         let book = Arc::clone(&self.link.book);
         let leaves = self.habit.clone().map(|habit| Instant::now() + self.draw(&habit.stays_ms));
-        let is_time =
-            || leaves.is_some_and(|at| at <= Instant::now()) && book.phase() == Phase::Work;
+        let habit = self.habit.clone();
+        let is_time = || {
+            leaves.is_some_and(|at| at <= Instant::now())
+                && book.phase() == Phase::Work
+                && habit.as_ref().is_some_and(Habit::may_move)
+        };
         while !is_time() {
             let event = {
                 let mut poll = pin!(self.events.poll());
@@ -261,11 +287,15 @@ impl Session {
                 }
                 self.is_subscribed = true;
                 *link.ready_at.lock() = Some(node);
-                if let Some(connection) =
-                    link.book.record().clients[link.index].connections.last_mut()
-                {
-                    connection.subscribed = Some(link.book.clock.now());
-                }
+                let (client, at) =
+                    (&mut link.book.record().clients[link.index], Some(link.book.clock.now()));
+                client.connections.last_mut().into_iter().for_each(|it| it.subscribed = at);
+                client
+                    .subscriptions
+                    .iter_mut()
+                    .rev()
+                    .take(client.filters.len())
+                    .for_each(|it| it.granted = at);
             }
             _ => {}
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use outpost_chaos::scenario::{Fault, NodeIndex, Path, Step};
 use outpost_chaos::script::describe;
-use outpost_chaos::timeline::Episode;
+use outpost_chaos::timeline::{Backup, Episode};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -45,7 +45,12 @@ impl Rig {
             Some(turn) => Some(node.turns[turn].lock().await),
             None => None,
         };
-        let episode = self.begin(step);
+        let backup = if matches!(fault, Fault::Restore { .. }) {
+            Some(self.back_up(index).await?)
+        } else {
+            None
+        };
+        let episode = self.begin(step, backup);
         let millis = |count: u32| Duration::from_millis(count.into());
         let effect = match fault {
             Fault::Partition { path } => self.harm(path, Harm::CUT, lasts).await,
@@ -62,17 +67,18 @@ impl Rig {
             Fault::Kill { .. }
             | Fault::Restart { .. }
             | Fault::Drain { .. }
+            | Fault::Restore { .. }
             | Fault::LoseDisk { .. } => self.take_down(step, episode).await?,
         };
         let mut timeline = self.view.timeline.lock();
         let episode = &mut timeline.episodes[episode];
         episode.ended = Some(self.view.clock.now());
         (episode.effect, episode.took_effect) = (effect.text, effect.is_seen);
-        episode.lost_data = effect.lost_data;
+        episode.lost_data |= effect.lost_data;
         Ok(())
     }
 
-    fn begin(&self, step: &Step) -> usize {
+    fn begin(&self, step: &Step, backup: Option<Backup>) -> usize {
         let mut timeline = self.view.timeline.lock();
         timeline.episodes.push(Episode {
             fault: step.fault,
@@ -81,7 +87,8 @@ impl Rig {
             ended: None,
             effect: String::new(),
             took_effect: false,
-            lost_data: matches!(step.fault, Fault::LoseDisk { .. }),
+            lost_data: matches!(step.fault, Fault::LoseDisk { .. } | Fault::Restore { .. }),
+            backup,
         });
         timeline.episodes.len() - 1
     }

@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::time::Duration;
 
 use outpost_chaos::scenario::{Fault, NodeIndex, Role, Step};
+use outpost_chaos::timeline::Backup;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -19,8 +20,20 @@ const PROCESS_TIME_MAX: Duration = Duration::from_mins(1);
 const DRAIN_SECONDS: &str = "60";
 /// Starts of a node that fail in a row before it stays down. Another program may hold its port for a moment.
 const STARTS_MAX: usize = 3;
+/// The backup for a restore, in the folder of its node, and the time for which the node works on after that backup.
+const BACKUP_FILE: &str = "backup.tar.gz";
+const BACKUP_AGE: Duration = Duration::from_secs(5);
 
 impl Rig {
+    pub(super) async fn back_up(&self, index: NodeIndex) -> Result<Backup, String> {
+        let (site, at) = (&self.nodes[index].site, self.view.clock.now());
+        // Only an earlier restore has left such a file.
+        let _ = std::fs::remove_file(site.file(BACKUP_FILE));
+        site.outpost(&["backup", BACKUP_FILE]).await?;
+        sleep(BACKUP_AGE).await;
+        Ok(Backup { at, of: index, is_silent: false })
+    }
+
     pub(super) async fn take_down(&self, step: &Step, episode: usize) -> Result<Effect, String> {
         let index = step.fault.node();
         let node = &self.nodes[index];
@@ -50,6 +63,10 @@ impl Rig {
             wipe(node)
                 .map_err(|why| format!("cannot delete the data of {}: {why}", node.site.name))?;
             done.push("disk emptied".to_owned());
+        }
+        if matches!(step.fault, Fault::Restore { .. }) {
+            node.site.outpost(&["restore", BACKUP_FILE]).await?;
+            done.push("backup restored".to_owned());
         }
         let is_lost_member =
             effect.lost_data && self.view.scenario.nodes[index].role == Role::Member;
@@ -85,6 +102,7 @@ impl Rig {
             .is_some_and(|it| it.1.split("; ").all(is_for_lost_disk))
             && site.outpost(&[&words[..], &["--force"]].concat()).await.is_ok()
         {
+            self.view.timeline.lock().episodes[episode].lost_data = true;
             return true;
         }
         if self.is_alone(episode) {

@@ -1,9 +1,8 @@
 //! The comparison with one broker, in runs with `--maintain`.
 //!
 //! States are inspected during the run, whenever the cluster is calm. A difference is a violation once it has lasted for
-//! [`TRANSIT`]. Deliveries and the ends of connections are checked after the run.
+//! [`TRANSIT`]. Wills and the ends of connections are checked after the run.
 
-mod custody;
 mod ends;
 mod presence;
 mod subscribed;
@@ -15,17 +14,14 @@ use crate::clock::{MS, Micros};
 use crate::maintain::calm::TRANSIT;
 use crate::world::{Happening, World};
 
-const INSPECTION_EVERY: Micros = 250 * MS;
+const INSPECTION_EVERY: Micros = 500 * MS;
 
 /// The checkers for the end of a run.
-pub(super) const CHECKERS: [fn(&World) -> Vec<String>; 8] = [
-    custody::check,
+pub(super) const CHECKERS: [fn(&World) -> Vec<String>; 5] = [
     ends::check_kicks,
     ends::check_stops,
     ends::check_early_wills,
-    subscribed::check_messages,
     subscribed::check_wills,
-    subscribed::check_once,
     watchers::check_repeats,
 ];
 

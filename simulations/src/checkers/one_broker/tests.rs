@@ -18,25 +18,8 @@ fn only_a_lasting_difference_is_reported_and_only_once() {
 }
 
 #[test]
-fn a_missing_reply_is_found() {
-    check(subscribed::check_messages, |history| {
-        history.deliveries.retain(|delivery| !delivery.topic.starts_with("reply/"));
-    });
-}
-
-#[test]
 fn a_missing_will_is_found() {
     check(subscribed::check_wills, |history| history.deliveries.clear());
-}
-
-#[test]
-fn a_message_that_was_dropped_with_an_outbox_is_found() {
-    check(custody::check, |history| history.deliveries.clear());
-}
-
-#[test]
-fn a_second_copy_of_qos_2_is_found() {
-    check(subscribed::check_once, |history| history.deliveries.extend_from_within(..));
 }
 
 #[test]

@@ -2,12 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
 use crate::client::Client;
-use crate::history::History;
-use crate::maintain::calm::TRANSIT;
 use crate::maintain::{WATCHED, status_topic};
 use crate::profile::Role;
 use crate::workload::RETAINED;
@@ -42,8 +39,7 @@ pub(super) fn inspect(world: &World) -> Vec<String> {
 
 /// Whether a watcher is connected and subscribed, with a session that has neither moved nor been lost.
 fn has_missed_nothing(world: &World, watcher: &Client) -> bool {
-    let roaming = &watcher.roaming;
-    let is_intact = roaming.moves.is_empty() && roaming.ambiguous_spans.is_empty();
+    let is_intact = !watcher.roaming.has_moved && !world.history.has_lost_disk();
     let last = world.history.connections_of(watcher.profile.index).next_back();
     last.is_some_and(|(_, connection)| connection.is_open())
         && watcher.is_welcomed()
@@ -61,17 +57,11 @@ pub(super) fn check_repeats(world: &World) -> Vec<String> {
         let before = last.insert((seen.link, &seen.topic), news);
         let Some(number) = news.filter(|_| before == Some(news)) else { continue };
         let (publish, watcher) = (&history.publishes[number], &world.clients[seen.link.0]);
-        let has_moved = watcher.profile.durable && !watcher.roaming.moves.is_empty();
-        // A new session gets the retained message, and then the messages that were held for the lost one.
-        let was_lost = watcher.profile.durable
-            && history.destroyed.iter().any(|disk| disk.clients.contains(&seen.link.0));
-        if publish.retain
-            && !was_lost
-            && publish.transmissions.len() == 1
-            && !has_moved
-            && !history.is_taken_back(publish)
-            && !is_will_of_crash(history, number)
-        {
+        let has_moved = watcher.profile.durable && watcher.roaming.has_moved;
+        // Lines 5 and 10 of the contract allow these repeats.
+        let may_repeat = history.has_lost_disk()
+            || (publish.is_will && !history.calm.is_before_accidents(u64::MAX));
+        if publish.retain && publish.transmissions.len() == 1 && !has_moved && !may_repeat {
             found.push(format!(
                 "REPEATED m{number} on {} came twice to client-{}",
                 seen.topic, seen.link.0
@@ -79,16 +69,4 @@ pub(super) fn check_repeats(world: &World) -> Vec<String> {
         }
     }
     found
-}
-
-/// Whether a node crashed just after it had published a will with QoS 0 or 1, before the disk had recorded that. The node
-/// publishes such a will again, as a client repeats a message without a PUBACK.
-fn is_will_of_crash(history: &History, number: usize) -> bool {
-    let will = &history.publishes[number];
-    let first = history.deliveries.iter().find(|delivery| delivery.number == number);
-    let (Some(first), Some(node)) = (first, will.only_node()) else { return false };
-    let mut crashes = history.unsynced_crashes.iter();
-    will.is_will
-        && will.qos < QoS::ExactlyOnce
-        && crashes.any(|(crashed, at)| *crashed == node && at.abs_diff(first.at) < TRANSIT)
 }

@@ -23,8 +23,6 @@ pub struct Admissions {
     knocks: BTreeMap<(usize, u64, usize), Knocks>,
     /// The leaves that a member has taken, until their links begin.
     taken: BTreeMap<usize, Taken>,
-    /// Each link of a leaf: its time, leaf and member, and whether the last hub has told its cursors.
-    pub(super) links: Vec<(Micros, usize, usize, bool)>,
 }
 
 #[derive(Debug, Clone)]
@@ -37,7 +35,7 @@ struct Taken {
 
 impl Admissions {
     pub(super) fn new(bug: Option<Bug>) -> Self {
-        Self { bug, knocks: BTreeMap::new(), taken: BTreeMap::new(), links: Vec::new() }
+        Self { bug, knocks: BTreeMap::new(), taken: BTreeMap::new() }
     }
 }
 
@@ -126,7 +124,6 @@ impl World {
         self.at(leaf, |node, now| {
             node.with_site(|site, node| site.take_welcome(node, &row, now));
         });
-        self.admissions().links.push((now, leaf, member, has_cursors));
         self.topology.hubs[leaf - self.topology.nodes] = member;
         self.leaves.rows.insert(leaf, row);
         self.begin_link(member, leaf);

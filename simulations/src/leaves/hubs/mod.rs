@@ -3,7 +3,6 @@
 //! The last member has the clients of the cloud and keeps its disk. `admission` plays the part of a node that takes a leaf.
 
 mod admission;
-mod judge;
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use crate::clock::{MS, Micros, SECOND};
 use crate::history::Published;
 use crate::random::Random;
 use crate::rules::Rules;
-use crate::tally::Tally;
+use crate::schedule::cut;
 use crate::world::World;
 use crate::{Options, Outcome};
 
@@ -74,21 +73,10 @@ struct Run {
     down: BTreeMap<usize, Micros>,
     /// Since when all members have been linked, if they are now.
     whole_since: Option<Micros>,
-    facts: judge::Facts,
 }
 
 pub fn run(seed: u64, is_traced: bool, bug: Option<Bug>) -> Outcome {
-    let options = Options { trace: is_traced, ..Options::default() };
-    let mut world = World::of_members(seed, options, MEMBERS, LEAVES, super::small_windows);
-    world.leaves.admissions = Some(Admissions::new(bug));
-    for member in &mut world.nodes[..MEMBERS] {
-        member.rules = Some(Rules::default());
-        member.site.iter_mut().for_each(|site| site.is_no_standby = bug == Some(Bug::NoStandby));
-    }
-    world.start_all();
-    let (random, facts) = (Random::new(seed, 13), judge::Facts::default());
-    let mut run = Run { world, random, down: BTreeMap::new(), whole_since: None, facts };
-    run.set_up();
+    let mut run = Run::new(seed, is_traced, bug);
     let kinds: Vec<Fault> = KINDS
         .into_iter()
         .filter(|kind| *kind == Fault::Order || run.random.permille(600))
@@ -101,10 +89,51 @@ pub fn run(seed: u64, is_traced: bool, bug: Option<Bug>) -> Outcome {
         run.work(pause);
     }
     run.work(LONG + 5 * SECOND);
+    run.wait(LONG);
+    run.end()
+}
+
+/// Line 7 of the contract: a leaf loses its hub. In half of the seeds, a second fault follows.
+pub fn run_line(seed: u64, is_traced: bool) -> Outcome {
+    let mut run = Run::new(seed, is_traced, None);
+    if run.random.permille(500) {
+        run.strike(Fault::Order);
+    }
+    run.work(5 * SECOND);
+    let loss =
+        [Fault::CutFromHub, Fault::Outage, Fault::LostDisk, Fault::LostDisk][run.random.index(4)];
+    run.strike(loss);
+    if run.random.permille(500) {
+        let (pause, second) = (run.random.range(0, LONG), KINDS[run.random.index(KINDS.len())]);
+        run.work(pause);
+        run.strike(second);
+    }
+    while !run.down.is_empty() || run.world.clock.now() < run.world.history.faults_last_until() {
+        run.work(SECOND);
+    }
+    run.work(3 * SECOND);
     run.end()
 }
 
 impl Run {
+    fn new(seed: u64, is_traced: bool, bug: Option<Bug>) -> Self {
+        let options = Options { trace: is_traced, ..Options::default() };
+        let mut world = World::of_members(seed, options, MEMBERS, LEAVES, super::small_windows);
+        world.leaves.admissions = Some(Admissions::new(bug));
+        for member in &mut world.nodes[..MEMBERS] {
+            member.rules = Some(Rules::default());
+            member
+                .site
+                .iter_mut()
+                .for_each(|site| site.is_no_standby = bug == Some(Bug::NoStandby));
+        }
+        world.start_all();
+        let mut run =
+            Self { world, random: Random::new(seed, 13), down: BTreeMap::new(), whole_since: None };
+        run.set_up();
+        run
+    }
+
     fn set_up(&mut self) {
         let world = &mut self.world;
         world.add_device(CLOUD, &["plant/#".to_owned()]);
@@ -116,6 +145,7 @@ impl Run {
             world.set_share(0, leaf, &rights);
         }
         self.wait(10 * SECOND);
+        self.world.history.warm_since = self.world.clock.now();
     }
 
     fn strike(&mut self, fault: Fault) {
@@ -143,14 +173,17 @@ impl Run {
             Fault::Outage => self.stop(hub, now + LONG, "outage"),
             Fault::LostDisk => {
                 let is_whole = self.whole_since.is_some_and(|since| since + 5 * SECOND < now);
-                if is_whole && hub != CLOUD && self.facts.lost_disk.is_none() {
+                if is_whole && hub != CLOUD && !world.history.has_lost_disk() {
                     if self.random.permille(500) {
                         // Readings then wait on the disk that is lost.
                         self.world.separate(hub, CLOUD, now + 5 * SECOND, "partition");
                         self.work(4 * SECOND);
                     }
                     self.stop(hub, until + 4 * SECOND, "lost disk");
-                    self.facts.note_lost_disk(&mut self.world, hub);
+                    self.world.begin_loss(hub, None);
+                    if let Some(rules) = &mut self.world.nodes[hub].rules {
+                        rules.earlier = std::mem::take(&mut rules.archive).into_values().collect();
+                    }
                     self.world.nodes[hub].put_back(self.random.bits(), &BTreeMap::new());
                 }
             }
@@ -201,20 +234,22 @@ impl Run {
             self.world.run_for(STEP);
             let is_whole = (0..MEMBERS).all(|it| self.world.link(it, (it + 1) % MEMBERS) > 0);
             self.whole_since = is_whole.then(|| self.whole_since.unwrap_or(now));
-            self.facts.note_step(&self.world, self.whole_since);
         }
     }
 
     fn end(mut self) -> Outcome {
-        self.wait(LONG);
+        // A leaf links only while the members take knocks.
+        for _ in 0..LONG / SECOND {
+            if self.world.unrest_of_leaves().is_some() {
+                self.wait(SECOND);
+            }
+        }
+        self.wait(SECOND);
         self.world.nodes.iter_mut().flat_map(|node| &mut node.rules).for_each(Rules::flush);
         (0..MEMBERS).for_each(|member| self.world.plan_turn(member));
-        let mut tally = Tally::default();
         if self.world.settle() {
-            let found = judge::judge(&self.world, &self.facts, &mut tally);
-            self.world.history.violations.extend(found);
+            self.world.judge();
         }
-        self.world.history.tally = tally;
         Outcome::of(self.world)
     }
 }
@@ -222,6 +257,7 @@ impl Run {
 impl World {
     fn separate(&mut self, a: usize, b: usize, until: Micros, name: &'static str) {
         self.history.fault(self.clock.now(), name, || format!("nodes {a} and {b} until {until}"));
+        self.begin_fault(cut(a, Some(b)), Some(until.saturating_sub(self.clock.now())));
         for (from, to) in [(a, b), (b, a)] {
             let way = self.network.direction(from, to);
             way.blocked_until = way.blocked_until.max(until);

@@ -17,7 +17,7 @@ use crate::world::World;
 /// An expiry is counted in whole seconds, and a message may wait for slow syncs after the last look at its age.
 const EXPIRY_SLACK: Micros = 4 * SECOND;
 
-/// The violations of each promise. The checkers of all runs judge losses, repeats of QoS 2 and the order.
+/// The violations of each promise. The judge of all runs has losses, repeats of QoS 2 and the order.
 pub fn judge(world: &World) -> Vec<Vec<String>> {
     let Some(workload) = &world.leaves.workload else { return Vec::new() };
     vec![
@@ -32,7 +32,7 @@ pub fn judge(world: &World) -> Vec<Vec<String>> {
 
 /// Whether a node has lost a part of its disk at or after a time.
 fn is_lost_since(world: &World, node: usize, since: Micros) -> bool {
-    world.history.lost.iter().any(|lost| lost.node == node && lost.to >= since)
+    world.history.losses().any(|it| it.fault.node() == node && it.began >= since)
 }
 
 /// No message arrives outside the shares or after its expiry, and none of QoS 0 comes back to its leaf.
@@ -48,20 +48,21 @@ fn deliveries(world: &World) -> Vec<String> {
             ));
         };
         let sent = publish.sent.unwrap_or(0);
-        if !world.is_within(publish, client, &|leaf| world.widest_since(leaf, sent)) {
+        if !world.is_within(publish, delivery.node, &|leaf| world.widest_since(leaf, sent)) {
             report("OUTSIDE the shares:");
         }
         if !seen.insert((client, delivery.session, number)) {
             if publish.qos == QoS::AtMostOnce
+                && !publish.is_will
                 && world.clients[client].profile.role == Role::SiteDevice
             {
-                report("TWICE");
+                report("ECHO");
             }
             continue;
         }
         let ends =
             publish.acked.zip(publish.expiry_s).map(|(acked, s)| acked + u64::from(s) * SECOND);
-        if world.excuse_of_clocks(publish, client).is_none()
+        if !world.has_wrong_clock(publish, client)
             && !delivery.dup
             && ends.is_some_and(|ends| delivery.at > ends + EXPIRY_SLACK)
         {

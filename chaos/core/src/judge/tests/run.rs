@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::judge::{Check, Excuse, Verdict, all_checks};
 use crate::record::{
     Answer, Arrival, Client, ClientIndex, Connection, Final, Kind, Record, Row, SECOND, Sent,
-    Stream, StreamIndex, Window,
+    Stream, StreamIndex, Subscription, Window,
 };
 use crate::scenario::{Fault, Load, NodeIndex, NodeSpec, Path, Role, Scenario};
 use crate::timeline::{Episode, Micros, Timeline};
@@ -91,6 +91,13 @@ impl Run {
     }
 
     pub fn client(&mut self, name: &str, node: NodeIndex, filters: &[&str]) -> ClientIndex {
+        let subscribe = |it: &&str| Subscription {
+            filter: (*it).to_owned(),
+            qos: 2,
+            granted: Some(0),
+            ..Subscription::default()
+        };
+        let subscriptions = filters.iter().map(subscribe).collect();
         let (name, filters) =
             (name.to_owned(), filters.iter().map(|it| (*it).to_owned()).collect());
         let connections = vec![Connection { node, ..Connection::default() }];
@@ -101,7 +108,8 @@ impl Run {
             is_persistent: true,
             filters,
             connections,
-            attempts: Vec::new(),
+            subscriptions,
+            ..Client::default()
         });
         self.record.clients.len() - 1
     }
@@ -117,10 +125,18 @@ impl Run {
         let sent = messages.iter().map(|&(client, at)| {
             let (node, answer) =
                 (self.record.clients[client].node as u16, Answer::Acknowledged(s(at) + 10_000));
-            Sent { client: client as u32, node, removes: false, at: s(at), answer }
+            Sent {
+                client: client as u32,
+                node,
+                removes: false,
+                qos,
+                expires: false,
+                at: s(at),
+                answer,
+            }
         });
         let sent = sent.collect();
-        self.record.streams.push(Stream { topic: topic.to_owned(), kind, qos, sent });
+        self.record.streams.push(Stream { sent, ..Stream::new(topic, kind, qos) });
         self.record.streams.len() - 1
     }
 
@@ -141,6 +157,7 @@ impl Run {
             number,
             client: client as u32,
             node,
+            qos: self.record.streams[stream].qos,
             is_retained_copy: false,
         });
     }
@@ -160,8 +177,14 @@ impl Run {
     pub fn moves(&mut self, client: ClientIndex, node: NodeIndex, at: u64) {
         let client = &mut self.record.clients[client];
         client.roams = true;
-        client.connections[0].ended = Some(s(at) - 1);
-        client.connections.push(Connection { node, opened: s(at), ..Connection::default() });
+        client.connections.last_mut().unwrap().ended = Some(s(at) - 1);
+        client.connections.push(Connection {
+            node,
+            asked: s(at),
+            opened: s(at),
+            session_present: true,
+            ..Connection::default()
+        });
     }
 
     pub fn finals(&mut self, stream: StreamIndex, found: [Option<u32>; 4]) {
@@ -181,6 +204,7 @@ impl Run {
             effect,
             took_effect: true,
             lost_data,
+            backup: None,
         });
     }
 

@@ -40,17 +40,17 @@ fn a_rule_counts_each_message_once_in_the_window_of_its_time() {
     }
     let mut run = Run::meter(A, &[sound[0]]);
     run.fault(Fault::Clock { node: A, seconds: 3_600 }, 115, 125);
-    run.expect(Check::Windows, 0, &[(Excuse::WindowClock, 1)]);
+    run.expect(Check::Windows, 0, &[(Excuse::Clocks, 1)]);
     let mut run = Run::meter(LEAF, &[(0, 1, 103, 2, 3), sound[1]]);
     let path = crate::scenario::Path { from: LEAF, to: Some(A), one_way: false };
     run.expect(Check::Windows, 4, &[]);
     run.fault(Fault::Loss { path, percent: 40 }, 90, 95);
-    run.expect(Check::Windows, 3, &[(Excuse::SlowHandshake, 1)]);
+    run.expect(Check::Windows, 3, &[(Excuse::NotCovered, 1)]);
     // The rule of the hub may split a window. The rule of the site has no result here.
     Run::meter(LEAF, &[(0, 0, 100, 1, 1), (1, 1, 100, 1, 2), sound[1]]).expect(
         Check::Windows,
         3,
-        &[(Excuse::SiteBacklog, 1)],
+        &[(Excuse::NotCovered, 1)],
     );
 }
 
@@ -63,6 +63,34 @@ fn only_the_last_window_of_a_node_that_leaves_may_be_missing() {
     {
         let mut run = Run::meter(A, &[(0, 1, 100, 2, 3)]);
         run.fault(fault, at, 130);
-        run.expect(Check::Windows, wrong, &[(Excuse::OpenWindow, 1)][wrong as usize..]);
+        run.expect(Check::Windows, wrong, &[(Excuse::NotCovered, 1)][wrong as usize..]);
     }
+}
+
+#[test]
+fn the_windows_of_a_leaf_follow_the_time_and_the_leave_of_any_hub() {
+    let with = |last: &[_], fault| {
+        let mut run = Run::meter(LEAF, &[&[(0, 1, 100, 2, 3)], last].concat());
+        let at_site: Vec<_> = run
+            .record
+            .windows
+            .iter()
+            .map(|it| crate::record::Window { at_site: true, ..*it })
+            .collect();
+        run.record.windows.extend(at_site);
+        run.fault(fault, 119, 125);
+        run
+    };
+    with(&[(2, 2, 720, 1, 3)], Fault::Kill { node: B }).expect(Check::Windows, 2, &[]);
+    with(&[(2, 2, 720, 1, 3)], Fault::Clock { node: B, seconds: 600 }).expect(
+        Check::Windows,
+        0,
+        &[(Excuse::Clocks, 2)],
+    );
+    // The rule of the site has no such excuse.
+    with(&[], Fault::Drain { node: B, leave: true }).expect(
+        Check::Windows,
+        1,
+        &[(Excuse::NotCovered, 1)],
+    );
 }
