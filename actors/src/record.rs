@@ -311,6 +311,9 @@ pub struct PeerRecord {
     /// At its last link, the peer kept subscriptions in the cluster state.
     #[n(21)]
     pub shares_subscriptions: Option<bool>,
+    /// `first` and `last` of the [`Gaps`](outpost_membership::receipts::Gaps) in the outbox for the peer.
+    #[n(22)]
+    pub gaps: Option<(u64, u64)>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

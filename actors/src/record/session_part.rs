@@ -55,6 +55,9 @@ pub enum PartKind {
         /// The time from the client's last CONNECT to this part.
         #[n(8)]
         connected_ago_ms: Option<u64>,
+        /// The node only forwards messages, because its queue has left in an earlier move. Its `End` has no cursors.
+        #[n(9)]
+        is_rest: Option<bool>,
     },
     /// A queued delivery. Its message is that of the event.
     #[n(1)]
@@ -91,6 +94,9 @@ pub enum PartKind {
         /// The session's entries in the cluster state, by filter. An earlier release sends none.
         #[n(6)]
         entries: Option<Vec<(String, StateRecord)>>,
+        /// Earlier nodes that may still forward messages to this node.
+        #[n(7)]
+        upstream: Option<Vec<u64>>,
     },
     /// There is no such session.
     #[n(3)]

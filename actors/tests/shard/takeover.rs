@@ -443,6 +443,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
     let begin = |next_seq| PartKind::Begin {
         is_from_backup: None,
         connected_ago_ms: None,
+        is_rest: None,
         will: None,
         expiry_s: 60,
         next_seq,
@@ -477,6 +478,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         notified: None,
         runs: None,
         reports: None,
+        upstream: None,
         subscriptions: vec![
             ("#/a".to_owned(), SubscriptionRecord { options: 1, id: None }),
             (long.clone(), SubscriptionRecord { options: 1, id: Some(0) }),

@@ -96,6 +96,10 @@ pub enum PeerFrame {
     },
     /// The sender has sent all cluster state that it had when the link began. Older nodes skip it, and never send it.
     StateComplete,
+    /// A session that leaves the sender waits for a backlog, and that backlog moves. Older nodes skip it, and never send it.
+    MoveDelayed,
+    /// Precedes the hello, and follows a new filter during a backlog. Older nodes skip it, and never send it.
+    Gaps(crate::receipts::Gaps),
     /// The sender keeps subscriptions in the cluster state. It precedes the hello. Older nodes skip it, and never send it.
     SharesSubscriptions,
     /// Asks for [`PeerFrame::BarrierPassed`] once the receiver has stored all earlier interest and delivered
@@ -207,6 +211,7 @@ impl PeerFrame {
             | Self::InterestRemove(_)
             | Self::InterestSync(_)
             | Self::StateHello { .. }
+            | Self::Gaps(_)
             | Self::Barrier { .. }
             | Self::BarrierPassed { .. }
             | Self::Custody(_)
@@ -222,6 +227,7 @@ impl PeerFrame {
             | Self::State { .. }
             | Self::StateSeen { .. }
             | Self::StateComplete
+            | Self::MoveDelayed
             | Self::Registry(_)
             | Self::Firmware(_)
             | Self::Health(_)

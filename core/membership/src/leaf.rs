@@ -216,6 +216,8 @@ pub fn crosses(frame: &PeerFrame) -> bool {
         | PeerFrame::State { .. }
         | PeerFrame::StateSeen { .. }
         | PeerFrame::StateComplete
+        | PeerFrame::MoveDelayed
+        | PeerFrame::Gaps(_)
         | PeerFrame::SharesSubscriptions
         | PeerFrame::Barrier { .. }
         | PeerFrame::BarrierPassed { .. }

@@ -6,11 +6,15 @@
 //! ```
 //! The earlier node forwards message 2 as well, and in order. So the client does not wait: the parked copy is needed only for
 //! the messages that come after the earlier node has stopped forwarding.
+//!
+//! When moves overlap, one earlier node may forward to another, which then sends messages in any order. In that case the forwarded
+//! messages are parked too, until the reports show that nothing is on its way between these nodes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use outpost_model::{MessageId, NodeId};
 
+use crate::takeover::BACKLOG_WAIT_MS_MAX;
 use crate::topic_cursors::TopicId;
 
 /// Time that a message stays parked while no older message of its node arrives, milliseconds. Shorter: a slow disk or link
@@ -26,6 +30,10 @@ pub struct Parking<T> {
     /// When to give up on the nodes for whose older messages the session waits.
     due_ms: BTreeMap<NodeId, u64>,
     given_up: BTreeSet<NodeId>,
+    /// The nodes that may have forwarded messages to an earlier node after the session had left that node.
+    upstream: BTreeSet<NodeId>,
+    /// The time that the session may still wait for backlogs.
+    patience_ms: u64,
 }
 
 /// An earlier node of the session.
@@ -55,6 +63,8 @@ impl<T> Default for Parking<T> {
             topics: BTreeMap::new(),
             due_ms: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            upstream: BTreeSet::new(),
+            patience_ms: 0,
         }
     }
 }
@@ -63,6 +73,22 @@ impl<T> Parking<T> {
     /// A node begins to send its part of the session, perhaps again.
     pub fn expect(&mut self, node: NodeId) {
         self.earlier.insert(node, Earlier::Sending);
+    }
+
+    /// A move between linked nodes begins, in which only these nodes take part.
+    pub fn begin_move(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.earlier.retain(|node, _| nodes.contains(node));
+        self.patience_ms = BACKLOG_WAIT_MS_MAX - PARKED_MS_MAX;
+    }
+
+    /// An earlier node may still get forwarded messages from these nodes.
+    pub fn handle_upstream(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.upstream.extend(nodes);
+    }
+
+    /// The nodes that may still forward messages to this node.
+    pub fn earlier_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.earlier.keys().copied()
     }
 
     /// A node has sent its queue and its subscriptions.
@@ -87,6 +113,16 @@ impl<T> Parking<T> {
         self.earlier.clear();
     }
 
+    /// Puts the due timeouts off if the older messages may stand in a backlog that moves.
+    pub fn wait_for_backlog(&mut self, now_ms: u64, has_backlog: impl Fn(NodeId) -> bool) {
+        let is_behind = self.earlier_nodes().any(&has_backlog);
+        if is_behind || self.due_ms.keys().any(|node| has_backlog(*node)) {
+            let more_ms = self.patience_ms.min(PARKED_MS_MAX);
+            self.patience_ms -= more_ms;
+            self.due_ms.values_mut().for_each(|due_ms| *due_ms = (*due_ms).max(now_ms + more_ms));
+        }
+    }
+
     /// Returns whether a message that was still waiting has lost its order.
     pub fn handle_timeout(&mut self, now_ms: u64) -> bool {
         let due: Vec<NodeId> =
@@ -103,12 +139,15 @@ impl<T> Parking<T> {
 
     /// Whether another earlier node than `via` may still bring older messages that `node` has accepted.
     pub fn awaits(&self, node: NodeId, via: Option<NodeId>) -> bool {
+        let is_simple = self.upstream.is_empty();
         let may_have_older = |(earlier, state): (&NodeId, &Earlier)| match state {
-            _ if Some(*earlier) == via => false,
+            _ if is_simple && Some(*earlier) == via => false,
             Earlier::Sending => true,
             // Its own messages come over one link, and so in order.
-            Earlier::Forwarding | Earlier::Asked => *earlier != node,
-            Earlier::Reported(senders) => senders.contains(&node),
+            Earlier::Forwarding | Earlier::Asked => !is_simple || *earlier != node,
+            Earlier::Reported(senders) => {
+                senders.contains(&node) || !senders.is_disjoint(&self.upstream)
+            }
         };
         !self.given_up.contains(&node) && self.earlier.iter().any(may_have_older)
     }

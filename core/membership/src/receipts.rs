@@ -41,6 +41,28 @@ pub enum Way {
     Forwarded,
 }
 
+/// The places in an outbox at which its node may have left messages out, because it lacked a filter of the receiver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Gaps {
+    /// The last event before the first new filter.
+    pub first: u64,
+    /// The last event before the latest new filter. Any event since `first` may have a gap behind it.
+    pub last: u64,
+    /// The last event before this report.
+    pub end: u64,
+}
+
+impl Gaps {
+    /// The way of an event on the link of this number.
+    pub fn way_of(self, seq: u64, link: u64) -> Way {
+        if self.first < seq && seq <= self.last {
+            return Way::Forwarded;
+        }
+        let begin = [self.last, self.end].into_iter().filter(|it| *it < seq).max();
+        Way::Direct(begin.unwrap_or(0) ^ link.reverse_bits())
+    }
+}
+
 /// The result of [`Receipts::record`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recorded {

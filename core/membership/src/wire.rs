@@ -110,6 +110,8 @@ pub const DUPLICATE: u8 = 17;
 /// Older nodes skip it.
 const CLOCK: u8 = 18;
 const STATE_COMPLETE: u8 = 70;
+const MOVE_DELAYED: u8 = 71;
+const GAPS: u8 = 73;
 const SHARES_SUBSCRIPTIONS: u8 = 72;
 const TOPIC_CURSORS: u8 = 24;
 /// Has the versions and bodies of [`EVENT`].
@@ -250,6 +252,8 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         }
         PeerFrame::StateSeen { feed_seq } => written(STATE_SEEN, feed_seq),
         PeerFrame::StateComplete => raw(STATE_COMPLETE, &[]),
+        PeerFrame::MoveDelayed => raw(MOVE_DELAYED, &[]),
+        PeerFrame::Gaps(gaps) => written(GAPS, &(gaps.first, gaps.last, gaps.end)),
         PeerFrame::SharesSubscriptions => raw(SHARES_SUBSCRIPTIONS, &[]),
         PeerFrame::Barrier { number } => written(BARRIER, number),
         PeerFrame::BarrierPassed { number } => written(BARRIER_PASSED, number),
@@ -342,12 +346,17 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         AHEAD_ACK => PeerFrame::AheadAck { count: read(kind, body)? },
         TOPIC_CURSORS => overtaking::cursors(body)?,
         RETAINED => retained(kind, body)?,
-        retained::MARK..=retained::FIRST_WRITE | retained::LIST => retained::frame(kind, body)?,
+        retained::STARTS..=retained::FIRST_WRITE => retained::frame(kind, body)?,
         RETAINED_SEEN => PeerFrame::RetainedSeen { feed_seq: read(kind, body)? },
         STATE_HELLO => PeerFrame::StateHello { feed_seq: read(kind, body)? },
         STATE => state(kind, body)?,
         STATE_SEEN => PeerFrame::StateSeen { feed_seq: read(kind, body)? },
         STATE_COMPLETE => PeerFrame::StateComplete,
+        MOVE_DELAYED => PeerFrame::MoveDelayed,
+        GAPS => {
+            let (first, last, end) = read(kind, body)?;
+            PeerFrame::Gaps(crate::receipts::Gaps { first, last, end })
+        }
         SHARES_SUBSCRIPTIONS => PeerFrame::SharesSubscriptions,
         BARRIER => PeerFrame::Barrier { number: read(kind, body)? },
         BARRIER_PASSED => PeerFrame::BarrierPassed { number: read(kind, body)? },

@@ -301,13 +301,7 @@ impl Shard {
             return self.reject(conn, &connect, Cause::IdleMemory);
         }
         if self.must_defer(conn, &identity.client_id, clean) {
-            return self.takeover.defer_connect(
-                conn,
-                connect,
-                identity,
-                &mut self.connections,
-                self.now,
-            );
+            return self.defer_connect(conn, connect, identity);
         }
         if !clean {
             existing = self.unless_outdated(existing);
@@ -327,7 +321,7 @@ impl Shard {
             }
             let moving = existing.filter(|session| self.takeover.is_migrating(*session));
             if let Some(session) = moving {
-                self.keep_session(session, !elsewhere.is_empty());
+                self.hold_for_connect(session, !elsewhere.is_empty());
             }
             if !elsewhere.is_empty() || moving.is_some() {
                 return self.wait_for_session(conn, connect, identity, elsewhere);

@@ -86,6 +86,8 @@ pub(crate) struct Departures {
     pub(crate) orders: ForgetOrders,
     leaving: Option<Leaving>,
     handover: Option<restart::Handover>,
+    /// The peers that were linked at the last orderly stop, and the time until which CONNECTs wait for their links.
+    linked_before: (Vec<NodeId>, u64),
     pub(crate) handed_over: take_back::HandedOver,
     /// The other nodes that leave.
     inheritances: BTreeMap<NodeId, Inheritance>,
@@ -232,6 +234,7 @@ impl Shard {
             }
             Some(Ok(_)) | None => {}
         }
+        self.offers().recover_links()?;
         self.offers().recover_offers();
         self.departures.recover_handed_over(&self.cluster_state, &self.config);
         self.recover_forget_orders();
@@ -319,7 +322,9 @@ impl Shard {
             return false;
         };
         let session = self.sessions.of_client(client_id);
-        if session.is_some_and(|session| !self.takeover.is_leaving(session)) {
+        if session.is_some_and(|session| !self.takeover.is_leaving(session))
+            || self.awaits_turn(client_id, leaving)
+        {
             return false;
         }
         let session = self.unless_outdated(session);
@@ -329,6 +334,15 @@ impl Shard {
             self.keep_session(session, true);
         }
         is_claimed
+    }
+
+    /// Whether a session is still on its way to a node that offers it. The next round of the offer finds that session again.
+    fn awaits_turn(&self, client_id: &str, leaving: NodeId) -> bool {
+        self.is_leaving_cluster(leaving)
+            && !self
+                .peers
+                .sources_in_transit(client_id, &self.cluster_state, &self.config)
+                .is_empty()
     }
 
     /// Forgets a node here, and orders all other nodes to forget it. Nothing happens while it has a link here.

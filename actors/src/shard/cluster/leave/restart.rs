@@ -9,12 +9,14 @@
 use std::cmp::Reverse;
 
 use outpost_model::{NodeId, Now};
+use outpost_store::{ReadError, Space};
 
 use crate::shard::cluster::leave::offers::{Offer, digest_of};
 use crate::shard::cluster::leave::remaining::is_of_client;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{
-    ClusterState, Departures, Events, LogLevel, Offers, Peers, Sessions, ShardConfig,
+    ClusterState, DEFERRED_MS_MAX, Departures, Events, LogLevel, Offers, Peers, Sessions,
+    ShardConfig,
 };
 
 /// Time that a stopping node hands its sessions over. Shorter: the clients of a large node miss their sessions until it is
@@ -38,12 +40,17 @@ const STEP_MS: u64 = 10;
 /// Time without progress after which the heir is asked to search the directory again.
 const ROUND_MS: u64 = 500;
 
+/// Key in `Space::Meta` of the peers that were linked at an orderly stop.
+const LINKED_KEY: &[u8] = b"linked_at_stop";
+
 #[derive(Debug)]
 pub(super) struct Handover {
     offer: Offer,
     end_ms: u64,
     /// What remained at the last progress, and its time.
     least: (u64, u64),
+    /// The sessions that had not left at the last step.
+    sessions: u64,
     pub(super) due_ms: u64,
 }
 
@@ -51,6 +58,12 @@ impl Departures {
     /// Whether a stopping node is still handing its sessions over.
     pub(crate) fn hands_over(&self) -> bool {
         self.handover.is_some()
+    }
+
+    /// The peers whose links should return in a moment, because this node has just been restarted in order.
+    pub(crate) fn expected_links(&self, now: Now) -> impl Iterator<Item = NodeId> {
+        let (nodes, until_ms) = &self.linked_before;
+        nodes.iter().copied().take_while(move |_| now.mono_ms < *until_ms)
     }
 }
 
@@ -99,6 +112,15 @@ impl Sessions {
 }
 
 impl Offers<'_> {
+    pub(super) fn recover_links(&mut self) -> Result<(), ReadError> {
+        if let Some(row) = self.journal.store().get(Space::Meta, LINKED_KEY)? {
+            self.journal.delete(Space::Meta, LINKED_KEY);
+            let nodes = row.as_chunks().0.iter().map(|id| NodeId(u64::from_be_bytes(*id)));
+            self.departures.linked_before = (nodes.collect(), self.now.mono_ms + DEFERRED_MS_MAX);
+        }
+        Ok(())
+    }
+
     /// The clients of a stopping node are gone.
     pub(crate) fn begin_handover(&mut self) {
         let can_write = self.journal.failed().is_none() && self.journal.stalled().is_none();
@@ -111,14 +133,25 @@ impl Offers<'_> {
         {
             return;
         }
+        let linked = self.peers.ids().filter(|node| self.peers.has_direct_link(*node));
+        self.journal.put(
+            Space::Meta,
+            LINKED_KEY,
+            linked.flat_map(|node| node.0.to_be_bytes()).collect(),
+        );
         let Some(kept) = self.sessions.longest_queues(self.events, self.config, self.now) else {
             let effect = "the sessions stay at this node while it is down";
             return self.events.log_limit("HANDOVER_BYTES_MAX", None, effect, self.now);
         };
         let (offer, now_ms) = (Offer { kept: Some(kept), ..Offer::default() }, self.now.mono_ms);
         let least = (u64::MAX, now_ms);
-        self.departures.handover =
-            Some(Handover { offer, end_ms: now_ms + HANDOVER_MS_MAX, least, due_ms: now_ms });
+        self.departures.handover = Some(Handover {
+            offer,
+            end_ms: now_ms + HANDOVER_MS_MAX,
+            least,
+            sessions: 0,
+            due_ms: now_ms,
+        });
         self.handover_timeout();
     }
 
@@ -128,9 +161,14 @@ impl Offers<'_> {
             return;
         };
         let (sessions, remaining) = self.count_to_hand_over(&it.offer);
-        if remaining < it.least.0 {
+        let has_backlog = |heir| self.peers.has_moving_backlog(NodeId(heir), self.now);
+        if remaining < it.least.0
+            || sessions > it.sessions
+            || it.offer.heir.is_some_and(has_backlog)
+        {
             it.least = (remaining, now_ms);
         }
+        it.sessions = sessions;
         let (paused_ms, mut candidates) =
             (now_ms - it.least.1, self.peers.possible_heirs(self.cluster_state, self.config));
         if remaining == 0 || paused_ms >= HANDOVER_PAUSE_MS_MAX || now_ms >= it.end_ms {
@@ -171,6 +209,18 @@ impl Offers<'_> {
                 sessions += 1;
                 remaining += 2 + u64::from(slot.queued);
             }
+        }
+        // A CONNECT has claimed these sessions just before the stop.
+        let is_coming = |client_id: &String| {
+            self.sessions.of_client(client_id).is_none()
+                && !self
+                    .peers
+                    .sources_in_transit(client_id, self.cluster_state, self.config)
+                    .is_empty()
+        };
+        if remaining == 0 {
+            remaining =
+                self.cluster_state.client_ids_of(self.config.node).filter(is_coming).count() as u64;
         }
         (sessions, remaining)
     }

@@ -265,6 +265,10 @@ impl Shard {
                 peer.first_event = event.seq;
             }
             peer.record.events_seen = peer.record.events_seen.max(event.seq);
+            let age_ms = self.now.wall_ms.saturating_sub(event.message.accepted_wall_ms);
+            if age_ms >= self.config.backlog_after_ms && peer.progress.handle_old_event(self.now) {
+                self.takeover.recheck();
+            }
         }
         let lane = peer.inbox.lane(event.is_ahead);
         (lane.handled, lane.is_ack_due) = (lane.handled + 1, true);

@@ -4,17 +4,41 @@
 use std::collections::BTreeSet;
 
 use outpost_membership::PeerFrame;
-use outpost_membership::interest::LocalInterest;
+use outpost_membership::interest::{LocalInterest, PeerInterest};
 use outpost_model::{NodeId, Now, QoS};
 use outpost_store::Space;
 
 use crate::shard::cluster::peers::links::interest_key;
 use crate::shard::diagnostics::interest::InterestStats;
-use crate::shard::{Connections, Events, LogLevel, Peers, Router, ShardJournal, Subscribing};
+use crate::shard::session::slot::SessionSlot;
+use crate::shard::{
+    Connections, Events, LogLevel, Peers, Router, ShardConfig, ShardJournal, Subscribing,
+};
 
 /// Name of the limit for filters that cannot be widened, for the log.
 pub(crate) const UNWIDENED_LIMIT: &str =
     "PEER_FILTERS_MAX for share groups and first levels with $";
+
+/// Whether a bridge, a feed or a local client of a node has a durable filter for a topic. Nodes of 0.2 do not say so.
+pub(super) fn has_bound_subscriber(interest: &PeerInterest, topic: &str) -> bool {
+    interest.wants(&bound_name(topic)).is_some()
+}
+
+/// The directory does not list these subscribers. So their node announces each of their durable filters a second time, under a prefix.
+pub(crate) fn bound_filter(
+    slot: &SessionSlot,
+    filter: &str,
+    qos: QoS,
+    config: &ShardConfig,
+) -> Option<String> {
+    let is_bound = slot.durable && qos > QoS::AtMostOnce && config.is_local_client(&slot.client_id);
+    is_bound.then(|| bound_name(filter)).filter(|name| name.len() <= crate::shard::NAME_BYTES_MAX)
+}
+
+/// There are two prefixes, because a wildcard in the first level matches no `$`.
+fn bound_name(name: &str) -> String {
+    [if name.starts_with('$') { "$bound-system/" } else { "$bound/" }, name].concat()
+}
 
 impl Peers {
     /// Whether this node's interest is counted. A node without peers has no use for it.
@@ -149,6 +173,7 @@ impl Peers {
                 (false, true) => {
                     journal.put(Space::Peers, interest_key(id, name), bytes::Bytes::new());
                     peer.interest_mark = journal.mark();
+                    peer.note_gap(id, journal);
                 }
                 _ => {}
             }
@@ -158,6 +183,21 @@ impl Peers {
 }
 
 impl Subscribing<'_> {
+    /// Sends peers an added (`more`) or removed subscription of a session.
+    pub(crate) fn announce_subscription(
+        &mut self,
+        session: u32,
+        filter: &str,
+        qos: QoS,
+        more: bool,
+    ) {
+        let slot = &self.sessions[session];
+        if let Some(bound) = bound_filter(slot, filter, qos, self.config) {
+            self.peers.announce_interest(&bound, qos, true, more, self.events, self.now);
+        }
+        self.peers.announce_interest(filter, qos, slot.durable, more, self.events, self.now);
+    }
+
     /// Counts the subscriptions there are, with the first peer.
     pub(super) fn begin_counting_interest(&mut self) {
         if self.peers.interest.is_some() {
@@ -173,6 +213,9 @@ impl Subscribing<'_> {
                 let Some((options, _)) = self.scheduler.subscription_of(*cell) else { continue };
                 let durable = slot.durable && options.qos > QoS::AtMostOnce;
                 interest.add(filter, durable);
+                if let Some(bound) = bound_filter(slot, filter, options.qos, self.config) {
+                    interest.add(&bound, true);
+                }
                 if slot.conn.is_some()
                     && filter.starts_with("$share/")
                     && !self.access.is_revoked(*cell)

@@ -201,6 +201,7 @@ impl Shard {
             .into_iter()
             .for_each(|frame| self.peers.send_to_peer(id, frame, &mut self.events));
         self.peers.send_to_peer(id, PeerFrame::SharesSubscriptions, &mut self.events);
+        self.peers.send_gaps(id, &mut self.events);
         self.peers.send_to_peer(id, PeerFrame::Hello(hello), &mut self.events);
         self.peers.send_roles(id, &mut self.events, &self.config);
         self.peers.send_to_peer(
@@ -306,6 +307,7 @@ impl Shard {
                 | PeerFrame::FormerStore { .. }
                 | PeerFrame::Clock { .. }
                 | PeerFrame::TopicCursors(_)
+                | PeerFrame::Gaps(_)
                 | PeerFrame::SharesSubscriptions
         );
         if !peer.phase.has_received_hello() && !is_handshake && frame.lane() == Lane::Control {
@@ -365,6 +367,7 @@ impl Shard {
                     &mut self.journal,
                 )?;
                 self.peers.note_member_filters(id, &frame, &mut self.events, self.now);
+                self.peers.send_new_gap(id, &mut self.events, self.now);
             }
             PeerFrame::InterestSync(sync) => self.peer_interest_sync(id, sync)?,
             PeerFrame::TopicCursors(_) if peer.phase.has_received_hello() => {
@@ -394,6 +397,8 @@ impl Shard {
             PeerFrame::State { feed_seq, entry } => self.peer_state(id, feed_seq, entry)?,
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
             PeerFrame::SharesSubscriptions => peer.shares_subscriptions = true,
+            PeerFrame::Gaps(gaps) => peer.gaps = Some(gaps),
+            PeerFrame::MoveDelayed => peer.progress.handle_report(self.now),
             PeerFrame::StateComplete => {
                 self.presence.set_complete(id, true);
                 self.departures.handed_over.try_again();
@@ -521,6 +526,11 @@ impl Shard {
     }
 
     pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
+        if let Some(peer) = self.peers.all.get_mut(&id)
+            && peer.outbox.front().is_some_and(|it| it.seq <= seq && it.late_ms <= self.now.mono_ms)
+        {
+            peer.progress.handle_old_event(self.now);
+        }
         // After a crash, the peer may have events that are in the tail again.
         while self.outboxes().remove_acked(id, seq) > 0
             && self.peers.all.get(&id).is_some_and(|peer| peer.has_tail() && peer.owes_upto(seq))

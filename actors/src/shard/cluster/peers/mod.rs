@@ -10,6 +10,7 @@ pub(crate) mod cluster_state;
 pub(crate) mod custody;
 pub(crate) mod feed;
 pub(crate) mod forgotten;
+mod gaps;
 pub(crate) mod identity;
 pub(crate) mod inbox;
 pub(crate) mod interest;

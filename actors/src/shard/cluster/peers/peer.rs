@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use outpost_flow::{AdaptiveWindow, Quota};
 use outpost_membership::interest::PeerInterest;
 use outpost_membership::link_phase::{LinkEvent, LinkPhase};
+use outpost_membership::receipts::Gaps;
 use outpost_membership::takeover::ClockLead;
 use outpost_membership::{Overtaking, PeerFrame, PreviousStore, TopicId};
 #[cfg(debug_assertions)]
@@ -19,6 +20,7 @@ use crate::shard::cluster::peers::leaves::LeafLink;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::cluster::peers::topics_ahead::TopicsAhead;
+use crate::shard::cluster::takeover::progress::BacklogProgress;
 
 /// Entries of each queue that [`Peer::check`] looks at.
 #[cfg(debug_assertions)]
@@ -67,6 +69,9 @@ pub(crate) struct Peer {
     /// The last hello has named an id that this store had before a restore.
     pub(super) knew_earlier_store: bool,
     pub(super) barriers: Barriers,
+    pub(crate) progress: BacklogProgress,
+    /// The gaps in the peer's outbox, as reported on this link. `None`: an earlier release.
+    pub(crate) gaps: Option<Gaps>,
     /// The window of the outbox: its first messages.
     pub(super) outbox: VecDeque<Owed>,
     /// The memory of the window, as it was last counted.
@@ -133,6 +138,7 @@ impl Peer {
         (self.reported_cursors, self.has_transient_in_flight) = (None, false);
         self.retained.begin_link(relayed);
         self.earlier.clear();
+        self.gaps = None;
     }
 
     pub(crate) fn phase(&self) -> LinkPhase {
@@ -243,8 +249,8 @@ impl Peer {
         self.record.shares_subscriptions.unwrap_or(self.record.store_id == 0)
     }
 
-    pub(crate) fn set_lead(&mut self, lead: ClockLead, counts_as_equal: bool) {
-        self.ages_ahead_ms = Some(if counts_as_equal { 0 } else { lead.ahead_ms });
+    pub(crate) fn set_lead(&mut self, lead: ClockLead, ages_ahead_ms: i64) {
+        self.ages_ahead_ms = Some(ages_ahead_ms);
         self.lead = Some(lead);
     }
 

@@ -31,7 +31,7 @@ impl Arrivals<'_> {
         }
         self.takeover.last_connects.set(session, self.now.wall_ms);
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
-            arrived.lacks_ids = false;
+            (arrived.lacks_ids, arrived.rest) = (false, None);
             arrived.unsubscribed.clear(); // the client may have subscribed again at another node
         }
         self.keep_receipts_if_lost(session);
@@ -86,10 +86,16 @@ impl Claims<'_> {
     pub(crate) fn announce_arrival(&mut self, session: u32, barriers: &mut Asked) -> bool {
         let Some(slot) = self.sessions.get(session) else { return false };
         let client_id = slot.client_id();
+        if self.takeover.pending.turns.is_waiting(&client_id) {
+            return false; // the session is about to leave, with its parked messages
+        }
         if !self.cluster_state.expects_more(&client_id, self.config) {
             return self.end_arrival(session, barriers);
         }
         self.arrivals().keep_receipts_if_delayed(session);
+        if self.holds_place(session) {
+            return false;
+        }
         let migration = self.cluster_state.migration(self.config.node, &client_id);
         let Some(mut migration) = migration.filter(|migration| !migration.received_from.is_empty())
         else {
@@ -97,8 +103,9 @@ impl Claims<'_> {
         };
         let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return false };
         let mut asked = std::mem::take(&mut arrived.asked);
+        let mut changed = migration.known_by.insert(self.config.node);
         let nodes = self.peers.ids().filter(|node| !migration.known_by.contains(node));
-        let mut changed = false;
+
         for node in nodes.collect::<Vec<NodeId>>() {
             let number = *asked
                 .entry(node)
@@ -140,10 +147,15 @@ impl Claims<'_> {
 
     /// A node has no part of a session, or none any more. Returns whether a CONNECT here may have waited for that node.
     pub(super) fn note_absent(&mut self, client_id: &str, node: NodeId) -> bool {
-        if let Some(session) = self.sessions.of_client(client_id) {
+        let claim = self.cluster_state.session_claim(client_id, self.config);
+        // After the next claim, that node may forward the older messages to the new owner.
+        if let Some(session) = self.sessions.of_client(client_id)
+            && claim.as_ref().is_none_or(|(owner, _)| *owner == self.config.node)
+        {
             self.takeover.parkings.handle_gone(session, node);
+            self.takeover.recheck();
         }
-        let Some((owner, claim)) = self.cluster_state.session_claim(client_id, self.config) else {
+        let Some((owner, claim)) = claim else {
             return false;
         };
         if owner != self.config.node {

@@ -127,6 +127,7 @@ impl Answers<'_> {
                 given,
                 ahead,
                 notified: None,
+                upstream: None,
                 runs,
                 reports,
             }),

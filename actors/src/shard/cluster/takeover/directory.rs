@@ -84,7 +84,9 @@ impl Takeover {
             || self.rebuild_from.is_some()
             || self.migrations.is_due()
             || self.pending.is_due;
-        is_due.then_some(now.mono_ms).or(self.parkings.due_ms(now.mono_ms))
+        let timeouts =
+            self.parkings.due_ms(now.mono_ms).into_iter().chain(self.pending.turns.due_ms);
+        is_due.then_some(now.mono_ms).or(timeouts.min())
     }
 }
 
@@ -499,15 +501,7 @@ impl Shard {
                 self.arrivals().keep_receipts(session, [lost], [lost]);
                 self.claims().adopt(session, lost);
             }
-            TakeoverAction::MoveTo(to)
-                if self.takeover.awaits_other_claims(
-                    client_id,
-                    to,
-                    &self.peers,
-                    &self.cluster_state,
-                    &self.sessions,
-                    &self.config,
-                ) => {}
+            TakeoverAction::MoveTo(to) if self.claims().awaits_other_claims(session, to) => {}
             TakeoverAction::MoveTo(to) => self.migrate_out(session, to),
             TakeoverAction::End(owner) => {
                 let text = "the client has begun anew at another node";

@@ -137,6 +137,7 @@ impl Shard {
             checksums,
             will,
             is_from_backup,
+            is_rest,
             ..
         } = kind
         else {
@@ -157,7 +158,8 @@ impl Shard {
             self.takeover.last_connects.set(session, connected_ms);
         }
         let stay = self.takeover.migrations.next_step();
-        let arriving = Arriving { from: NodeId(node), taken: Taken::default(), stay };
+        let arriving =
+            Arriving { from: NodeId(node), is_merged: false, taken: Taken::default(), stay };
         self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));
         self.protocol_log().moved("arriving", session, Some(NodeId(node)));
         self.session_rows().set_expiry(session, expiry_s.max(1));
@@ -165,6 +167,9 @@ impl Shard {
         let slot = &mut self.sessions[session];
         slot.next_seq = next_seq.clamp(1, SEQ_MAX);
         slot.expires_ms = Deadline::at(expires_ms);
+        if is_rest == Some(true) {
+            self.open_rest(session);
+        }
         let left_ms = self.now.wall_ms;
         self.session_rows().write_session(session, Some(left_ms));
         self.sessions.arm_session(session);

@@ -34,39 +34,6 @@ impl Takeover {
         }
     }
 
-    /// Whether a session that an heir has claimed still stays here, until the other nodes that serve clients know the claim. One
-    /// of them may have claimed the session for its client at the same moment, and the queue would take two ways.
-    pub(super) fn awaits_other_claims(
-        &mut self,
-        client_id: &str,
-        heir: NodeId,
-        peers: &Peers,
-        cluster_state: &ClusterState,
-        sessions: &Sessions,
-        config: &ShardConfig,
-    ) -> bool {
-        let is_new = sessions.of_client(client_id).is_some_and(|session| !self.is_leaving(session));
-        if !is_new || !cluster_state.is_handed_over(client_id) {
-            self.pending.handovers.remove(client_id);
-            return false;
-        }
-        let all = &mut self.pending.handovers;
-        let mark = *all.entry(client_id.to_owned()).or_insert(cluster_state.last_seq());
-        // No node has said whether it serves clients, unless this node has made an offer.
-        let awaits_all = cluster_state.is_taken_back(client_id)
-            && !cluster_state.is_leaving_cluster(config.node);
-        let lacks_claim = |node| {
-            node != heir
-                && (awaits_all || cluster_state.serves_clients(node, config) == Some(true))
-                && !peers.has_stored_state(node, mark, cluster_state)
-        };
-        let waits = peers.ids().any(lacks_claim);
-        if !waits {
-            self.pending.handovers.remove(client_id);
-        }
-        waits
-    }
-
     /// Whether the new owner of a leaving session has all of it, and these nodes send its messages there.
     pub(crate) fn is_known_at(
         &self,

@@ -51,7 +51,7 @@ impl Takeover {
     }
 
     /// Whether all of a session was sent to another node.
-    fn has_left(&self, session: u32) -> bool {
+    pub(super) fn has_left(&self, session: u32) -> bool {
         matches!(
             self.migrations.all.get(&session),
             Some(MigrationState::Leaving(Leaving { phase, .. })) if phase.has_sent_all()
@@ -85,7 +85,7 @@ impl Sessions {
 
 impl Answers<'_> {
     /// Forwards a delivery to the new node of a session that has left.
-    fn forward_delivery(
+    pub(super) fn forward_delivery(
         &mut self,
         session: u32,
         seq: u64,
@@ -200,6 +200,8 @@ impl Shard {
                 );
             }
             (_, PartKind::Gone) if from != NodeId(part.node) => {} // the owner asks that node itself
+            (_, PartKind::Gone)
+                if self.cluster_state.is_gone_outdated(&part.client_id, from, &self.config) => {}
             (_, PartKind::Gone) => self.handle_absent(&part.client_id, from),
             (None, PartKind::Parked | PartKind::Senders { .. }) => {}
             (Some(session), PartKind::Parked) => self.takeover.handle_parked(session, from),
@@ -277,6 +279,9 @@ impl Shard {
                 // If the session goes back there, no packet id may be used that its client still holds.
                 let slot = &mut self.sessions[session];
                 slot.next_seq = slot.next_seq.max(next_seq.min(SEQ_MAX));
+                if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
+                    arrived.handle_begin(slot);
+                }
                 self.takeover.take_back_received(
                     session,
                     &received_of(&received, checksums),
@@ -300,11 +305,25 @@ impl Shard {
                 }
                 self.receive_delivery(session, seq, record, message);
             }
-            PartKind::End { subscriptions, given, ahead, notified, runs, reports, .. } => {
-                self.takeover.parkings.handle_end(session, from, reports == Some(true));
+            PartKind::End {
+                subscriptions,
+                given,
+                ahead,
+                notified,
+                runs,
+                reports,
+                upstream,
+                ..
+            } => {
+                self.takeover.parkings.handle_end(session, from, reports == Some(true), upstream);
                 self.takeover.add_notified(session, &notified.unwrap_or_default(), &self.sessions);
                 self.takeover.receive_receipts(session, runs, &self.sessions, &mut self.journal);
-                self.arrive(session, (via, from), subscriptions, given_of(given, ahead));
+                self.arrive(
+                    session,
+                    (via, from),
+                    subscriptions,
+                    given.is_some().then(|| given_of(given, ahead)),
+                );
             }
             PartKind::Unsubscribed { filter } => {
                 if self.takeover.is_leaving(session) {
@@ -459,7 +478,7 @@ impl Shard {
         session: u32,
         (via, from): (NodeId, NodeId),
         subscriptions: Vec<(String, SubscriptionRecord)>,
-        given: Given,
+        given: Option<Given>,
     ) {
         self.takeover.migrations.arrived_total += 1;
         self.protocol_log().moved("arrived", session, Some(from));
@@ -471,8 +490,11 @@ impl Shard {
                 is_more |= self.subscribing().subscribe_again(session, &filter, record);
             }
         }
-        let (is_last, was_arriving) = match self.takeover.migrations.all.get(&session) {
+        let (has_queue, mut is_alone) = (given.is_some(), false);
+        let (is_last, was_arriving) = match self.takeover.migrations.all.get_mut(&session) {
             Some(MigrationState::Arriving(arriving)) => {
+                arriving.is_merged |= arriving.from != from && given.is_some();
+                is_alone = !arriving.is_merged;
                 (arriving.from == from, Some(arriving.stay))
             }
             Some(MigrationState::Arrived(_)) => (false, None),
@@ -485,14 +507,14 @@ impl Shard {
         if is_last {
             let stay = was_arriving.unwrap_or_else(|| self.takeover.migrations.next_step());
             // Parts from other nodes were given other messages.
-            let is_alone = was_arriving.is_some()
-                && migration.received_from.is_empty()
-                && migration.gone.is_empty();
-            let given = if is_alone { given } else { Given::new() };
+            let given =
+                given.filter(|_| is_alone && migration.finished.is_empty()).unwrap_or_default();
             let arrived = Arrived { stay, step, given, ..Arrived::default() };
             self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
-        } else if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
-            arrived.given.clear();
+        } else if let Some(arrived) = self.takeover.migrations.arrived_mut(session)
+            && let Some(given) = given
+        {
+            arrived.handle_queue(given, &migration);
         }
         if from != me {
             migration.received_from.insert(from);
@@ -501,8 +523,9 @@ impl Shard {
         if is_more {
             migration.known_by.clear();
         }
-        migration.known_by.insert(me);
+        migration.known_by.extend(has_queue.then_some(me));
         self.directory().write_migration(&client_id, &migration);
+        self.arrivals().keep_receipts_if_delayed(session);
         self.takeover.write_absence(session, &self.sessions, &mut self.journal);
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session).filter(|_| is_more) {
             arrived.asked.clear();

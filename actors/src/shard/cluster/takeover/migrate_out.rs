@@ -16,6 +16,7 @@ use crate::record::{self, DeliveryRecord, PartKind, SubscriptionRecord};
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
 use crate::shard::cluster::takeover::given::given_to_send;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, Leaving, MigrationState};
+use crate::shard::cluster::takeover::rest::{Rest, SEQS_RESERVED};
 use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::disk_queue::seq_of;
@@ -23,10 +24,6 @@ use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::Deadline;
 use crate::shard::{LogLevel, Peers, Scheduler, Sessions, Shard, ShardConfig, Takeover};
-
-/// Sequence numbers left free for deliveries that a returning session got at other nodes. Each node uses a few of every 65,535
-/// numbers, so this is enough for about a million deliveries.
-const SEQS_RESERVED: u64 = 1_000 * 65_535;
 
 impl Takeover {
     pub(crate) fn is_leaving(&self, session: u32) -> bool {
@@ -123,10 +120,6 @@ impl Shard {
         let Some(session) = self.sessions.of_client(&client_id) else {
             return self.outboxes().send_part(to, &client_id, None, PartKind::Absent, None); // the session ended with the connection
         };
-        self.end_parking(session);
-        if !self.sessions.contains(session) {
-            return self.outboxes().send_part(to, &client_id, None, PartKind::Absent, None); // its queue was full
-        }
         self.directory().remove_arrival(&client_id);
         if !self.prepare_handover(session, to) {
             self.announcer().forget_will(session);
@@ -136,7 +129,17 @@ impl Shard {
         self.sessions[session].expires_ms = Deadline::NEVER;
         let sent = self.sessions.sent_mark(session, &self.takeover, &self.scheduler);
         self.sessions[session].set_sent(sent);
+        let is_rest =
+            self.takeover.migrations.is_rest(session) && self.sessions[session].queued == 0;
+        let has_left = self.takeover.has_left(session);
         self.begin_leaving(session, to, false);
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.is_rest = is_rest;
+            let step = leaving.step;
+            if is_rest && has_left {
+                self.send_session(session, step); // at once, or new messages would form a second queue here
+            }
+        }
     }
 
     fn begin_leaving(&mut self, session: u32, to: NodeId, all_sent: bool) {
@@ -145,6 +148,9 @@ impl Shard {
         let (step, given) =
             (self.takeover.migrations.next_step(), self.takeover.migrations.given(session));
         let catch_up = self.takeover.begin_catch_up(session, &self.sessions);
+        let before = self.takeover.migrations.leaving_mut(session);
+        let mut upstream = before.map(|it| std::mem::take(&mut it.upstream)).unwrap_or_default();
+        upstream.extend(self.takeover.parkings.earlier_nodes(session));
         let leaving = Leaving {
             to,
             claimed_at,
@@ -154,6 +160,8 @@ impl Shard {
             from_key: Vec::new(),
             phase: if all_sent { MovePhase::Forwarding } else { MovePhase::Claimed },
             is_urgent: false,
+            is_rest: false,
+            upstream,
             senders,
             given,
             catch_up,
@@ -270,6 +278,7 @@ impl Shard {
             let begin = PartKind::Begin {
                 will,
                 is_from_backup: is_from_backup.then_some(true),
+                is_rest: self.takeover.migrations.is_rest(session).then_some(true),
                 connected_ago_ms: connected_ms.map(|ms| self.now.wall_ms.saturating_sub(ms)),
                 expiry_s: slot.expiry_s,
                 next_seq: slot.next_seq,
@@ -370,7 +379,11 @@ impl Shard {
         let slot = &self.sessions[session];
         let (client_id, user, cell) = (slot.client_id(), slot.user.clone(), slot.cell);
         let before = self.takeover.migrations.given(session);
-        let (given, ahead) = given_to_send(before, &self.sessions[session], &self.peers);
+        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
+        let is_linked = |node: &&NodeId| self.peers.state_confirmed_by(**node).is_some();
+        let upstream = Some(leaving.upstream.iter().filter(is_linked).map(|node| node.0).collect());
+        let (given, ahead) =
+            if leaving.is_rest { (None, None) } else { given_to_send(before, slot, &self.peers) };
         let mut subscriptions = self.sessions.subscriptions_to_send(session, &self.scheduler);
         let lost = fit_into_frame(&mut subscriptions);
         if lost > 0 {
@@ -387,6 +400,7 @@ impl Shard {
             notified: self.takeover.take_notified(session, &self.sessions),
             runs: self.takeover.receipts_to_send(session),
             reports: Some(true),
+            upstream,
             entries: Some(self.cluster_state.subscriptions_to_move(&client_id, &self.config)),
         };
         self.outboxes().send_part(to, &client_id, user.as_deref(), end, None);
@@ -396,9 +410,11 @@ impl Shard {
             self.sessions[session].set_loading(None);
         }
         self.session_rows().write_session(session, None);
+        self.end_parking(session);
     }
 
     pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {
+        self.answers().report_delay(session);
         if self.takeover.may_resume(session, &self.peers, &self.sessions, &self.config) {
             self.retry_leaving(session);
         }
@@ -446,6 +462,7 @@ impl Shard {
         });
         let is_over = senders.is_empty();
         if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.upstream.retain(|node| senders.contains_key(node));
             leaving.senders = senders;
         }
         if is_over {
@@ -480,8 +497,9 @@ impl Shard {
     pub(crate) fn keep_session(&mut self, session: u32, is_returning: bool) {
         self.takeover.forget_notified(session, &self.sessions);
         let phase = self.takeover.migrations.leaving_mut(session).map(|leaving| leaving.phase);
-        let has_gone = phase.is_some_and(MovePhase::has_sent_all);
-        let lacks_ids = is_returning && phase.is_some_and(|it| it != MovePhase::Claimed);
+        let has_gone = self.takeover.migrations.is_rest(session);
+        let lacks_ids =
+            is_returning && (has_gone || phase.is_some_and(|it| it != MovePhase::Claimed));
         let slot = &mut self.sessions[session];
         let is_empty = is_returning && has_gone && slot.queued == 0;
         if is_empty {
@@ -490,9 +508,21 @@ impl Shard {
         let back = is_empty.then(|| (slot.next_seq, Taken::default()));
         slot.expires_ms = Deadline::at(self.now.mono_ms + u64::from(slot.expiry_s) * 1000);
         let step = self.takeover.migrations.next_step();
-        let given = if has_gone { Given::new() } else { self.takeover.migrations.given(session) };
-        let arrived =
-            Arrived { stay: step, step: Some(step), back, lacks_ids, given, ..Arrived::default() };
+        let rest = is_empty.then_some(Rest::Own);
+        let given = if has_gone && !is_empty {
+            Given::new()
+        } else {
+            self.takeover.migrations.given(session)
+        };
+        let arrived = Arrived {
+            stay: step,
+            step: Some(step),
+            back,
+            lacks_ids,
+            rest,
+            given,
+            ..Arrived::default()
+        };
         self.takeover.migrations.all.insert(session, MigrationState::Arrived(arrived));
         self.protocol_log().moved("kept", session, None);
         self.takeover.begin_parking(

@@ -9,6 +9,7 @@ use outpost_mqtt::packet_id_range::PacketIdRange;
 
 use crate::shard::cluster::takeover::notifications::CatchUp;
 use crate::shard::cluster::takeover::pacing::Batch;
+use crate::shard::cluster::takeover::rest::Rest;
 use crate::shard::cluster::takeover::taken::Taken;
 
 /// All sessions that migrate, by session.
@@ -29,6 +30,8 @@ pub(super) struct Migrations {
     pub(super) batches: BTreeMap<NodeId, Batch>,
     /// The events that full queues have taken for the sake of a move, since all queues last had room.
     pub(super) overfill_bytes: usize,
+    /// Monotonic time of the last `MoveDelayed` frame.
+    pub(super) delay_reported_ms: Option<u64>,
     /// Sessions from this one on are to be checked.
     pub(super) recheck_from: Option<u32>,
     pub(super) packet_ids: Option<PacketIdRange>,
@@ -59,6 +62,10 @@ pub(super) struct Leaving {
     pub(super) phase: MovePhase,
     /// The queue was full while events of a peer waited, so the remaining deliveries do not wait for room.
     pub(super) is_urgent: bool,
+    /// The queue has left in an earlier move.
+    pub(super) is_rest: bool,
+    /// Earlier nodes that may still forward messages to this node.
+    pub(super) upstream: BTreeSet<NodeId>,
     /// Nodes that may still send messages for the session to this node only, with the barriers asked of them. The new owner is
     /// one of them, because it accepted messages before it had the subscriptions. Its entry also stands for this node.
     pub(super) senders: BTreeMap<NodeId, Option<u64>>,
@@ -74,6 +81,8 @@ pub(super) struct Leaving {
 pub(super) struct Arriving {
     /// The session's last node, whose final part completes it. Other nodes may have parts too.
     pub(super) from: NodeId,
+    /// A second node has sent a queue.
+    pub(super) is_merged: bool,
     /// Sequence numbers in use so far.
     pub(super) taken: Taken,
     /// As in [`Arrived`].
@@ -93,6 +102,8 @@ pub(super) struct Arrived {
     pub(super) back: Option<(u64, Taken)>,
     /// The packet ids of open QoS 2 publishes have left with the session, and the client has not been here since.
     pub(super) lacks_ids: bool,
+    /// Neither the queue nor the client has come yet.
+    pub(super) rest: Option<Rest>,
     /// Barriers of the nodes that must learn of the session's subscriptions.
     pub(super) asked: Asked,
     /// Deliveries at the earlier node. Empty when the session was at several nodes, which delivered different messages.

@@ -20,11 +20,14 @@ mod notifications;
 mod pacing;
 pub(crate) mod parking;
 pub(crate) mod pending_connects;
+pub(crate) mod progress;
 pub(crate) mod receipts;
 mod repeats;
 pub(crate) mod requests;
+mod rest;
 pub(crate) mod sorting;
 mod taken;
+mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -330,9 +333,9 @@ impl Shard {
         let source = outgoing.message.id;
         // Retained messages and messages for a share group may come more than once.
         let once = outgoing.qos > QoS::AtMostOnce && !outgoing.retain && share.is_none();
+        let may_wait = outgoing.qos > QoS::AtMostOnce && share.is_none();
         let Some(MigrationState::Leaving(leaving)) = self.takeover.migrations.all.get(&session)
         else {
-            let may_wait = outgoing.qos > QoS::AtMostOnce && share.is_none();
             let is_taken = (may_wait && self.park_direct(session, outgoing))
                 || (once && !self.arrivals().is_new_directly(session, outgoing.message));
             if !is_taken {
@@ -356,7 +359,9 @@ impl Shard {
             return true; // the new owner gets the message from that node
         }
         let (to, forwards) = (leaving.to, leaving.forwards());
-        if once && !self.arrivals().is_new_directly(session, outgoing.message) {
+        if (may_wait && self.park_direct(session, outgoing))
+            || (once && !self.arrivals().is_new_directly(session, outgoing.message))
+        {
             return true;
         }
         let refuses = self.config.when_full(&outgoing.message.topic) == QueueFull::Refuse;

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_membership::parking::Parking;
+use outpost_membership::swim::MEMBERS_MAX;
 use outpost_membership::{TopicId, takeover};
-use outpost_model::{Message, MessageId, NodeId};
+use outpost_model::{Message, MessageId, NodeId, Now};
 use outpost_shadow::is_notification;
 use outpost_store::{ReadError, Space};
 
@@ -61,7 +62,20 @@ impl Parkings {
         self.bytes > 0 && self.all.values().any(|parking| parking.waits_for(node))
     }
 
-    pub(super) fn handle_end(&mut self, session: u32, node: NodeId, reports: bool) {
+    pub(super) fn earlier_nodes(&self, session: u32) -> impl Iterator<Item = NodeId> {
+        self.all.get(&session).into_iter().flat_map(Parking::earlier_nodes)
+    }
+
+    pub(super) fn handle_end(
+        &mut self,
+        session: u32,
+        node: NodeId,
+        reports: bool,
+        upstream: Option<Vec<u64>>,
+    ) {
+        self.change(session, |it| {
+            it.handle_upstream(upstream.into_iter().flatten().take(MEMBERS_MAX).map(NodeId))
+        });
         self.change(session, |it| if reports { it.handle_end(node) } else { it.handle_gone(node) });
     }
 
@@ -82,11 +96,12 @@ impl Parkings {
         }
     }
 
-    fn handle_timeout(&mut self, now_ms: u64) -> Vec<u32> {
-        let mut late = Vec::new();
+    fn handle_timeout(&mut self, peers: &Peers, now: Now) -> Vec<u32> {
+        let (mut late, now_ms) = (Vec::new(), now.mono_ms);
         if self.due_ms.take_if(|due_ms| *due_ms <= now_ms).is_some() {
             for (session, parking) in &mut self.all {
                 if parking.poll_timeout().is_some_and(|due_ms| due_ms <= now_ms) {
+                    parking.wait_for_backlog(now_ms, |node| peers.is_behind(node, now));
                     late.extend(parking.handle_timeout(now_ms).then_some(*session));
                     self.changed.insert(*session);
                 }
@@ -116,12 +131,14 @@ impl Takeover {
         let claim =
             cluster_state.session_claim(client_id, config).filter(|(owner, _)| *owner == me);
         let Some((_, claim)) = claim else { return };
-        for node in takeover::expected_from(&claim, cluster_state.migration(me, client_id).as_ref())
-        {
-            if peers.get(node).is_some_and(Peer::shares_state) {
-                self.parkings.all.entry(session).or_default().expect(node);
+        let migration = cluster_state.migration(me, client_id).unwrap_or_default();
+        let expected = takeover::expected_from(&claim, Some(&migration));
+        for node in expected.difference(&migration.received_from) {
+            if peers.get(*node).is_some_and(Peer::shares_state) {
+                self.parkings.all.entry(session).or_default().expect(*node);
             }
         }
+        self.parkings.change(session, |it| it.begin_move(&expected));
     }
 
     /// A link begins. The peer's outbox may have messages in front of a session that its client has left there. These messages wait
@@ -278,7 +295,7 @@ impl Shard {
 
     /// Queues the messages that need not wait any more, and asks earlier nodes about the others.
     pub(super) fn continue_parking(&mut self) {
-        for session in self.takeover.parkings.handle_timeout(self.now.mono_ms) {
+        for session in self.takeover.parkings.handle_timeout(&self.peers, self.now) {
             self.protocol_log().moved("unordered", session, None);
             let effect = "its earlier node is too slow, and older messages may follow newer ones";
             self.events.log_limit(
@@ -302,7 +319,7 @@ impl Shard {
         }
     }
 
-    /// A session leaves: its parked messages enter the queue.
+    /// The move to this node is over, or the session has left. Its parked messages then follow as forwarded ones, and are parked again.
     pub(super) fn end_parking(&mut self, session: u32) {
         let released = self.takeover.take_parked(session);
         self.unpark(session, released);
@@ -328,7 +345,12 @@ impl Shard {
         }
         let Some(delivery) = delivery_of(0, &record, message) else { return };
         self.takeover.note_single(message.id);
-        if record.retain || self.arrivals().is_new_directly(session, message) {
+        if !record.retain && !self.arrivals().is_new_directly(session, message) {
+            return;
+        }
+        if self.takeover.has_left(session) {
+            self.answers().forward_delivery(session, 0, record, message);
+        } else {
             self.takeover.reserve_next_seq(session, &mut self.sessions);
             self.enqueue_here(session, Outgoing { waits: true, ..Outgoing::of(&delivery) }, None);
             self.run_cells();

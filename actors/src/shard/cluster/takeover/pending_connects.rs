@@ -5,14 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use outpost_membership::PeerFrame;
+use outpost_membership::takeover::BACKLOG_WAIT_MS_MAX;
 use outpost_model::{NodeId, Now, Role};
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::ports::Identity;
 use crate::record::PartKind;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::cluster::takeover::migrations::Asked;
+use crate::shard::cluster::takeover::migrations::{Asked, MigrationState};
+use crate::shard::cluster::takeover::progress::PROGRESS_MS;
+use crate::shard::cluster::takeover::turns::Turns;
 use crate::shard::connection::Connection;
+use crate::shard::connection::reject::Cause;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{
     Answers, ClusterState, ConnId, Connections, LogLevel, Peers, Presences, Scheduler, Sessions,
@@ -23,9 +27,13 @@ use crate::shard::{
 /// newer ones more often; longer: clients that wait only five seconds give up and try again.
 pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
 
-/// The part of that time in which a CONNECT waits for the end of a handover, for a link to the heir, or for the claims on a new link.
+/// The part of that time in which a CONNECT waits for the move before it, for the links of a restarted node, or for the claims on a new link.
 /// Shorter: more clients miss their sessions after a restart; longer: a node that starts without links serves them later.
 pub const DEFERRED_MS_MAX: u64 = 2_500;
+
+/// Time after which a CONNECT that waits for a backlog gets 0x89, so that its client tries again. Shorter: more attempts; longer: more
+/// clients give up without an answer.
+const BUSY_WAIT_MS_MAX: u64 = 8_000;
 
 /// Owners that wait for the answer "no session here", which is delayed while parts may still be coming to this node. Fewer:
 /// under load older messages may come after newer ones; more: memory for each.
@@ -39,10 +47,9 @@ pub(super) struct PendingConnects {
     answers: BTreeMap<String, Answer>,
     /// Sessions from this one on are still to be compared with the directory.
     pub(super) review_from: Option<usize>,
-    /// CONNECTs that have not claimed their sessions yet. See [`ClusterState::is_out_of_reach`].
+    /// CONNECTs that have not claimed their sessions yet. See [`Shard::is_out_of_reach`].
     deferred: BTreeMap<ByteString, Deferred>,
-    /// Client ids that an heir has claimed, with the change of the cluster state that the other nodes must have first.
-    pub(super) handovers: BTreeMap<String, u64>,
+    pub(super) turns: Turns,
     /// These two are to be looked at.
     pub(super) is_due: bool,
 }
@@ -55,7 +62,7 @@ impl PendingConnects {
     }
 
     pub(super) fn recheck(&mut self) {
-        self.is_due = !self.deferred.is_empty() || !self.handovers.is_empty();
+        self.is_due = !self.deferred.is_empty() || self.turns.due_ms.is_some();
     }
 }
 
@@ -74,6 +81,8 @@ struct Deferred {
     conn: ConnId,
     identity: Identity,
     connected_ms: u64,
+    /// The time of the CONNECT whose claim was known by then.
+    earlier_ms: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -103,21 +112,6 @@ struct Answer {
 }
 
 impl Takeover {
-    pub(crate) fn defer_connect(
-        &mut self,
-        conn: ConnId,
-        connect: Box<Connect>,
-        identity: Identity,
-        connections: &mut Connections,
-        now: Now,
-    ) {
-        let client_id = connect.client_id.clone();
-        if connections.await_session(conn, connect, now.mono_ms + DEFERRED_MS_MAX) {
-            let deferred = Deferred { conn, identity, connected_ms: now.wall_ms };
-            self.pending.deferred.insert(client_id, deferred);
-        }
-    }
-
     /// The nodes that an earlier CONNECT of this client waits for.
     pub(crate) fn nodes_waited_for(&self, client_id: &str) -> BTreeSet<NodeId> {
         let waiting = self.pending.waiting.get(client_id);
@@ -215,7 +209,7 @@ impl Presences {
 
 impl ClusterState {
     /// The nodes that are about to send a session which an earlier CONNECT has claimed. An old claim on an old link does not count,
-    /// or a backlog on that link would keep an impatient client out.
+    /// or a stuck link would keep an impatient client out.
     pub(crate) fn nodes_about_to_send(
         &self,
         client_id: &str,
@@ -226,40 +220,18 @@ impl ClusterState {
         let Some((_, mut claim)) = self.session_claim(client_id, config) else {
             return BTreeSet::new();
         };
-        let is_fresh =
-            claim.connected_ms.is_some_and(|ms| ms.abs_diff(now.wall_ms) < TAKEOVER_WAIT_MS_MAX);
-        let is_sending = |peer: &Peer| peer.has_new_link(now) || (is_fresh && peer.shares_state());
+        let age_ms = claim.connected_ms.map_or(u64::MAX, |ms| ms.abs_diff(now.wall_ms));
         claim.from.retain(|node| {
+            let wait_ms = if peers.is_behind(*node, now) {
+                BACKLOG_WAIT_MS_MAX
+            } else {
+                TAKEOVER_WAIT_MS_MAX
+            };
+            let is_sending =
+                |peer: &Peer| peer.has_new_link(now) || (age_ms < wait_ms && peer.shares_state());
             peers.get(*node).is_some_and(is_sending) && self.awaits_queue(client_id, *node, config)
         });
         claim.from
-    }
-
-    /// Whether a session may be ready to move in a moment. The clients of a restarted node are back before its links are, and a new
-    /// link brings the claims that this node has missed.
-    fn is_out_of_reach(
-        &self,
-        client_id: &str,
-        peers: &Peers,
-        presence: &Presences,
-        sessions: &Sessions,
-        config: &ShardConfig,
-        now: Now,
-    ) -> bool {
-        let me = config.node;
-        let is_unheard =
-            |node: NodeId| peers.contains(node) && !presence.has_claims_of(node, peers);
-        let Some((owner, claim)) = self.session_claim(client_id, config) else {
-            return presence.is_catching_up(peers, now)
-                && sessions.of_client(client_id).is_none()
-                && !config.is_local_client(client_id);
-        };
-        let is_on_its_way =
-            |node: &NodeId| is_unheard(*node) && self.awaits_queue(client_id, *node, config);
-        self.is_handed_over(client_id)
-            && ((owner != me && is_unheard(owner))
-                || claim.from.iter().any(is_on_its_way)
-                || peers.is_being_handed_over(client_id, self, config))
     }
 }
 
@@ -328,56 +300,73 @@ impl Shard {
             );
         }
         let has_waited = self.connections.get(conn).is_some_and(Connection::awaits_session);
-        !clean
-            && !has_waited
-            && self.cluster_state.is_out_of_reach(
-                client_id,
-                &self.peers,
-                &self.presence,
-                &self.sessions,
-                &self.config,
-                self.now,
-            )
+        !clean && !has_waited && self.is_out_of_reach(client_id)
     }
 
-    /// Goes on with the handovers and CONNECTs that have waited for each other.
+    /// Whether a session may be ready to move in a moment. The clients of a restarted node are back before its links are, and a new
+    /// link brings the claims that this node has missed.
+    fn is_out_of_reach(&self, client_id: &str) -> bool {
+        let Self { peers, presence, cluster_state, config, now, .. } = self;
+        let is_unheard =
+            |node: NodeId| peers.contains(node) && !presence.has_claims_of(node, peers);
+        let lacks_claims = presence.is_catching_up(peers, *now)
+            || self.departures.expected_links(*now).any(is_unheard);
+        let Some((owner, claim)) = cluster_state.session_claim(client_id, config) else {
+            return lacks_claims
+                && self.sessions.of_client(client_id).is_none()
+                && !config.is_local_client(client_id);
+        };
+        let is_handed_over = cluster_state.is_handed_over(client_id);
+        if owner == config.node && !is_handed_over {
+            return false;
+        }
+        let is_on_its_way = |node: &NodeId| {
+            is_unheard(*node) && cluster_state.awaits_queue(client_id, *node, config)
+        };
+        lacks_claims
+            || !peers.sources_in_transit(client_id, cluster_state, config).is_empty()
+            || (is_handed_over && (is_unheard(owner) || claim.from.iter().any(is_on_its_way)))
+            || peers.is_being_handed_over(client_id, cluster_state, config)
+    }
+
+    pub(crate) fn defer_connect(
+        &mut self,
+        conn: ConnId,
+        connect: Box<Connect>,
+        identity: Identity,
+    ) {
+        let client_id = connect.client_id.clone();
+        let claim = self.cluster_state.session_claim(&client_id, &self.config);
+        let earlier_ms = claim.and_then(|(_, claim)| claim.connected_ms);
+        if self.connections.await_session(conn, connect, self.now.mono_ms + DEFERRED_MS_MAX) {
+            let deferred = Deferred { conn, identity, connected_ms: self.now.wall_ms, earlier_ms };
+            self.takeover.pending.deferred.insert(client_id, deferred);
+        }
+    }
+
+    /// A CONNECT finds its session in a move. `expects_more`: the CONNECT waits for other nodes.
+    pub(crate) fn hold_for_connect(&mut self, session: u32, expects_more: bool) {
+        match self.takeover.migrations.all.get(&session) {
+            Some(MigrationState::Arriving(_)) if expects_more => {}
+            Some(MigrationState::Arrived(_)) => {
+                let step = self.takeover.migrations.reopen(session);
+                self.journal.hold_for_reading(AfterSync::Arrive { session, step });
+            }
+            _ => self.keep_session(session, expects_more),
+        }
+    }
+
+    /// Goes on with the moves and CONNECTs that have waited for each other.
     pub(super) fn continue_handovers(&mut self) {
-        if !std::mem::take(&mut self.takeover.pending.is_due) {
+        let pending = &mut self.takeover.pending;
+        if !std::mem::take(&mut pending.is_due)
+            && pending.turns.due_ms.is_none_or(|ms| ms > self.now.mono_ms)
+        {
             return;
         }
-        for client_id in self.takeover.pending.handovers.keys().cloned().collect::<Vec<_>>() {
-            let owner = self
-                .cluster_state
-                .session_claim(&client_id, &self.config)
-                .map_or(self.config.node, |(owner, _)| owner);
-            let mark = self.takeover.pending.handovers.get(&client_id).copied();
-            if !self.takeover.awaits_other_claims(
-                &client_id,
-                owner,
-                &self.peers,
-                &self.cluster_state,
-                &self.sessions,
-                &self.config,
-            ) {
-                self.takeover.pending.handovers.extend(mark.map(|mark| (client_id.clone(), mark)));
-                self.review(&client_id);
-                self.takeover.pending.handovers.remove(&client_id);
-            }
-        }
+        self.continue_turns();
         let deferred = self.takeover.pending.deferred.keys();
-        let due: Vec<_> = deferred
-            .filter(|id| {
-                !self.cluster_state.is_out_of_reach(
-                    id,
-                    &self.peers,
-                    &self.presence,
-                    &self.sessions,
-                    &self.config,
-                    self.now,
-                )
-            })
-            .cloned()
-            .collect();
+        let due: Vec<_> = deferred.filter(|id| !self.is_out_of_reach(id)).cloned().collect();
         for client_id in due {
             self.resume_deferred(&client_id);
         }
@@ -385,7 +374,7 @@ impl Shard {
     }
 
     fn resume_deferred(&mut self, client_id: &str) {
-        let Some(Deferred { conn, identity, connected_ms }) =
+        let Some(Deferred { conn, identity, connected_ms, earlier_ms }) =
             self.takeover.pending.deferred.remove(client_id)
         else {
             return;
@@ -393,7 +382,9 @@ impl Shard {
         let is_overtaken = self.cluster_state.session_claim(client_id, &self.config).is_some_and(
             |(owner, claim)| {
                 let theirs = self.peers.get(owner).and_then(Peer::lead).zip(claim.connected_ms);
-                theirs.is_some_and(|(lead, ms)| !lead.is_before(ms, connected_ms))
+                theirs.is_some_and(|(lead, ms)| {
+                    Some(ms) != earlier_ms && !lead.is_before(ms, connected_ms)
+                })
             },
         );
         if is_overtaken {
@@ -486,10 +477,47 @@ impl Shard {
         }
     }
 
+    /// Whether the session of a waiting CONNECT stands behind a backlog that moves, and may be waited for.
+    fn is_behind_backlog(&mut self, client_id: &str, waited_ms: u64) -> bool {
+        let Self { peers, cluster_state, config, now, .. } = &*self;
+        let Some((owner, claim)) = cluster_state.session_claim(client_id, config) else {
+            return false;
+        };
+        let sources = peers.sources_in_transit(client_id, cluster_state, config);
+        let is_delayed =
+            |node| peers.is_behind(if node == config.node { owner } else { node }, *now);
+        if !sources.into_iter().any(is_delayed) {
+            return false;
+        }
+        let Some(ms) = claim.connected_ms else { return waited_ms < BUSY_WAIT_MS_MAX };
+        let claimed_ms = peers.get(owner).and_then(Peer::lead).map_or(ms, |lead| lead.to_ours(ms));
+        let has_time = claimed_ms.abs_diff(now.wall_ms) < BACKLOG_WAIT_MS_MAX;
+        if !has_time {
+            self.takeover.parkings.unordered += 1;
+            let effect = "its session follows behind a backlog between two nodes";
+            self.events.log_limit("BACKLOG_WAIT_MS_MAX", Some(client_id), effect, self.now);
+        }
+        has_time
+    }
+
     /// A CONNECT has waited for [`TAKEOVER_WAIT_MS_MAX`].
     pub(crate) fn pending_connect_timeout(&mut self, conn: ConnId) {
         let waiting = self.connections.get(conn).and_then(Connection::pending_connect);
         let Some(client_id) = waiting.map(|connect| connect.client_id.clone()) else { return };
+        let opened_ms = self.connections.get(conn).map_or(0, |it| it.traffic().moments_ms().0);
+        let waited_ms = self.now.mono_ms.saturating_sub(opened_ms);
+        if self.is_behind_backlog(&client_id, waited_ms) {
+            if waited_ms < BUSY_WAIT_MS_MAX {
+                self.connections.wait_until(conn, self.now.mono_ms + PROGRESS_MS);
+            } else if let Some(connect) =
+                self.connections.get_mut(conn).and_then(Connection::take_awaiting_connect)
+            {
+                self.takeover.forget_pending_connect(conn);
+                let why = "its session is on its way behind a backlog; connect again";
+                self.reject(conn, &connect, Cause::Other(ReasonCode::ServerBusy, why));
+            }
+            return;
+        }
         if self.takeover.pending.deferred.get(&client_id).is_some_and(|it| it.conn == conn) {
             return self.resume_deferred(&client_id);
         }

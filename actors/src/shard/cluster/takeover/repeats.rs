@@ -46,6 +46,10 @@ impl Takeover {
         let (id, peer) = (message.id, peers.get(message.id.node));
         let way = if self.absences.last_single == Some(id) {
             Way::Forwarded
+        } else if let Some(peer) = peer
+            && let Some(gaps) = peer.gaps
+        {
+            gaps.way_of(id.seq, peer.link())
         } else {
             Way::Direct(peer.map_or(0, |peer| stretch(peer, message, now)))
         };
@@ -128,7 +132,7 @@ impl Arrivals<'_> {
 }
 
 /// A link brings two stretches of messages: those from before it began, and the later ones. In between, the peer may have lacked the
-/// filter of the session, and left messages out.
+/// filter of the session, and left messages out. An earlier release does not report that place, so the times decide.
 fn stretch(peer: &Peer, message: &Message, now: Now) -> u64 {
     let age_ms = now.wall_ms.saturating_sub(message.accepted_wall_ms);
     2 * peer.link() + u64::from(age_ms <= now.mono_ms.saturating_sub(peer.linked_ms))

@@ -1,0 +1,216 @@
+//! A client moves on before its last move has ended, or its session stands behind a backlog. No node or link fails.
+
+use outpost_membership::{Lane, PeerFrame};
+use outpost_mqtt::packet::{Connect, Publish, ReasonCode};
+
+use crate::handover::stop;
+use crate::lost_nodes::{publish_at, read, subscriber};
+use crate::rng::Rng;
+use crate::takeover::{cluster, cluster_with_client, numbers, rest, resume};
+use crate::world::{Client, Way, World, fleeting, publish, v5};
+
+#[test]
+fn a_parked_message_stays_behind_the_older_one_in_the_next_move() {
+    for next in [0, 2, 3] {
+        let (mut world, _) = cluster_with_client(4, "t", 2);
+        world.hold_events(3, 0);
+        publish_at(&mut world, 3, "t", (1, 1));
+        resume(&mut world, 1, "c");
+        publish_at(&mut world, 3, "t", (2, 2));
+        let (client, _) = resume(&mut world, next, "c");
+        publish_at(&mut world, 3, "t", (3, 3));
+        world.release_events();
+        assert_eq!(world.drain(client), numbers(1, 3), "to node {next}");
+    }
+}
+
+#[test]
+fn the_rest_of_an_earlier_move_does_not_displace_open_packet_ids() {
+    let mut world = cluster(4);
+    let reader = subscriber(&mut world, 0, "reader", "t");
+    resume(&mut world, 0, "c");
+    world.take_down(3); // so node 0 keeps forwarding
+    let (client, _) = resume(&mut world, 1, "c");
+    world.publish(client, publish("t", "1", 2, 7));
+    world.sync();
+    world.hold_events(1, 2);
+    let client = world.start_connect(2, v5("c"));
+    world.sync();
+    world.release_events();
+    assert!(world.connack(client).unwrap().session_present);
+    world.publish(client, Publish { dup: true, ..publish("t", "1", 2, 7) });
+    assert_eq!(read(&mut world, reader), ["1"]);
+}
+
+#[test]
+fn a_restarted_node_waits_for_its_links_before_it_claims_a_session() {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.cut(client);
+    stop(&mut world, 1);
+    resume(&mut world, 2, "c");
+    world.pass(100);
+    let client = world.start_connect(1, v5("c"));
+    world.relink(1, &[0]);
+    world.relink(1, &[2]);
+    assert!(world.connack(client).unwrap().session_present);
+}
+
+#[test]
+fn a_connect_waits_for_a_backlog_that_moves_but_not_for_ever() {
+    for (backlog_s, nodes) in [(10, &[1][..]), (10, &[1, 1]), (10, &[1, 2]), (40, &[1])] {
+        let mut world = with_backlog((0, 1), backlog_s);
+        publish_at(&mut world, 0, "t", (1, 3));
+        let mut client = world.start_connect(nodes[0], patient("c"));
+        for second in 1..=backlog_s {
+            pass_backlog(&mut world, second);
+            if let (5, Some(node)) = (second, nodes.get(1)) {
+                world.cut(client);
+                client = world.start_connect(*node, patient("c"));
+            }
+            if !world.is_open(client) {
+                assert_eq!(world.connack(client).unwrap().reason, ReasonCode::ServerBusy);
+                client = world.start_connect(1, patient("c"));
+            }
+        }
+        world.release_events();
+        assert_eq!(world.connack(client).unwrap().session_present, backlog_s < 30, "{nodes:?}");
+        assert_eq!(world.drain(client), numbers(1, 3));
+    }
+}
+
+#[test]
+fn a_parked_message_waits_for_a_backlog_that_moves_but_not_for_ever() {
+    for (publisher, backlog_s, order) in
+        [(2, 10, ["1", "2"]), (1, 10, ["1", "2"]), (2, 40, ["2", "1"])]
+    {
+        let mut world = with_backlog((publisher, 0), backlog_s);
+        publish_at(&mut world, publisher, "t", (1, 1));
+        let client = world.connect_to(1, patient("c"));
+        publish_at(&mut world, publisher, "t", (2, 2));
+        (1..=backlog_s).for_each(|second| pass_backlog(&mut world, second));
+        world.release_events();
+        assert_eq!(world.drain(client), order, "from node {publisher}");
+    }
+}
+
+#[test]
+fn a_handover_waits_for_a_backlog_that_moves() {
+    let mut world = with_backlog((0, 1), 10);
+    let now = world.now();
+    world.shard_mut(0).stop(now);
+    (1..=10).for_each(|second| pass_backlog(&mut world, second));
+    assert!(world.shard(0).hands_over());
+    world.release_events();
+    rest(&mut world);
+    assert!(world.shard(0).has_stopped());
+}
+
+#[test]
+fn receipts_do_not_cover_the_messages_from_before_a_third_node_brought_the_filter() {
+    let (mut world, client) = cluster_with_client(4, "t", 1);
+    world.cut(client);
+    world.take_down(0);
+    let other = subscriber(&mut world, 1, "other", "t");
+    world.hold_events(2, 1);
+    publish_at(&mut world, 2, "t", (1, 1));
+    world.unsubscribe(other, "t");
+    rest(&mut world);
+    world.unlink(1, 2);
+    world.hold_lane(2, 1, Lane::Express); // drops the held events
+    world.release_events();
+    publish_at(&mut world, 2, "t", (2, 2));
+    let client = subscriber(&mut world, 1, "c", "t");
+    world.unlink(1, 3);
+    rest(&mut world);
+    publish_at(&mut world, 2, "t", (3, 3));
+    world.skip(100);
+    world.relink(1, &[2, 3]);
+    assert_eq!(world.drain(client), ["1", "3"]);
+    world.relink(0, &[1, 2, 3]);
+    assert_eq!(read(&mut world, client), ["2"]);
+}
+
+#[test]
+fn a_restless_client_gets_each_message_once_and_in_order() {
+    let seeds = std::env::var("OUTPOST_STORMS").map_or(60, |text| text.parse().expect("a number"));
+    let failures: Vec<_> = (0..seeds).filter_map(|seed| Some((seed, roam(seed).err()?))).collect();
+    assert!(failures.is_empty(), "{} seeds: {failures:?}", failures.len());
+}
+
+/// Three of the lanes stand still at any time. In each second seed, a member is away, so that no move ends.
+fn roam(seed: u64) -> Result<(), String> {
+    let mut rng = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+    let (mut world, mut client) = cluster_with_client(4, "t", 2);
+    let nodes = 4 - seed % 2;
+    let any_node = |rng: &mut Rng| rng.below(nodes) as usize;
+    if nodes == 3 {
+        world.take_down(3);
+    }
+    subscriber(&mut world, any_node(&mut rng), "other", "t");
+    let sender = world.connect_to(any_node(&mut rng), fleeting("s"));
+    let mut slow: [Way; 3] = [(0, 0, Lane::Events); 3];
+    let (mut sent, mut got, mut is_in) = (0, Vec::new(), true);
+    world.hold_all_frames();
+    for _ in 0..500 {
+        match rng.below(30) {
+            0 if is_in || rng.below(3) == 0 => {
+                world.cut(client);
+                world.pass(5);
+                (client, is_in) = (world.start_connect(any_node(&mut rng), v5("c")), false);
+            }
+            1 | 2 => {
+                sent += 1;
+                world.publish(sender, publish("t", &sent.to_string(), 2, sent));
+            }
+            3 => {
+                let lane = rng.one(&[Lane::Events, Lane::Events, Lane::Sync, Lane::Control]);
+                slow[rng.below(3) as usize] = (any_node(&mut rng), any_node(&mut rng), lane);
+            }
+            4 | 5 if is_in => got.extend(world.read_once(client)),
+            4..14 => world.sync_one(any_node(&mut rng)),
+            _ => {
+                let to = any_node(&mut rng);
+                if let Some(way) = world.next_way(|way| way.1 == to && !slow.contains(&way)) {
+                    world.pass_way(way, |_| {});
+                }
+            }
+        }
+        if !is_in
+            && world.is_open(client)
+            && let Some(connack) = world.connack(client)
+        {
+            is_in = connack.session_present.then_some(true).ok_or("no session")?;
+        }
+    }
+    world.release_all_frames();
+    got.extend(read_to_end(&mut world, client));
+    if got == numbers(1, sent) { Ok(()) } else { Err(format!("{} of {sent}", got.join(" "))) }
+}
+
+/// No time passes, so a message that waits for a timeout is missing.
+fn read_to_end(world: &mut World, client: Client) -> Vec<String> {
+    let client = if world.is_open(client) { client } else { world.start_connect(0, v5("c")) };
+    world.drain(client)
+}
+
+fn patient(name: &str) -> Connect {
+    Connect { keep_alive_s: 0, ..v5(name) }
+}
+
+/// The session is at node 0. A link holds one message of another client for each second.
+fn with_backlog((from, to): (usize, usize), seconds: u16) -> World {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.cut(client);
+    subscriber(&mut world, to, "other", "bulk");
+    world.hold_events(from, to);
+    publish_at(&mut world, from, "bulk", (1, seconds));
+    world
+}
+
+fn pass_backlog(world: &mut World, second: u16) {
+    world.sync();
+    world.skip(1_000);
+    world.release_some(|frame| {
+        matches!(frame, PeerFrame::Event { message, .. } if message.topic == "bulk" && message.payload == second.to_string())
+    });
+}
