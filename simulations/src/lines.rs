@@ -61,13 +61,15 @@ pub(crate) fn play(world: &mut World, seed: u64, line: u8) {
     }
     for client in &mut world.clients {
         client.roaming.roams &= base != 2;
+        client.profile.keep_alive_s *= 5;
         client.subscribes_again = client.profile.role != Role::Worker || random.permille(600);
     }
     let (faults, calm) = match line {
-        1 => (random.range(0, 4), 12),
-        2 => (random.range(2, 8), 12),
-        3 | 4 => (random.range(1, 5), 60),
-        _ => (random.range(1, 3), 90),
+        1 => (random.range(0, 4), 8),
+        2 => (random.range(2, 8), 4),
+        3 | 4 => (random.range(1, 5), 44),
+        5 => (random.range(1, 3), 50),
+        _ => (random.range(1, 3), 100),
     };
     world.run_for(world.faults.begins);
     let mut run = Run { world, random, client: 0 };

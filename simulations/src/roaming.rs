@@ -111,10 +111,6 @@ impl World {
         }
     }
 
-    pub(crate) fn has_roamers(&self) -> bool {
-        self.clients.iter().any(|client| client.roaming.roams)
-    }
-
     pub(crate) fn record_stability(&mut self) {
         let at = self.clock.now();
         let is_broken = self.faults.slow_disks.iter().any(|node| self.is_member(*node))

@@ -3,12 +3,12 @@
 use outpost_chaos::scenario::Fault;
 use outpost_model::age_clock::SETTLED_AFTER_MS;
 
-use crate::checkers;
 use crate::client::Client;
 use crate::clock::{MS, Micros, SECOND};
 use crate::node::Node;
 use crate::rules::Rules;
 use crate::world::{Happening, Stage, World};
+use crate::{Options, checkers};
 
 /// How long after the faults everything must be at rest.
 const REST_WITHIN: Micros = 120 * SECOND;
@@ -51,10 +51,9 @@ impl World {
     fn next_stage(&mut self) {
         if self.give_next_turn() {
             (self.stage_began, self.quiet_looks) = (self.clock.now(), 0);
-        } else if self.stage == Stage::Heal
-            && self.options.line.is_none()
-            && (self.has_roamers() || self.options.restore)
-        {
+        } else if self.calm_rounds < self.calm_rounds_due() {
+            self.calm_rounds += 1;
+            self.probe_sites();
             self.roam_without_faults();
             self.enter(Stage::Roam);
         } else if self.stage < Stage::Probe {
@@ -72,6 +71,17 @@ impl World {
         } else {
             checkers::check(self);
             self.stage = Stage::Done;
+        }
+    }
+
+    /// The more the contract excuses during the faults of a run, the more work follows in the calm.
+    fn calm_rounds_due(&self) -> u32 {
+        match self.options {
+            Options { line: Some(_), .. } | Options { mutant: Some(_), .. } => 0,
+            Options { restore: true, .. } => 6,
+            Options { roam: true, .. } => 4,
+            Options { maintain: true, .. } => 2,
+            _ => 1,
         }
     }
 

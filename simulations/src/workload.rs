@@ -66,7 +66,9 @@ impl Workload {
 
 impl World {
     pub(crate) fn prepare_clients(&mut self) {
-        let count = self.workload.random.range(4, 10) as usize;
+        // The runs of one line are long and many, so they have fewer clients and pings.
+        let (least, most) = if self.options.line.is_some() { (3, 6) } else { (4, 10) };
+        let count = self.workload.random.range(least, most) as usize;
         for index in 0..count {
             let random = &mut self.workload.random;
             let profile = Profile {
@@ -88,6 +90,7 @@ impl World {
     /// Members of share groups: in most runs all of them keep their sessions.
     fn prepare_members(&mut self) {
         let count = self.workload.random.range(0, 6) as usize;
+        let count = if self.options.line.is_some() { count.saturating_sub(2) } else { count };
         let all_durable = self.workload.random.permille(700);
         for _ in 0..count {
             let random = &mut self.workload.random;
@@ -108,7 +111,7 @@ impl World {
     fn add_client(&mut self, profile: Profile) {
         let index = profile.index;
         self.clients.push(Client::new(profile));
-        for _ in 0..self.workload.random.range(0, 4) {
+        for _ in 0..self.workload.random.range(self.options.line.is_some().into(), 4) {
             self.enqueue_subscribe(index);
         }
         let delay = self.workload.random.range(0, 200 * MS);

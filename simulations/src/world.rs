@@ -164,6 +164,8 @@ pub struct World {
     /// The last version of a shadow's documents, by node and topic.
     pub(crate) versions: BTreeMap<(usize, String), u64>,
     pub(crate) quiet_looks: u32,
+    /// How often the stage [`Stage::Roam`] has begun.
+    pub(crate) calm_rounds: u32,
     pub(crate) stage_began: Micros,
 }
 
@@ -204,6 +206,7 @@ impl World {
             wills_unsynced: Vec::new(),
             versions: BTreeMap::new(),
             quiet_looks: 0,
+            calm_rounds: 0,
             stage_began: 0,
         }
     }

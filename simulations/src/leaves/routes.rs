@@ -21,7 +21,9 @@ impl World {
     /// replication too, and have a judge of their own.
     pub(crate) fn is_meant_for(&self, publish: &Published, to: usize) -> bool {
         let rights = |leaf| {
-            if publish.probe {
+            if self.leaves.admissions.is_some() {
+                super::hubs::rights(self.name(leaf))
+            } else if publish.probe {
                 self.widest_since(leaf, Micros::MAX)
             } else {
                 Rights::of(self.name(leaf), false)

@@ -19,10 +19,11 @@ pub(crate) fn status_topic(client: usize) -> String {
 
 impl World {
     pub(super) fn prepare_devices(&mut self) {
-        for _ in 0..self.maintenance.random.range(2, 5) {
+        let most = if self.options.line.is_some() { 1 } else { u64::MAX };
+        for _ in 0..self.maintenance.random.range(2, 5).min(most) {
             self.add_with_role(Role::Device);
         }
-        for _ in 0..self.maintenance.random.range(1, 4) {
+        for _ in 0..self.maintenance.random.range(1, 4).min(most) {
             let watcher = self.add_with_role(Role::Watcher);
             for filter in WATCHED {
                 self.subscribe(watcher, filter, QoS::AtLeastOnce);

@@ -177,11 +177,14 @@ impl<'a> Faults<'a> {
                     Fault::LoseDisk { .. } | Fault::Restore { .. } | Fault::Drain { .. }
                 )
         };
+        let is_same = |one: Fault, other: Fault| {
+            one == other || (one.path().or(other.path()).is_none() && one.node() == other.node())
+        };
         self.route(ends) != ends
             && self.hubs.count_ones() > 1
             && self.parting(self.route(ends)).filter(takes_hub).any(|first| {
                 self.parting(self.members).any(|second| {
-                    second.fault != first.fault
+                    !is_same(first.fault, second.fault)
                         && second.lasts.meets(first.lasts)
                         && first.lasts.meets(during)
                         && second.lasts.meets(during)

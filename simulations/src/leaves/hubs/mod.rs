@@ -93,7 +93,7 @@ pub fn run(seed: u64, is_traced: bool, bug: Option<Bug>) -> Outcome {
     run.end()
 }
 
-/// Line 7 of the contract: a leaf loses its hub. In half of the seeds, a second fault follows.
+/// Line 7 of the contract: a leaf loses its hub. In a third of the seeds, a second fault follows.
 pub fn run_line(seed: u64, is_traced: bool) -> Outcome {
     let mut run = Run::new(seed, is_traced, None);
     if run.random.permille(500) {
@@ -103,7 +103,7 @@ pub fn run_line(seed: u64, is_traced: bool) -> Outcome {
     let loss =
         [Fault::CutFromHub, Fault::Outage, Fault::LostDisk, Fault::LostDisk][run.random.index(4)];
     run.strike(loss);
-    if run.random.permille(500) {
+    if run.random.permille(330) {
         let (pause, second) = (run.random.range(0, LONG), KINDS[run.random.index(KINDS.len())]);
         run.work(pause);
         run.strike(second);
@@ -113,6 +113,13 @@ pub fn run_line(seed: u64, is_traced: bool) -> Outcome {
     }
     run.work(3 * SECOND);
     run.end()
+}
+
+/// Readings go up too.
+pub(super) fn rights(site: &str) -> Rights {
+    let mut rights = Rights::of(site, false);
+    rights.up.push(format!("plant/{site}/#"));
+    rights
 }
 
 impl Run {
@@ -140,9 +147,7 @@ impl Run {
         for leaf in world.topology.leaves() {
             let name = world.name(leaf).to_owned();
             world.add_device(leaf, &[format!("cmd/{name}/#"), format!("mail/{name}/#")]);
-            let mut rights = Rights::of(&name, false);
-            rights.up.push(format!("plant/{name}/#"));
-            world.set_share(0, leaf, &rights);
+            world.set_share(0, leaf, &rights(&name));
         }
         self.wait(10 * SECOND);
         self.world.history.warm_since = self.world.clock.now();
@@ -228,7 +233,7 @@ impl Run {
                 self.world.start(member);
             }
             self.world.offer_and_knock();
-            if self.random.permille(200) {
+            if self.random.permille(50) {
                 (0..MEMBERS).for_each(|member| self.world.plan_turn(member)); // for the rules
             }
             self.world.run_for(STEP);
