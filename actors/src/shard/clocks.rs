@@ -230,10 +230,18 @@ impl Peers {
         if let Some(peer) = self.all.get_mut(&id) {
             let ahead_ms = ages_ms.cast_signed().saturating_sub_unsigned(now.wall_ms);
             // The time may have been on its way since the link came up. The peer then seems to be behind by as much.
-            let delay_ms =
-                if ahead_ms < 0 { now.mono_ms.saturating_sub(peer.linked_ms) } else { 0 };
+            let linked_for_ms = now.mono_ms.saturating_sub(peer.linked_ms);
+            let delay_ms = if ahead_ms < 0 { linked_for_ms } else { 0 };
             let is_equal = ahead_ms.unsigned_abs() <= EQUAL_MS + delay_ms;
-            peer.set_lead(ClockLead { ahead_ms, measured_ms: now.wall_ms }, is_equal);
+            // The lead of the last link stays if the delay explains the difference.
+            let possible = ahead_ms..=ahead_ms.saturating_add_unsigned(linked_for_ms);
+            let known_ms = peer.lead().map(|lead| lead.ahead_ms).filter(|ms| possible.contains(ms));
+            let ages_ahead_ms = match known_ms {
+                Some(ms) if ms.unsigned_abs() > EQUAL_MS => ms,
+                _ if is_equal => 0,
+                _ => ahead_ms,
+            };
+            peer.set_lead(ClockLead { ahead_ms, measured_ms: now.wall_ms }, ages_ahead_ms);
         }
     }
 }
@@ -247,7 +255,7 @@ impl Shard {
     /// Called at the beginning of every operation.
     pub(crate) fn set_now(&mut self, now: Now) {
         if now.mono_ms >= self.now.mono_ms + CONNECT_STALL_MS_MAX {
-            self.connections.note_wake(self.now.mono_ms, now.mono_ms);
+            self.wake(now);
         }
         let set = self.clocks.ages.observe(now);
         self.now = self.clocks.ages.time(now);

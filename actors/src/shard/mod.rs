@@ -70,6 +70,7 @@ pub use cluster::peers::send_window::{SEND_WINDOW_BYTES_MAX, SEND_WINDOW_MAX};
 pub use cluster::peers::subacks::SUBACKS_WAITING_MAX;
 pub use cluster::presence::late_wills::WILL_HOLD_MS_MAX;
 pub use cluster::presence::predecessor::PREDECESSOR_WAIT_MS_MAX;
+pub use cluster::presence::waking::WAKE_WAIT_MS_MAX;
 pub use cluster::takeover::parking::PARKED_BYTES_MAX;
 pub use cluster::takeover::pending_connects::{
     DEFERRED_MS_MAX, TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX,
@@ -104,6 +105,7 @@ pub use diagnostics::queues::{
 };
 pub use diagnostics::refusals::{REFUSALS_MAX, Refusal, RefusalKind};
 pub use diagnostics::retained::{RETAINED_PAGE_MAX, RetainedInfo, RetainedPage};
+pub use diagnostics::single_copies::{KnownFronts, SingleCopies};
 pub use diagnostics::spans::SpanConfig;
 pub use diagnostics::stats::{ActorInfo, ShardStats};
 pub use diagnostics::throughput::Throughput;
@@ -478,7 +480,9 @@ impl Shard {
                 self.guard_sender(conn, |shard| shard.connection_timeout(conn));
             }
         }
-        self.sessions.poll_expired(now.mono_ms, &mut due);
+        if !self.presence.is_waking() {
+            self.sessions.poll_expired(now.mono_ms, &mut due);
+        }
         for index in due.drain(..) {
             self.guard_effect(index, |shard| shard.session_timeout(index));
             self.run_cells(); // a mailbox is not made for the wills of thousands
@@ -519,7 +523,7 @@ impl Shard {
             soonest_ms = soonest_ms.min(due_ms.unwrap_or(u64::MAX));
         };
         look_at(self.connections.next_deadline_ms());
-        look_at(self.sessions.poll_timeout());
+        look_at(self.sessions_due_ms());
         look_at(self.scheduler.poll_timeout());
         look_at(self.connections.next_paced_ms());
         look_at(self.diagnostics.sys_due_ms());

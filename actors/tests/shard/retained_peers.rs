@@ -330,6 +330,7 @@ fn a_new_peer_gets_all_retained_messages_in_steps() {
     for n in 0..count {
         world.publish(sender, retained(&format!("t/{n}"), "x", 0, 0));
     }
+    world.disconnect(sender); // so that the window has the only timer
     world.sync();
     let peer = NodeId(2);
     let now = world.now();

@@ -20,13 +20,21 @@ use crate::shard::{ConnId, Event, Kicked, Shard};
 impl Shard {
     pub fn connection_lost(&mut self, conn: ConnId, now: outpost_model::Now) {
         self.set_now(now);
-        self.forget_connection(conn);
+        if !self.presence.defer_loss(conn) {
+            self.forget_connection(conn);
+        }
         self.settle();
     }
 
     /// A deadline has passed: nothing came from the client for too long.
     pub(crate) fn connection_timeout(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(conn) else { return };
+        if let Some(due_ms) = self.presence.deadline_after_waking()
+            && matches!(connection.phase, Phase::Opening | Phase::Open(_))
+            && !connection.is_admission_over(self.now.mono_ms)
+        {
+            return self.connections.deadlines.set(conn.index, due_ms);
+        }
         match connection.phase {
             Phase::Open(_) if connection.is_admission_over(self.now.mono_ms) => {
                 let text = "the client's admission has ended";
@@ -132,7 +140,7 @@ impl Shard {
         }
     }
 
-    fn forget_connection(&mut self, conn: ConnId) {
+    pub(crate) fn forget_connection(&mut self, conn: ConnId) {
         let Some(connection) = self.connections.get(conn) else { return };
         let phase = connection.phase;
         if let Phase::Open(session) = phase {

@@ -102,12 +102,16 @@ impl Connections {
     }
 
     pub(crate) fn resume_all(&mut self, events: &mut Events) {
-        let all: Vec<ConnId> = self
+        let mut all: Vec<ConnId> = self
             .slots
             .iter()
             .filter(|(_, c)| c.paused)
             .map(|(index, c)| ConnId { index: index as u32, generation: c.generation })
             .collect();
+        // The oldest first, so that a client's last packets come before its next CONNECT.
+        all.sort_unstable_by_key(|conn| {
+            conn.generation.wrapping_sub(self.generation).wrapping_sub(1)
+        });
         all.into_iter().for_each(|conn| self.resume(conn, events));
     }
 
@@ -384,7 +388,8 @@ impl Shard {
     }
 
     fn must_pause(&mut self, conn: ConnId, next: &[u8]) -> bool {
-        let (busy, limit) = (self.journal.is_busy(), self.config.out_bytes_max);
+        let busy = self.journal.is_busy() || self.presence.is_waking();
+        let limit = self.config.out_bytes_max;
         let is_publish = next.first().is_some_and(|b| b >> 4 == PUBLISH_BITS);
         let paced = is_publish
             && self.connections.paced_ms(
@@ -455,6 +460,9 @@ impl Shard {
 
     /// Publishes again what was held back, as far as receivers have room.
     pub(crate) fn publish_held(&mut self) {
+        if self.presence.is_waking() {
+            return;
+        }
         for conn in std::mem::take(&mut self.connections.holding) {
             let Some(session) = self.connections.get(conn).and_then(Connection::session) else {
                 continue;

@@ -44,16 +44,17 @@ impl Wake {
 }
 
 impl Connections {
-    /// The shard has not run for [`CONNECT_STALL_MS_MAX`]. If it was only idle, no connection has waited.
+    /// The shard has not run for [`CONNECT_STALL_MS_MAX`]. If it was only idle, no connection has waited. False: that is known already.
     #[cold]
-    pub(crate) fn note_wake(&mut self, since_ms: u64, at_ms: u64) {
+    pub(crate) fn note_wake(&mut self, since_ms: u64, at_ms: u64) -> bool {
         if at_ms < self.wake.at_ms + CONNECT_STALL_MS_MAX {
-            return; // a call has brought a time from before the same stall
+            return false; // a call has brought a time from before the same stall
         }
         // The recovery is a part of the start.
         let is_start = since_ms == self.wake.at_ms && self.generation == 0;
         let doubt = if is_start { self.wake.doubt } else { Doubt::Stall };
         self.wake = Wake { at_ms, doubt, generation: self.generation };
+        true
     }
 
     pub(super) fn doubt(&mut self, conn: ConnId, doubt: Doubt) {

@@ -42,6 +42,7 @@ impl ShardStats {
         meter.set("mqtt.directory_connections", self.directory_connections);
         meter.set("mqtt.directory_subscription_bytes", self.directory_subscription_bytes);
         meter.set("mqtt.wills_skipped_total", self.wills_skipped);
+        meter.set("mqtt.wake_timeouts_total", self.wake_timeouts);
         meter.set("mqtt.directory_tombstones", self.directory_tombstones);
         meter.set("mqtt.directory_refused_total", self.directory_refused);
         meter.set("mqtt.sessions_moving", self.sessions_moving);

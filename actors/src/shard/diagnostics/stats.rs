@@ -71,6 +71,8 @@ pub struct ShardStats {
     pub directory_subscription_bytes: usize,
     /// Wills that were not published because their client had connected again at another node.
     pub wills_skipped: u64,
+    /// Stalls after which clients were read without news from all peers.
+    pub wake_timeouts: u64,
     /// Removals from the directory without the confirmation of every peer.
     pub directory_tombstones: usize,
     /// Entries that the full directory rejected.
@@ -249,6 +251,7 @@ impl Shard {
             directory_connections: self.cluster_state.connections(),
             directory_subscription_bytes: self.cluster_state.subscription_bytes(),
             wills_skipped: self.presence.wills_skipped(),
+            wake_timeouts: self.presence.wake_timeouts(),
             directory_tombstones: self.cluster_state.tombstones(),
             directory_refused: self.cluster_state.refused(),
             rules_epochs: self.cluster_state.rules_epochs(),

@@ -67,10 +67,10 @@ impl Shard {
         is_acknowledged
     }
 
-    /// Whether the pause of a connection is over, or ends with the answer to a shadow request.
+    /// Whether the pause of a connection is over, or ends with the answer to a shadow request or of a peer.
     pub fn will_resume(&self, conn: ConnId) -> bool {
-        let awaits_answer =
-            self.client_of(conn).is_some_and(|client| self.shadow_queues.bytes_of(client) > 0);
+        let awaits_answer = self.presence.is_waking()
+            || self.client_of(conn).is_some_and(|client| self.shadow_queues.bytes_of(client) > 0);
         self.connections.get(conn).is_some_and(|connection| !connection.paused || awaits_answer)
     }
 

@@ -1,5 +1,7 @@
 //! Single nodes that stop, start and are forgotten, while the others keep their links.
 
+use std::mem::replace;
+
 use outpost_actors::shard::Forgotten;
 
 use super::{World, node_id};
@@ -53,6 +55,18 @@ impl World {
             assert_eq!(forgotten, Forgotten::Gone { dropped: 0 });
         }
         self.sync();
+    }
+
+    /// A node gets no call while `meanwhile` runs, and its peers close their links. The node has not noticed that afterwards.
+    pub fn stall(&mut self, node: usize, meanwhile: impl FnOnce(&mut Self)) {
+        self.sync();
+        let store = std::sync::Arc::new(outpost_store::MemoryStore::new(1));
+        let state = &mut self.nodes[node];
+        let shard = super::open(&state.config, &store, state.gate.clone(), None, self.now);
+        let own = (replace(&mut state.shard, shard), replace(&mut state.store, store));
+        self.restart_alone(node, |_| {});
+        meanwhile(self);
+        (self.nodes[node].shard, self.nodes[node].store) = own;
     }
 
     /// Time passes in one step.

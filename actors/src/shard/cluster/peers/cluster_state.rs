@@ -419,6 +419,7 @@ impl Shard {
         if self.peers.has_clock_skew(id) {
             return Ok(());
         }
+        self.presence.count_change();
         let StateEntry { key, stamp, node, value } = entry;
         if key.len() > STATE_BYTES_MAX
             || value.as_ref().is_some_and(|value| value.len() > STATE_BYTES_MAX)
@@ -559,12 +560,21 @@ impl Shard {
         self.cluster_state.written_epoch = Some(epoch);
         let (key, value) = (format!("{CONFIG}{}", self.config.node.0), epoch.to_be_bytes());
         if self.cluster_state.map.get(&*key).is_none_or(|announced| announced[..] != value) {
-            self.directory().write_state(&key, Some(Bytes::copy_from_slice(&value)));
+            self.repeat_epoch();
         }
+    }
+
+    /// Writes that epoch with a new stamp, which each peer confirms. False when there is no room.
+    pub(crate) fn repeat_epoch(&mut self) -> bool {
+        let (node, value) = (self.config.node.0, self.gate.epoch().to_be_bytes());
+        self.directory().write_state(&format!("{CONFIG}{node}"), Some(value.to_vec().into()))
     }
 
     /// Continues whatever waits for a time or for a peer.
     pub(crate) fn continue_presence(&mut self) {
+        if self.presence.is_waking() {
+            self.continue_waking();
+        }
         if self.presence.due_ms().is_some() {
             self.announcer().announce_due();
             self.presence.release_connacks(

@@ -362,6 +362,11 @@ impl Announcer<'_> {
                 // The end of a connection that was judged before is no new reason for doubt.
                 if let Some(local) = local.filter(|local| later.is_some() || !local.has_met) {
                     local.doubt = Some(received);
+                    // The next packet may be older than the later connection. A client that is still here connects again.
+                    if self.presence.is_waking() && conn.is_some() {
+                        self.skip_will(session);
+                        return Some(session);
+                    }
                 }
             }
             Meeting::Separate => {}

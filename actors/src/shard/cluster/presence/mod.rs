@@ -10,6 +10,7 @@
 pub(crate) mod directory;
 pub(crate) mod late_wills;
 pub(crate) mod predecessor;
+pub(crate) mod waking;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,6 +34,8 @@ pub(crate) struct Presences {
     held: HeldWills,
     rivals: Rivals,
     wills_skipped: u64,
+    waking: Option<waking::Waking>,
+    wake_timeouts: u64,
 }
 
 /// The connection of a session here.

@@ -54,7 +54,7 @@ impl Presences {
     }
 
     /// Whether the CONNECT behind a peer's entry still waits for this node: the entry is recent, and did not come with the
-    /// backlog of a new link.
+    /// backlog of a new link or of a stall.
     pub(crate) fn is_connect_waiting(
         &self,
         stamp: LwwStamp,
@@ -63,6 +63,7 @@ impl Presences {
         now: Now,
     ) -> bool {
         self.complete.contains(&stamp.node)
+            && !self.is_waking()
             && peers.state_confirmed_by(stamp.node).is_some()
             && clocks.wall_now(now).wall_ms.saturating_sub(stamp.hlc.ms()) <= AWAITED_MS
     }

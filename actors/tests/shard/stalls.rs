@@ -1,0 +1,113 @@
+//! A member that wakes from a stall does not act on the old input of clients that have moved.
+
+use outpost_actors::shard::{CONNECT_STALL_MS_MAX, WAKE_WAIT_MS_MAX};
+use outpost_membership::Lane;
+use outpost_mqtt::packet::{Connect, Packet, Unsubscribe};
+
+use crate::lost_nodes::publish_at;
+use crate::presence::{BOTH, come_online, say, status, watch};
+use crate::retained::retained;
+use crate::takeover::{cluster, cluster_with_client, rest};
+use crate::world::{fleeting, id, publish, v5};
+
+#[test]
+fn old_input_replaces_no_newer_value() {
+    for connect in BOTH {
+        for (old, has_left) in [("closed", false), ("", false), ("closed", true)] {
+            let mut world = cluster(3);
+            let earlier = come_online(&mut world, 0, connect("door"));
+            world.stall(0, |world| {
+                world.pass(5_000);
+                let later = come_online(world, 1, connect("door"));
+                say(world, later, "open");
+                if has_left {
+                    world.disconnect(later);
+                }
+                rest(world);
+            });
+            world.publish(earlier, retained("status", old, 1, 2));
+            world.publish(earlier, publish("$aws/things/door/shadow/update", "{}", 1, 3));
+            world.relink(0, &[1, 2]);
+            rest(&mut world);
+            assert_eq!([0, 1, 2].map(|node| status(&mut world, node)), ["open"; 3]);
+            assert!(!world.is_open(earlier) && world.requests.is_empty());
+        }
+    }
+}
+
+#[test]
+fn an_old_unsubscribe_ends_no_later_subscription() {
+    let (mut world, earlier) = cluster_with_client(2, "t", 2);
+    let mut later = earlier;
+    world.stall(0, |world| {
+        world.pass(5_000);
+        later = world.connect_to(1, v5("c"));
+    });
+    let old = Unsubscribe { packet_id: id(1), filters: vec!["t".into()], user: Vec::new() };
+    world.send(earlier, Packet::Unsubscribe(old));
+    world.relink(0, &[1]);
+    rest(&mut world);
+    publish_at(&mut world, 0, "t", (1, 1));
+    assert_eq!(world.drain(later), ["1"]);
+}
+
+#[test]
+fn only_a_client_that_has_not_moved_leaves_a_will() {
+    for (has_moved, expected) in [(true, "online"), (false, "gone")] {
+        for is_closed in [true, false] {
+            let mut world = cluster(2);
+            let earlier =
+                come_online(&mut world, 0, Connect { keep_alive_s: 2, ..fleeting("door") });
+            let watcher = watch(&mut world, 0);
+            world.drain(watcher);
+            world.stall(0, |world| {
+                world.pass(5_000);
+                if has_moved {
+                    come_online(world, 1, fleeting("door"));
+                }
+            });
+            if is_closed {
+                world.cut(earlier);
+            }
+            world.pass(100);
+            world.relink(0, &[1]);
+            world.pass(WAKE_WAIT_MS_MAX);
+            rest(&mut world);
+            assert_eq!(world.drain(watcher), [expected]);
+        }
+    }
+}
+
+#[test]
+fn a_client_that_stays_is_read_when_a_link_that_has_lasted_brings_the_answer() {
+    let mut world = cluster(2);
+    let door = come_online(&mut world, 0, v5("door"));
+    world.hold_lane(1, 0, Lane::Sync);
+    world.skip(CONNECT_STALL_MS_MAX);
+    say(&mut world, door, "open");
+    assert_eq!(status(&mut world, 1), "online");
+    world.release_events();
+    assert_eq!(status(&mut world, 1), "open");
+}
+
+#[test]
+fn a_client_is_read_although_a_peer_stays_away() {
+    let mut world = cluster(2);
+    let door = come_online(&mut world, 0, Connect { keep_alive_s: 2, ..v5("door") });
+    world.stall(0, |world| world.pass(5_000));
+    world.unlink(0, 1);
+    say(&mut world, door, "open");
+    world.pass(WAKE_WAIT_MS_MAX);
+    assert_eq!(status(&mut world, 0), "open");
+    assert!(world.is_open(door));
+    assert_eq!(world.shard(0).stats().wake_timeouts, 1);
+}
+
+#[test]
+fn an_idle_member_asks_for_a_tick_before_its_silence_looks_like_a_stall() {
+    let mut world = cluster(2);
+    world.connect_to(0, v5("door"));
+    rest(&mut world);
+    let due_ms = world.shard(0).next_tick_ms().expect("a beat");
+    assert!(due_ms < world.now().mono_ms + CONNECT_STALL_MS_MAX);
+}
