@@ -298,3 +298,27 @@ fn a_qos_2_delivery_that_is_read_after_the_others_still_carries_dup() {
     world.sync();
     assert_eq!(first(&mut world, receiver), of(&[("1", true), ("2", true), ("3", false)]));
 }
+
+#[test]
+fn the_slow_start_of_a_link_between_unequal_clocks_lets_no_message_outlive_its_expiry() {
+    let mut world = World::with(2, |_| {});
+    world.set_clock(world.now().wall_ms + 20_000);
+    world.wipe(0);
+    world.join();
+    let reader = world.connect_to(1, v5("c"));
+    world.subscribe(reader, "t", 1);
+    world.cut(reader);
+    world.cut_link();
+    world.hold_all_frames();
+    world.join();
+    world.pass(4_000);
+    world.release_all_frames();
+    let sender = world.connect_to(0, v5("s"));
+    for (payload, id) in [("expired", 1), ("fresh", 2)] {
+        world.publish(sender, expiring(payload, 1, id));
+        world.sync();
+        world.pass(3_500);
+    }
+    let (reader, _) = resume(&mut world, 1, "c");
+    assert_eq!(world.drain(reader), ["fresh"]);
+}
