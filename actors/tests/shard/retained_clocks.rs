@@ -220,6 +220,31 @@ fn a_backup_loses_no_message_from_before_a_restart_and_its_first_link() {
     }
 }
 
+#[test]
+fn a_backup_that_restarts_before_it_has_met_all_members_loses_no_message() {
+    let mut world = World::with(3, |_| {});
+    world.mesh();
+    let right_ms = world.now().wall_ms;
+    write(&mut world, "a");
+    let backup = world.back_up(0);
+    world.set_clock(right_ms + 15_000);
+    write(&mut world, "b");
+    world.take_down(2);
+
+    world.set_clock(right_ms + 1_000);
+    world.restart_alone(0, |world| world.restore(0, backup));
+    write(&mut world, "c");
+    world.take_down(0);
+    world.relink(0, &[1]);
+    world.take_down(0);
+    // Node 2 gets the message through node 1, and knows nothing of the restore.
+    world.relink(1, &[2, 0]);
+    world.relink(0, &[2]);
+    for node in 0..3 {
+        assert_eq!(shown(&mut world, node), ["a", "b", "c"], "node {node}");
+    }
+}
+
 /// Retains the name of a topic as its message, at node 0.
 fn write(world: &mut World, topic: &str) {
     let sender = world.connect_to(0, fleeting("s"));

@@ -8,6 +8,10 @@ use crate::frame::Lane;
 /// the data thread for longer.
 pub const QUESTION_TOPICS_MAX: usize = 1_024;
 
+/// Starts of a peer whose message numbers are told apart. Beyond that, the two lowest ranges become one. Fewer: the write of a restored
+/// disk is more likely to count as removed; more: 16 bytes each.
+pub const PEER_STARTS_MAX: usize = 128;
+
 /// Says that a retained entry is older than its stamp.
 ///
 /// A node may publish a will long after the client has moved to another node. A node also gives its entry a new stamp to
@@ -28,6 +32,8 @@ pub enum RetainedNote {
     /// The stamp of the first entry that the sender's present store wrote. The sender may lack its own entries from before,
     /// for example after the loss of its disk. Precedes that entry on each link.
     FirstWrite { stamp: Hlc },
+    /// The first and the last message number of each start of the sender's store. Precedes the entries with these numbers.
+    Starts(Vec<(u64, u64)>),
     /// The event with the message number `seq` is a retained will. The event follows on the same lane.
     Will { topic: String, seq: u64, since: Hlc, is_express: bool },
     /// Asks whether anything is still on its way for these topics. Each has the stamp of the message that the sender retains.
@@ -45,7 +51,7 @@ pub enum RetainedNote {
 impl RetainedNote {
     pub(crate) fn lane(&self) -> Lane {
         match self {
-            Self::ListBegins | Self::ListEnds { .. } => Lane::Sync,
+            Self::ListBegins | Self::ListEnds { .. } | Self::Starts(_) => Lane::Sync,
             Self::Mark { .. } | Self::FirstWrite { .. } | Self::Question { .. } => Lane::Sync,
             Self::Will { is_express: true, .. } | Self::Answer { is_express: true, .. } => {
                 Lane::Express

@@ -110,6 +110,7 @@ impl Shard {
         );
         self.arrivals().recover_receipts()?;
         self.recover_parked(&numbers)?;
+        self.retained.recover_starts(&self.journal)?;
         self.retained.recover_unsettled(
             &mut self.journal,
             &mut self.events,

@@ -310,6 +310,9 @@ impl Shard {
             RetainedNote::FirstWrite { stamp } => {
                 self.peers.peer_first_write(id, stamp, &mut self.journal)
             }
+            RetainedNote::Starts(starts) => {
+                self.retained.peer_starts(id, starts, &self.peers, &mut self.journal);
+            }
             RetainedNote::Will { seq, since, .. } => {
                 self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);
             }

@@ -12,6 +12,7 @@ pub(crate) mod replication;
 mod room;
 mod rows;
 mod shares;
+mod starts;
 mod unsettled;
 mod unsettled_rows;
 
@@ -49,6 +50,7 @@ pub(crate) struct Retained {
     own: OwnWrites,
     /// The writes that no peer had at the first link of this start, and the monotonic time up to which peers may mistake them.
     first_writes: Option<(OwnWrites, u64)>,
+    starts: BTreeMap<NodeId, starts::Starts>,
     usage: Usage,
     /// Marks of the entries that have one.
     marks: BTreeMap<Arc<str>, RetainedMark>,

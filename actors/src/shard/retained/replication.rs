@@ -77,7 +77,8 @@ impl Retained {
         if node != config.node {
             let Some(seen_own) = peers.retained_seen_own(node) else { return false };
             return was_removed(&self.map, topic, entry, seen_own)
-                && !peers.is_write_unknown(node, hlc);
+                && !peers.is_write_unknown(node, hlc)
+                && !self.is_of_unknown_start(entry);
         }
         let before = self.own;
         let is_own = self.own.wrote(hlc);
@@ -269,6 +270,7 @@ impl Replica<'_> {
 
     /// Sends changes that the peer lacks, as far as they are durable and the window has room.
     pub(crate) fn pump_retained(&mut self, id: NodeId) {
+        self.name_starts(id);
         let Some(peer) = self.peers.get_mut(id).filter(|peer| peer.takes_retained()) else {
             return;
         };

@@ -5,15 +5,16 @@ use outpost_model::{Hlc, LwwStamp, MessageId, NodeId};
 
 use super::{FrameError, read, written};
 use crate::frame::PeerFrame;
-use crate::retained::{QUESTION_TOPICS_MAX, RetainedMark, RetainedNote};
+use crate::retained::{PEER_STARTS_MAX, QUESTION_TOPICS_MAX, RetainedMark, RetainedNote};
 
-pub(super) const MARK: u8 = 65;
+const MARK: u8 = 65;
 const WILL: u8 = 66;
 const QUESTION: u8 = 67;
 const ANSWER: u8 = 68;
 pub(super) const FIRST_WRITE: u8 = 69;
+pub(super) const STARTS: u8 = 63;
 /// The beginning of a list, or its end with a sequence number.
-pub(super) const LIST: u8 = 64;
+const LIST: u8 = 64;
 
 /// A topic, with the time and the node of a stamp.
 type Asked<'a> = (&'a str, Option<(u64, u64)>);
@@ -26,6 +27,7 @@ pub(super) fn encode(note: &RetainedNote) -> Result<Bytes, FrameError> {
         RetainedNote::ListBegins => written(LIST, &None::<u64>),
         RetainedNote::ListEnds { feed_seq } => written(LIST, &Some(*feed_seq)),
         RetainedNote::FirstWrite { stamp } => written(FIRST_WRITE, &stamp.0),
+        RetainedNote::Starts(starts) => written(STARTS, starts),
         RetainedNote::Will { topic, seq, since, is_express } => {
             written(WILL, &(topic.as_str(), *seq, since.0, *is_express))
         }
@@ -59,6 +61,10 @@ fn decode(kind: u8, body: &[u8]) -> Result<RetainedNote, FrameError> {
             None => RetainedNote::ListBegins,
         }),
         FIRST_WRITE => Ok(RetainedNote::FirstWrite { stamp: Hlc(read(kind, body)?) }),
+        STARTS => match read::<Vec<(u64, u64)>>(kind, body)? {
+            starts if starts.len() <= PEER_STARTS_MAX => Ok(RetainedNote::Starts(starts)),
+            _ => Err(FrameError::Invalid { kind, field: "number of starts" }),
+        },
         WILL => {
             let (topic, seq, since, is_express): (&str, u64, u64, bool) = read(kind, body)?;
             Ok(RetainedNote::Will { topic: topic.to_owned(), seq, since: Hlc(since), is_express })
@@ -93,6 +99,7 @@ mod tests {
         let will = Some(MessageId { node: NodeId(2), seq: 1 << 40 });
         let stamp = Some(LwwStamp { hlc: Hlc(9), node: NodeId(2) });
         let notes = [
+            RetainedNote::Starts(vec![(1, 1 << 40)]),
             RetainedNote::ListBegins,
             RetainedNote::ListEnds { feed_seq: 1 << 40 },
             RetainedNote::FirstWrite { stamp: Hlc(1 << 60) },

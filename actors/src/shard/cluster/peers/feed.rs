@@ -28,6 +28,8 @@ pub(crate) struct Feed {
     pub(crate) next_mark: Option<(u64, RetainedMark)>,
     /// The first write of this node's store, as sent on this link. For retained messages only.
     pub(crate) first_write: Option<Hlc>,
+    /// The last message number that this node has announced on this link. For retained messages only.
+    pub(crate) named_upto: u64,
     /// For retained messages only.
     pub(crate) questions: Questions,
 }
@@ -40,6 +42,7 @@ impl Feed {
             self.progress.seen = self.progress.seen.min(whole);
         }
         self.progress.begin();
+        self.named_upto = 0;
         self.window.clear();
         (self.next_mark, self.first_write, self.questions) = (None, None, Questions::default());
     }

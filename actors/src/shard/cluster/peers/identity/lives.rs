@@ -34,6 +34,12 @@ impl Peers {
         Some(Hlc(stamp))
     }
 
+    /// The first and the last message number of each life. The present one ends at `upto`.
+    pub(crate) fn messages_of_lives(&self, upto: u64) -> Vec<(u64, u64)> {
+        let Some((now, before)) = self.identity.lives.split_last() else { return Vec::new() };
+        before.iter().map(|life| life.messages).chain([(now.messages.0, upto)]).collect()
+    }
+
     /// The last start and this one, as the writers of summary rows. The store's id is the present one in both.
     pub(crate) fn last_two_starts(&self, config: &ShardConfig) -> [WrittenBy; 2] {
         let mut lives = self.identity.lives.iter().rev().map(|life| life.messages.0);
