@@ -211,7 +211,7 @@ scope! {
     /// Writes the row of a session.
     SessionRows = session_rows() of [Shard, Subscribing] {
         changes peers, sessions, journal, events;
-        reads takeover, scheduler, feeds;
+        reads takeover, scheduler, feeds, config;
         copies now;
     }
 }

@@ -52,6 +52,7 @@ fn a_restored_hub_keeps_the_commands_for_a_subscription_that_its_backup_lacks() 
 #[test]
 fn no_member_awaits_a_receiver_for_the_commands_that_were_on_their_way_to_a_lost_hub() {
     let mut world = fleet();
+    world.mix_releases();
     let device = subscriber(&mut world, LEAF, "cmd/a/#", 1);
     subscriber(&mut world, OLD, "app", 1);
     lose_hub(&mut world);
@@ -120,6 +121,7 @@ fn commands_for_a_lost_hub_stay_awaited_where_a_local_client_may_want_them() {
 #[test]
 fn commands_stay_awaited_for_a_subscriber_that_only_the_lost_hub_knew() {
     let mut world = fleet();
+    world.mix_releases();
     let local = |config: &mut ShardConfig| config.local_clients = vec!["reader-*".to_owned()];
     world.restart_alone(OLD, |world| world.limit(OLD, local));
     world.relink(OLD, &[NEW, THIRD]);
@@ -136,5 +138,26 @@ fn commands_stay_awaited_for_a_subscriber_that_only_the_lost_hub_knew() {
     let logger = subscriber(&mut world, OLD, "cmd/+/valve", 1);
     settle(&mut world);
     assert_eq!(world.drain(logger), ["1", "3"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
+}
+
+#[test]
+fn commands_stay_awaited_for_a_local_client_whose_filter_is_that_of_the_share() {
+    let (mut world, filter) = (fleet(), "cmd/a/#");
+    world.mix_releases();
+    let local = |config: &mut ShardConfig| config.local_clients = vec!["reader-*".to_owned()];
+    world.restart_alone(OLD, |world| world.limit(OLD, local));
+    world.relink(OLD, &[NEW, THIRD]);
+    subscriber(&mut world, OLD, filter, 1);
+    lose_hub(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/valve", 1, &["1"]);
+    world.restart_alone(OLD, |world| world.wipe(OLD));
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/valve", 1, &["2"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 2);
+    let logger = subscriber(&mut world, OLD, filter, 1);
+    settle(&mut world);
+    assert_eq!(world.drain(logger), ["1", "2"]);
     assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
 }

@@ -185,7 +185,6 @@ impl Subscribing<'_> {
             }
         }
         let slot = &mut self.sessions[session];
-        let durable = slot.durable;
         slot.subscriptions.insert(Arc::clone(&name), cell);
         if let Some(group) = filter.share_group() {
             let member = Member::new(session, cell, options.qos);
@@ -203,7 +202,7 @@ impl Subscribing<'_> {
             self.connections.retry_held_publishes();
         } // a new member of a group may have room
         if !self.feeds.is_local(session) {
-            self.peers.announce_interest(&name, options.qos, durable, true, self.events, self.now);
+            self.announce_subscription(session, &name, options.qos, true);
         }
         if self.sessions[session].conn.is_some() && !self.access.is_revoked(cell) {
             self.peers.announce_live_filter(&name, true, self.events, self.now);
@@ -220,7 +219,6 @@ impl Subscribing<'_> {
     ) {
         let name = filter.as_str();
         let slot = &self.sessions[session];
-        let durable = slot.durable;
         let Some(cell) = slot.subscriptions.get(name) else { return };
         let Some(subscriber) = self.scheduler.subscriber_mut(cell) else { return };
         let old_qos = subscriber.handle_change(Change { options, id }).qos;
@@ -229,8 +227,8 @@ impl Subscribing<'_> {
             self.router.groups.change(share, filter.pattern(), &member);
         }
         self.router.receivers_changed();
-        self.peers.announce_interest(name, options.qos, durable, true, self.events, self.now);
-        self.peers.announce_interest(name, old_qos, durable, false, self.events, self.now);
+        self.announce_subscription(session, name, options.qos, true);
+        self.announce_subscription(session, name, old_qos, false);
     }
 
     pub(crate) fn remove_subscription(&mut self, session: u32, filter: &str) -> bool {
@@ -261,7 +259,7 @@ impl Subscribing<'_> {
             self.connections.retry_held_publishes();
         } // publishers may have waited for this session's full queue
         if !self.feeds.is_local(session) {
-            self.peers.announce_interest(filter, qos, durable, false, self.events, self.now);
+            self.announce_subscription(session, filter, qos, false);
         }
         let was_revoked = self.access.set_coverage(cell, Coverage::Whole) == Coverage::Nothing;
         if self.sessions[session].conn.is_some() && !was_revoked {

@@ -8,6 +8,7 @@ use outpost_store::Space;
 use crate::ports::Identity;
 use crate::record::{self, SessionRecord};
 use crate::session::{SessionActor, SessionMsg};
+use crate::shard::cluster::peers::interest::bound_filter;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::scheduler::Cell;
 use crate::shard::session::slot::{Deadline, SessionSlot};
@@ -114,6 +115,18 @@ impl SessionRows<'_> {
             let Some((options, id)) = self.scheduler.subscription_of(cell) else { continue };
             self.peers.announce_interest(&filter, options.qos, false, false, self.events, self.now);
             self.peers.announce_interest(&filter, options.qos, true, true, self.events, self.now);
+            if let Some(bound) =
+                bound_filter(&self.sessions[session], &filter, options.qos, self.config)
+            {
+                self.peers.announce_interest(
+                    &bound,
+                    options.qos,
+                    true,
+                    true,
+                    self.events,
+                    self.now,
+                );
+            }
             self.sessions.write_subscription(session, &filter, options, id, self.journal);
         }
     }

@@ -15,6 +15,7 @@ use outpost_model::{Message, MessageId, NodeId, QoS, Share, TopicFilter, TopicTa
 
 use super::LeafLink;
 use crate::channel::Recipient;
+use crate::shard::cluster::peers::interest::has_bound_subscriber;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{Events, LeafCustody, Outboxes, Peers, Retained, Router};
 
@@ -99,14 +100,16 @@ impl Peers {
         !self.leaves_of(topic).is_empty()
     }
 
-    /// Whether a member seems to want a topic only for leaves. A subscriber whose filter equals a `down` filter is not seen.
+    /// Whether a member wants a topic only for leaves, and for the clients that the directory lists.
     pub(crate) fn is_only_for_leaves(&self, member: &PeerInterest, topic: &str) -> bool {
         let leaves = self.leaves_of(topic);
         let shares = leaves.iter().filter_map(|id| self.share_of(*id));
         let down = shares.flat_map(|share| share.down().iter().map(String::as_str));
         let down: BTreeSet<&str> = down.filter(|filter| pattern_matches(filter, topic)).collect();
         // The topic of a shadow has no such filter, and only the hub knows the filters of the leaf's devices.
-        !leaves.is_empty() && (down.is_empty() || !member.wants_besides(topic, &down))
+        !leaves.is_empty()
+            && !has_bound_subscriber(member, topic)
+            && (down.is_empty() || !member.wants_besides(topic, &down))
     }
 
     /// The leaves whose share lets a topic go down.
