@@ -41,6 +41,20 @@ impl<'a> Fleet<'a> {
         .collect()
     }
 
+    /// The value to store in place of a peer's row, if that is a line of a lost life of `node`. Stored with its owner, the
+    /// line would count as deleted at the next start.
+    pub fn returned_line(
+        file: &DeviceFile,
+        node: &str,
+        key: &str,
+        value: &[u8],
+    ) -> Option<Vec<u8>> {
+        let name = key.strip_prefix(SHARED)?;
+        let copy = SharedLine::decode(value)
+            .filter(|copy| copy.owner == Some(node) && file.record(name).is_none())?;
+        SharedLine { owner: None, ..copy }.change(name).1
+    }
+
     /// One step of a pass: the changes for `limit` names greater than `after`, and the last name unless the pass is over.
     pub fn share(
         self,

@@ -42,6 +42,9 @@ pub type Change = (String, Option<Bytes>);
 /// Takes a leaf, and something that the leaf has sent outside its share.
 pub type OutsideShare = Arc<dyn Fn(NodeId, &str) + Send + Sync>;
 
+/// Takes the key and value of a member's row, and returns the value of an update to it. Must be short, and must not call the registry.
+pub type Amend = Box<dyn Fn(&str, &[u8]) -> Option<Vec<u8>> + Send + Sync>;
+
 type Follower = Box<dyn Fn(&str) + Send + Sync>;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,6 +77,7 @@ struct Inner {
     watchers: Mutex<BTreeMap<&'static str, watch::Sender<u64>>>,
     followers: Mutex<Vec<(&'static str, Follower)>>,
     outside: OnceLock<OutsideShare>,
+    amend: OnceLock<Amend>,
     refused: AtomicU64,
     frames_sent: AtomicU64,
 }
@@ -138,6 +142,11 @@ impl Registry {
         self.0.outside.get_or_init(|| note);
     }
 
+    /// Sets the updates that are stored in place of arriving rows, so that no crash comes between the two.
+    pub fn amend_with(&self, amend: Amend) {
+        self.0.amend.get_or_init(|| amend);
+    }
+
     pub fn get(&self, key: &str) -> Option<Bytes> {
         self.read(|table| table.get(key).map(Bytes::copy_from_slice))
     }
@@ -189,6 +198,7 @@ impl Registry {
             watchers: Mutex::default(),
             followers: Mutex::default(),
             outside: OnceLock::new(),
+            amend: OnceLock::new(),
             refused: AtomicU64::new(0),
             frames_sent: AtomicU64::new(0),
         }))
@@ -231,21 +241,36 @@ impl Registry {
         update: &dyn Fn(&Table) -> Result<Update, RegistryError>,
     ) -> Result<Lsn, RegistryError> {
         let mut writer = self.0.writer.lock();
-        let update = self.read(update)?;
+        let mut update = self.read(update)?;
         if update.is_empty() {
             return Ok(writer.submitted);
         }
+        let is_from_member = source.is_some() && update.copies.is_empty();
+        let amended = if is_from_member { self.amend(&mut update.rows) } else { Vec::new() };
         if let Some(store) = &self.0.store {
             let store =
                 store.upgrade().ok_or_else(|| SubmitError::Failed("it is closed".into()))?;
             writer.submitted = store.submit(stored::batch(&update))?;
         }
         writer.peers.handle_changes(&update.rows, source);
+        if !amended.is_empty() {
+            writer.peers.handle_changes(&amended, None);
+        }
         self.apply(update, source.is_some());
         for peer in writer.peers.take_woken() {
             writer.inboxes.get(&peer).into_iter().for_each(link::Inbox::wake);
         }
         Ok(writer.submitted)
+    }
+
+    /// Returns the rows that it has changed.
+    fn amend(&self, rows: &mut [Row]) -> Vec<Row> {
+        let amend = |row: &mut Row| {
+            let value = self.0.amend.get()?(row.key(), row.value()?)?;
+            *row = Row::after(Some(row), row.key(), Some(&value), WriteKind::Update, 0).ok()?;
+            Some(row.clone())
+        };
+        rows.iter_mut().filter_map(amend).collect()
     }
 
     fn apply(&self, update: Update, is_from_peer: bool) {
@@ -294,4 +319,32 @@ fn new_rows(
     let rows = changes.iter();
     rows.map(|(key, value)| Ok(Row::after(table.row(key), key, value.as_deref(), kind, wall_ms)?))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_devices::Fleet;
+    use outpost_security::devices::DeviceFile;
+    use outpost_store::MemoryStore;
+
+    use super::*;
+    use crate::auth::devices::Devices;
+
+    #[test]
+    fn a_line_that_returns_just_before_a_crash_does_not_count_as_deleted() {
+        let store = Arc::new(MemoryStore::new(1));
+        let registry = Registry::open(&store).unwrap();
+        let devices = Devices::new(&registry);
+        devices.set_node("b");
+        let rows = [("device/shared/fan", b"a key"), ("device/shared/lamp", b"b key")]
+            .map(|(key, line)| Row::after(None, key, Some(line), WriteKind::Update, 1).unwrap());
+        registry.try_commit(Some(NodeId(1)), &|_| Ok(Update::of_rows(rows.to_vec()))).unwrap();
+        store.sync_all();
+
+        let registry = Registry::open(&Arc::new(store.crash())).unwrap();
+        let missing =
+            registry.read(|table| Fleet::missing_lines(&DeviceFile::default(), table, "b"));
+        assert!(missing.is_empty(), "{missing:?}");
+        assert_eq!(rows.map(|row| registry.get(row.key()).unwrap()), ["a key", " key"]);
+    }
 }

@@ -142,6 +142,16 @@ impl Devices {
     /// Shares the lines of the device file under this node's name, in a cluster.
     pub(crate) fn set_node(&self, name: &str) {
         self.0.node.get_or_init(|| name.to_owned());
+        let inner = Arc::downgrade(&self.0);
+        self.0.registry.amend_with(Box::new(move |key, value| {
+            let devices = Self(inner.upgrade()?);
+            Fleet::returned_line(
+                &devices.content().unwrap_or_default(),
+                devices.node()?,
+                key,
+                value,
+            )
+        }));
     }
 
     fn node(&self) -> Option<&str> {
