@@ -99,7 +99,10 @@ fn forgets(mutant: Mutant, space: Space, key: &Bytes) -> bool {
         Mutant::DiskKeepsNothing => space != Space::Meta,
         Mutant::CursorsLost => space == Space::Peers && key.get(8) == Some(&0),
         Mutant::OutboxLost => space == Space::Outbox,
-        Mutant::SubscriptionsLost => space == Space::Subscriptions,
+        // The cluster state would bring the subscriptions back.
+        Mutant::SubscriptionsLost => {
+            space == Space::Subscriptions || (space == Space::Meta && key.starts_with(b"state/sub"))
+        }
         Mutant::ReceivedIdsLost => space == Space::Queues && key.get(8) == Some(&1),
         Mutant::RuleStateLost => space == Space::Meta && key.starts_with(b"rules/state/"),
         Mutant::WillsLost => space == Space::Meta && key.starts_with(b"will/"),

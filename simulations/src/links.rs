@@ -169,7 +169,9 @@ impl World {
             }
             _ => false,
         };
-        at_risk && self.net_random.permille(20)
+        // A later frame of a feed often makes up for a lost one.
+        at_risk
+            && self.net_random.permille(if self.mutant(Mutant::EventsVanish) { 20 } else { 200 })
     }
 
     pub(crate) fn frame(&mut self, from: usize, to: usize, lane: usize, number: u64) {
@@ -217,7 +219,7 @@ impl World {
         | PeerFrame::EventAhead { message, target, .. } = &mut frame
         {
             if let Some(target) = target.as_mut().filter(|_| self.options.mutant.is_some()) {
-                self.damage_part(message, target);
+                self.damage_part((from, to), message, target);
             }
             if self.mutant(Mutant::ShareNamesLost) {
                 *target = None;

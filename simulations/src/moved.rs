@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use outpost_actors::record::{self, PartKind, SessionPart};
-use outpost_membership::EventTarget;
+use outpost_membership::{EventTarget, Lane, PeerFrame};
 use outpost_model::{Message, QoS};
 
 use crate::Mutant;
 use crate::client::number_in;
+use crate::network::Carried;
 use crate::world::World;
 
 impl World {
     /// A part of a session reaches a node.
     pub(crate) fn damage_part(
         &mut self,
+        way: (usize, usize),
         message: &mut Arc<Message>,
         target: &mut Arc<EventTarget>,
     ) {
@@ -28,7 +30,11 @@ impl World {
         if self.options.mutant == Some(Mutant::MoveRepeats) {
             self.repeat_earlier(client, message);
         }
-        if self.plant(&mut part.kind) {
+        if self.mutant(Mutant::MoveReorders) {
+            self.swap_with_next(way, message);
+        }
+        if self.mutant(Mutant::MoveLoses) && self.net_random.permille(100) {
+            part.kind = PartKind::Served { lost: 0, number: 0 };
             Arc::make_mut(target).session = Some(record::encode(&part));
         }
     }
@@ -45,16 +51,14 @@ impl World {
         }
     }
 
-    /// Returns whether the delivery was changed.
-    fn plant(&mut self, kind: &mut PartKind) -> bool {
-        let PartKind::Delivery { seq: seq @ 2.., record } = kind else { return false };
-        match self.options.mutant {
-            Some(Mutant::MoveLoses) if self.net_random.permille(100) => {
-                *kind = PartKind::Served { lost: 0, number: 0 };
-            }
-            Some(Mutant::MoveReorders) if record.sent.is_none() => *seq ^= 1,
-            _ => return false,
+    /// The new node sorts a queue by the ids of its messages, so only the payloads change places.
+    fn swap_with_next(&mut self, (from, to): (usize, usize), message: &mut Arc<Message>) {
+        let frames = &mut self.network.direction(from, to).lanes[Lane::Events.index()].frames;
+        if let Some((_, Carried::Frame(PeerFrame::Event { message: next, target: Some(_), .. }))) =
+            frames.front_mut()
+            && next.topic == message.topic
+        {
+            std::mem::swap(&mut Arc::make_mut(message).payload, &mut Arc::make_mut(next).payload);
         }
-        true
     }
 }

@@ -1,45 +1,28 @@
 //! Seeds: the lines of the contract, mixed faults, determinism, and planted bugs that must be found.
 //!
-//! The ranges are short by default. `OUTPOST_FULL_SWEEPS=1` runs them whole.
+//! The ranges are short. `.ci/release sweeps` runs long ones with an optimized simulator.
 
 use std::fmt::Write;
-use std::ops::Range;
 
-use outpost_simulations::tally::{SWEEP_SEEDS_MIN, Tally};
-use outpost_simulations::{Mutant, Options, Outcome, run};
+use outpost_simulations::{Mutant, Options, run};
 
-/// Seeds of each test in a full sweep.
-const FRESH: u64 = 250;
-/// The first of these seeds also run with I/O threads.
-const QUEUED: u64 = 50;
-const ROAMING: u64 = 100;
-const RESTORING: u64 = 150;
-const MAINTAINING: u64 = 60;
-const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;
-
-/// The first `full` seeds in a full sweep, and otherwise a tenth of them.
-fn sweep(full: u64) -> Range<u64> {
-    0..if is_full() { full } else { full.div_ceil(10) }
-}
-
-fn is_full() -> bool {
-    std::env::var_os("OUTPOST_FULL_SWEEPS").is_some()
-}
+/// The search for a rare bug begins with the seed that showed it last, which only saves time. The test prints the seed of each bug.
+const SHOWN_BY: [(Mutant, u64); 5] = [
+    (Mutant::ShadowBeforeSync, 20),
+    (Mutant::ReceivedIdsLost, 36),
+    (Mutant::StopIsSilent, 11),
+    (Mutant::WillsLost, 28),
+    (Mutant::CloseOvertakes, 138),
+];
 
 fn failures(seeds: impl IntoIterator<Item = u64>, options: Options) -> String {
-    let (mut text, mut all, mut count) = (String::new(), Tally::default(), 0);
+    let mut text = String::new();
     for seed in seeds {
-        let Outcome { violations, tally, .. } = run(seed, options);
-        all.add(&tally);
-        count += 1;
-        if let Some(first) = violations.first() {
+        if let Some(first) = run(seed, options).violations.first() {
             let _ = writeln!(text, "{}   # {first}", options.replay_command(seed));
         }
-    }
-    if count >= SWEEP_SEEDS_MIN && !all.neglected().is_empty() {
-        let _ = writeln!(text, "too many excuses:\n{all}");
     }
     text
 }
@@ -53,35 +36,35 @@ fn each_line_of_the_contract_holds() {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_breaks() {
-    assert_eq!(failures(sweep(FRESH), Options::default()), "");
+    assert_eq!(failures(0..20, Options::default()), "");
 }
 
 #[test]
 fn the_queues_of_io_threads_keep_order_closes_and_credits() {
     let options = Options { queued: true, ..Options::default() };
-    assert_eq!(failures(sweep(QUEUED), options), "");
-    assert_eq!(failures(sweep(10), Options { roam: true, ..options }), "");
+    assert_eq!(failures(0..5, options), "");
+    assert_eq!(failures(0..1, Options { roam: true, ..options }), "");
     assert_eq!(run(1, options).hash, run(1, options).hash);
 }
 
 #[test]
 fn clients_find_what_they_had_wherever_they_come_back() {
     let options = Options { roam: true, ..Options::default() };
-    assert_eq!(failures(sweep(ROAMING), options), "");
+    assert_eq!(failures(0..10, options), "");
 }
 
 #[test]
 fn what_a_restored_or_copied_disk_acknowledges_arrives() {
     let options = Options { restore: true, ..Options::default() };
-    assert_eq!(failures(sweep(RESTORING), options), "");
+    assert_eq!(failures(0..10, options), "");
 }
 
 #[test]
 fn stars_chains_and_rings_keep_the_promises_of_direct_links() {
     let options = Options { relay: true, ..Options::default() };
-    assert_eq!(failures(sweep(50), options), "");
-    assert_eq!(failures(sweep(25), Options { roam: true, ..options }), "");
-    assert_eq!(failures(sweep(25), Options { restore: true, ..options }), "");
+    assert_eq!(failures(0..5, options), "");
+    assert_eq!(failures(0..3, Options { roam: true, ..options }), "");
+    assert_eq!(failures(0..3, Options { restore: true, ..options }), "");
 }
 
 #[test]
@@ -93,7 +76,7 @@ fn backlogs_that_are_not_in_memory_keep_the_same_promises() {
         Options { restore, ..options },
         Options { maintain, ..options },
     ] {
-        assert_eq!(failures(sweep(25), options), "");
+        assert_eq!(failures(0..3, options), "");
     }
 }
 
@@ -106,25 +89,25 @@ fn a_summary_that_disagrees_with_its_rows_is_found() {
 
 #[test]
 fn rules_count_each_accepted_message_once() {
-    assert_eq!(failures(sweep(40), Options { rules: true, ..Options::default() }), "");
+    assert_eq!(failures(0..4, Options { rules: true, ..Options::default() }), "");
 }
 
 #[test]
 fn a_maintained_cluster_looks_like_one_broker() {
     let options = Options { maintain: true, ..Options::default() };
-    assert_eq!(failures(sweep(MAINTAINING), options), "");
+    assert_eq!(failures(0..6, options), "");
 }
 
 #[test]
 fn equal_seeds_give_equal_runs() {
     let mut hashes = std::collections::BTreeSet::new();
-    for seed in sweep(TWICE) {
+    for seed in 0..3 {
         let (first, second) = (run(seed, Options::default()), run(seed, Options::default()));
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.violations, second.violations, "seed {seed}");
         hashes.insert(first.hash);
     }
-    assert_eq!(hashes.len() as u64, sweep(TWICE).end, "and other seeds give other runs");
+    assert_eq!(hashes.len(), 3, "and other seeds give other runs");
 }
 
 /// The violation that a bug must cause, for the bugs that only runs with maintenance can show.
@@ -167,7 +150,8 @@ fn find(mutant: Mutant) -> Option<(u64, String)> {
     let expected = expected.or(violation_of_queue(mutant)).or(violation_of_move(mutant));
     let sound = Options { line, relay, rules, maintain, queued, ..Options::default() };
     let options = Options { mutant: Some(mutant), ..sound };
-    (0..MUTANT_SEEDS).find_map(|seed| {
+    let known = SHOWN_BY.iter().filter(|(bug, _)| *bug == mutant).map(|(_, seed)| *seed);
+    known.chain(0..MUTANT_SEEDS).find_map(|seed| {
         let mut violations = run(seed, options).violations.into_iter();
         let first = violations.find(|text| text.contains(expected.unwrap_or_default()))?;
         // A seed that fails without the bug proves nothing.

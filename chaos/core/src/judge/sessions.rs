@@ -53,7 +53,8 @@ impl Delivery<'_> {
         let (message, faults) = (self.message, &self.case.faults);
         let terms = || self.terms.iter().rev().filter(|it| it.of.asked <= arrival.at);
         let holds = |term: &Term| {
-            // A message that was still on its way at the SUBSCRIBE may arrive too.
+            // A message from before the SUBSCRIBE may arrive too. After an UNSUBSCRIBE or a clean start, it must have been on its way.
+            let is_first = || self.terms.iter().all(|it| it.ended > term.of.asked);
             let is_recent = || {
                 message.is_retained
                     || message.is_will
@@ -62,7 +63,10 @@ impl Delivery<'_> {
             };
             term.of.removed.is_none_or(|at| message.sent.at <= at)
                 && term.cleared.is_none_or(|it| arrival.at < it.opened)
-                && (term.of.asked <= message.answered || term.of.is_shared() || is_recent())
+                && (term.of.asked <= message.answered
+                    || term.of.is_shared()
+                    || is_first()
+                    || is_recent())
         };
         if terms().any(holds) {
             return Ok(());

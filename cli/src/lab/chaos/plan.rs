@@ -34,6 +34,7 @@ kill edge for 3s
 restart edge
 drain edge leave
 lose-disk edge
+restore edge
 full-disk edge for 20s
 slow-disk edge 200ms for 20s
 clock edge +2h for 30s
