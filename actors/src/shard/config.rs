@@ -50,6 +50,8 @@ pub struct ShardConfig {
     pub is_site: bool,
     /// The node is set up for a cluster, so its first link may bring earlier retained messages.
     pub expects_peers: bool,
+    /// The node has no seeds, so it does not expect a link at its first start.
+    pub is_founder: bool,
     /// At an orderly stop, another node gets the persistent sessions.
     pub hands_sessions_over: bool,
     /// Topics with a channel at once; the longest unused goes first.
@@ -188,6 +190,7 @@ impl ShardConfig {
             local_clients: Vec::new(),
             is_site: false,
             expects_peers: false,
+            is_founder: false,
             hands_sessions_over: true,
             channels_max: 65_536,
             outbox_messages_max: 1_000_000,

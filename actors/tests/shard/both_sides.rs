@@ -146,6 +146,7 @@ fn a_connect_that_stops_waiting_for_one_node_sorts_the_messages_of_the_others() 
     world.relink(0, &[2]);
     let client = world.start_connect(2, v5("c"));
     world.release_all_frames();
+
     world.release_some(|it| matches!(it, PeerFrame::Event { message, .. } if message.topic == "t"));
     world.skip(TAKEOVER_WAIT_MS_MAX);
     assert!(world.connack(client).unwrap().session_present);

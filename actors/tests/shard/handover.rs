@@ -403,7 +403,7 @@ fn a_connect_whose_claim_comes_after_the_handover_waits_for_the_heir() {
     world.pass(100);
     let (now, client) = (world.now(), world.start_connect(2, v5("c")));
     world.shard_mut(0).stop(now);
-    (0..50).for_each(|_| pass_frames(&mut world, (2, Lane::Sync)));
+    (0..150).for_each(|_| pass_frames(&mut world, (2, Lane::Sync)));
     assert!(has_session(&world, 1, "c") && !has_session(&world, 0, "c"));
     pass_frames(&mut world, (1, Lane::Events));
     world.release_all_frames();

@@ -25,6 +25,58 @@ fn a_parked_message_stays_behind_the_older_one_in_the_next_move() {
 }
 
 #[test]
+fn a_client_that_turns_back_gets_the_messages_of_that_node_in_order() {
+    let (mut world, _) = cluster_with_client(2, "t", 2);
+    let sender = world.connect_to(0, fleeting("s"));
+    world.hold_all_frames();
+    // Node 0 learns the filter of node 1 between the two messages, and node 1 learns of the return after both.
+    world.start_connect(1, v5("c"));
+    pass_except(&mut world, &[(1, 0, Lane::Control)]);
+    let client = world.start_connect(0, v5("c"));
+    for number in 1..=2 {
+        world.publish(sender, publish("t", &number.to_string(), 2, number));
+        pass_except(&mut world, &[(0, 1, Lane::Sync)]);
+    }
+    world.release_all_frames();
+    assert_eq!(world.drain(client), numbers(1, 2));
+}
+
+#[test]
+fn a_node_that_gets_its_client_back_does_not_report_the_earlier_move_as_finished() {
+    let (mut world, _) = cluster_with_client(3, "t", 2);
+    let (sender, older) = (world.connect_to(2, fleeting("s")), (2, 0, Lane::Events));
+    world.hold_all_frames();
+    world.publish(sender, publish("t", "1", 2, 1));
+    world.start_connect(1, v5("c"));
+    pass_except(&mut world, &[older, (2, 1, Lane::Control)]);
+    world.publish(sender, publish("t", "2", 2, 2));
+    let client = world.start_connect(0, v5("c"));
+    pass_except(&mut world, &[older, (0, 1, Lane::Sync), (0, 2, Lane::Sync)]);
+    pass_except(&mut world, &[older]);
+    world.release_all_frames();
+    assert_eq!(world.drain(client), numbers(1, 2));
+}
+
+#[test]
+fn messages_behind_a_late_part_survive_a_crash_of_the_node_that_passes_them_on() {
+    let (mut world, client) = cluster_with_client(4, "t", 2);
+    world.cut(client);
+    world.take_down(0);
+    subscriber(&mut world, 1, "c", "other");
+    world.hold_events(0, 1);
+    world.relink(0, &[1]);
+    publish_at(&mut world, 0, "t", (1, 3));
+    let client = world.start_connect(2, v5("c"));
+    world.sync();
+    world.hold_all_frames();
+    world.release_events();
+    world.kill(1);
+    world.release_all_frames();
+    world.mend_links();
+    assert_eq!(read(&mut world, client), numbers(1, 3));
+}
+
+#[test]
 fn the_rest_of_an_earlier_move_does_not_displace_open_packet_ids() {
     let mut world = cluster(4);
     let reader = subscriber(&mut world, 0, "reader", "t");
@@ -52,6 +104,18 @@ fn a_restarted_node_waits_for_its_links_before_it_claims_a_session() {
     let client = world.start_connect(1, v5("c"));
     world.relink(1, &[0]);
     world.relink(1, &[2]);
+    assert!(world.connack(client).unwrap().session_present);
+}
+
+#[test]
+fn a_new_member_waits_for_its_links_before_it_claims_a_session() {
+    let mut world = World::with(3, |config| config.expects_peers = true);
+    world.relink(0, &[1]);
+    subscriber(&mut world, 0, "c", "t");
+    world.pass(100);
+    let client = world.start_connect(2, v5("c"));
+    world.relink(2, &[1]);
+    world.relink(2, &[0]);
     assert!(world.connack(client).unwrap().session_present);
 }
 
@@ -133,14 +197,18 @@ fn receipts_do_not_cover_the_messages_from_before_a_third_node_brought_the_filte
 #[test]
 fn a_restless_client_gets_each_message_once_and_in_order() {
     let seeds = std::env::var("OUTPOST_STORMS").map_or(60, |text| text.parse().expect("a number"));
-    let failures: Vec<_> = (0..seeds).filter_map(|seed| Some((seed, roam(seed).err()?))).collect();
-    assert!(failures.is_empty(), "{} seeds: {failures:?}", failures.len());
+    let failure = |seed| Some(format!("seed {seed}: {}", roam(seed).err()?));
+    let failures: Vec<_> = (0..seeds).filter_map(failure).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 /// Three of the lanes stand still at any time. In each second seed, a member is away, so that no move ends.
 fn roam(seed: u64) -> Result<(), String> {
     let mut rng = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
-    let (mut world, mut client) = cluster_with_client(4, "t", 2);
+    let mut world = World::with(4, |config| config.logs_protocol = true);
+    world.mesh();
+    let mut client = world.connect_to(0, v5("c"));
+    world.subscribe(client, "t", 2);
     let nodes = 4 - seed % 2;
     let any_node = |rng: &mut Rng| rng.below(nodes) as usize;
     if nodes == 3 {
@@ -184,13 +252,26 @@ fn roam(seed: u64) -> Result<(), String> {
     }
     world.release_all_frames();
     got.extend(read_to_end(&mut world, client));
-    if got == numbers(1, sent) { Ok(()) } else { Err(format!("{} of {sent}", got.join(" "))) }
+    if got == numbers(1, sent) {
+        return Ok(());
+    }
+    let log: Vec<_> = world.protocol.iter().map(|(node, line)| format!("{node} {line}")).collect();
+    Err(format!("{} of {sent}\n{}", got.join(" "), log.join("\n")))
 }
 
 /// No time passes, so a message that waits for a timeout is missing.
 fn read_to_end(world: &mut World, client: Client) -> Vec<String> {
     let client = if world.is_open(client) { client } else { world.start_connect(0, v5("c")) };
     world.drain(client)
+}
+
+fn pass_except(world: &mut World, slow: &[Way]) {
+    world.pass(5);
+    world.sync();
+    while let Some(way) = world.next_way(|way| !slow.contains(&way)) {
+        world.pass_way(way, |_| {});
+        world.sync();
+    }
 }
 
 fn patient(name: &str) -> Connect {

@@ -1,5 +1,6 @@
 //! Clients that move on before their sessions arrived: nodes with a part of the session answer, and no client waits for others.
 
+use outpost_actors::shard::DEFERRED_MS_MAX;
 use outpost_mqtt::packet::Connect;
 
 use crate::rng::Rng;
@@ -26,6 +27,7 @@ fn a_client_waits_for_every_node_with_a_part_of_its_session() {
     let first = world.start_connect(1, v5("c"));
     sync_one(&mut world, 1);
     let client = world.start_connect(2, v5("c"));
+    world.pass(DEFERRED_MS_MAX); // the first move cannot end
     sync_all(&mut world);
     assert!(!world.is_open(first));
     assert!(world.connack(client).is_some_and(|connack| connack.session_present));
@@ -74,7 +76,10 @@ fn one_session_is_left_when_a_client_returns_before_a_slow_disk_has_synced() {
     world.sync();
     // The second node gives up that CONNECT, and its barrier for the first node waits for its disk.
     world.start_connect(2, v5("c"));
+    world.pass(DEFERRED_MS_MAX);
     sync_one(&mut world, 2);
+    sync_one(&mut world, 0);
+    world.pass(1_000);
     (0..3).for_each(|_| sync_one(&mut world, 0));
     assert!(has_session(&world, 2, "c"));
     // The client is back and its session arrives, so a higher barrier leaves at once.

@@ -41,7 +41,7 @@ pub struct Parking<T> {
 enum Earlier {
     /// Its queue is still coming.
     Sending,
-    /// It may have older messages of any other node.
+    /// It may have older messages of any node. Its own ones count too, because the next move would give them another way.
     Forwarding,
     /// The same, and it was asked to report.
     Asked,
@@ -96,8 +96,9 @@ impl<T> Parking<T> {
         self.earlier.entry(node).and_modify(|state| *state = Earlier::Forwarding);
     }
 
-    /// A node names the nodes whose messages it still forwards.
-    pub fn handle_report(&mut self, node: NodeId, senders: BTreeSet<NodeId>) {
+    /// A node names the nodes whose messages it still forwards. It forwards its own messages for as long as those of `me`.
+    pub fn handle_report(&mut self, node: NodeId, mut senders: BTreeSet<NodeId>, me: NodeId) {
+        senders.extend(senders.contains(&me).then_some(node));
         if let Some(state @ (Earlier::Asked | Earlier::Reported(_))) = self.earlier.get_mut(&node) {
             *state = Earlier::Reported(senders);
         }
@@ -142,9 +143,7 @@ impl<T> Parking<T> {
         let is_simple = self.upstream.is_empty();
         let may_have_older = |(earlier, state): (&NodeId, &Earlier)| match state {
             _ if is_simple && Some(*earlier) == via => false,
-            Earlier::Sending => true,
-            // Its own messages come over one link, and so in order.
-            Earlier::Forwarding | Earlier::Asked => !is_simple || *earlier != node,
+            Earlier::Sending | Earlier::Forwarding | Earlier::Asked => true,
             Earlier::Reported(senders) => {
                 senders.contains(&node) || !senders.is_disjoint(&self.upstream)
             }
@@ -245,21 +244,22 @@ mod tests {
     const EARLIER: NodeId = NodeId(1);
     const SECOND: NodeId = NodeId(2);
     const PUBLISHER: NodeId = NodeId(3);
+    const ME: NodeId = NodeId(4);
     const TOPIC: TopicId = TopicId(7);
     const NONE: [u64; 0] = [];
 
     #[test]
     fn a_direct_message_waits_until_the_earlier_node_has_nothing_older() {
         let mut parking = forwarded_by(&[EARLIER]);
-        assert!(parking.awaits(PUBLISHER, None) && !parking.awaits(EARLIER, None));
+        assert!(parking.awaits(PUBLISHER, None) && parking.awaits(EARLIER, None));
         assert_eq!(parking.poll_questions(), []);
         park(&mut parking, &[5, 6]);
         assert_eq!(parking.poll_questions(), [EARLIER]);
         assert_eq!(parking.handle_forwarded(TOPIC, id(4), 0), NONE);
         assert_eq!(parking.handle_forwarded(TOPIC, id(5), 0), [5]);
-        parking.handle_report(EARLIER, [PUBLISHER].into());
+        parking.handle_report(EARLIER, [PUBLISHER].into(), ME);
         assert_eq!(parking.poll_released(), NONE);
-        parking.handle_report(EARLIER, [SECOND].into());
+        parking.handle_report(EARLIER, [SECOND].into(), ME);
         assert_eq!((parking.poll_released(), parking.poll_timeout()), (vec![6], None));
     }
 

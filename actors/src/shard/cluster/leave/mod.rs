@@ -9,6 +9,7 @@
 //! The *heir* is the peer that takes the sessions. The two nodes agree through entries of the cluster state
 //! ([`offers`]), and the sessions move as if their clients had connected at the heir ([`crate::shard::cluster::takeover`]).
 
+mod expected_links;
 mod heir;
 mod offers;
 mod remaining;
@@ -86,8 +87,7 @@ pub(crate) struct Departures {
     pub(crate) orders: ForgetOrders,
     leaving: Option<Leaving>,
     handover: Option<restart::Handover>,
-    /// The peers that were linked at the last orderly stop, and the time until which CONNECTs wait for their links.
-    linked_before: (Vec<NodeId>, u64),
+    pub(crate) expected: expected_links::ExpectedLinks,
     pub(crate) handed_over: take_back::HandedOver,
     /// The other nodes that leave.
     inheritances: BTreeMap<NodeId, Inheritance>,

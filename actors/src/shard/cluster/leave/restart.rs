@@ -9,14 +9,12 @@
 use std::cmp::Reverse;
 
 use outpost_model::{NodeId, Now};
-use outpost_store::{ReadError, Space};
 
 use crate::shard::cluster::leave::offers::{Offer, digest_of};
 use crate::shard::cluster::leave::remaining::is_of_client;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{
-    ClusterState, DEFERRED_MS_MAX, Departures, Events, LogLevel, Offers, Peers, Sessions,
-    ShardConfig,
+    ClusterState, Departures, Events, LogLevel, Offers, Peers, Sessions, ShardConfig,
 };
 
 /// Time that a stopping node hands its sessions over. Shorter: the clients of a large node miss their sessions until it is
@@ -40,9 +38,6 @@ const STEP_MS: u64 = 10;
 /// Time without progress after which the heir is asked to search the directory again.
 const ROUND_MS: u64 = 500;
 
-/// Key in `Space::Meta` of the peers that were linked at an orderly stop.
-const LINKED_KEY: &[u8] = b"linked_at_stop";
-
 #[derive(Debug)]
 pub(super) struct Handover {
     offer: Offer,
@@ -58,12 +53,6 @@ impl Departures {
     /// Whether a stopping node is still handing its sessions over.
     pub(crate) fn hands_over(&self) -> bool {
         self.handover.is_some()
-    }
-
-    /// The peers whose links should return in a moment, because this node has just been restarted in order.
-    pub(crate) fn expected_links(&self, now: Now) -> impl Iterator<Item = NodeId> {
-        let (nodes, until_ms) = &self.linked_before;
-        nodes.iter().copied().take_while(move |_| now.mono_ms < *until_ms)
     }
 }
 
@@ -112,15 +101,6 @@ impl Sessions {
 }
 
 impl Offers<'_> {
-    pub(super) fn recover_links(&mut self) -> Result<(), ReadError> {
-        if let Some(row) = self.journal.store().get(Space::Meta, LINKED_KEY)? {
-            self.journal.delete(Space::Meta, LINKED_KEY);
-            let nodes = row.as_chunks().0.iter().map(|id| NodeId(u64::from_be_bytes(*id)));
-            self.departures.linked_before = (nodes.collect(), self.now.mono_ms + DEFERRED_MS_MAX);
-        }
-        Ok(())
-    }
-
     /// The clients of a stopping node are gone.
     pub(crate) fn begin_handover(&mut self) {
         let can_write = self.journal.failed().is_none() && self.journal.stalled().is_none();
@@ -133,12 +113,7 @@ impl Offers<'_> {
         {
             return;
         }
-        let linked = self.peers.ids().filter(|node| self.peers.has_direct_link(*node));
-        self.journal.put(
-            Space::Meta,
-            LINKED_KEY,
-            linked.flat_map(|node| node.0.to_be_bytes()).collect(),
-        );
+        self.write_links();
         let Some(kept) = self.sessions.longest_queues(self.events, self.config, self.now) else {
             let effect = "the sessions stay at this node while it is down";
             return self.events.log_limit("HANDOVER_BYTES_MAX", None, effect, self.now);

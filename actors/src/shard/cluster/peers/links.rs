@@ -402,6 +402,7 @@ impl Shard {
             PeerFrame::StateComplete => {
                 self.presence.set_complete(id, true);
                 self.departures.handed_over.try_again();
+                self.departures.expected.handle_heard(id, self.now);
                 self.takeover.handle_confirmed();
             }
             PeerFrame::Barrier { number } => {

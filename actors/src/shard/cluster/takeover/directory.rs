@@ -312,6 +312,10 @@ impl Answers<'_> {
             return;
         }
         let session = self.sessions.of_client(client_id);
+        let claim = self.cluster_state.session_claim(client_id, self.config);
+        if session.is_some() && claim.is_some_and(|(present, _)| present != owner) {
+            return; // that node will get the later claim, and must keep its parked messages until then
+        }
         let leaving = session.and_then(|session| self.takeover.migrations.leaving_mut(session));
         if leaving.is_none_or(|leaving| leaving.to != owner) {
             self.outboxes().send_part(owner, client_id, None, PartKind::Gone, None);
@@ -501,7 +505,9 @@ impl Shard {
                 self.arrivals().keep_receipts(session, [lost], [lost]);
                 self.claims().adopt(session, lost);
             }
-            TakeoverAction::MoveTo(to) if self.claims().awaits_other_claims(session, to) => {}
+            TakeoverAction::MoveTo(to) if self.claims().awaits_other_claims(session, to) => {
+                self.close_session(session, "the client has connected to another node");
+            }
             TakeoverAction::MoveTo(to) => self.migrate_out(session, to),
             TakeoverAction::End(owner) => {
                 let text = "the client has begun anew at another node";

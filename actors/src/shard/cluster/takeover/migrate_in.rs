@@ -206,7 +206,7 @@ impl Shard {
             (None, PartKind::Parked | PartKind::Senders { .. }) => {}
             (Some(session), PartKind::Parked) => self.takeover.handle_parked(session, from),
             (Some(session), PartKind::Senders { nodes }) => {
-                self.takeover.parkings.handle_report(session, from, &nodes);
+                self.takeover.parkings.handle_report(session, from, &nodes, self.config.node);
             }
             (None, kind) => {
                 self.receive_without_session(from, SessionPart { kind, ..part }, message)
@@ -481,6 +481,7 @@ impl Shard {
         given: Option<Given>,
     ) {
         self.takeover.migrations.arrived_total += 1;
+        let left_to = self.takeover.migrations.leaving_mut(session).map(|it| it.to);
         self.protocol_log().moved("arrived", session, Some(from));
         let mut is_more = false;
         for (filter, record) in subscriptions {
@@ -538,6 +539,13 @@ impl Shard {
         }
         self.admit_waiting(&client_id);
         self.review(&client_id);
+        // The row may say that all is sent, so a start would skip deliveries that are queued during a wait.
+        if let Some(to) = left_to
+            && self.takeover.pending.turns.is_waiting(&client_id)
+            && self.sessions.contains(session)
+        {
+            self.migrate_out(session, to);
+        }
     }
 
     /// The deliveries of an arrived session can be read, so its client may connect.

@@ -79,9 +79,15 @@ impl Parkings {
         self.change(session, |it| if reports { it.handle_end(node) } else { it.handle_gone(node) });
     }
 
-    pub(super) fn handle_report(&mut self, session: u32, node: NodeId, senders: &[u64]) {
+    pub(super) fn handle_report(
+        &mut self,
+        session: u32,
+        node: NodeId,
+        senders: &[u64],
+        me: NodeId,
+    ) {
         self.change(session, |it| {
-            it.handle_report(node, senders.iter().copied().map(NodeId).collect())
+            it.handle_report(node, senders.iter().copied().map(NodeId).collect(), me)
         });
     }
 

@@ -309,9 +309,11 @@ impl Shard {
         let Self { peers, presence, cluster_state, config, now, .. } = self;
         let is_unheard =
             |node: NodeId| peers.contains(node) && !presence.has_claims_of(node, peers);
-        let lacks_claims = presence.is_catching_up(peers, *now)
-            || self.departures.expected_links(*now).any(is_unheard);
-        let Some((owner, claim)) = cluster_state.session_claim(client_id, config) else {
+        let claim = cluster_state.session_claim(client_id, config);
+        let other = claim.as_ref().map(|(owner, _)| *owner).filter(|it| *it != config.node);
+        let lacks_claims = (presence.is_catching_up(peers, *now) && other.is_none_or(is_unheard))
+            || self.departures.expected.is_missing(other, peers, *now);
+        let Some((owner, claim)) = claim else {
             return lacks_claims
                 && self.sessions.of_client(client_id).is_none()
                 && !config.is_local_client(client_id);
