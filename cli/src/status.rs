@@ -127,6 +127,7 @@ impl Snapshot {
             ),
             ("messages", format!("{accepted} accepted, {delivered} delivered, {dropped} dropped")),
             ("queues", format!("{queued} for clients, {outbox} for peers")),
+            ("single copy", single_copies(&self.stats["single_copy"])),
             (
                 "stored",
                 format!(
@@ -259,6 +260,22 @@ impl Snapshot {
     }
 }
 
+/// A node of an earlier release lacks these figures.
+fn single_copies(figures: &Value) -> String {
+    let Some(parts) = figures["messages"]["by_part"].as_object() else {
+        return "unknown".to_owned();
+    };
+    let messages = match parts.values().filter_map(Value::as_u64).sum() {
+        0_u64 => return "no message on this disk alone".to_owned(),
+        1 => "1 message".to_owned(),
+        count => format!("{count} messages"),
+    };
+    let bound = if figures["upper_bound"] == true { "at most " } else { "" };
+    let age = figures["oldest_seconds"].as_u64();
+    let age = age.map_or("of unknown age".to_owned(), |s| format!("{} old", duration(s)));
+    format!("{bound}{messages} on this disk alone, the oldest {age}")
+}
+
 /// The three largest users of a megabyte or more, for example `; retained 12 MB, sessions 3 MB`.
 fn largest(mut users: Vec<(String, u64)>) -> String {
     users.retain(|(_, bytes)| *bytes >= 1 << 20);
@@ -271,4 +288,20 @@ fn largest(mut users: Vec<(String, u64)>) -> String {
 fn time_left(seconds: i64) -> String {
     u64::try_from(seconds)
         .map_or_else(|_| "expired".to_owned(), |s| format!("{} left", duration(s)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn single_copies_show_what_is_unknown() {
+        assert_eq!(single_copies(&Value::Null), "unknown");
+        let parts = json!({ "by_part": { "sessions": 2, "held": 1 } });
+        let figures = json!({ "messages": parts, "upper_bound": true, "oldest_seconds": null });
+        assert_eq!(
+            single_copies(&figures),
+            "at most 3 messages on this disk alone, the oldest of unknown age"
+        );
+    }
 }

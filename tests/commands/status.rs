@@ -45,6 +45,7 @@ async fn a_single_node_is_fine_until_a_queue_overflows() {
     let words = [
         "1 connected, 1 away",
         "13 accepted",
+        "single copy   10 messages on this disk alone, the oldest ",
         "full queues of clients: 1",
         "→ outpost client ls --queued",
         "(queue_full): 3",
@@ -53,6 +54,9 @@ async fn a_single_node_is_fine_until_a_queue_overflows() {
     let json: Value =
         serde_json::from_str(&at(http, &["status", "--json"]).await.stdout).expect("JSON");
     assert_eq!((&json["level"], &json["stats"]["mqtt"]["queued"]), (&json!("warning"), &json!(10)));
+    let single = &json["stats"]["single_copy"];
+    assert_eq!(single["messages"]["by_part"]["sessions"], 10);
+    assert!(single["oldest_seconds"].is_u64(), "{single}");
     node.stop().await;
 }
 

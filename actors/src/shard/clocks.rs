@@ -88,6 +88,10 @@ impl Clocks {
         self.ages.correct(stamp_ms)
     }
 
+    pub(crate) fn age_clock(&self) -> &AgeClock {
+        &self.ages
+    }
+
     /// The wall clock's time for a time of `Shard::now`.
     pub(crate) fn to_wall(&self, ms: u64) -> u64 {
         self.ages.to_wall(ms)

@@ -406,14 +406,14 @@ fn with_small_queue(connect: Connect) -> (World, Client) {
     (world, receiver)
 }
 
-fn leave_subscribed(world: &mut World, node: usize, name: &str, filter: &str) {
+pub fn leave_subscribed(world: &mut World, node: usize, name: &str, filter: &str) {
     let client = world.connect_to(node, v5(name));
     world.subscribe(client, filter, 1);
     world.disconnect(client);
     world.sync();
 }
 
-fn send(world: &mut World, node: usize, topic: &str, from: u16, to: u16) {
+pub fn send(world: &mut World, node: usize, topic: &str, from: u16, to: u16) {
     let sender = world.connect_to(node, fleeting("sender"));
     for number in from..=to {
         world.publish(sender, publish(topic, &number.to_string(), 1, number));
@@ -421,7 +421,7 @@ fn send(world: &mut World, node: usize, topic: &str, from: u16, to: u16) {
     }
 }
 
-fn read(world: &mut World, node: usize, name: &str) -> Vec<String> {
+pub fn read(world: &mut World, node: usize, name: &str) -> Vec<String> {
     let client = world.connect_to(node, v5(name));
     let got = world.drain(client);
     world.disconnect(client);

@@ -71,6 +71,7 @@ mod shadow_notifications;
 mod shadow_requests;
 mod share_groups;
 mod share_groups_cluster;
+mod single_copies;
 mod stalls;
 mod stop;
 mod subacks;

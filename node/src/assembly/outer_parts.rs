@@ -142,6 +142,7 @@ impl Node {
             certificates,
             last_seen: LastSeen::default(),
             detail: Mutex::default(),
+            known_fronts: Arc::default(),
             leaf_admin: Arc::clone(&self.leaf_admin),
             clock,
             listeners: self.listeners.clone(),

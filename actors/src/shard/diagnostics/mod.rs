@@ -16,6 +16,7 @@ mod queries;
 pub(crate) mod queues;
 pub(crate) mod refusals;
 pub(crate) mod retained;
+pub(crate) mod single_copies;
 pub(crate) mod spans;
 pub(crate) mod stats;
 pub(crate) mod sys_topics;

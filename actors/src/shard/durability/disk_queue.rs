@@ -16,7 +16,7 @@ use crate::shard::ShardJournal;
 pub(crate) const HELD: u8 = 2;
 
 /// The owner of a queue. The kinds differ only in their keys, which are those of version 0.1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum DiskQueue {
     /// The key: the number of the session, 0, the number of the row.
     Session(u64),

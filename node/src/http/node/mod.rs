@@ -85,6 +85,7 @@ pub struct NodeBackend {
     pub(crate) last_seen: views::LastSeen,
     /// The figures of the features and their monotonic time, kept while the node sheds detailed metrics.
     pub(crate) detail: Mutex<Option<(serde_json::Value, u64)>>,
+    pub(crate) known_fronts: Arc<tokio::sync::Mutex<outpost_actors::shard::KnownFronts>>,
     pub(crate) certificates: Certificates,
     pub(crate) clock: CertificateClock,
 }

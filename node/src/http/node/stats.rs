@@ -1,5 +1,8 @@
 //! The figures of a node for `/api/v1/stats` and `/metrics`.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use outpost_flow::shedding::Step;
 use outpost_model::{Figure, Meter, Observe};
 use serde_json::{Map, Value, json};
@@ -13,6 +16,10 @@ use crate::system::clock;
 /// Time for which the figures of the features are repeated while the node sheds detailed metrics.
 const DETAIL_KEPT_MS: u64 = 60_000;
 
+/// Time in which one request reads the first rows of queues, for `outpost_single_copy_oldest_seconds`. That age is absent until further
+/// requests have read all queues. Shorter: more requests after a start lack the age; longer: these requests are slower.
+const OLDEST_SEARCH_MS_MAX: u64 = 500;
+
 impl NodeBackend {
     /// Every figure of the node, nested by subject.
     pub(super) async fn figures(&self) -> Value {
@@ -23,6 +30,7 @@ impl NodeBackend {
         self.guard.observe(&mut tree);
         self.admin.gate.services().observe(&mut tree);
         shard.observe(&mut tree);
+        self.observe_single_copies(&mut tree).await;
         tree.put("messages.ack_seconds", histogram(&shard.ack_latency));
         tree.put("messages.delivery_seconds", histogram(&shard.delivery_latency));
         self.live.observe(&mut tree);
@@ -46,6 +54,24 @@ impl NodeBackend {
         tree.record("metrics.detail_age_seconds", age_ms.div_ceil(1_000).into());
         tree.record("shadows.peers_quarantined", quarantined.into());
         tree.0
+    }
+
+    /// A figure that is unknown is null, and has no metric.
+    async fn observe_single_copies(&self, tree: &mut Tree) {
+        let Ok(copies) = self.data_thread.with(|shard, now| shard.single_copies(now)).await else {
+            return tree.put("single_copy", Value::Null);
+        };
+        copies.observe(tree);
+        let search = async {
+            let mut known = Arc::clone(&self.known_fronts).lock_owned().await;
+            let until_ms = clock::now().mono_ms + OLDEST_SEARCH_MS_MAX;
+            let read = move || copies.oldest_age_ms(&mut known, || clock::now().mono_ms < until_ms);
+            tokio::task::spawn_blocking(read).await.ok()?
+        };
+        // A disk that hangs keeps one thread, and delays the other figures only so long.
+        let limit = Duration::from_millis(2 * OLDEST_SEARCH_MS_MAX);
+        let age_ms = tokio::time::timeout(limit, search).await.ok().flatten();
+        tree.put("single_copy.oldest_seconds", age_ms.map(|ms| ms / 1_000).into());
     }
 
     /// With their age in milliseconds.

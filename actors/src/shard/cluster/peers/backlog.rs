@@ -1,11 +1,16 @@
 //! Size and age of each peer's outbox, for operators.
 
+use outpost_membership::TopicId;
 use outpost_model::NodeId;
 use outpost_store::Space;
 
 use crate::record;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::cluster::peers::tail::Tail;
+use crate::shard::cluster::takeover::TOPIC;
+use crate::shard::diagnostics::single_copies::{Front, SingleCopies};
+use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::{Clocks, ClusterState, Peers, Retained, ShardConfig, ShardJournal};
 
 /// The messages that a peer has not acknowledged.
@@ -23,6 +28,13 @@ pub struct PeerBacklog {
 pub(crate) struct ChangeMarks {
     retained: u64,
     state: u64,
+}
+
+impl Owed {
+    /// False for a part of a session that carries no message, and for a held message that a receiver has got.
+    pub(crate) fn is_waiting_message(&self) -> bool {
+        !(self.is_taken || (self.is_part && self.topic == TopicId::of(TOPIC)))
+    }
 }
 
 impl Peers {
@@ -43,6 +55,36 @@ impl Peers {
                 .and_then(|owed| self.accepted_wall_ms(owed, clocks, journal, config)),
         };
         self.with_our_interest().map(backlog).collect()
+    }
+
+    /// Adds the outboxes and the held messages. The copies of a standby, and those of a leaf, are second copies.
+    pub(crate) fn add_single_copies(&self, all: &mut SingleCopies, config: &ShardConfig) {
+        let front = |queue, from, version| {
+            let node = self.own_message(from, config).node;
+            Front { queue, from, version, may_be_overtaken: false, node }
+        };
+        let mut tails: Vec<&Tail> = self.custody.queues().collect();
+        all.held = tails.iter().map(|it| it.head.messages.saturating_sub(it.head.taken)).sum();
+        for (id, peer) in self.every().filter(|(id, _)| self.standby_for(*id).is_none()) {
+            let mut window = peer.outbox.iter().filter(|owed| owed.is_waiting_message());
+            all.outboxes += (window.clone().count() + peer.owed() - peer.outbox.len()) as u64;
+            match window.next() {
+                Some(first) => all.fronts.push(front(DiskQueue::Outbox(id), first.seq, 0)),
+                None => tails.extend(peer.tail.as_deref()),
+            }
+        }
+        while let Some(tail) = tails.pop() {
+            if tail.head.messages > tail.head.taken {
+                all.fronts.push(front(
+                    tail.rows(),
+                    tail.head.from,
+                    tail.head.messages - tail.head.taken,
+                ));
+                tails.extend(&tail.sources);
+            }
+        }
+        all.is_upper_bound =
+            all.messages() > 0 && self.all.outer.keys().any(|id| self.is_leaf(*id));
     }
 
     /// Whether a peer has stored the cluster state up to this change, or gets none now.

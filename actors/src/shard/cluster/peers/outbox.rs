@@ -79,7 +79,7 @@ impl Owed {
     }
 
     /// A message whose row is on disk. Rows of earlier releases may be the bare message id.
-    pub(super) fn of_row(seq: u64, row: &[u8]) -> Self {
+    pub(crate) fn of_row(seq: u64, row: &[u8]) -> Self {
         let record = record::decode::<OutboxRecord>("outbox", row).ok();
         let bytes = record.as_ref().and_then(|record| record.bytes).unwrap_or(0);
         let topic = record.as_ref().and_then(|row| row.topic).map_or(TopicId::UNKNOWN, TopicId);

@@ -245,7 +245,7 @@ impl Tail {
         }
     }
 
-    fn rows(&self) -> DiskQueue {
+    pub(super) fn rows(&self) -> DiskQueue {
         if self.head.is_held {
             DiskQueue::Held(self.owner())
         } else {

@@ -56,7 +56,7 @@ use crate::shard::{
 const MIGRATED_AT_ONCE: usize = 512;
 
 /// Topic of the parts that carry no message.
-const TOPIC: &str = "$session";
+pub(super) const TOPIC: &str = "$session";
 
 /// Sessions that migrate between nodes, and the CONNECTs that wait for them.
 #[derive(Debug, Default)]

@@ -111,6 +111,10 @@ impl Custody {
         self.former.get(&address_of(address)).map(|it| &it.queue).filter(|it| !it.is_empty())
     }
 
+    pub(super) fn queues(&self) -> impl Iterator<Item = &Tail> {
+        self.former.values().map(|former| &former.queue)
+    }
+
     /// The name of a node whose store is lost.
     pub(super) fn name(&self, node: NodeId) -> Option<&str> {
         self.former.get(&node).map(|former| &*former.record.name)
