@@ -11,6 +11,7 @@ mod leaf_setup;
 pub mod messages;
 pub mod paths;
 pub mod presence;
+pub mod protocol_log;
 pub mod proxy;
 pub mod relaying;
 pub mod rename;
