@@ -161,3 +161,34 @@ fn commands_stay_awaited_for_a_local_client_whose_filter_is_that_of_the_share() 
     assert_eq!(world.drain(logger), ["1", "2"]);
     assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
 }
+
+#[test]
+fn a_removal_holds_when_an_absent_leaf_returns_at_another_hub() {
+    for change in [lose_hub, hand_over] {
+        let mut world = fleet();
+        send(&mut world, LEAF, retained("a/old", "x", 1, 1));
+        settle(&mut world);
+        world.unlink(OLD, LEAF);
+        send(&mut world, LEAF, retained("a/unsent", "x", 1, 1));
+        settle(&mut world);
+        for topic in ["a/old", "a/unsent"] {
+            send(&mut world, THIRD, retained(topic, "", 1, 1));
+        }
+        (0..3).for_each(|_| settle(&mut world));
+        change(&mut world);
+        settle(&mut world);
+        assert_eq!([LEAF, NEW, THIRD].map(|node| world.shard(node).stats().retained), [0; 3]);
+    }
+}
+
+#[test]
+fn a_standby_drops_a_removal_that_the_leaf_has() {
+    let mut world = fleet();
+    world.unlink(OLD, LEAF);
+    send(&mut world, THIRD, retained("a/old", "", 1, 1));
+    settle(&mut world);
+    assert_eq!(world.shard(NEW).stats().retained_tombstones, 1);
+    world.relink(LEAF, &[OLD]);
+    (0..2).for_each(|_| settle(&mut world));
+    assert_eq!([OLD, NEW, THIRD].map(|node| world.shard(node).stats().retained_tombstones), [0; 3]);
+}

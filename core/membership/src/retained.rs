@@ -1,6 +1,6 @@
 //! Frames that go with the replication of retained messages. Nodes of earlier releases skip all of them.
 
-use outpost_model::{Hlc, LwwStamp, MessageId};
+use outpost_model::{Hlc, LwwStamp, MessageId, NodeId};
 
 use crate::frame::Lane;
 
@@ -46,12 +46,17 @@ pub enum RetainedNote {
     ListBegins,
     /// The list is complete up to this sequence number. The leaf drops the hub's entries that the list has not named.
     ListEnds { feed_seq: u64 },
+    /// A standby asks a hub whether these leaves have all removals. Each has the standby's last sequence number of such a removal.
+    /// The answer repeats the leaves that have them.
+    Removals { leaves: Vec<(NodeId, u64)>, is_answer: bool },
 }
 
 impl RetainedNote {
     pub(crate) fn lane(&self) -> Lane {
         match self {
-            Self::ListBegins | Self::ListEnds { .. } | Self::Starts(_) => Lane::Sync,
+            Self::ListBegins | Self::ListEnds { .. } | Self::Starts(_) | Self::Removals { .. } => {
+                Lane::Sync
+            }
             Self::Mark { .. } | Self::FirstWrite { .. } | Self::Question { .. } => Lane::Sync,
             Self::Will { is_express: true, .. } | Self::Answer { is_express: true, .. } => {
                 Lane::Express
@@ -68,6 +73,12 @@ impl RetainedNote {
     /// Whether a full link may drop the frame. A question without an answer is asked again, and subscribers that get a late
     /// will get the retained message after it.
     pub fn may_be_dropped(&self) -> bool {
-        matches!(self, Self::Will { .. } | Self::Question { number: 1.., .. } | Self::Answer { .. })
+        matches!(
+            self,
+            Self::Will { .. }
+                | Self::Question { number: 1.., .. }
+                | Self::Answer { .. }
+                | Self::Removals { .. }
+        )
     }
 }

@@ -346,7 +346,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         AHEAD_ACK => PeerFrame::AheadAck { count: read(kind, body)? },
         TOPIC_CURSORS => overtaking::cursors(body)?,
         RETAINED => retained(kind, body)?,
-        retained::STARTS..=retained::FIRST_WRITE => retained::frame(kind, body)?,
+        retained::REMOVALS..=retained::FIRST_WRITE => retained::frame(kind, body)?,
         RETAINED_SEEN => PeerFrame::RetainedSeen { feed_seq: read(kind, body)? },
         STATE_HELLO => PeerFrame::StateHello { feed_seq: read(kind, body)? },
         STATE => state(kind, body)?,

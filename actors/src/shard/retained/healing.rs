@@ -295,6 +295,7 @@ impl Shard {
 
     pub(crate) fn retained_timeout(&mut self) {
         self.replica().expire_retained();
+        self.replica().ask_about_removals();
         self.review_unsettled();
     }
 
@@ -312,6 +313,12 @@ impl Shard {
             }
             RetainedNote::Starts(starts) => {
                 self.retained.peer_starts(id, starts, &self.peers, &mut self.journal);
+            }
+            RetainedNote::Removals { leaves, is_answer: false } => {
+                self.replica().answer_about_removals(id, leaves)
+            }
+            RetainedNote::Removals { leaves, is_answer: true } => {
+                self.replica().release_removals(id, &leaves)
             }
             RetainedNote::Will { seq, since, .. } => {
                 self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);

@@ -321,7 +321,10 @@ impl Retained {
     /// When [`Shard::retained_timeout`] has work, milliseconds of the monotonic clock.
     pub(crate) fn retained_due_ms(&self, clocks: &Clocks, now: Now) -> Option<u64> {
         let expiry_ms = self.retained_expiry_due_ms(clocks, now);
-        [expiry_ms, self.healing_due_ms(), self.readings.due_ms()].into_iter().flatten().min()
+        [expiry_ms, self.healing_due_ms(), self.readings.due_ms(), self.shares.ask_ms]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

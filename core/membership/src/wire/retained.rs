@@ -5,6 +5,7 @@ use outpost_model::{Hlc, LwwStamp, MessageId, NodeId};
 
 use super::{FrameError, read, written};
 use crate::frame::PeerFrame;
+use crate::leaf::NOTE_LEAVES;
 use crate::retained::{PEER_STARTS_MAX, QUESTION_TOPICS_MAX, RetainedMark, RetainedNote};
 
 const MARK: u8 = 65;
@@ -12,7 +13,8 @@ const WILL: u8 = 66;
 const QUESTION: u8 = 67;
 const ANSWER: u8 = 68;
 pub(super) const FIRST_WRITE: u8 = 69;
-pub(super) const STARTS: u8 = 63;
+pub(super) const REMOVALS: u8 = 62;
+const STARTS: u8 = 63;
 /// The beginning of a list, or its end with a sequence number.
 const LIST: u8 = 64;
 
@@ -28,6 +30,10 @@ pub(super) fn encode(note: &RetainedNote) -> Result<Bytes, FrameError> {
         RetainedNote::ListEnds { feed_seq } => written(LIST, &Some(*feed_seq)),
         RetainedNote::FirstWrite { stamp } => written(FIRST_WRITE, &stamp.0),
         RetainedNote::Starts(starts) => written(STARTS, starts),
+        RetainedNote::Removals { leaves, is_answer } => {
+            let leaves: Vec<_> = leaves.iter().map(|(leaf, seq)| (leaf.0, *seq)).collect();
+            written(REMOVALS, &(leaves, *is_answer))
+        }
         RetainedNote::Will { topic, seq, since, is_express } => {
             written(WILL, &(topic.as_str(), *seq, since.0, *is_express))
         }
@@ -65,6 +71,14 @@ fn decode(kind: u8, body: &[u8]) -> Result<RetainedNote, FrameError> {
             starts if starts.len() <= PEER_STARTS_MAX => Ok(RetainedNote::Starts(starts)),
             _ => Err(FrameError::Invalid { kind, field: "number of starts" }),
         },
+        REMOVALS => {
+            let (leaves, is_answer): (Vec<(u64, u64)>, bool) = read(kind, body)?;
+            if leaves.len() > NOTE_LEAVES {
+                return Err(FrameError::Invalid { kind, field: "number of leaves" });
+            }
+            let leaves = leaves.into_iter().map(|(leaf, seq)| (NodeId(leaf), seq)).collect();
+            Ok(RetainedNote::Removals { leaves, is_answer })
+        }
         WILL => {
             let (topic, seq, since, is_express): (&str, u64, u64, bool) = read(kind, body)?;
             Ok(RetainedNote::Will { topic: topic.to_owned(), seq, since: Hlc(since), is_express })
@@ -99,6 +113,7 @@ mod tests {
         let will = Some(MessageId { node: NodeId(2), seq: 1 << 40 });
         let stamp = Some(LwwStamp { hlc: Hlc(9), node: NodeId(2) });
         let notes = [
+            RetainedNote::Removals { leaves: vec![(NodeId(2), 3)], is_answer: true },
             RetainedNote::Starts(vec![(1, 1 << 40)]),
             RetainedNote::ListBegins,
             RetainedNote::ListEnds { feed_seq: 1 << 40 },

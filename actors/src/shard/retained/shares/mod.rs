@@ -7,6 +7,7 @@
 mod from_hub;
 mod from_leaf;
 mod removals;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -42,6 +43,8 @@ pub(super) struct Shares {
     examined: u64,
     /// Removals whose link has confirmed them. Another link may still need them.
     released: BTreeSet<u64>,
+    /// When a [`standby`] asks the hubs about its held removals.
+    pub(super) ask_ms: Option<u64>,
     /// The messages of leaves that have removed a topic. A leaf has those of its own removals.
     removed_by: BTreeMap<Arc<str>, MessageId>,
     /// Retained events of leaves whose entry has not followed yet.
@@ -98,9 +101,9 @@ struct ShareFeed {
 
 impl Retained {
     /// Follow with `Retained::index_shares`.
-    pub(crate) fn add_share(&mut self, id: NodeId, share: &Share, is_hub: bool) {
+    pub(crate) fn add_share(&mut self, id: NodeId, share: &Share, only_up: bool) {
         let shares = &mut self.shares;
-        let down = if is_hub { &[] } else { share.down() };
+        let down = if only_up { &[] } else { share.down() };
         let filters: Vec<Arc<str>> =
             share.up().iter().chain(down).map(|filter| filter.as_str().into()).collect();
         for filter in &filters {

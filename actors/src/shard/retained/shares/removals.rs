@@ -112,6 +112,9 @@ impl Retained {
             return self.discard_retained(&topic, journal, config);
         };
         feed.held.insert(seq);
+        if lacking.is_some_and(|id| peers.standby_for(id).is_some()) {
+            shares.ask_ms.get_or_insert(0);
+        }
         // Removals that were replaced meanwhile would pile up for a leaf that stays away.
         if feed.held.len() > 2 * map.tombstones() {
             feed.held.retain(|seq| map.next_tombstone(seq - 1) == Some(*seq));

@@ -206,11 +206,9 @@ impl Peers {
         let Some(link) = self.leaf_link(id) else { return };
         let (share, is_hub) = (Arc::clone(&link.share), link.is_hub);
         router.receivers_changed();
-        if link.standby_for.is_some() {
-            self.leaves.standbys += 1;
-        } else {
-            retained.add_share(id, &share, is_hub);
-        }
+        let is_standby = link.standby_for.is_some();
+        self.leaves.standbys += usize::from(is_standby);
+        retained.add_share(id, &share, is_hub || is_standby);
         if is_hub {
             return;
         }

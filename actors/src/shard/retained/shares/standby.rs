@@ -1,0 +1,81 @@
+//! A standby holds the removals within a leaf's `up` until the hub says that the leaf has them.
+//!
+//! A leaf sends all its retained messages to a new hub, which would otherwise take the removed ones for new.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use outpost_membership::leaf::NOTE_LEAVES;
+use outpost_membership::{PeerFrame, RetainedNote};
+use outpost_model::NodeId;
+
+use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::{Replica, Retained};
+
+/// Pause between two questions while removals are held.
+const ASK_EVERY_MS: u64 = 5_000;
+
+impl Retained {
+    fn has_all_removals(&self, leaf: NodeId) -> bool {
+        let Some(feed) = self.shares.links.get(&leaf) else { return false };
+        let after = (Bound::Excluded(feed.confirmed), Bound::Unbounded);
+        let shared = feed.filters.iter().filter_map(|filter| self.shares.by_filter.get(filter));
+        shared
+            .flat_map(|it| it.entries.range(after))
+            .all(|seq| self.map.next_tombstone(seq - 1) != Some(*seq))
+    }
+}
+
+impl Replica<'_> {
+    /// All members have confirmed a held removal, so the hub knows of it.
+    pub(in crate::shard::retained) fn ask_about_removals(&mut self) {
+        let (shares, now_ms) = (&mut self.retained.shares, self.now.mono_ms);
+        if shares.ask_ms.take_if(|due_ms| *due_ms <= now_ms).is_none() {
+            return;
+        }
+        let mut by_hub = BTreeMap::<NodeId, Vec<_>>::new();
+        for (leaf, feed) in &shares.links {
+            if let Some(seq) = feed.held.last()
+                && let Some(hub) = self.peers.standby_for(*leaf)
+            {
+                by_hub.entry(hub).or_default().push((*leaf, *seq));
+            }
+        }
+        for (hub, leaves) in by_hub {
+            shares.ask_ms = Some(now_ms + ASK_EVERY_MS);
+            for leaves in leaves.chunks(NOTE_LEAVES) {
+                let note = RetainedNote::Removals { leaves: leaves.into(), is_answer: false };
+                self.peers.send_to_peer(hub, PeerFrame::RetainedNote(note), self.events);
+            }
+        }
+    }
+
+    pub(in crate::shard::retained) fn answer_about_removals(
+        &mut self,
+        standby: NodeId,
+        mut leaves: Vec<(NodeId, u64)>,
+    ) {
+        leaves.retain(|(leaf, _)| {
+            self.peers.all.get(leaf).is_some_and(Peer::takes_retained)
+                && self.retained.has_all_removals(*leaf)
+        });
+        if !leaves.is_empty() {
+            let note = RetainedNote::Removals { leaves, is_answer: true };
+            self.peers.send_to_peer(standby, PeerFrame::RetainedNote(note), self.events);
+        }
+    }
+
+    pub(in crate::shard::retained) fn release_removals(
+        &mut self,
+        hub: NodeId,
+        leaves: &[(NodeId, u64)],
+    ) {
+        for &(leaf, seq) in leaves {
+            let feed = self.retained.shares.links.get_mut(&leaf);
+            if let Some(feed) = feed.filter(|_| self.peers.standby_for(leaf) == Some(hub)) {
+                feed.sent = seq.min(self.retained.map.last_seq());
+                self.retained.confirm_share(leaf, seq, self.now.mono_ms);
+            }
+        }
+    }
+}
