@@ -8,7 +8,7 @@ use super::case::Case;
 use super::faults::span;
 use super::missing::{self, Drops};
 use super::{Check, Excuse, Verdict, Violation};
-use crate::record::{Kind, Row, Sent, StreamIndex, only};
+use crate::record::{Kind, PATIENCE, Row, Sent, StreamIndex, only};
 
 pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     let streams = &case.record.streams;
@@ -52,9 +52,9 @@ pub(super) fn check_copies(case: &Case, verdict: &mut Verdict) {
             if count <= if message.sent.qos == 2 { 1 } else { message.sendings } {
                 continue;
             }
-            // A leaf keeps its copy until all members have the message.
+            // A leaf keeps its copy until all members have the message. An ordered change of hub delays that.
             let nodes = message.origins | faults.members;
-            let open = span(message.sent.at, faults.passed_on(nodes, message.answered));
+            let open = span(message.sent.at, faults.calm_for(nodes, message.answered, PATIENCE));
             let may_lose_hub = nodes != faults.members && faults.lasting(nodes, open).is_some();
             match message.excuse_double(case).or(may_lose_hub.then_some(Excuse::DuringFault)) {
                 Some(excuse) => verdict.excuse(Check::Sink, excuse),

@@ -88,8 +88,7 @@ pub fn run(seed: u64, is_traced: bool, bug: Option<Bug>) -> Outcome {
         let pause = run.random.range(0, most);
         run.work(pause);
     }
-    run.work(LONG + 5 * SECOND);
-    run.wait(LONG);
+    run.work(3 * LONG);
     run.end()
 }
 
