@@ -175,6 +175,7 @@ impl Run {
         }
         if deviation.is_some() {
             self.world.kill(to);
+            self.world.pass(1); // the first tick compares the sessions with the stored claims
             self.is_stop_over |= to == 0;
         }
     }

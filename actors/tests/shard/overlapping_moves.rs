@@ -198,7 +198,7 @@ fn receipts_do_not_cover_the_messages_from_before_a_third_node_brought_the_filte
 fn a_restless_client_gets_each_message_once_and_in_order() {
     let seeds = std::env::var("OUTPOST_STORMS").map_or(60, |text| text.parse().expect("a number"));
     let failure = |seed| Some(format!("seed {seed}: {}", roam(seed).err()?));
-    let failures: Vec<_> = (0..seeds).filter_map(failure).collect();
+    let failures: Vec<_> = (0..seeds).chain([541]).filter_map(failure).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 

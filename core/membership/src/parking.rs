@@ -142,7 +142,8 @@ impl<T> Parking<T> {
     pub fn awaits(&self, node: NodeId, via: Option<NodeId>) -> bool {
         let is_simple = self.upstream.is_empty();
         let may_have_older = |(earlier, state): (&NodeId, &Earlier)| match state {
-            _ if is_simple && Some(*earlier) == via => false,
+            // A message in front of its queue is newer than that queue, or is from an earlier move.
+            _ if is_simple && Some(*earlier) == via && *state != Earlier::Sending => false,
             Earlier::Sending | Earlier::Forwarding | Earlier::Asked => true,
             Earlier::Reported(senders) => {
                 senders.contains(&node) || !senders.is_disjoint(&self.upstream)

@@ -30,8 +30,9 @@ impl World {
             self.lose_link(node, other);
         }
         let link_up = std::mem::take(&mut self.link_up);
-        self.crash(node);
+        self.reopen(node);
         self.link_up = link_up;
+        self.sync(); // the links between the other nodes lose no frame
     }
 
     /// Begins the links that are missing.

@@ -107,6 +107,8 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::StateSeen { feed_seq: 11 },
         PeerFrame::Barrier { number: 3 },
         PeerFrame::BarrierPassed { number: 3 },
+        PeerFrame::MoveDelayed,
+        PeerFrame::Gaps(crate::receipts::Gaps { first: 1, last: 2, end: 3 }),
         PeerFrame::InterestSync(InterestSync::ShadowTopics(crate::leaf::ShadowTopics::of([
             "$aws/#",
         ]))),
