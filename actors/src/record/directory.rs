@@ -86,4 +86,9 @@ pub struct SubscriptionEntry {
     pub tenure: Option<crate::ports::Tenure>,
     #[n(6)]
     pub rights: Option<RightsRecord>,
+    #[n(7)]
+    pub is_unmeasured: Option<bool>,
+    /// The stamp of the first SUBSCRIBE, if its node knew that the client did not have the filter.
+    #[n(8)]
+    pub began: Option<u64>,
 }

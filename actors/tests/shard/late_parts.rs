@@ -128,6 +128,7 @@ fn removed_filters_are_remembered_only_up_to_a_limit() {
 fn an_unsubscribe_does_not_remove_a_later_subscription_of_the_other_side() {
     let (mut world, client) = unsubscribe_during_a_cut();
     world.cut(client);
+    world.pass(1);
     let client = subscriber(&mut world, 0, "c", "t");
     world.cut(client);
     let (client, _) = resume(&mut world, 1, "c");

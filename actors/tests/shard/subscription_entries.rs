@@ -58,6 +58,18 @@ fn a_client_of_a_forgotten_node_need_not_subscribe_again() {
 }
 
 #[test]
+fn a_filter_from_after_the_loss_gets_no_held_message() {
+    let mut world = sleeper();
+    subscriber(&mut world, 0, "neighbour", "other");
+    world.take_down(0);
+    publish_at(&mut world, 1, "t", (1, 1));
+    publish_at(&mut world, 1, "other", (91, 91));
+    world.forget_at(&[1, 2], 0);
+    let client = subscriber(&mut world, 2, "c", "other");
+    assert_eq!(read(&mut world, client), ["1"]);
+}
+
+#[test]
 fn a_backup_gets_the_later_changes_of_subscriptions() {
     let mut world = sleeper();
     let backup = world.back_up(0);
@@ -135,6 +147,37 @@ fn a_clean_start_at_a_new_member_ends_the_earlier_session() {
 }
 
 #[test]
+fn a_clean_start_at_an_emptied_node_ends_the_lost_session() {
+    let mut world = World::with(2, |it| it.expects_peers = true);
+    world.relink(0, &[1]);
+    let client = subscriber(&mut world, 0, "c", "old");
+    world.subscribe(client, "t", 2);
+    world.restart_alone(0, |world| world.wipe(0));
+    publish_at(&mut world, 1, "t", (91, 91));
+    world.pass(3_000);
+    let client = world.connect_to(0, Connect { clean_start: true, ..v5("c") });
+    world.subscribe(client, "t", 2);
+    world.relink(0, &[1]);
+    rest(&mut world);
+    publish_at(&mut world, 1, "old", (92, 92));
+    publish_at(&mut world, 1, "t", (1, 1));
+    assert_eq!(read(&mut world, client), ["1"]);
+}
+
+#[test]
+fn a_clone_of_another_node_silences_no_client_of_the_overwritten_disk() {
+    let mut world = sleeper();
+    let image = world.back_up(1);
+    world.restart_alone(0, |world| world.copy(0, image));
+    publish_at(&mut world, 2, "t", (1, 2));
+    world.relink(0, &[1, 2]);
+    rest(&mut world);
+    publish_at(&mut world, 1, "t", (3, 4));
+    let (client, _) = resume(&mut world, 0, "c");
+    assert_eq!(read(&mut world, client), numbers(1, 4));
+}
+
+#[test]
 fn a_rebuilt_subscription_is_new_for_retained_messages() {
     let mut world = sleeper();
     let sender = world.connect_to(1, fleeting("s"));
@@ -176,7 +219,7 @@ fn there_are_entries_only_while_no_member_has_an_earlier_release() {
     world.release_events();
     world.relink(0, &[1]);
     rest(&mut world);
-    assert!(one > 0 && [bytes(&world, 0), bytes(&world, 1)] == [one, one]);
+    assert!(one > 0 && bytes(&world, 0) > 0 && bytes(&world, 0) == bytes(&world, 1));
 }
 
 /// Three nodes. The client has the filter `t` at node 0, and is away.

@@ -329,7 +329,9 @@ impl Shard {
             );
             reasons.push(match outcome {
                 Ok((filter, is_new)) => {
-                    if self.journal.stalled().is_none() {
+                    if is_new {
+                        self.share_new_subscription(session, filter.as_str());
+                    } else if self.journal.stalled().is_none() {
                         self.share_subscription(session, filter.as_str());
                     }
                     let seems_new = is_new || self.takeover.reported_new.contains(&session);

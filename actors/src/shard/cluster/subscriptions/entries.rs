@@ -50,7 +50,13 @@ impl Known {
 
     fn request(&self) -> Request {
         let (asked, asked_ms) = (Hlc(self.entry.asked), self.entry.asked_ms);
-        Request { is_removal: !self.is_live(), stamp: self.stamp.hlc, asked, asked_ms }
+        Request {
+            is_removal: !self.is_live(),
+            stamp: self.stamp.hlc,
+            asked,
+            asked_ms,
+            is_unmeasured: self.entry.is_unmeasured.is_some(),
+        }
     }
 }
 
@@ -177,6 +183,7 @@ impl Directory<'_> {
             },
         };
         let (is_live, mut ours) = (ours.is_live(), ours.entry);
+        ours.is_unmeasured = (lead.is_none() && !is_live).then_some(true);
         let mut stamp = just_above(entry.stamp.hlc);
         self.clocks.stamps_mut().raise_to(stamp);
         if is_live {

@@ -1,17 +1,20 @@
 //! Keeps the subscriptions of persistent sessions equal to their [entries] in the cluster state.
 
 pub(crate) mod entries;
+mod moved;
 mod rebuild;
 
 use std::collections::BTreeSet;
 
 use outpost_membership::takeover::may_take_over;
-use outpost_model::NodeId;
+use outpost_model::{Message, NodeId};
 
 use self::entries::{CLEAN_START, Known, key_of, parts_of};
 use crate::ports::Identity;
 use crate::record::{PartKind, SessionPart, SubscriptionEntry, SubscriptionRecord};
 use crate::shard::Shard;
+use crate::shard::cluster::peers::custody::lost_key;
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::subscribe::options_byte;
 use crate::shard::session::tenure::is_removed;
 
@@ -25,6 +28,34 @@ impl Shard {
         if self.has_entries(session) {
             self.write_subscription_entry(session, filter);
         }
+    }
+
+    /// Like [`Shard::share_subscription`], for a filter that the session did not have.
+    pub(crate) fn share_new_subscription(&mut self, session: u32, filter: &str) {
+        if !self.has_entries(session) {
+            return;
+        }
+        let is_certain = !self.peers.is_empty()
+            && !self.presence.lacks_claims(&self.peers)
+            && self.entry_of(session, filter).is_none_or(|it| !it.is_live());
+        let began = is_certain.then(|| self.clocks.new_stamp(&mut self.journal, self.now).0);
+        let entry = SubscriptionEntry { began, ..self.present_entry(session, filter) };
+        let client_id = self.sessions[session].client_id();
+        self.directory().write_request(&client_id, filter, entry);
+    }
+
+    /// The filters that a client has added after the loss of a store, which get no held messages. Without an entry from before the loss,
+    /// any filter may be one of the lost session.
+    pub(crate) fn filters_since_loss(&self, session: u32, lost: NodeId) -> BTreeSet<String> {
+        let Some(mark) = self.cluster_state.entry(&lost_key(lost)) else { return BTreeSet::new() };
+        let all =
+            self.cluster_state.subscriptions_of(&self.sessions[session].client_id, &self.config);
+        let is_later = |it: &Known| it.entry.began.map(|began| began > mark.stamp.hlc.0);
+        let was_known = all.iter().any(|it| is_later(it) == Some(false));
+        all.into_iter()
+            .filter(|it| was_known && is_later(it) == Some(true))
+            .map(|it| it.filter)
+            .collect()
     }
 
     pub(crate) fn share_all_subscriptions(&mut self, session: u32) {
@@ -133,6 +164,15 @@ impl Shard {
         });
     }
 
+    /// The time of the client's last clean start, if a held message is older.
+    pub(crate) fn clean_start_after(&self, client_id: &str, held: &Message) -> Option<u64> {
+        let Known { stamp, entry, .. } =
+            self.entry_of(self.sessions.of_client(client_id)?, CLEAN_START)?;
+        let lead = self.peers.get(stamp.node).and_then(Peer::lead);
+        let at_ms = lead.map_or(entry.asked_ms, |lead| lead.to_ours(entry.asked_ms));
+        (held.accepted_wall_ms < at_ms && at_ms <= self.now.wall_ms).then_some(at_ms)
+    }
+
     fn has_entries(&mut self, session: u32) -> bool {
         let slot = self.sessions.get(session).filter(|slot| slot.durable);
         let is_single = !self.config.expects_peers && self.peers.is_alone();
@@ -172,7 +212,8 @@ impl Shard {
     }
 
     fn write_subscription_entry(&mut self, session: u32, filter: &str) {
-        let entry = self.present_entry(session, filter);
+        let began = self.entry_of(session, filter).and_then(|it| it.entry.began);
+        let entry = SubscriptionEntry { began, ..self.present_entry(session, filter) };
         let client_id = self.sessions[session].client_id();
         if filter != CLEAN_START {
             self.directory().write_request(&client_id, filter, entry);

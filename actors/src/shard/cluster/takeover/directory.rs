@@ -505,7 +505,9 @@ impl Shard {
                 self.arrivals().keep_receipts(session, [lost], [lost]);
                 self.claims().adopt(session, lost);
             }
-            TakeoverAction::MoveTo(to) if self.claims().awaits_other_claims(session, to) => {
+            TakeoverAction::MoveTo(to)
+                if self.peers.contains(to) && self.claims().awaits_other_claims(session, to) =>
+            {
                 self.close_session(session, "the client has connected to another node");
             }
             TakeoverAction::MoveTo(to) => self.migrate_out(session, to),
@@ -561,7 +563,8 @@ impl Shard {
 
     /// Removes the directory entries of a node that is gone for good.
     pub(crate) fn forget_session_claims(&mut self, node: NodeId) {
-        let keeps_sessions = self.peers.holds_for(node); // their clients still get the held messages
+        // Their clients still get the held messages. A clone forgets the node whose name it has taken.
+        let keeps_sessions = self.peers.holds_for(node) || node == self.config.node;
         let of_node = format!("{MIGRATION}{}/", node.0);
         let local = local_prefix(node);
         let is_theirs = |key: &str, writer| {

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use outpost_membership::takeover::may_take_over;
 use outpost_model::{Message, NodeId};
+use outpost_mqtt::packet::PacketId;
+use outpost_mqtt::received::ReceivedId;
 
 use crate::ports::Identity;
 use crate::record::{PartKind, SessionPart};
 use crate::shard::Shard;
-use crate::shard::cluster::takeover::migrate_in::{SEQ_MAX, received_of};
+use crate::shard::cluster::takeover::migrate_in::SEQ_MAX;
 use crate::shard::cluster::takeover::migrations::{Arriving, MigrationState};
 use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::session::slot::Deadline;
@@ -189,4 +191,11 @@ impl Shard {
         );
         self.receive_will(session, will);
     }
+}
+
+/// The packet ids of a first part, with their checksums.
+pub(super) fn received_of(ids: &[u16], checksums: Option<Vec<Option<u32>>>) -> Vec<ReceivedId> {
+    let checksums = checksums.into_iter().flatten().chain(std::iter::repeat(None));
+    let one = |(id, checksum): (&u16, _)| Some(ReceivedId { id: PacketId::new(*id)?, checksum });
+    ids.iter().zip(checksums).filter_map(one).collect()
 }

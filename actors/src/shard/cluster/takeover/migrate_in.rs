@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use outpost_membership::repeats::{Evidence, Given, Verdict};
 use outpost_membership::takeover::may_take_over;
-use outpost_model::{Message, NodeId, QoS, TopicFilter};
-use outpost_mqtt::packet::PacketId;
+use outpost_model::{Message, NodeId, QoS};
 use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Delivery, Outbound, SendProgress};
@@ -15,15 +14,15 @@ use crate::ports::is_bound_to_node;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
 use crate::session::SessionMsg;
 use crate::shard::cluster::takeover::copied_store::Copied;
+use crate::shard::cluster::takeover::first_part::received_of;
 use crate::shard::cluster::takeover::given::given_of;
 use crate::shard::cluster::takeover::migrations::{Arrived, Leaving, MigrationState};
 use crate::shard::cluster::takeover::moved_seqs::holds_id;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::routing::subscribe::options_of;
 use crate::shard::{
     Answers, ClusterState, LogLevel, NAME_BYTES_MAX, Sessions, Shard, ShardConfig, ShardJournal,
-    Subscribing, Takeover,
+    Takeover,
 };
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
@@ -103,48 +102,6 @@ impl Answers<'_> {
     }
 }
 
-impl Subscribing<'_> {
-    /// Restores a subscription of a moved session. True when the session gets more messages than before.
-    fn subscribe_again(&mut self, session: u32, filter: &str, record: SubscriptionRecord) -> bool {
-        let cell = self.sessions[session].subscriptions.get(filter);
-        // Without an entry it is unknown which subscription is newer. With the higher QoS no message is lost.
-        cell.and_then(|cell| self.scheduler.subscription_of(cell))
-            .is_none_or(|(here, _)| here.qos < options_of(record.options).qos)
-            && self.set_subscription(session, filter, record)
-    }
-
-    /// Adds or changes a subscription that was made at another node. False: this node cannot take it.
-    pub(crate) fn set_subscription(
-        &mut self,
-        session: u32,
-        filter: &str,
-        record: SubscriptionRecord,
-    ) -> bool {
-        let slot = &self.sessions[session];
-        let Ok(parsed) = TopicFilter::new(filter.to_owned()) else { return false };
-        if filter.len() > NAME_BYTES_MAX {
-            return false; // too long for any client
-        }
-        let options = options_of(record.options);
-        if slot.subscriptions.get(filter).is_some() {
-            self.change_subscription(session, &parsed, options, record.id);
-            self.sessions.write_subscription(session, filter, options, record.id, self.journal);
-            return true;
-        }
-        if slot.subscriptions.len() >= self.config.subscriptions_max {
-            self.notes().note_revoked(
-                session,
-                filter,
-                "this node allows fewer (limits.subscriptions_max)".into(),
-            );
-            return false;
-        }
-        self.insert_subscription(session, &parsed, options, record.id);
-        self.sessions.write_subscription(session, filter, options, record.id, self.journal);
-        true
-    }
-}
-
 impl Shard {
     /// Handles a part of a session from another node.
     pub(crate) fn receive_part(&mut self, from: NodeId, bytes: &[u8], message: &Arc<Message>) {
@@ -178,7 +135,9 @@ impl Shard {
         self.directory().note_discarded_begin(&part, message);
         let discarded_ms = self.arrivals().discarded_ms(&part, is_requested);
         self.receive_entries(&mut part, discarded_ms.is_some());
-        let part = match discarded_ms.or_else(|| self.predecessor_ms(&part)) {
+        let held_ms =
+            (is_requested && is_delivery).then(|| self.clean_start_after(&part.client_id, message));
+        let part = match discarded_ms.or(held_ms.flatten()).or_else(|| self.predecessor_ms(&part)) {
             Some(at_ms) => self.without_discarded(part, at_ms, message),
             None => Some(part),
         };
@@ -318,12 +277,8 @@ impl Shard {
                 self.takeover.parkings.handle_end(session, from, reports == Some(true), upstream);
                 self.takeover.add_notified(session, &notified.unwrap_or_default(), &self.sessions);
                 self.takeover.receive_receipts(session, runs, &self.sessions, &mut self.journal);
-                self.arrive(
-                    session,
-                    (via, from),
-                    subscriptions,
-                    given.is_some().then(|| given_of(given, ahead)),
-                );
+                let given = given.is_some().then(|| given_of(given, ahead));
+                self.arrive(session, (via, from), subscriptions, given);
             }
             PartKind::Unsubscribed { filter } => {
                 if self.takeover.is_leaving(session) {
@@ -581,13 +536,6 @@ impl Shard {
         }
         self.admit_waiting(&client_id);
     }
-}
-
-/// The packet ids of a first part, with their checksums.
-pub(super) fn received_of(ids: &[u16], checksums: Option<Vec<Option<u32>>>) -> Vec<ReceivedId> {
-    let checksums = checksums.into_iter().flatten().chain(std::iter::repeat(None));
-    let one = |(id, checksum): (&u16, _)| Some(ReceivedId { id: PacketId::new(*id)?, checksum });
-    ids.iter().zip(checksums).filter_map(one).collect()
 }
 
 pub(super) fn delivery_of(

@@ -258,6 +258,8 @@ impl Shard {
             absence.requests.sent.insert((to, lost), request);
         }
         let mut subscriptions = self.sessions.subscriptions_to_send(session, &self.scheduler);
+        let later = self.filters_since_loss(session, lost);
+        subscriptions.retain(|(filter, _)| !later.contains(filter));
         fit_into_frame(&mut subscriptions);
         let slot = &self.sessions[session];
         let part = SessionPart {

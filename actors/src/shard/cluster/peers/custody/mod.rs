@@ -130,7 +130,7 @@ fn address_of(node: NodeId) -> NodeId {
     NodeId(!node.0)
 }
 
-fn lost_key(node: NodeId) -> String {
+pub(crate) fn lost_key(node: NodeId) -> String {
     format!("{LOST}{}", node.0)
 }
 

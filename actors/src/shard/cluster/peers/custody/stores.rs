@@ -147,11 +147,12 @@ impl Peers {
             .find(|it| self.is_from_store(id, hello, it.store_id))
     }
 
-    /// Whether a peer has come with an empty store. A backup knows this node, and has the sessions that the outbox is for.
+    /// Whether a peer has come with an empty store, or with a clone of another node's store. A backup knows this node, and has the sessions that the outbox is for.
     pub(crate) fn is_replaced(&self, id: NodeId, hello: &Hello) -> bool {
         let known = self.get(id).map_or(0, |peer| peer.record.store_id);
+        let mut earlier = self.get(id).into_iter().flat_map(|peer| &peer.earlier);
         known != 0
-            && hello.your_store_id == 0
+            && (hello.your_store_id == 0 || earlier.next().is_some_and(|it| it.node != id))
             && !self.is_from_store(id, hello, known)
             && self.returned_store(id, hello).is_none()
     }
