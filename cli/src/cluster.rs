@@ -40,7 +40,7 @@ enum Verb {
 ///
 /// Run this once, at any node. The other nodes follow, also those that are away now, unless they still have a link to
 /// the node. Nodes of an earlier release need the command themselves. Messages that waited for the node are held for 24
-/// hours, for its clients that subscribe again and for its share groups. The rest is dropped then and counted as drained.
+/// hours, for its clients that connect again and for its share groups. The rest is dropped then and counted as drained.
 /// Shadows and removed retained messages no longer wait for the node. If the node returns after all, messages that it
 /// has retained since are accepted, and retained messages removed meanwhile are removed there. Deleted shadows and keys
 /// come back with it. To prevent that, empty its disk first.
