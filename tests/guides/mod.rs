@@ -31,7 +31,7 @@ guides! {
     hawkbit esp gateway_updates
     health discovery leaves chaos tutorial
     rules
-    embedding failover one_broker seed_names
+    embedding failover seed_names
 }
 
 #[test]

@@ -235,7 +235,7 @@ impl Registry {
         }
     }
 
-    fn try_commit(
+    pub(crate) fn try_commit(
         &self,
         source: Option<NodeId>,
         update: &dyn Fn(&Table) -> Result<Update, RegistryError>,
@@ -319,32 +319,4 @@ fn new_rows(
     let rows = changes.iter();
     rows.map(|(key, value)| Ok(Row::after(table.row(key), key, value.as_deref(), kind, wall_ms)?))
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use outpost_devices::Fleet;
-    use outpost_security::devices::DeviceFile;
-    use outpost_store::MemoryStore;
-
-    use super::*;
-    use crate::auth::devices::Devices;
-
-    #[test]
-    fn a_line_that_returns_just_before_a_crash_does_not_count_as_deleted() {
-        let store = Arc::new(MemoryStore::new(1));
-        let registry = Registry::open(&store).unwrap();
-        let devices = Devices::new(&registry);
-        devices.set_node("b");
-        let rows = [("device/shared/fan", b"a key"), ("device/shared/lamp", b"b key")]
-            .map(|(key, line)| Row::after(None, key, Some(line), WriteKind::Update, 1).unwrap());
-        registry.try_commit(Some(NodeId(1)), &|_| Ok(Update::of_rows(rows.to_vec()))).unwrap();
-        store.sync_all();
-
-        let registry = Registry::open(&Arc::new(store.crash())).unwrap();
-        let missing =
-            registry.read(|table| Fleet::missing_lines(&DeviceFile::default(), table, "b"));
-        assert!(missing.is_empty(), "{missing:?}");
-        assert_eq!(rows.map(|row| registry.get(row.key()).unwrap()), ["a key", " key"]);
-    }
 }

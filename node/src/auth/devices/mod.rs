@@ -218,3 +218,6 @@ pub fn check_no_user(config: &Config, name: &str) -> Result<(), String> {
 pub(crate) fn with_bytes(changes: Vec<outpost_devices::Change>) -> Vec<Change> {
     changes.into_iter().map(|(key, value)| (key, value.map(Into::into))).collect()
 }
+
+#[cfg(test)]
+mod crash_tests;
