@@ -8,6 +8,8 @@ use outpost_actors::ports::{
 };
 use outpost_mqtt::packet::Connect;
 
+use crate::lost_nodes::{publish_at, read};
+use crate::takeover::rest;
 use crate::world::{World, publish, v5};
 
 #[test]
@@ -66,7 +68,35 @@ fn a_node_that_lacks_the_removal_passes_nothing_on_to_the_new_device() {
     }
 }
 
-/// Each name belongs to its device with this number.
+#[test]
+fn a_lost_disk_silences_no_device_that_its_replacement_learns_of_late() {
+    for has_backup in [false, true] {
+        let mut world = World::with(2, |_| {});
+        let gates = [1, 1].map(|device| Arc::new(Nth(AtomicU64::new(device))));
+        world.guard_node(0, gates[0].clone());
+        world.guard_node(1, gates[1].clone());
+        world.join();
+        leave(&mut world);
+        let backup = world.back_up(0);
+        gates.iter().for_each(|gate| gate.0.store(2, Ordering::Relaxed));
+        rest(&mut world);
+        leave(&mut world);
+        rest(&mut world);
+
+        gates[0].0.store(has_backup.into(), Ordering::Relaxed);
+        world.restart_alone(0, |it| if has_backup { it.restore(0, backup) } else { it.wipe(0) });
+        publish_at(&mut world, 1, "t", (1, 1));
+        world.relink(0, &[1]);
+        rest(&mut world);
+        gates[0].0.store(2, Ordering::Relaxed);
+        rest(&mut world);
+        publish_at(&mut world, 0, "t", (2, 2));
+        let client = world.connect_to(0, lamp());
+        assert_eq!(read(&mut world, client), ["1", "2"], "{has_backup}");
+    }
+}
+
+/// Each name belongs to its device with this number. With 0, the node knows no device.
 #[derive(Debug)]
 struct Nth(AtomicU64);
 
@@ -88,7 +118,7 @@ impl Gate for Nth {
     }
 
     fn allows(&self, _: &Identity, _: Action, _: &str) -> bool {
-        true
+        self.version() > 0
     }
 
     fn version(&self) -> u64 {

@@ -174,6 +174,7 @@ impl Shard {
         self.access.review.next = Some(session);
         if session >= self.sessions.end() {
             self.access.end_review(&self.sessions, &mut self.events, self.now);
+            self.look_for_lost_sessions();
         }
     }
 

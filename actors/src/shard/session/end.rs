@@ -45,12 +45,18 @@ impl Shard {
         if self.config.logs_protocol && self.takeover.is_in_move(session) {
             self.protocol_log().moved("ended", session, None);
         }
+        let is_from_backup = self.sessions.is_from_backup(session, &self.peers);
+        let is_outlived = is_from_backup && self.is_of_removed_device(session);
         let slot = self.sessions.slots.remove(session as usize);
         self.sessions.remove_from_index(&slot.client_id, session);
         self.diagnostics.note_login_ended(&slot, &self.clocks, self.now);
         self.takeover.forget(session);
         self.access.set_device_roles(session, None);
-        self.directory().leave_directory(&slot.client_id);
+        if is_outlived {
+            self.forget_removed_device(&slot.client_id);
+        } else {
+            self.directory().leave_directory(&slot.client_id);
+        }
         self.ledger.drop(DropReason::SessionEnded, u64::from(slot.queued));
         self.budget.recharge(Class::Queues, slot.charged, 0);
         self.sessions.take_from_node_queue(

@@ -240,7 +240,7 @@ impl Shard {
         }
         let present = self.present_entry(session, filter);
         let Some(Known { stamp, entry, .. }) = known else {
-            if present.subscription.is_some() {
+            if present.subscription.is_some() && !self.is_of_removed_device(session) {
                 self.write_subscription_entry(session, filter);
             }
             return;

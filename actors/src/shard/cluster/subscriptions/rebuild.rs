@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use outpost_model::NodeId;
 
-use super::entries::{SUBSCRIPTION, parts_of};
+use super::entries::{CLEAN_START, Known, SUBSCRIPTION, key_of, parts_of};
 use crate::ports::Identity;
 use crate::record::SubscriptionEntry;
 use crate::shard::Shard;
 use crate::shard::cluster::peers::custody::LOST;
+use crate::shard::cluster::takeover::directory::{migration_key, session_key};
 use crate::shard::cluster::takeover::migrate_in::SEQ_MAX;
 use crate::shard::session::slot::Deadline;
 use crate::shard::session::tenure::is_removed;
@@ -69,6 +70,14 @@ impl Shard {
                 && !is_removed(&*self.gate, it.entry.user.as_deref(), it.entry.tenure)
         });
         let Some(latest) = all.into_iter().max_by_key(|it| it.stamp) else { return };
+        let user = latest.entry.user.as_deref().map(Into::into);
+        let identity = Identity { client_id: client_id.into(), user, roles: Vec::new() };
+        if identity.user.is_some()
+            && latest.entry.tenure.is_some()
+            && self.gate.tenure(&identity).is_none()
+        {
+            return; // the device has not arrived, and without its roles the access rules would drop the messages
+        }
         if self.sessions.is_at_capacity(&self.budget, &self.config) {
             self.cluster_state.count_refused();
             let effect = "a session of a lost disk is built again only when its client connects";
@@ -76,19 +85,50 @@ impl Shard {
             return self.events.log_limit(key, Some(client_id), effect, self.now);
         }
         let seq_below = claim.map_or(0, |it| it.seq_below).max(migration.seq_below);
-        let session = self.open_empty(client_id, latest.entry, seq_below);
+        let session = self.open_empty(&identity, latest.entry, seq_below);
         self.arrivals().request_all_held(session, lost);
         self.sync_subscriptions(session);
+    }
+
+    pub(crate) fn is_of_removed_device(&self, session: u32) -> bool {
+        is_removed(
+            &*self.gate,
+            self.sessions[session].user.as_deref(),
+            self.sessions.tenure(session),
+        )
+    }
+
+    /// A backup had the session of a removed device. The next device of that name may have entries, here or on their way.
+    pub(crate) fn forget_removed_device(&mut self, client_id: &str) {
+        let me = self.config.node;
+        let claim = self.cluster_state.session_claim(client_id, &self.config);
+        let is_old = claim.is_some_and(|(owner, claim)| {
+            owner == me
+                && (claim.tenure.is_none()
+                    || is_removed(&*self.gate, claim.user.as_deref(), claim.tenure))
+        });
+        if is_old {
+            self.directory().remove_in_place(&session_key(client_id));
+            self.directory().remove_in_place(&migration_key(me, client_id));
+        }
+        for Known { filter, entry, .. } in
+            self.cluster_state.subscriptions_of(client_id, &self.config)
+        {
+            if (is_old && filter == CLEAN_START)
+                || is_removed(&*self.gate, entry.user.as_deref(), entry.tenure)
+            {
+                let key = key_of(client_id, &filter, &self.config);
+                self.directory().remove_in_place(&key);
+            }
+        }
     }
 
     fn knows_lost_store(&self) -> bool {
         self.cluster_state.entries(LOST).any(|(_, it)| it.value.is_some())
     }
 
-    fn open_empty(&mut self, client_id: &str, entry: SubscriptionEntry, seq_below: u64) -> u32 {
-        let (client_id, user) = (client_id.into(), entry.user.map(Into::into));
-        let identity = Identity { client_id, user, roles: Vec::new() };
-        let session = self.sessions.new_session(&identity, &self.peers, &mut self.scheduler);
+    fn open_empty(&mut self, identity: &Identity, entry: SubscriptionEntry, seq_below: u64) -> u32 {
+        let session = self.sessions.new_session(identity, &self.peers, &mut self.scheduler);
         self.sessions.set_tenure(session, entry.tenure);
         let expiry_s = entry.expiry_s.min(self.config.session.session_expiry_s_max).max(1);
         let (slot, now) = (&mut self.sessions[session], self.now);

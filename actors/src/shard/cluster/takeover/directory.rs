@@ -31,11 +31,11 @@ pub(crate) const SESSION: &str = "session/";
 /// Prefix of the key for a [`Migration`]; the owner's node id and the client id follow.
 const MIGRATION: &str = "arrival/";
 
-pub(super) fn session_key(client_id: &str) -> String {
+pub(crate) fn session_key(client_id: &str) -> String {
     format!("{SESSION}{client_id}")
 }
 
-fn migration_key(owner: NodeId, client_id: &str) -> String {
+pub(crate) fn migration_key(owner: NodeId, client_id: &str) -> String {
     format!("{MIGRATION}{}/{client_id}", owner.0)
 }
 
