@@ -76,6 +76,34 @@ fn a_clean_connection_without_a_will_is_taken_over_too() {
 }
 
 #[test]
+fn a_node_with_a_full_disk_answers_at_once_and_closes_the_earlier_connection() {
+    let mut world = cluster(2);
+    let earlier = come_online(&mut world, 0, fleeting("lamp"));
+    let now = world.now();
+    world.shard_mut(1).store_stalled("the disk is full", now);
+    let later = world.start_connect(1, fleeting("lamp"));
+    assert!(world.connack(later).is_some());
+    rest(&mut world);
+    assert_eq!([earlier, later].map(|client| world.is_open(client)), [false, true]);
+    assert_eq!(status(&mut world, 0), "online");
+}
+
+#[test]
+fn a_connection_enters_the_directory_when_its_full_disk_has_room_again() {
+    let mut world = cluster(2);
+    let now = world.now();
+    world.shard_mut(0).store_stalled("the disk is full", now);
+    let earlier = world.connect_to(0, fleeting("lamp"));
+    rest(&mut world);
+    assert_eq!(world.shard(1).stats().directory_connections, 0);
+    let now = world.now();
+    world.shard_mut(0).store_resumed(now);
+    world.sync();
+    let later = world.connect_to(1, fleeting("lamp"));
+    assert_eq!([earlier, later].map(|client| world.is_open(client)), [false, true]);
+}
+
+#[test]
 fn a_short_connection_costs_other_nodes_nothing() {
     let mut world = cluster(2);
     rest(&mut world);

@@ -112,6 +112,7 @@ impl Shard {
         }
         self.events.log(LogLevel::Warn, "store.resumed: everything is accepted again".to_owned());
         self.peers.write_drops(&mut self.journal);
+        self.announcer().announce_held_up();
         self.connections.retry_held_publishes();
         self.connections.resume_all(&mut self.events);
         self.read_again();

@@ -190,8 +190,10 @@ impl Announcer<'_> {
                 self.now,
             );
         }
-        let is_written = self.write_connection_entry(session, elsewhere.is_some());
-        let (stamp, earlier) = elsewhere.filter(|_| is_written)?;
+        // A full disk may not let the entry leave, and must not keep the client waiting.
+        let awaited = elsewhere.filter(|_| self.journal.stalled().is_none());
+        let is_written = self.write_connection_entry(session, awaited.is_some());
+        let (stamp, earlier) = awaited.filter(|_| is_written)?;
         let meeting = meet(
             &earlier.presence(),
             &self
@@ -211,6 +213,16 @@ impl Announcer<'_> {
             if local.is_some_and(|local| local.since == since && !local.is_announced) {
                 self.write_connection(session);
             }
+        }
+    }
+
+    /// The disk takes writes again. The entries that it has held up go before the messages of their clients.
+    pub(crate) fn announce_held_up(&mut self) {
+        let missing = self.presence.local.iter().filter(|(_, local)| !local.is_announced);
+        let mut missing: Vec<_> = missing.map(|(session, local)| (local.since, *session)).collect();
+        missing.sort_unstable();
+        for (_, session) in missing {
+            self.write_connection(session);
         }
     }
 
@@ -234,9 +246,12 @@ impl Announcer<'_> {
         self.write_connection_entry(session, false);
     }
 
-    /// False when the directory has a later connection or no room, or when the disk takes nothing.
+    /// False when the directory has a later connection or no room, or when the disk has failed. A full disk takes only an entry
+    /// that replaces another one.
     fn write_connection_entry(&mut self, session: u32, is_before_connack: bool) -> bool {
-        let can_write = self.journal.failed().is_none() && self.journal.stalled().is_none();
+        let key = key_of(&self.sessions[session].client_id);
+        let can_write = self.journal.failed().is_none()
+            && (self.journal.stalled().is_none() || self.cluster_state.get(&key).is_some());
         let Some(local) = self.presence.local.get_mut(&session).filter(|_| can_write) else {
             return false;
         };
@@ -264,7 +279,6 @@ impl Announcer<'_> {
             self.cluster_state.count_refused();
             value = record::encode(&ConnectionRecord { will: None, ..record });
         }
-        let key = key_of(&self.sessions[session].client_id);
         self.directory().write_state_at(since, &key, Some(value))
     }
 
