@@ -120,6 +120,21 @@ fn a_new_member_waits_for_its_links_before_it_claims_a_session() {
 }
 
 #[test]
+fn a_move_that_a_member_does_not_confirm_is_counted_and_logged() {
+    for is_silent in [false, true] {
+        let (mut world, _) = cluster_with_client(3, "t", 1);
+        if is_silent {
+            world.hold_lane(2, 0, Lane::Sync);
+        }
+        let client = world.start_connect(1, v5("c"));
+        (0..4).for_each(|_| world.skip(500));
+        assert!(world.connack(client).unwrap().session_present);
+        assert_eq!(world.shard(0).stats().claim_timeouts, u64::from(is_silent));
+        assert_eq!(world.logs.iter().any(|line| line.contains("CLAIM_WAIT_MS_MAX")), is_silent);
+    }
+}
+
+#[test]
 fn a_connect_waits_for_a_backlog_that_moves_but_not_for_ever() {
     for (backlog_s, nodes) in [(10, &[1][..]), (10, &[1, 1]), (10, &[1, 2]), (40, &[1])] {
         let mut world = with_backlog((0, 1), backlog_s);
@@ -133,6 +148,8 @@ fn a_connect_waits_for_a_backlog_that_moves_but_not_for_ever() {
             }
             if !world.is_open(client) {
                 assert_eq!(world.connack(client).unwrap().reason, ReasonCode::ServerBusy);
+                assert!(world.shard(1).stats().connects_behind_backlog > 0);
+                assert!(world.logs.iter().any(|line| line.contains("BUSY_WAIT_MS_MAX")));
                 client = world.start_connect(1, patient("c"));
             }
         }

@@ -32,7 +32,7 @@ pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
 pub const DEFERRED_MS_MAX: u64 = 2_500;
 
 /// Time after which a CONNECT that waits for a backlog gets 0x89, so that its client tries again. Shorter: more attempts; longer: more
-/// clients give up without an answer.
+/// clients give up without an answer. `outpost_mqtt_connects_behind_backlog_total`
 const BUSY_WAIT_MS_MAX: u64 = 8_000;
 
 /// Owners that wait for the answer "no session here", which is delayed while parts may still be coming to this node. Fewer:
@@ -52,6 +52,8 @@ pub(super) struct PendingConnects {
     pub(super) turns: Turns,
     /// These two are to be looked at.
     pub(super) is_due: bool,
+    /// CONNECTs that have reached [`BUSY_WAIT_MS_MAX`].
+    behind_backlog: u64,
 }
 
 impl PendingConnects {
@@ -112,6 +114,14 @@ struct Answer {
 }
 
 impl Takeover {
+    pub(crate) fn claim_timeouts(&self) -> u64 {
+        self.pending.turns.timeouts
+    }
+
+    pub(crate) fn connects_behind_backlog(&self) -> u64 {
+        self.pending.behind_backlog
+    }
+
     /// The nodes that an earlier CONNECT of this client waits for.
     pub(crate) fn nodes_waited_for(&self, client_id: &str) -> BTreeSet<NodeId> {
         let waiting = self.pending.waiting.get(client_id);
@@ -481,7 +491,7 @@ impl Shard {
 
     /// Whether the session of a waiting CONNECT stands behind a backlog that moves, and may be waited for.
     fn is_behind_backlog(&mut self, client_id: &str, waited_ms: u64) -> bool {
-        let Self { peers, cluster_state, config, now, .. } = &*self;
+        let Self { peers, cluster_state, config, now, .. } = self;
         let Some((owner, claim)) = cluster_state.session_claim(client_id, config) else {
             return false;
         };
@@ -490,6 +500,11 @@ impl Shard {
             |node| peers.is_behind(if node == config.node { owner } else { node }, *now);
         if !sources.into_iter().any(is_delayed) {
             return false;
+        }
+        if waited_ms >= BUSY_WAIT_MS_MAX {
+            self.takeover.pending.behind_backlog += 1;
+            let effect = "its CONNECT waits no longer for its session, which stands behind a backlog. `outpost status` shows the backlogs";
+            self.events.log_limit("BUSY_WAIT_MS_MAX", Some(client_id), effect, *now);
         }
         let Some(ms) = claim.connected_ms else { return waited_ms < BUSY_WAIT_MS_MAX };
         let claimed_ms = peers.get(owner).and_then(Peer::lead).map_or(ms, |lead| lead.to_ours(ms));

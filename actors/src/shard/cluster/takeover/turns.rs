@@ -12,7 +12,7 @@ use outpost_model::{Hlc, NodeId};
 use crate::shard::{Claims, ClusterState, Peers, Shard, ShardConfig};
 
 /// Time that a move waits until the other linked members have stored its claim. Shorter: a client that connects at two nodes in quick
-/// succession may get repeats; longer: a dead link that is not noticed yet delays each move as long.
+/// succession may get repeats; longer: a dead link that is not noticed yet delays each move as long. `outpost_mqtt_claim_timeouts_total`
 const CLAIM_WAIT_MS_MAX: u64 = 1_000;
 
 /// The sessions that wait by the first rule.
@@ -21,6 +21,8 @@ pub(super) struct Turns {
     all: BTreeMap<String, Turn>,
     /// No session has an earlier timeout.
     pub(super) due_ms: Option<u64>,
+    /// Moves that have reached [`CLAIM_WAIT_MS_MAX`].
+    pub(super) timeouts: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -58,18 +60,29 @@ impl Claims<'_> {
             let turns = &mut self.takeover.pending.turns;
             turns.all.insert(client_id.to_owned(), turn);
             turns.due_ms.get_or_insert(turn.due_ms);
+        } else if !has_begun && let Some(node) = self.node_without_claim(turn) {
+            self.takeover.pending.turns.timeouts += 1;
+            let effect = format!(
+                "its session moves although node {} has not confirmed the move, so messages may repeat. Check the link and the disk \
+                 of that node",
+                self.peers.name(node)
+            );
+            self.events.log_limit("CLAIM_WAIT_MS_MAX", Some(client_id), &effect, self.now);
         }
         waits
     }
 
     fn must_wait(&self, turn: Turn) -> bool {
-        let lacks_claim = |node| {
+        self.now.mono_ms < turn.due_ms && self.node_without_claim(turn).is_some()
+    }
+
+    fn node_without_claim(&self, turn: Turn) -> Option<NodeId> {
+        self.peers.ids().find(|&node| {
             node != turn.owner
                 && self.peers.has_direct_link(node)
                 && self.cluster_state.serves_clients(node, self.config) != Some(false)
                 && !self.peers.has_stored_state(node, turn.mark, self.cluster_state)
-        };
-        self.now.mono_ms < turn.due_ms && self.peers.ids().any(lacks_claim)
+        })
     }
 }
 
