@@ -168,6 +168,30 @@ fn a_changed_share_is_compared_anew_and_leaves_no_removals() {
     assert!(!world.has_on_disk(A, "all/t"));
 }
 
+/// The last case is an open fault: the two ends drop a removal while its topic is outside the share.
+#[test]
+fn a_removal_holds_through_changes_of_a_share_that_keep_its_topic() {
+    for (writer, remover) in [(A, A), (A, MEMBER), (MEMBER, A), (MEMBER, MEMBER)] {
+        for (up, returns) in [
+            (&["a/#", "yard/#"][..], false),
+            (&["a/+"], false),
+            (&["yard/#"], writer == A || remover == A),
+        ] {
+            let mut world = fleet(|_| {});
+            retain(&mut world, writer, "a/t", "x");
+            world.unlink(HUB, A);
+            retain(&mut world, remover, "a/t", "");
+            for up in [up, &["a/#"]] {
+                world.set_leaves(HUB, &[(A, share(up, &[], &[]))]);
+                world.relink(A, &[HUB]);
+                world.unlink(HUB, A);
+            }
+            let counts = [A, MEMBER].map(|node| kept(&mut world, node, "#").len());
+            assert_eq!(counts, [usize::from(returns); 2], "{writer}, {remover}, {up:?}");
+        }
+    }
+}
+
 #[test]
 fn one_leaf_cannot_use_up_the_retained_room_of_another() {
     let mut world = fleet(|config| config.retained_max = 8);

@@ -36,6 +36,24 @@ fn old_input_replaces_no_newer_value() {
 }
 
 #[test]
+fn a_connack_outwaits_a_stall_that_is_too_short_to_be_noticed() {
+    for connect in BOTH {
+        let mut world = cluster(2);
+        let earlier = come_online(&mut world, 0, connect("door"));
+        world.hold_all_frames();
+        let later = world.start_connect(1, connect("door"));
+        world.skip(CONNECT_STALL_MS_MAX - 10);
+        assert_eq!(world.connack(later), None);
+        world.publish(earlier, retained("status", "closed", 1, 2));
+        world.release_all_frames();
+        world.sync();
+        assert!(world.connack(later).is_some() && !world.is_open(earlier));
+        say(&mut world, later, "open");
+        assert_eq!([0, 1].map(|node| status(&mut world, node)), ["open"; 2]);
+    }
+}
+
+#[test]
 fn an_old_unsubscribe_ends_no_later_subscription() {
     let (mut world, earlier) = cluster_with_client(2, "t", 2);
     let mut later = earlier;
