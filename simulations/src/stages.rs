@@ -45,7 +45,9 @@ impl World {
             }
             _ => self.quiet_looks = 0,
         }
-        self.clock.after(500 * MS, Happening::Look);
+        // An idle shard has a turn each second. Looks in step with that turn would never find three quiet moments in a row.
+        let is_in_turn = self.stage_began < now && self.nodes.iter().any(|it| it.turn_planned);
+        self.clock.after(500 * MS + if is_in_turn { MS } else { 0 }, Happening::Look);
     }
 
     fn next_stage(&mut self) {
