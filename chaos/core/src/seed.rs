@@ -73,7 +73,8 @@ pub fn faults(
     length: Duration,
     possible: &mut dyn FnMut(Fault) -> bool,
 ) -> String {
-    let mut draw = Draw { scenario, dice: Dice::new(scenario.seed), deck: Vec::new() };
+    let restores = scenario.seed % 2 == 1;
+    let mut draw = Draw { scenario, dice: Dice::new(scenario.seed), deck: Vec::new(), restores };
     let (mut text, mut left) = (String::new(), length.as_secs());
     let hold_max = (left / 6).clamp(2, HOLD_S_MAX);
     let mut is_long = false;
@@ -95,6 +96,8 @@ struct Draw<'a> {
     scenario: &'a Scenario,
     dice: Dice,
     deck: Vec<Card>,
+    /// Whether the next lost disk has a backup. Disks with and without one take turns.
+    restores: bool,
 }
 
 impl Draw<'_> {
@@ -186,7 +189,12 @@ impl Draw<'_> {
             Card::Kill => Fault::Kill { node },
             Card::RollingRestart => Fault::Restart { node },
             Card::Drain | Card::Leave => Fault::Drain { node, leave: card == Card::Leave },
-            Card::LoseDisk => Fault::LoseDisk { node },
+            Card::LoseDisk => {
+                let fault =
+                    if self.restores { Fault::Restore { node } } else { Fault::LoseDisk { node } };
+                self.restores = !self.restores;
+                fault
+            }
             Card::FullDisk => Fault::FullDisk { node },
             Card::SlowDisk => {
                 Fault::SlowDisk { node, millis: self.dice.between(1, 16) as u32 * 50 }
@@ -228,6 +236,15 @@ mod tests {
         let words: BTreeSet<_> = scenario.steps.iter().map(|step| step.fault.word()).collect();
         assert_eq!(words.len(), 14, "{words:?}");
         assert!(scenario.steps.windows(2).any(|two| two[1].at < two[0].at + two[0].lasts));
+    }
+
+    #[test]
+    fn the_five_seeds_of_a_release_lose_and_restore_disks_and_set_clocks() {
+        let runs = (0..5).map(|seed| read(&script(seed, Duration::from_mins(10), &mut |_| true)));
+        let words: Vec<_> = runs.flat_map(|it| it.steps).map(|it| it.fault.word()).collect();
+        for word in ["lose-disk", "restore", "clock"] {
+            assert!(words.iter().filter(|it| **it == word).count() >= 2, "{word}: {words:?}");
+        }
     }
 
     #[test]
