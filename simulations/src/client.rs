@@ -86,7 +86,6 @@ pub struct Client {
     pub(crate) received: BTreeMap<PacketId, Option<usize>>,
     pub roaming: Roaming,
     next_id: u16,
-    will: Option<usize>,
     /// Pings sent and answered on this link.
     pings: (u64, u64),
 }
@@ -114,7 +113,6 @@ impl Client {
             received: BTreeMap::new(),
             roaming: Roaming::default(),
             next_id: 0,
-            will: None,
             pings: (0, 0),
         }
     }
@@ -156,7 +154,6 @@ impl Client {
             self.forget_session(at, history);
         }
         self.pings = (0, 0);
-        self.will = will;
         self.link = Some(Link {
             decoder: Decoder::for_client(self.profile.version, PACKET_BYTES_MAX),
             input: Vec::new(),
@@ -201,14 +198,8 @@ impl Client {
     /// The bytes of DISCONNECT.
     pub fn disconnect_bytes(&mut self, at: Micros) -> Vec<u8> {
         let bytes = self.encode(&Packet::Disconnect(Box::default()));
-        self.will = None;
         self.disconnected(at);
         bytes
-    }
-
-    /// The will to be published if this connection breaks.
-    pub fn will(&self) -> Option<usize> {
-        self.will
     }
 
     pub fn ping(&mut self) -> Vec<u8> {

@@ -80,7 +80,6 @@ pub struct Faults {
     /// Nodes that crash as soon as they acknowledge something.
     pub crash_at_ack: BTreeSet<usize>,
     pub slow_disks: BTreeSet<usize>,
-    pub tight_disks: BTreeSet<usize>,
     /// With whether the disk still syncs.
     pub full_disks: BTreeMap<usize, bool>,
     /// The nodes that stand still, with the events that wait for them and their times.
@@ -116,7 +115,6 @@ impl Faults {
             stalled: BTreeMap::new(),
             crash_at_ack: BTreeSet::new(),
             slow_disks: BTreeSet::new(),
-            tight_disks: BTreeSet::new(),
             clocks_ahead: BTreeMap::new(),
             stamps_ahead: BTreeSet::new(),
         }
@@ -239,13 +237,11 @@ impl World {
             Kind::TightDisk => {
                 self.history.fault(at, "tight disk", || format!("{node} for {lasts} us"));
                 self.nodes[node].disk.be_tight(true);
-                self.faults.tight_disks.insert(node);
                 self.begin_fault(Fault::SlowDisk { node, millis: 0 }, Some(lasts));
                 self.clock.after(lasts, Happening::Undo(Undo::TightDisk, node));
             }
             Kind::SlowClient => {
                 self.history.fault(at, "slow client", || format!("client-{client} for {lasts} us"));
-                self.history.calm.disturb(at, at + lasts);
                 self.clients[client].record.pauses.push((at, at + lasts));
                 let home = self.clients[client].profile.node;
                 self.nodes[home].set_slow(client, true);
@@ -295,10 +291,7 @@ impl World {
     pub(crate) fn undo(&mut self, what: Undo, index: usize) {
         match what {
             Undo::SlowDisk => drop(self.faults.slow_disks.remove(&index)),
-            Undo::TightDisk => {
-                self.faults.tight_disks.remove(&index);
-                self.nodes[index].disk.be_tight(false);
-            }
+            Undo::TightDisk => self.nodes[index].disk.be_tight(false),
             Undo::ClockAhead => self.set_clock_right(index),
             Undo::ClockUnnoticed(step_ms) => {
                 _ = self.at(index, |node, now| node.clock_set(step_ms, now))
@@ -356,7 +349,6 @@ impl World {
         self.history.step(at, &[30], || "---- everything is healed".to_owned());
         self.faults.crash_at_ack.clear();
         self.faults.slow_disks.clear();
-        self.faults.tight_disks.clear();
         self.heal_leaves();
         for node in 0..self.nodes.len() {
             self.nodes[node].disk.be_tight(false);
@@ -410,14 +402,8 @@ impl World {
 
     pub(crate) fn handle_process_end(&mut self, node: usize, is_crash: bool) {
         let at = self.clock.now();
-        if self.is_member(node) {
-            self.history.calm.disturb(at, at);
-        }
         self.note_process_ended(node);
         self.faults.full_disks.remove(&node);
-        for lost in self.wills_unsynced.extract_if(.., |will| will.node == node) {
-            self.wills_off.remove(&lost.will);
-        }
         for other in self.topology.peers_of(node) {
             self.break_link(node, other);
             self.network.direction(node, other).sender = crate::network::End::Down;
@@ -465,11 +451,10 @@ impl World {
         }
         let (at, link) = (self.clock.now(), (client, self.clients[client].link_number));
         self.history.fault(at, "client leaves", || format!("client-{client}"));
-        self.note_ended(link, true);
-        let will = self.clients[client].will();
         let bytes = self.clients[client].disconnect_bytes(at);
-        self.send_to_node(link, bytes, will);
+        self.send_to_node(link, bytes);
         let due = self.wires.get(&link).map_or(at, |wire| wire.to_node);
+        self.note_ended(link, Some(due));
         self.clock.at(due, Happening::LostAtNode(link, true));
         self.plan_connect(client, delay);
     }

@@ -7,9 +7,7 @@ use outpost_chaos::timeline::Timeline;
 use outpost_model::QoS;
 
 use crate::clock::Micros;
-use crate::maintain::calm::Calm;
 use crate::maintain::connections::{Connection, Seen};
-use crate::maintain::destroyed::Destroyed;
 use crate::node::Link;
 use crate::tally::Tally;
 
@@ -85,8 +83,6 @@ pub struct Subscribed {
     pub filter: String,
     /// QoS asked for.
     pub qos: QoS,
-    /// The session outlives its connection.
-    pub durable: bool,
     /// SUBSCRIBE was sent.
     pub asked: Micros,
     /// SUBACK arrived.
@@ -121,15 +117,17 @@ pub struct History {
     pub timeline: Timeline,
     /// In a script: since when all nodes have had all subscriptions.
     pub warm_since: Micros,
-    /// An operator stops and drains nodes. The next five records are used only then.
+    /// An operator stops and drains nodes. The next four records are used only then.
     pub has_maintenance: bool,
     pub connections: BTreeMap<Link, Connection>,
     /// In order of arrival.
     pub seen: Vec<Seen>,
-    pub destroyed: Vec<Destroyed>,
+    /// When the operator ran `cluster forget`: (forgotten node, time).
+    pub forgets: Vec<(usize, Micros)>,
     /// When a node with an empty disk took the place of another: (node, time).
     pub replacements: Vec<(usize, Micros)>,
-    pub calm: Calm,
+    /// A fault has struck a member. A stop in its turn does not count.
+    pub has_accident: bool,
     /// Found during the run.
     pub violations: Vec<String>,
     pub tally: Tally,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use outpost_chaos::judge::{self, Violation};
+use outpost_chaos::judge::{Terms, Violation};
 use outpost_chaos::record::{
     self, Answer, Arrival, Final, Kind, Record, Sent, Stream, StreamIndex, only,
 };
@@ -26,9 +26,11 @@ const REROUTE: Micros = 5 * SECOND;
 type Places = Vec<Option<(StreamIndex, u32)>>;
 
 impl World {
-    /// Judges a run that has come to rest.
-    pub(crate) fn judge(&mut self) {
-        let verdict = judge::contract(&self.scenario(), &self.history.timeline, &self.record());
+    /// Judges a run that has come to rest. Returns the result of `further` checks, which take their excuses from the same terms.
+    pub(crate) fn judge<T>(&mut self, further: impl FnOnce(&Self, &Terms) -> T) -> T {
+        let (scenario, record) = (self.scenario(), self.record());
+        let terms = Terms::new(&scenario, &self.history.timeline, &record);
+        let (verdict, found) = (terms.verdict(), further(self, &terms));
         for it in &self.history.timeline.episodes {
             self.history.print(self.clock.now(), || {
                 format!(
@@ -45,6 +47,7 @@ impl World {
                 messages[..messages.len().min(2)].join("; ")
             ));
         }
+        found
     }
 
     fn scenario(&self) -> Scenario {
@@ -99,6 +102,9 @@ impl World {
 
     fn streams(&self) -> (Vec<Stream>, Places) {
         let (mut streams, mut indexes) = (Vec::new(), BTreeMap::new());
+        let connections = self.history.connections.values();
+        let wills: BTreeMap<_, _> =
+            connections.filter_map(|it| Some((it.will?, it.broken()?))).collect();
         let place = |(label, publish): (usize, &Published)| {
             let write = self.history.shadow_writes.get(&label);
             let kind = match write {
@@ -108,6 +114,7 @@ impl World {
                 None => Kind::Plain,
             };
             let first = publish.transmissions.first()?;
+            let due = wills.get(&label).filter(|_| kind == Kind::Will && publish.qos as u8 > 0);
             let audience = (0..self.nodes.len())
                 .filter(|node| self.is_meant_for(publish, *node))
                 .map(only)
@@ -129,10 +136,11 @@ impl World {
                 removes: publish.clears,
                 qos: publish.qos as u8,
                 expires: publish.expiry_s.is_some(),
-                at: first.at,
+                at: due.map_or(first.at, |it| it.0),
                 answer: publish
                     .acked
                     .or(write.and_then(|it| it.accepted))
+                    .or(due.map(|it| it.1))
                     .map_or(Answer::None, Answer::Acknowledged),
             });
             Some((index, stream.sent.len() as u32 - 1))

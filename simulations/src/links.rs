@@ -9,7 +9,7 @@ use crate::history::Transmission;
 use crate::network::{Carried, End};
 use crate::node::{Link, PeerState};
 use crate::workload::shared_filters_of;
-use crate::world::{Happening, Stage, UnsyncedWill, Wire, World};
+use crate::world::{Happening, Stage, Wire, World};
 
 /// A link over which nothing passes in one direction for this long breaks.
 pub const IDLE_TIMEOUT: Micros = 3 * SECOND;
@@ -89,9 +89,6 @@ impl World {
             return;
         }
         self.pairs.insert(pair(a, b), 0);
-        if self.is_member(a.max(b)) {
-            self.history.calm.disturb(self.clock.now(), self.clock.now());
-        }
         self.network.lose(a, b);
         for (node, peer) in [(a, b), (b, a)] {
             let delay = self.net_random.range(0, 300 * MS);
@@ -269,7 +266,7 @@ impl World {
         let due = at + self.net_random.range(100, 3 * MS);
         self.wires.insert(link, Wire { node, to_node: due, to_client: due, ..Wire::default() });
         self.clock.at(due, Happening::Accept(link));
-        self.send_to_node(link, bytes, None);
+        self.send_to_node(link, bytes);
         let keep_alive_s = u64::from(self.clients[client].profile.keep_alive_s);
         if keep_alive_s > 0 {
             self.clock.after(keep_alive_s * SECOND / 2, Happening::Ping(link));
@@ -286,7 +283,7 @@ impl World {
         self.nodes[node].accept(link, now);
     }
 
-    pub(crate) fn send_to_node(&mut self, link: Link, bytes: Vec<u8>, calls_off: Option<usize>) {
+    pub(crate) fn send_to_node(&mut self, link: Link, bytes: Vec<u8>) {
         if bytes.is_empty() {
             return;
         }
@@ -295,10 +292,10 @@ impl World {
         let Some(wire) = self.wires.get_mut(&link) else { return };
         wire.to_node = wire.to_node.max(at + delay);
         let due = wire.to_node;
-        self.clock.at(due, Happening::ToNode(link, bytes, calls_off));
+        self.clock.at(due, Happening::ToNode(link, bytes));
     }
 
-    pub(crate) fn arrive_at_node(&mut self, link: Link, bytes: &[u8], calls_off: Option<usize>) {
+    pub(crate) fn arrive_at_node(&mut self, link: Link, bytes: &[u8]) {
         let Some(wire) = self.wires.get(&link).filter(|wire| !wire.cut_to_node) else { return };
         let node = wire.node;
         if !self.nodes[node].is_up() {
@@ -309,19 +306,7 @@ impl World {
             format!("client-{} -> node {node} {}", link.0, text_of(bytes))
         });
         self.history.bytes(bytes);
-        let now = self.now_at(node);
-        // The client's next CONNECT may overtake its DISCONNECT. Then one broker publishes the will too.
-        let mut later = self.history.connections.range((link.0, link.1 + 1)..=(link.0, u64::MAX));
-        let is_overtaken = later.any(|(_, connection)| connection.node == node);
-        // A drain may have closed the connection in this very turn.
-        let is_open =
-            calls_off.is_some() && self.nodes[node].is_connected(&self.clients[link.0].name(), now);
-        let is_read = self.call(node, |node, now| node.receive(link, bytes, now)) == Some(true);
-        if is_read && is_open && !is_overtaken {
-            self.wills_off.extend(calls_off);
-            self.wills_unsynced.extend(calls_off.map(|will| UnsyncedWill { node, will, syncs: 0 }));
-        }
-        self.plan_turn(node);
+        self.at(node, |node, now| node.receive(link, bytes, now));
     }
 
     pub(crate) fn send_to_client(&mut self, link: Link, bytes: Vec<u8>) {
@@ -347,7 +332,7 @@ impl World {
         self.history.bytes(bytes);
         self.watch_client(client, bytes);
         let answer = self.clients[client].receive(bytes, at, &mut self.history);
-        self.send_to_node(link, answer, None);
+        self.send_to_node(link, answer);
         self.note_read(link);
         self.let_send(client);
     }
@@ -356,7 +341,7 @@ impl World {
         let at = self.clock.now();
         let bytes = self.clients[client].send(at, &mut self.history);
         let link = (client, self.clients[client].link_number);
-        self.send_to_node(link, bytes, None);
+        self.send_to_node(link, bytes);
     }
 
     pub(crate) fn lost_at_node(&mut self, link: Link, in_order: bool) {
@@ -377,7 +362,7 @@ impl World {
             format!("client-{client} lost its connection")
         });
         self.clients[client].disconnected(at);
-        self.note_ended(link, false);
+        self.note_ended(link, None);
         self.look_elsewhere(client);
         let most = if self.stage == Stage::Break { 3 * SECOND } else { 300 * MS };
         let delay = self.net_random.range(10 * MS, most);
@@ -392,7 +377,7 @@ impl World {
         let keep_alive_s = u64::from(self.clients[client].profile.keep_alive_s);
         if self.clients[client].is_welcomed() {
             let bytes = self.clients[client].ping();
-            self.send_to_node(link, bytes, None);
+            self.send_to_node(link, bytes);
         }
         self.clock.after(keep_alive_s * SECOND / 2, Happening::Ping(link));
     }

@@ -34,7 +34,7 @@ impl World {
             self.swap_with_next(way, message);
         }
         if self.mutant(Mutant::MoveLoses) && self.net_random.permille(100) {
-            part.kind = PartKind::Served { lost: 0, number: 0 };
+            part.kind = PartKind::Unsubscribed { filter: String::new() };
             Arc::make_mut(target).session = Some(record::encode(&part));
         }
     }

@@ -70,10 +70,6 @@ impl Network {
         }
     }
 
-    pub fn is_blocked(&self, at: Micros) -> bool {
-        self.directions.values().any(|direction| direction.blocked_until > at)
-    }
-
     pub fn is_quiet(&self) -> bool {
         self.directions.values().all(|d| d.lanes.iter().all(|lane| lane.frames.is_empty()))
     }

@@ -266,16 +266,14 @@ impl Node {
         }
     }
 
-    /// Returns whether all bytes were read at once.
-    pub fn receive(&mut self, link: Link, bytes: &[u8], now: Now) -> bool {
-        let Some(process) = self.process.as_mut() else { return false };
+    pub fn receive(&mut self, link: Link, bytes: &[u8], now: Now) {
+        let Some(process) = self.process.as_mut() else { return };
         process.queued.iter_mut().for_each(|queued| queued.receive(link, bytes));
-        let Some(conn) = process.by_link.get(&link).copied() else { return false };
+        let Some(conn) = process.by_link.get(&link).copied() else { return };
         if let Some(state) = process.conns.get_mut(&conn) {
             state.input.extend_from_slice(bytes);
         }
         process.feed(conn, now);
-        process.conns.get(&conn).is_none_or(|state| state.input.is_empty())
     }
 
     /// A client's connection is gone: reset, or closed in order after what was sent.
@@ -412,11 +410,6 @@ impl Node {
 
     pub fn has_session(&self, client_id: &str) -> bool {
         self.process.as_ref().is_some_and(|process| process.shard.queue(client_id).is_some())
-    }
-
-    pub fn is_connected(&self, client_id: &str, now: Now) -> bool {
-        let found = self.shard().and_then(|shard| shard.client(client_id, now));
-        found.is_some_and(|client| client.info.connection.is_some())
     }
 
     pub fn hub(&self) -> Option<&Hub> {

@@ -111,19 +111,6 @@ impl World {
         }
     }
 
-    pub(crate) fn record_stability(&mut self) {
-        let at = self.clock.now();
-        let is_broken = self.faults.slow_disks.iter().any(|node| self.is_member(*node))
-            || self.network.is_blocked(at)
-            || !self.is_connected()
-            || !self.faults.tight_disks.is_empty()
-            || self.members().iter().any(|node| !node.is_up());
-        // A node whose clock is far ahead gets no directory.
-        if is_broken || !self.faults.clocks_ahead.is_empty() {
-            self.history.calm.disturb(at, at);
-        }
-    }
-
     /// Whether the node a client is at is the only one that has its session.
     fn is_home(&self, client: usize) -> bool {
         let (home, name) = (self.clients[client].profile.node, self.clients[client].name());

@@ -41,7 +41,7 @@ impl World {
     /// Without `lasts`, the fault holds until [`World::end_faults`].
     pub(crate) fn begin_fault(&mut self, fault: Fault, lasts: Option<Micros>) -> &mut Episode {
         let began = self.clock.now();
-        self.note_accident(fault, began + lasts.unwrap_or(0));
+        self.note_accident(fault);
         let episodes = &mut self.history.timeline.episodes;
         episodes.push(Episode {
             fault,
@@ -64,14 +64,13 @@ impl World {
                 let at = self.clock.now()
                     + if is_stop(fault) && !episode.lost_data { RELINK } else { 0 };
                 episode.ended = Some(at);
-                self.note_accident(fault, at);
+                self.note_accident(fault);
             }
         }
     }
 
     /// The disk of a node is gone. The fault ends with the next start.
     pub(crate) fn begin_loss(&mut self, node: usize, backup: Option<Backup>) {
-        self.note_destroyed(node, backup);
         let fault =
             if backup.is_some() { Fault::Restore { node } } else { Fault::LoseDisk { node } };
         let episode = self.begin_fault(fault, None);
@@ -90,10 +89,10 @@ impl World {
         }
     }
 
-    fn note_accident(&mut self, fault: Fault, until: Micros) {
+    fn note_accident(&mut self, fault: Fault) {
         let (at, other) = (self.clock.now(), fault.path().and_then(|path| path.to));
         if at > 0 && !is_stop(fault) && self.is_member(fault.node().max(other.unwrap_or(0))) {
-            self.history.calm.note_accident(at, until);
+            self.history.has_accident = true;
         }
     }
 }

@@ -280,7 +280,6 @@ impl World {
             client,
             filter: filter.to_owned(),
             qos,
-            durable: self.clients[client].profile.durable,
             asked: Micros::MAX,
             granted: None,
             ended: None,

@@ -30,8 +30,6 @@ use crate::{Mutant, Options, checkers};
 const TICK: Micros = 20 * MS;
 /// Steps of one run for each node; more means something runs away.
 const STEPS_MAX: u64 = 1_000_000;
-/// Syncs until input is on disk: one may be running, and the batch may be refused as busy once.
-const SYNCS_OF_A_DISCONNECT: u8 = 3;
 
 #[derive(Debug)]
 pub enum Happening {
@@ -54,8 +52,8 @@ pub enum Happening {
     Connect(usize),
     /// Its connection reaches the node.
     Accept(Link),
-    /// Bytes reach the node, with the will that they cancel.
-    ToNode(Link, Vec<u8>, Option<usize>),
+    /// Bytes reach the node.
+    ToNode(Link, Vec<u8>),
     ToClient(Link, Vec<u8>),
     /// The node notices that the connection is gone, in order or not.
     LostAtNode(Link, bool),
@@ -112,15 +110,6 @@ pub struct Wire {
     pub cut_to_client: bool,
 }
 
-/// A cancelled will, perhaps cancelled only in memory.
-#[derive(Debug)]
-pub(crate) struct UnsyncedWill {
-    pub(crate) node: usize,
-    pub(crate) will: usize,
-    /// Of the node since then.
-    pub(crate) syncs: u8,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// Work under faults.
@@ -157,10 +146,6 @@ pub struct World {
     pub(crate) net_random: Random,
     pub(crate) disk_random: Random,
     pub(crate) stage: Stage,
-    /// Wills cancelled by a DISCONNECT that the node read.
-    pub(crate) wills_off: BTreeSet<usize>,
-    /// Cancelled wills that a crash may bring back, since DISCONNECT is not acknowledged.
-    pub(crate) wills_unsynced: Vec<UnsyncedWill>,
     /// The last version of a shadow's documents, by node and topic.
     pub(crate) versions: BTreeMap<(usize, String), u64>,
     pub(crate) quiet_looks: u32,
@@ -202,8 +187,6 @@ impl World {
             net_random: Random::new(seed, 1),
             disk_random: Random::new(seed, 2),
             stage: Stage::Break,
-            wills_off: BTreeSet::new(),
-            wills_unsynced: Vec::new(),
             versions: BTreeMap::new(),
             quiet_looks: 0,
             calm_rounds: 0,
@@ -287,7 +270,7 @@ impl World {
             Happening::Silent(a, b, number) => self.silent(a, b, number),
             Happening::Connect(client) => self.connect(client),
             Happening::Accept(link) => self.accept(link),
-            Happening::ToNode(link, bytes, will) => self.arrive_at_node(link, &bytes, will),
+            Happening::ToNode(link, bytes) => self.arrive_at_node(link, &bytes),
             Happening::ToClient(link, bytes) => self.arrive_at_client(link, &bytes),
             Happening::LostAtNode(link, in_order) => self.lost_at_node(link, in_order),
             Happening::LostAtClient(link) => self.lost_at_client(link),
@@ -359,6 +342,9 @@ impl World {
         self.end_faults(|it| {
             it.fault.ends_process() && it.fault.node() == node && !goes_on(it.fault)
         });
+        if self.is_member(node) {
+            self.maintenance.suspects.last_start = self.clock.now();
+        }
         self.nodes[node].logs_protocol = self.options.trace;
         self.nodes[node].start(random, now);
         self.nodes[node].mesh =
@@ -380,9 +366,6 @@ impl World {
             self.plan_turn(node);
         }
         self.clock.after(TICK, Happening::Tick(node));
-        if node == 0 && self.options.maintain {
-            self.record_stability();
-        }
     }
 
     /// Schedules the end of the turn a little later, as in the real thread.
@@ -501,10 +484,6 @@ impl World {
         });
         self.nodes[node].syncing = false;
         self.call(node, |node, now| node.synced(upto, now));
-        for will in self.wills_unsynced.iter_mut().filter(|will| will.node == node) {
-            will.syncs += 1;
-        }
-        self.wills_unsynced.retain(|will| will.syncs < SYNCS_OF_A_DISCONNECT);
         self.plan_turn(node);
         self.plan_sync(node);
     }

@@ -10,10 +10,10 @@ use outpost_simulations::{Mutant, Options, run};
 const MUTANT_SEEDS: u64 = 1_000;
 /// The search for a rare bug begins with the seed that showed it last, which only saves time. The test prints the seed of each bug.
 const SHOWN_BY: [(Mutant, u64); 5] = [
-    (Mutant::ShadowBeforeSync, 20),
+    (Mutant::ShadowBeforeSync, 39),
     (Mutant::ReceivedIdsLost, 36),
     (Mutant::StopIsSilent, 11),
-    (Mutant::WillsLost, 28),
+    (Mutant::WillsLost, 57),
     (Mutant::CloseOvertakes, 138),
 ];
 

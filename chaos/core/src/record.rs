@@ -128,7 +128,8 @@ pub enum Kind {
     /// Retained. Each attempt to connect has two numbers: an even one for "online", and the next one for the will. A will
     /// counts as sent and acknowledged at the end of its connection.
     Presence,
-    /// Wills that are not retained. Each counts as sent with its CONNECT, and has no answer.
+    /// Wills that are not retained. A will that is due counts as sent when the first end of its connection closes, and as
+    /// acknowledged when the node's end closes. Any other will counts as sent with its CONNECT, and has no answer.
     Will,
     Shadow,
     /// The signs of life of a [`Sensor`].

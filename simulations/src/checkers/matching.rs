@@ -1,4 +1,4 @@
-//! A delivery has the topic of its message and no higher QoS than was asked for. A cancelled will never arrives.
+//! A delivery has the topic of its message and no higher QoS than was asked for.
 
 use crate::history::Delivered;
 use crate::world::World;
@@ -15,9 +15,6 @@ pub fn check(world: &World) -> Vec<String> {
                 "CHANGED m{number} of {} reached client-{client} on {topic} with QoS {}",
                 publish.topic, *qos as u8
             ));
-        }
-        if world.wills_off.contains(number) {
-            found.push(format!("WILL m{number} reached client-{client} though it was called off"));
         }
     }
     found

@@ -17,7 +17,9 @@ use crate::world::World;
 const REPORTED_MAX: usize = 3;
 
 pub fn check(world: &mut World) {
-    world.judge();
+    let further = world.judge(|world, terms| {
+        [one_broker::check(world, terms), crate::leaves::judges::judge(world, terms)].concat()
+    });
     let checkers: [fn(&World) -> Vec<String>; 9] = [
         matching::check,
         retained::check,
@@ -30,11 +32,8 @@ pub fn check(world: &mut World) {
         crossings::check,
     ];
     let at = world.clock.now();
-    let of_one_broker = if world.options.maintain { &one_broker::CHECKERS[..] } else { &[] };
-    let mut all: Vec<_> =
-        checkers.iter().chain(of_one_broker).map(|checker| checker(world)).collect();
-    all.extend(crate::leaves::judges::judge(world));
-    for found in all {
+    let all = checkers.map(|checker| checker(world));
+    for found in all.into_iter().chain(further) {
         let more = found.len().saturating_sub(REPORTED_MAX);
         for text in found.into_iter().take(REPORTED_MAX) {
             world.history.violation(at, text);

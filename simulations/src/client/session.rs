@@ -17,8 +17,7 @@ impl Client {
 
     /// Whether two nodes or disks may have had its session, so that an exchange of QoS 2 may never end.
     pub fn may_hold_ids(&self, history: &History) -> bool {
-        history.has_lost_disk()
-            || (self.roaming.has_moved && !history.calm.is_before_accidents(Micros::MAX))
+        history.has_lost_disk() || (self.roaming.has_moved && history.has_accident)
     }
 
     pub fn repeat_refused(&mut self) {

@@ -13,10 +13,6 @@ impl World {
         [publish.client, receiver].map(|client| self.clients[client].profile.node)
     }
 
-    pub(crate) fn is_among_members(&self, publish: &Published, receiver: usize) -> bool {
-        self.ends(publish, receiver).into_iter().all(|node| self.is_member(node))
-    }
-
     /// Whether a message is meant for the clients of a node, and lives long enough. Retained messages reach the clients of leaves by
     /// replication too, and have a judge of their own.
     pub(crate) fn is_meant_for(&self, publish: &Published, to: usize) -> bool {

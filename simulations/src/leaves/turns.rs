@@ -54,7 +54,7 @@ pub fn run(seed: u64, messages: usize) -> Exchange {
         is_going = is_going && (turn % 3 == 2 || world.settle());
     }
     if is_going && world.settle_by_turns() && world.settle_by_turns() {
-        world.judge();
+        world.judge(|_, _| ());
     }
     let acknowledged = world.history.publishes.iter().filter(|it| it.acked.is_some()).count();
     let delivered = world.history.deliveries.len();

@@ -22,17 +22,6 @@ const SHRINKING_TAKES: Micros = 2 * SECOND;
 pub struct Watch {
     /// For each leaf whose share was ever wide at its hub: until when.
     wide_until: BTreeMap<usize, Micros>,
-    /// The forwarded requests to shadows: the receiving node, and the frame as text.
-    forwards: Vec<(usize, String)>,
-}
-
-impl Watch {
-    /// Whether a request for this thing was forwarded to `home`, or to any node for a thing without a home at a leaf.
-    pub fn was_forwarded(&self, thing: &str, home: Option<usize>) -> bool {
-        let quoted = format!("\"{thing}\"");
-        let is_to_home = |to: usize| home.is_none_or(|home| home == to);
-        self.forwards.iter().any(|(to, text)| is_to_home(*to) && text.contains(&quoted))
-    }
 }
 
 /// A frame as text. Frames of shadows are decoded.
@@ -72,13 +61,7 @@ impl World {
         }
         let mut text = String::from_utf8_lossy(bytes).into_owned();
         if let PeerFrame::Shadow(_) = frame {
-            let described = describe(frame);
-            text += &described;
-            if let Some(watch) =
-                self.leaves.watch.as_mut().filter(|_| described.starts_with("Forward"))
-            {
-                watch.forwards.push((to, described));
-            }
+            text += &describe(frame);
         }
         if !self.is_stolen(to) && text.contains(STOLEN) {
             self.violation(format!("STOLEN data goes from {from} to {to}: {}", describe(frame)));

@@ -29,13 +29,11 @@ pub struct Once {
     /// The numbers of the two messages.
     pub written: usize,
     pub removed: Option<usize>,
-    /// Two nodes may have executed the write, and the removal may have seen only one of the two copies.
-    pub is_doubled: bool,
 }
 
 impl Once {
     fn new(name: String, written: usize) -> Self {
-        Self { name, written, removed: None, is_doubled: false }
+        Self { name, written, removed: None }
     }
 }
 
@@ -49,7 +47,8 @@ pub struct Key {
     pub writer: usize,
     pub written: Micros,
     pub is_removed: bool,
-    pub remover: Option<usize>,
+    /// The node and the time.
+    pub removal: Option<(usize, Micros)>,
 }
 
 #[derive(Debug)]
@@ -231,7 +230,6 @@ impl Workload {
                 && hub.state_and_delta(&ShadowKey::classic(&once.name)).is_some()
         };
         let Some(once) = self.shadows.iter_mut().find(may_delete) else { return };
-        once.is_doubled = is_doubled(world, &once.name);
         let topic = format!("$aws/things/{}/shadow/delete", once.name);
         once.removed = Some(world.publish(
             Published::new(self.first_device + node, &topic, QoS::AtLeastOnce),
@@ -263,7 +261,7 @@ impl Workload {
                 writer: node,
                 written: world.clock.now(),
                 is_removed: false,
-                remover: None,
+                removal: None,
             });
         }
     }
@@ -276,7 +274,7 @@ impl Workload {
         };
         if let Some(key) = self.keys.iter_mut().filter(is_there).nth(self.random.index(3)) {
             key.is_removed = world.write_durably(node, &key.key, None);
-            key.remover = Some(node);
+            key.removal = Some((node, world.clock.now()));
         }
     }
 }
@@ -323,15 +321,6 @@ fn has_room(world: &World, device: usize) -> bool {
 /// The leaf that decides the requests to a shadow.
 pub fn home(world: &World, thing: &str) -> Option<usize> {
     world.topology.leaves().find(|leaf| Rights::of(world.name(*leaf), true).has_thing(thing))
-}
-
-/// Whether the one write of a shadow was sent to the home, and was also accepted by a node that got no answer. Such a node
-/// gives a version of its own slot instead of 1.
-fn is_doubled(world: &World, thing: &str) -> bool {
-    let key = ShadowKey::classic(thing);
-    let mut versions = world.nodes.iter().filter_map(|it| it.hub()?.version_and_home(&key));
-    versions.any(|(version, _)| version > 1)
-        && world.leaves.watch.as_ref().is_some_and(|it| it.was_forwarded(thing, home(world, thing)))
 }
 
 fn is_removable(world: &World, once: &Once) -> bool {

@@ -1,10 +1,9 @@
-//! The record of each connection, as its client and its node saw it. One broker would derive presence from this record.
+//! The record of each connection, as the two ends of its socket show it. One broker would derive presence from this record.
 
 use outpost_mqtt::packet::Version;
 
 use crate::clock::Micros;
 use crate::history::History;
-use crate::maintain::calm::TRANSIT;
 use crate::node::Link;
 use crate::world::{World, packets};
 
@@ -25,8 +24,8 @@ pub struct Connection {
     pub ended: Option<Micros>,
     /// The end, as the node saw it.
     pub closed: Option<Micros>,
-    /// The client sent DISCONNECT.
-    pub has_left: bool,
+    /// When the network brings the client's DISCONNECT to the node.
+    pub left: Option<Micros>,
     /// The reason code in the node's DISCONNECT.
     pub reason: Option<u8>,
     /// The node closed the connection, although the client used it and the operator left the node alone.
@@ -45,10 +44,10 @@ impl Connection {
         self.admitted.is_some() && self.closed.is_none()
     }
 
-    /// Whether both ends had the connection for the whole period.
-    pub fn covers(&self, from: Micros, to: Micros) -> bool {
-        self.welcomed.is_some_and(|welcomed| welcomed <= from)
-            && [self.ended, self.closed].into_iter().flatten().all(|end| end > to)
+    /// For an accepted connection without a DISCONNECT: when its first end closed, and when the node's end did.
+    pub fn broken(&self) -> Option<(Micros, Micros)> {
+        let (welcomed, closed) = (self.welcomed?, self.closed.filter(|_| self.left.is_none())?);
+        Some((self.ended.unwrap_or(closed).min(closed).max(welcomed), closed.max(welcomed)))
     }
 }
 
@@ -73,12 +72,8 @@ impl History {
         self.connections.range((client, 0)..(client + 1, 0))
     }
 
-    /// Whether the node of a connection knew all earlier connections of the client, so that no clock decides their order.
-    pub fn is_clearly_last(&self, link: Link) -> bool {
-        let this = &self.connections[&link];
-        let mut earlier = self.connections.range((link.0, 0)..link).map(|(_, earlier)| earlier);
-        self.calm.covers(this.began, this.began)
-            && earlier.all(|earlier| earlier.began + TRANSIT < this.began)
+    pub fn connections_before(&self, link: Link) -> impl Iterator<Item = &Connection> {
+        self.connections.range((link.0, 0)..link).map(|(_, earlier)| earlier)
     }
 }
 
@@ -115,9 +110,9 @@ impl World {
         self.send_replies();
     }
 
-    pub(crate) fn note_ended(&mut self, link: Link, has_left: bool) {
+    pub(crate) fn note_ended(&mut self, link: Link, left: Option<Micros>) {
         if let Some(connection) = self.history.connections.get_mut(&link) {
-            (connection.ended, connection.has_left) = (Some(self.clock.now()), has_left);
+            (connection.ended, connection.left) = (Some(self.clock.now()), left);
         }
     }
 

@@ -3,12 +3,10 @@
 //!
 //! ```text
 //!  operator ─▶ nodes ◀─ devices, watchers, requests
-//!                └─▶ connections, calm periods, destroyed disks ─▶ checkers::one_broker
+//!                └─▶ connections ─▶ checkers::one_broker
 //! ```
 
-pub mod calm;
 pub mod connections;
-pub mod destroyed;
 mod devices;
 mod operator;
 
@@ -87,7 +85,7 @@ impl World {
         }
     }
 
-    /// Whether the operator has finished, and the last inspection of the calm cluster has found nothing.
+    /// Whether the operator has finished, and the last inspection has found nothing new.
     pub(crate) fn is_maintained(&self) -> bool {
         !self.options.maintain
             || (self.maintenance.operator.is_idle() && self.maintenance.suspects.is_clear())

@@ -17,6 +17,7 @@ use crate::Mutant;
 use crate::clock::{MS, Micros, SECOND};
 use crate::node::Link;
 use crate::random::Random;
+use crate::schedule::RELINK;
 use crate::world::{Happening, Stage, World};
 
 /// How often the operator looks at the node.
@@ -142,15 +143,15 @@ impl World {
     pub(crate) fn order(&mut self, operation: Operation, node: usize) {
         let at = self.clock.now();
         // The nodes have met each other before the operator begins.
-        if !self.is_healthy(node)
-            || !self.faults.stalled.is_empty()
-            || self.history.calm.replicated_until(at) == 0
-        {
+        let episodes = self.history.timeline.episodes.iter();
+        let faults = episodes.filter(|it| it.began > 0 && self.is_member(it.fault.node()));
+        let calm_until = faults.map(|it| it.began).min().unwrap_or(at);
+        if !self.is_healthy(node) || !self.faults.stalled.is_empty() || calm_until <= RELINK {
             return;
         }
         let mut episodes = self.history.timeline.episodes.iter();
         if episodes.any(|it| it.fault.ends_process() && it.ended.is_none_or(|end| end >= at)) {
-            self.history.calm.note_accident(at, at); // the stops overlap
+            self.history.has_accident = true; // the stops overlap
         }
         for client in self.clients.iter_mut().filter(|it| it.profile.node == node) {
             client.roaming.has_moved = true;
@@ -163,7 +164,7 @@ impl World {
                 (Step::Draining { boot: self.nodes[node].boot }, POLL)
             }
             // A leave would wait for the messages that are held for the clients of a lost disk, up to a day.
-            Operation::Leave if !self.history.destroyed.is_empty() => self.begin_stop(node),
+            Operation::Leave if self.history.has_lost_disk() => self.begin_stop(node),
             // The sites of a hub depend on its disk.
             Operation::Leave | Operation::Destroy if self.topology.is_hub(node) => {
                 self.begin_stop(node)
@@ -264,9 +265,8 @@ impl World {
             self.exit(node);
             self.nodes[node].is_retired = true;
             if force {
-                self.note_destroyed(node, None);
                 self.end_faults(|it| it.lost_data && it.fault.node() == node);
-                self.history.calm.note_accident(self.clock.now(), self.clock.now());
+                self.history.has_accident = true;
             }
             return if is_early || force {
                 (Step::Forgetting, LINKS_END)
@@ -306,9 +306,7 @@ impl World {
         }
         self.history.fault(at, "forget", || format!("node {node}, at node {other}"));
         self.maintenance.operator.orders.push((id, other));
-        if let Some(destroyed) = self.history.destroyed.iter_mut().rfind(|it| it.node == node) {
-            destroyed.forgotten.get_or_insert(at);
-        }
+        self.history.forgets.push((node, at));
         self.plan_replacement()
     }
 

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use outpost_model::counted;
 
 use super::case::{Case, Message, time};
+use super::faults::{CONTACT, span};
 use super::missing::Drops;
 use super::owed::{Debt, Delivery, Term};
 use super::{Check, Excuse, MESSAGES_LISTED_MAX, Step, Verdict, Violation};
-use crate::record::{Arrival, ClientIndex, Kind, Sent, Stream};
+use crate::record::{Arrival, ClientIndex, Kind, Sent, Stream, only};
 use crate::timeline::Micros;
 
 /// One stream at one subscriber.
@@ -195,6 +196,7 @@ impl Flow<'_> {
             let excuse = match delivery.debt() {
                 Debt::None => continue,
                 Debt::Excused(excuse) => Some(excuse),
+                Debt::Owed if self.stream.kind == Kind::Will => self.excuse_yield(message.sent),
                 Debt::Owed => any_later
                     .filter(|_| message.is_will)
                     .and_then(|at| self.excuse_will(&delivery, at)),
@@ -280,6 +282,24 @@ impl Flow<'_> {
             .faults
             .disturb(delivery.nodes(until) | device, life)
             .then_some(Excuse::DuringFault)
+    }
+
+    /// The same for a will without a status. Its client has sent another CONNECT before the will was due, or before a fault was over.
+    fn excuse_yield(&self, will: &Sent) -> Option<Excuse> {
+        let (faults, client) = (&self.case.faults, &self.case.record.clients[will.client as usize]);
+        let (due, since) = (will.acknowledged()?, client.connection_at(will.at)?.asked);
+        let visits = client.connections.iter().chain(&client.attempts);
+        visits.filter(|it| it.asked > since).find_map(|next| {
+            let nodes = only(will.node()) | only(next.node);
+            let during = span(will.at, due.saturating_add(CONTACT));
+            let is_takeover = next.asked <= due && !nodes.is_power_of_two();
+            if faults.lasting(nodes, during).is_some_and(|fault| next.asked <= fault.until)
+                || (is_takeover && faults.were_apart(nodes, span(next.asked, next.asked)))
+            {
+                return Some(Excuse::DuringFault);
+            }
+            (is_takeover && faults.clock_error(during) > 0).then_some(Excuse::Clocks)
+        })
     }
 
     fn wrong(

@@ -114,6 +114,11 @@ impl<'a> Faults<'a> {
         self.touching(nodes).any(|it| it.lasts.meets(during))
     }
 
+    /// The same, but only until the nodes have dialled again.
+    pub fn hinder(&self, nodes: Nodes, during: Span) -> bool {
+        self.touching(nodes).any(|it| it.parts.meets(during))
+    }
+
     pub fn were_apart(&self, nodes: Nodes, during: Span) -> bool {
         !nodes.is_power_of_two() && self.parting(nodes).any(|it| it.parts.meets(during))
     }

@@ -20,6 +20,7 @@ mod plants;
 mod service;
 mod sessions;
 mod sink;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -30,6 +31,7 @@ use case::Case;
 pub use excuses::Excuse;
 pub use faults::{AFTERMATH, BACKLOG_PER_MESSAGE, CONTACT};
 pub use plants::Plant;
+pub use terms::Terms;
 pub use verdict::{
     Check, Coverage, Excused, MESSAGES_LISTED_MAX, Outcome, Step, VIOLATIONS_LISTED_MAX, Verdict,
     Violation,
@@ -88,11 +90,6 @@ pub fn so_far(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verd
     verdict.violations.retain(|it| is_certain(it.check));
     verdict.steps.clear();
     verdict
-}
-
-/// Judges the lines of the contract. The further checks of [`judge`] need the clients of the lab.
-pub fn contract(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verdict {
-    lines(&Case::new(scenario, timeline, record))
 }
 
 fn lines(case: &Case) -> Verdict {

@@ -2,18 +2,26 @@
 
 use std::collections::BTreeMap;
 
+use outpost_chaos::judge::Terms;
 use outpost_mqtt::packet::ReasonCode;
 
+use super::{TRANSIT, has_paused};
 use crate::clock::Micros;
+use crate::node::Link;
 use crate::world::World;
 
 /// A calm cluster does not close the last connection of a client, also not when a drain claims the session.
-pub(super) fn check_kicks(world: &World) -> Vec<String> {
+pub(super) fn check_kicks(world: &World, terms: &Terms) -> Vec<String> {
     let history = &world.history;
     let mut found = Vec::new();
     for (link, connection) in history.connections.iter().filter(|(_, c)| c.is_kicked) {
         let closed = connection.closed.unwrap_or(Micros::MAX);
-        if history.is_clearly_last(*link) && history.calm.covers(connection.began, closed) {
+        // An unanswered CONNECT may take effect later, and the clocks may order two quick ones.
+        let may_be_older = history.connections_before(*link).any(|it| {
+            connection.began <= it.began + TRANSIT
+                && (it.welcomed.is_none() || terms.clocks_decide(it.began, connection.began))
+        });
+        if !may_be_older && !terms.fault_lasts(closed) && !has_paused(world, link.0, closed) {
             found.push(format!(
                 "KICKED client-{} from node {} at {closed}, with reason {:x?}",
                 link.0, connection.node, connection.reason
@@ -41,14 +49,33 @@ pub(super) fn check_stops(world: &World) -> Vec<String> {
         .collect()
 }
 
-/// No will is delivered while its node has the connection.
-pub(super) fn check_early_wills(world: &World) -> Vec<String> {
-    let connections = world.history.connections.values();
-    let closed: BTreeMap<usize, Option<Micros>> =
-        connections.filter_map(|c| Some((c.will?, c.closed))).collect();
-    let deliveries = world.history.deliveries.iter();
-    deliveries
-        .filter(|d| closed.get(&d.number).is_some_and(|at| at.is_none_or(|at| at > d.at)))
-        .map(|d| format!("EARLY WILL m{} reached client-{} at {}", d.number, d.client, d.at))
-        .collect()
+/// No will is delivered while its node has the connection, or after a DISCONNECT.
+pub(super) fn check_wills(world: &World, terms: &Terms) -> Vec<String> {
+    let connections = &world.history.connections;
+    let links: BTreeMap<usize, Link> =
+        connections.iter().filter_map(|(link, it)| Some((it.will?, *link))).collect();
+    let mut found = Vec::new();
+    for it in &world.history.deliveries {
+        let sign = match links.get(&it.number) {
+            Some(link) if connections[link].closed.is_none_or(|at| at > it.at) => "EARLY",
+            Some(link) if is_cancelled(world, terms, *link) => "CANCELLED",
+            _ => continue,
+        };
+        found.push(format!("{sign} WILL m{} reached client-{} at {}", it.number, it.client, it.at));
+    }
+    found
+}
+
+/// Whether a DISCONNECT must have taken effect. It has no answer, so a fault or the client's next CONNECT may come first.
+pub(super) fn is_cancelled(world: &World, terms: &Terms, link: Link) -> bool {
+    let connections = &world.history.connections;
+    let (this, next) = (&connections[&link], connections.get(&(link.0, link.1 + 1)));
+    this.left.is_some_and(|at| {
+        this.closed >= Some(at)
+            && next.is_none_or(|next| next.began > at)
+            && !has_paused(world, link.0, at)
+            && !terms.is_hindered(this.node, at, at + TRANSIT)
+            && terms.exposing(this.node, at, at).is_none()
+            && !terms.is_rolled_back(at, terms.contact(this.node, at))
+    })
 }

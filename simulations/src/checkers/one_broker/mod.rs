@@ -1,78 +1,107 @@
 //! The comparison with one broker, in runs with `--maintain`.
 //!
-//! States are inspected during the run, whenever the cluster is calm. A difference is a violation once it has lasted for
-//! [`TRANSIT`]. Wills and the ends of connections are checked after the run.
+//! States are inspected during the run. After the run, a difference is a violation if it has lasted for [`TRANSIT`] without an
+//! excuse. Excuses follow from the judge's [`Terms`] and from the sockets of clients, and never from the state of a node.
 
 mod ends;
 mod presence;
-mod subscribed;
 mod watchers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crate::clock::{MS, Micros};
-use crate::maintain::calm::TRANSIT;
+use outpost_chaos::judge::{CONTACT, Terms};
+
+use crate::clock::{MS, Micros, SECOND};
+use crate::node::Link;
 use crate::world::{Happening, World};
 
+/// Time in which a change reaches every node and client while no fault lasts.
+const TRANSIT: Micros = SECOND;
 const INSPECTION_EVERY: Micros = 500 * MS;
 
-/// The checkers for the end of a run.
-pub(super) const CHECKERS: [fn(&World) -> Vec<String>; 5] = [
-    ends::check_kicks,
-    ends::check_stops,
-    ends::check_early_wills,
-    subscribed::check_wills,
-    watchers::check_repeats,
-];
-
-/// The differences from one broker that the last inspection found.
+/// The differences from one broker, each with the times of the inspections that have found it.
 #[derive(Debug, Default)]
 pub struct Suspects {
-    /// When each difference was first seen.
-    since: BTreeMap<String, Micros>,
-    reported: BTreeSet<String>,
-    was_calm: bool,
+    seen: BTreeMap<(String, Subject), Vec<Micros>>,
+    /// When a member has last started.
+    pub(crate) last_start: Micros,
+    is_clear: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Connections,
+    /// The status after this connection.
+    Status(Link),
+    /// A watcher, and the time at which the value that it lacks was sent.
+    Watcher(usize, Micros),
 }
 
 impl Suspects {
+    /// Whether the last inspection has found no difference that is too young to be judged.
     pub fn is_clear(&self) -> bool {
-        self.was_calm && self.since.is_empty()
-    }
-
-    /// Takes the result of an inspection, and returns the differences that have lasted too long.
-    fn update(&mut self, found: Vec<String>, at: Micros) -> Vec<String> {
-        let before = std::mem::take(&mut self.since);
-        let mut lasting = Vec::new();
-        for text in found {
-            let since = before.get(&text).copied().unwrap_or(at);
-            if self.reported.contains(&text) {
-                continue;
-            }
-            if at - since >= TRANSIT {
-                self.reported.insert(text.clone());
-                lasting.push(text);
-            } else {
-                self.since.insert(text, since);
-            }
-        }
-        lasting
+        self.is_clear
     }
 }
 
 pub fn inspect(world: &mut World) {
     let at = world.clock.now();
-    let is_calm = world.history.calm.covers(at, at);
-    let mut found = Vec::new();
-    if is_calm {
-        found.extend(presence::inspect_connections(world));
-        found.extend(presence::inspect_status(world));
-        found.extend(watchers::inspect(world));
-    }
-    world.maintenance.suspects.was_calm = is_calm;
-    for text in world.maintenance.suspects.update(found, at) {
-        world.history.violation(at, text);
+    let is_whole = world.members().iter().all(crate::node::Node::is_up)
+        && world.maintenance.suspects.last_start + CONTACT <= at;
+    world.maintenance.suspects.is_clear = is_whole;
+    if is_whole {
+        let all = [presence::inspect_connections, presence::inspect_status, watchers::inspect];
+        for difference in all.map(|inspect| inspect(world)).into_iter().flatten() {
+            let suspects = &mut world.maintenance.suspects;
+            let times = suspects.seen.entry(difference).or_default();
+            times.push(at);
+            suspects.is_clear &= times[0] + TRANSIT <= at;
+        }
     }
     world.clock.after(INSPECTION_EVERY, Happening::Inspect);
+}
+
+/// The violations of each kind.
+pub(super) fn check(world: &World, terms: &Terms) -> Vec<Vec<String>> {
+    vec![
+        check_differences(world, terms),
+        ends::check_kicks(world, terms),
+        ends::check_stops(world),
+        ends::check_wills(world, terms),
+        watchers::check_repeats(world),
+    ]
+}
+
+fn check_differences(world: &World, terms: &Terms) -> Vec<String> {
+    let mut found = Vec::new();
+    for ((text, subject), times) in &world.maintenance.suspects.seen {
+        let is_excused = |at: Micros| {
+            terms.fault_lasts(at)
+                || match *subject {
+                    Subject::Connections => false,
+                    Subject::Status(link) => presence::is_open_question(world, terms, link, at),
+                    Subject::Watcher(client, sent) => {
+                        has_paused(world, client, at)
+                            || (world.clients[client].profile.durable
+                                && terms.limits_session(client, sent, at))
+                    }
+                }
+        };
+        found.extend(lasting(times, is_excused).map(|at| format!("{text}, since {at}")));
+    }
+    found
+}
+
+/// The first time from which each inspection within [`TRANSIT`] has found a difference without an excuse.
+fn lasting(times: &[Micros], is_excused: impl Fn(Micros) -> bool) -> Option<Micros> {
+    let last = (TRANSIT / INSPECTION_EVERY) as usize;
+    let mut unbroken = times.windows(last + 1).filter(|it| it[last] - it[0] <= TRANSIT);
+    unbroken.find(|it| !it.iter().any(|at| is_excused(*at))).map(|it| it[0])
+}
+
+/// Whether a client does not read, or has only just begun again.
+fn has_paused(world: &World, client: usize, at: Micros) -> bool {
+    world.clients[client].record.pauses.iter().any(|it| (it.0..=it.1 + TRANSIT).contains(&at))
 }
 
 #[cfg(test)]

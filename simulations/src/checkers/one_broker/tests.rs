@@ -8,53 +8,63 @@ use crate::history::History;
 const SEEDS_MAX: u64 = 200;
 
 #[test]
-fn only_a_lasting_difference_is_reported_and_only_once() {
-    let mut suspects = Suspects::default();
-    let found = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
-    assert!(suspects.update(found(&["stays", "passes"]), 0).is_empty());
-    assert!(suspects.update(found(&["stays"]), TRANSIT / 2).is_empty());
-    assert_eq!(suspects.update(found(&["stays", "passes"]), TRANSIT), ["stays"]);
-    assert!(suspects.update(found(&["stays"]), 3 * TRANSIT).is_empty());
+fn only_a_difference_that_lasts_without_an_excuse_is_reported() {
+    let times = [0, 1, 3, 4, 5, 6].map(|it| it * INSPECTION_EVERY);
+    assert_eq!(lasting(&times[..4], |_| false), None);
+    assert_eq!(lasting(&times, |_| false), Some(times[2]));
+    assert_eq!(lasting(&times, |at| at == times[2]), Some(times[3]));
+    assert_eq!(lasting(&times, |at| at == times[3]), None);
 }
 
 #[test]
 fn a_missing_will_is_found() {
-    check(subscribed::check_wills, |history| history.deliveries.clear());
+    check("LOST", |history| history.deliveries.retain(|it| !it.topic.starts_with("will/")));
 }
 
 #[test]
 fn a_value_that_a_watcher_missed_is_found() {
-    check(watchers::inspect, |history| history.seen.clear());
+    check("STALE", |history| history.seen.clear());
 }
 
 #[test]
 fn a_value_that_a_watcher_got_twice_is_found() {
-    check(watchers::check_repeats, |history| {
+    check("REPEATED", |history| {
         history.seen = history.seen.iter().flat_map(|seen| [seen.clone(), seen.clone()]).collect();
     });
 }
 
 #[test]
 fn a_connection_that_was_closed_without_a_reason_is_found() {
-    check(ends::check_kicks, |history| {
+    check("KICKED", |history| {
         history.connections.values_mut().for_each(|connection| connection.is_kicked = true);
     });
 }
 
 #[test]
 fn the_will_of_an_open_connection_is_found() {
-    check(ends::check_early_wills, |history| {
+    check("EARLY WILL", |history| {
         history.connections.values_mut().for_each(|connection| connection.closed = None);
     });
 }
 
-fn check(checker: fn(&World) -> Vec<String>, falsify: impl Fn(&mut History)) {
+#[test]
+fn a_will_after_a_disconnect_is_found() {
+    check("CANCELLED WILL", |history| {
+        history.connections.values_mut().for_each(|it| it.left = it.closed);
+    });
+}
+
+fn check(sign: &str, falsify: impl Fn(&mut History)) {
     let is_found = |seed| {
         let mut world = World::new(seed, Options { maintain: true, ..Options::default() });
         world.run();
-        let was_sound = checker(&world).is_empty();
+        let was_sound = world.history.violations.is_empty();
         falsify(&mut world.history);
-        was_sound && !checker(&world).is_empty()
+        for _ in 0..=TRANSIT / INSPECTION_EVERY {
+            inspect(&mut world);
+        }
+        crate::checkers::check(&mut world);
+        was_sound && world.history.violations.iter().any(|it| it.starts_with(sign))
     };
     assert!((0..SEEDS_MAX).any(is_found));
 }

@@ -2,18 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
-use crate::client::Client;
+use super::Subject;
+use crate::clock::{Micros, SECOND};
 use crate::maintain::{WATCHED, status_topic};
 use crate::profile::Role;
 use crate::workload::RETAINED;
 use crate::world::World;
 
-pub(super) fn inspect(world: &World) -> Vec<String> {
+/// The contract does not cover QoS 0. Other nodes retain such a value after this time at most.
+const READINGS_WAIT: Micros = 10 * SECOND;
+
+pub(super) fn inspect(world: &World) -> Vec<(String, Subject)> {
     let with_role = |role| world.clients.iter().filter(move |client| client.profile.role == role);
     let mut found = Vec::new();
-    for watcher in with_role(Role::Watcher).filter(|watcher| has_missed_nothing(world, watcher)) {
+    for watcher in with_role(Role::Watcher).filter(|it| it.is_welcomed() && it.is_idle()) {
         let (client, node) = (watcher.profile.index, watcher.profile.node);
         let statuses = with_role(Role::Device).map(|device| status_topic(device.profile.index));
         // A persistent session misses QoS 0 while its client is away, and does not subscribe again.
@@ -27,24 +32,25 @@ pub(super) fn inspect(world: &World) -> Vec<String> {
             });
             let (seen, retained) =
                 (last.and_then(|seen| seen.number), world.retained_at(node, &topic));
-            if seen != retained {
-                found.push(format!(
+            if seen != retained && !is_new_reading(world, &topic, seen) {
+                let text = format!(
                     "STALE client-{client} saw {seen:?} last on {topic}, but its node {node} retains {retained:?}"
-                ));
+                );
+                let sent = retained.or(seen).and_then(|it| world.history.publishes[it].sent);
+                found.push((text, Subject::Watcher(client, sent.unwrap_or(0))));
             }
         }
     }
     found
 }
 
-/// Whether a watcher is connected and subscribed, with a session that has neither moved nor been lost.
-fn has_missed_nothing(world: &World, watcher: &Client) -> bool {
-    let is_intact = !watcher.roaming.has_moved && !world.history.has_lost_disk();
-    let last = world.history.connections_of(watcher.profile.index).next_back();
-    last.is_some_and(|(_, connection)| connection.is_open())
-        && watcher.is_welcomed()
-        && watcher.is_idle()
-        && (is_intact || !watcher.profile.durable)
+/// Whether a value, or a removal, was written with QoS 0 so recently that a watcher may be ahead of its node.
+fn is_new_reading(world: &World, topic: &str, value: Option<usize>) -> bool {
+    world.history.publishes.iter().enumerate().any(|(number, it)| {
+        value.map_or(it.clears, |value| value == number)
+            && (it.qos, it.topic.as_str()) == (QoS::AtMostOnce, topic)
+            && it.sent.is_some_and(|sent| world.clock.now() <= sent + READINGS_WAIT)
+    })
 }
 
 /// A retained message that was sent once does not arrive twice in a row on one connection.
@@ -58,9 +64,8 @@ pub(super) fn check_repeats(world: &World) -> Vec<String> {
         let Some(number) = news.filter(|_| before == Some(news)) else { continue };
         let (publish, watcher) = (&history.publishes[number], &world.clients[seen.link.0]);
         let has_moved = watcher.profile.durable && watcher.roaming.has_moved;
-        // Lines 5 and 10 of the contract allow these repeats.
-        let may_repeat = history.has_lost_disk()
-            || (publish.is_will && !history.calm.is_before_accidents(u64::MAX));
+        // Watchers have QoS 1, so the contract allows each repeat. These are the ones that have a reason.
+        let may_repeat = history.has_lost_disk() || (publish.is_will && history.has_accident);
         if publish.retain && publish.transmissions.len() == 1 && !has_moved && !may_repeat {
             found.push(format!(
                 "REPEATED m{number} on {} came twice to client-{}",

@@ -252,7 +252,7 @@ impl Run {
         self.world.nodes.iter_mut().flat_map(|node| &mut node.rules).for_each(Rules::flush);
         (0..MEMBERS).for_each(|member| self.world.plan_turn(member));
         if self.world.settle() {
-            self.world.judge();
+            self.world.judge(|_, _| ());
         }
         Outcome::of(self.world)
     }

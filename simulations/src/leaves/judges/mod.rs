@@ -4,6 +4,7 @@ mod state;
 
 use std::collections::BTreeSet;
 
+use outpost_chaos::judge::Terms;
 use outpost_model::QoS;
 
 use super::thief::STOLEN;
@@ -18,13 +19,13 @@ use crate::world::World;
 const EXPIRY_SLACK: Micros = 4 * SECOND;
 
 /// The violations of each promise. The judge of all runs has losses, repeats of QoS 2 and the order.
-pub fn judge(world: &World) -> Vec<Vec<String>> {
+pub fn judge(world: &World, terms: &Terms) -> Vec<Vec<String>> {
     let Some(workload) = &world.leaves.workload else { return Vec::new() };
     vec![
         deliveries(world),
-        state::retained(world, workload),
-        state::shadows(world, workload),
-        state::registry(world, workload),
+        state::retained(world, terms, workload),
+        state::shadows(world, terms, workload),
+        state::registry(world, terms, workload),
         disks(world, workload),
         members(world),
     ]

@@ -137,6 +137,19 @@ fn a_node_answers_a_connect_unless_it_stands_still_itself() {
     }
 }
 
+#[test]
+fn a_will_yields_only_to_a_connection_during_a_fault() {
+    for (fault, back, wrong) in [(isolate(A), 105, 0), (isolate(A), 140, 1), (isolate(C), 105, 1)] {
+        let mut run = Run::new();
+        let device = run.client("device", A, &[]);
+        run.client("subscriber", B, &["#"]);
+        run.stream("will", crate::record::Kind::Will, 1, &[(device, 100)]);
+        run.moves(device, B, back);
+        run.fault(fault, 95, 110);
+        run.expect(Check::Delivery, wrong, &[(Excuse::DuringFault, 1)][wrong as usize..]);
+    }
+}
+
 fn flow(arrived: &[u32]) -> Run {
     let mut run = Run::new();
     run.flow(A, B, 2);
