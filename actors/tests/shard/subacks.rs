@@ -2,12 +2,12 @@
 
 use outpost_actors::shard::{Event, SUBACKS_WAITING_MAX};
 use outpost_membership::frame::InterestSync;
-use outpost_membership::{Hello, PeerFrame};
+use outpost_membership::{Hello, Lane, PeerFrame};
 use outpost_model::{NodeId, QoS};
 use outpost_mqtt::packet::{Packet, Subscribe, SubscribeOptions, Unsubscribe};
 
 use crate::retained::retained;
-use crate::takeover::cluster;
+use crate::takeover::{cluster, cluster_with_client};
 use crate::world::{Client, World, fleeting, id, publish, v5};
 
 /// The default of `cluster.subscribe_wait_ms`.
@@ -33,6 +33,27 @@ fn a_message_published_at_any_node_after_the_suback_arrives() {
     }
     world.release_all_frames();
     assert_eq!(world.drain(receiver), ["x", "x"]);
+}
+
+#[test]
+fn an_earlier_node_forwards_no_message_that_was_published_after_the_unsuback() {
+    let (mut world, client) = forwarded_by_a_slow_node();
+    let sender = world.connect_to(0, fleeting("s"));
+    assert_eq!(unsubscribe_now(&mut world, client, 1), NONE);
+    world.release_events();
+    assert_eq!(answers(&mut world, client), [1]);
+    world.publish(sender, publish("t", "x", 1, 1));
+    assert_eq!(world.drain(client), [""; 0]);
+}
+
+#[test]
+fn a_silent_earlier_node_delays_only_one_unsuback() {
+    let (mut world, client) = forwarded_by_a_slow_node();
+    assert_eq!(unsubscribe_now(&mut world, client, 1), NONE);
+    world.skip(WAIT_MS);
+    assert_eq!(answers(&mut world, client), [1]);
+    assert!(world.logs.iter().any(|line| line.contains("a removed filter is not confirmed")));
+    assert_eq!(unsubscribe_now(&mut world, client, 2), [2]);
 }
 
 #[test]
@@ -236,4 +257,21 @@ fn answers(world: &mut World, client: Client) -> Vec<u16> {
         _ => None,
     };
     world.take(client).into_iter().filter_map(packet_id).collect()
+}
+
+/// A client of the filter `t` has moved from node 0 to node 1. An absent member keeps that move open.
+fn forwarded_by_a_slow_node() -> (World, Client) {
+    let (mut world, _) = cluster_with_client(3, "t", 1);
+    world.take_down(2);
+    let client = world.connect_to(1, v5("c"));
+    world.hold_lane(1, 0, Lane::Sync);
+    (world, client)
+}
+
+fn unsubscribe_now(world: &mut World, client: Client, number: u16) -> Vec<u16> {
+    let request =
+        Unsubscribe { packet_id: id(number), filters: vec!["t".into()], user: Vec::new() };
+    world.send(client, Packet::Unsubscribe(request));
+    world.sync();
+    answers(world, client)
 }

@@ -375,7 +375,7 @@ impl Shard {
 
     pub(crate) fn unsubscribe(&mut self, session: u32, request: Unsubscribe) {
         let mut reasons = Vec::with_capacity(request.filters.len());
-        let mut removed = Vec::new();
+        let (mut removed, before) = (Vec::new(), self.cluster_state.last_seq());
         for filter in request.filters {
             let filter = self.sessions.mounted_filter(session, filter);
             if !self.sessions.may_unsubscribe(session, &filter, &*self.gate) {
@@ -399,7 +399,15 @@ impl Shard {
         self.limit_removed_filters(session);
         self.raising().raise_subscriptions(session, &removed, false);
         let unsuback = SessionMsg::Subscribed(request.packet_id, reasons, true);
-        self.answer_when_confirmed(session, unsuback, Needs::default());
+        let last = self.cluster_state.last_seq();
+        let waits = last > before
+            && self.journal.stalled().is_none()
+            && self
+                .sessions
+                .client_id(session)
+                .is_some_and(|id| self.cluster_state.expects_more(id, &self.config));
+        let needs = Needs { removal: if waits { last } else { 0 }, ..Needs::default() };
+        self.answer_when_confirmed(session, unsuback, needs);
     }
 
     /// A subscription of the node itself: matching messages come as [`crate::shard::Event::Local`] with this number.

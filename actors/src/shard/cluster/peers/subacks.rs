@@ -7,6 +7,8 @@
 //! ```
 //! The subscription itself is in force at once. [`Confirmation`](outpost_membership::interest::Confirmation) decides which peers
 //! are waited for.
+//!
+//! The UNSUBACK of a session that has just moved waits in the same way, because its earlier nodes forward messages by the filter.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,6 +30,8 @@ pub(crate) struct Subacks {
     of_connection: BTreeMap<ConnId, usize>,
     /// SUBACKs that were sent although a linked peer had not confirmed their filters.
     unconfirmed: u64,
+    /// The last removal that was not confirmed in time. No UNSUBACK waits for a peer that still lacks it.
+    late_removal: u64,
 }
 
 struct Waiting {
@@ -45,6 +49,8 @@ pub(crate) struct Needs {
     pub number: u64,
     /// Leaves of this hub are being sent a filter for the topics of their shadows.
     pub leaves: bool,
+    /// For an UNSUBACK: the change of the cluster state that peers must confirm, or 0.
+    pub removal: u64,
 }
 
 impl Subacks {
@@ -76,6 +82,23 @@ impl Peers {
             .any(|(_, peer)| peer.is_up() && peer.exchange.confirmation.delays(number))
     }
 
+    /// A linked peer that an UNSUBACK waits for.
+    fn peer_without(&self, removal: u64) -> Option<NodeId> {
+        let awaited = Some(self.subacks.late_removal..removal).filter(|it| !it.is_empty())?;
+        self.ids().find(|id| self.state_confirmed_by(*id).is_some_and(|seq| awaited.contains(&seq)))
+    }
+
+    fn give_up_removal(&mut self, removal: u64, events: &mut Events, now: Now) {
+        let Some(late) = self.peer_without(removal) else { return };
+        self.subacks.late_removal = removal;
+        self.subacks.unconfirmed += 1;
+        let effect = format!(
+            "a removed filter is not confirmed by {}; its client may get a few more messages",
+            self.name(late)
+        );
+        events.log_limit("cluster.subscribe_wait_ms", None, &effect, now);
+    }
+
     fn count_unconfirmed(&mut self, number: u64) {
         let is_unconfirmed = self
             .with_our_interest()
@@ -100,12 +123,12 @@ impl Peers {
         events.log_limit("cluster.subscribe_wait_ms", None, &effect, now);
     }
 
-    /// Holds a SUBACK until peers have confirmed its filters. An UNSUBACK needs nothing, and only
+    /// Holds a SUBACK until peers have confirmed its filters. An UNSUBACK mostly needs nothing, and only
     /// keeps its place behind the SUBACKs of its connection. Returns an answer that need not wait.
     pub(crate) fn hold_answer(
         &mut self,
         (session, answer): (u32, SessionMsg),
-        needs @ Needs { number, leaves }: Needs,
+        needs @ Needs { number, leaves, removal }: Needs,
         sessions: &Sessions,
         events: &mut Events,
         config: &ShardConfig,
@@ -123,7 +146,11 @@ impl Peers {
         if ahead >= SUBACKS_WAITING_MAX {
             let effect = "further SUBACKs do not wait for other nodes";
             events.log_limit("SUBACKS_WAITING_MAX", sessions.client_id(session), effect, now);
-        } else if ahead > 0 || leaves || self.is_delayed(number) {
+        } else if ahead > 0
+            || leaves
+            || self.is_delayed(number)
+            || self.peer_without(removal).is_some()
+        {
             let due_ms = now.mono_ms + wait_ms;
             let subacks = &mut self.subacks;
             subacks.of_connection.insert(conn, ahead + 1);
@@ -142,12 +169,16 @@ impl Peers {
         events: &mut Events,
         now: Now,
     ) -> Option<(CellId, SessionMsg)> {
-        while let Some(&Waiting { needs: Needs { number, leaves }, due_ms, .. }) =
+        while let Some(&Waiting { needs: Needs { number, leaves, removal }, due_ms, .. }) =
             self.subacks.waiting.front()
         {
             if due_ms <= now.mono_ms {
                 self.give_up_waiting(number, events, now);
-            } else if self.is_delayed(number) || (leaves && self.awaits_leaves()) {
+                self.give_up_removal(removal, events, now);
+            } else if self.is_delayed(number)
+                || (leaves && self.awaits_leaves())
+                || self.peer_without(removal).is_some()
+            {
                 break;
             }
             let Some(Waiting { session, conn, answer, .. }) = self.subacks.pop() else {
