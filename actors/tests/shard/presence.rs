@@ -104,6 +104,33 @@ fn a_connection_enters_the_directory_when_its_full_disk_has_room_again() {
 }
 
 #[test]
+fn a_connect_that_has_waited_through_a_cut_yields_to_a_connection_of_that_time() {
+    for ends_in_cut in [true, false] {
+        let mut world = cluster(2);
+        come_online(&mut world, 0, v5("lamp"));
+        world.hold_all_frames();
+        let will = Some(Box::new(Will { retain: true, ..*will("status", 0) }));
+        let given_up = world.start_connect(1, Connect { will, ..v5("lamp") });
+        world.lose_link(0, 1);
+        world.release_all_frames();
+        world.pass(1_000);
+        let later = come_online(&mut world, 0, v5("lamp"));
+        rest(&mut world);
+        assert!(world.connack(given_up).is_some());
+        if ends_in_cut {
+            world.cut(given_up);
+        }
+        world.relink(0, &[1]);
+        rest(&mut world);
+        assert_eq!([given_up, later].map(|client| world.is_open(client)), [false, true]);
+        assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
+        world.cut(later);
+        rest(&mut world);
+        assert_eq!(status(&mut world, 1), "gone");
+    }
+}
+
+#[test]
 fn a_short_connection_costs_other_nodes_nothing() {
     let mut world = cluster(2);
     rest(&mut world);

@@ -474,6 +474,7 @@ impl Shard {
         );
         self.subscribing().announce_live(session, true);
         self.arrivals().expect_after_connect(session);
+        let age_ms = has_waited.then(|| self.claims().date_connect_back(session)).flatten();
         self.sessions.cancel_wake(session);
         self.session_rows().set_expiry(session, expiry_s);
         self.session_rows().write_connected(session, in_flight_max);
@@ -483,7 +484,7 @@ impl Shard {
         } else if self.sessions[session].subscriptions.len() > 0 {
             self.takeover.reported_new.insert(session);
         }
-        self.announcer().begin_presence(session);
+        self.announcer().begin_presence(session, age_ms);
         let keeps_will = self.set_will(session, connect.will.as_deref());
         // A node that has passed the session on has closed its connection before.
         let predecessor = self.announcer().announce_connection(session).filter(|_| !has_waited);

@@ -6,7 +6,8 @@
 
 use minicbor::{Decode, Encode};
 use outpost_membership::presence::{Meeting, Presence, meet};
-use outpost_model::{LwwStamp, NodeId, Now};
+use outpost_membership::subscriptions::just_above;
+use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
 use super::Local;
 use crate::ports::is_bound_to_node;
@@ -151,20 +152,22 @@ impl ShardConfig {
 }
 
 impl Announcer<'_> {
-    /// Stamps the connection that a session has got. [`Announcer::announce_connection`] follows.
-    pub(crate) fn begin_presence(&mut self, session: u32) {
+    /// Stamps the connection that a session has got. [`Announcer::announce_connection`] follows. `age_ms`: the CONNECT counts
+    /// from so long ago.
+    pub(crate) fn begin_presence(&mut self, session: u32, age_ms: Option<u64>) {
         let client_id = &self.sessions[session].client_id;
         if self.peers.is_empty() || self.config.is_local_client(client_id) {
             return;
         }
         let earlier = self.cluster_state.entry(&key_of(client_id)).map(|entry| entry.stamp.hlc);
         self.clocks.stamps_mut().raise_to(earlier.unwrap_or_default());
-        let local = Local {
-            since: self.clocks.new_stamp(self.journal, self.now),
-            is_announced: false,
-            doubt: None,
-            has_met: false,
-        };
+        let mut since = self.clocks.new_stamp(self.journal, self.now);
+        if let Some(age_ms) = age_ms {
+            let known = earlier.max(self.cluster_state.claimed_at(client_id)).unwrap_or_default();
+            since =
+                Hlc::from_ms(since.ms().saturating_sub(age_ms)).max(just_above(known)).min(since);
+        }
+        let local = Local { since, is_announced: false, doubt: None, has_met: false };
         self.presence.local.insert(session, local);
     }
 
@@ -228,7 +231,7 @@ impl Announcer<'_> {
 
     /// Announces a connection with a new stamp: it is older than the node's first peer, or its will has changed.
     pub(crate) fn announce_again(&mut self, session: u32) {
-        self.begin_presence(session);
+        self.begin_presence(session, None);
         self.write_connection(session);
     }
 
