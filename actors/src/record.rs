@@ -314,6 +314,9 @@ pub struct PeerRecord {
     /// `first` and `last` of the [`Gaps`](outpost_membership::receipts::Gaps) in the outbox for the peer.
     #[n(22)]
     pub gaps: Option<(u64, u64)>,
+    /// Before the first link: the store whose filters a neighbour has passed on.
+    #[n(23)]
+    pub reported_store: Option<u64>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

@@ -84,4 +84,7 @@ pub struct AbsenceRecord {
     /// The hashes of the filters that the session had in a backup. Their messages have come from the outboxes.
     #[n(3)]
     pub in_backup: Option<Vec<u64>>,
+    /// Those of `lost` in which a holder has known the session to be.
+    #[n(4)]
+    pub known: Option<Vec<u64>>,
 }

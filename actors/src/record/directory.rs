@@ -91,4 +91,7 @@ pub struct SubscriptionEntry {
     /// The stamp of the first SUBSCRIBE, if its node knew that the client did not have the filter.
     #[n(8)]
     pub began: Option<u64>,
+    /// That SUBSCRIBE has replaced the entry of a removal.
+    #[n(9)]
+    pub was_removed: Option<bool>,
 }

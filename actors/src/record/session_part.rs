@@ -126,6 +126,9 @@ pub enum PartKind {
         /// See [`AbsenceRecord::in_backup`].
         #[n(4)]
         in_backup: Option<Vec<u64>>,
+        /// Another holder has known the session to be in the lost store.
+        #[n(5)]
+        is_known: Option<bool>,
     },
     /// The answer to [`PartKind::Wanted`], after its deliveries.
     #[n(7)]
@@ -134,6 +137,9 @@ pub enum PartKind {
         lost: u64,
         #[n(1)]
         number: u64,
+        /// Whether the holder has known the session to be in the lost store. Absent when nothing is held.
+        #[n(2)]
+        is_known: Option<bool>,
     },
     /// To the earlier node: messages wait for the older ones that it forwards.
     #[n(8)]

@@ -6,6 +6,7 @@ mod acknowledgements;
 mod acl_change;
 mod admission;
 mod after_the_backup;
+mod after_the_loss;
 mod authentication;
 mod backlog;
 mod both_sides;

@@ -96,7 +96,7 @@ impl PeerInterest {
             let interest = Interest { pattern: filter.to_string(), durable: true, live: false };
             fixed.want(&interest).expect("the filter is valid, and there is no limit");
         }
-        self.fixed = Some(Box::new(fixed));
+        self.fixed = (!filters.is_empty()).then(|| Box::new(fixed));
     }
 
     /// Ignores frames other than interest. After an error the two sides disagree: close the link.

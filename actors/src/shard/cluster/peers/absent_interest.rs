@@ -14,7 +14,7 @@ use outpost_membership::swim::MEMBERS_MAX;
 use outpost_model::{NodeId, Now, TopicFilter};
 
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{AbsentFilters, Events, LogLevel, Peers, ShardConfig, ShardJournal};
+use crate::shard::{AbsentFilters, Events, LogLevel, Peers, Router, ShardConfig, ShardJournal};
 
 /// Filters whose messages are kept for a node, whatever that node has announced.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +25,14 @@ pub struct FixedInterest {
 }
 
 impl Peer {
+    /// The store that the filters and the outbox are for. 0: unknown.
+    pub(super) fn known_store(&self) -> u64 {
+        match self.record.store_id {
+            0 => self.record.reported_store.unwrap_or(0),
+            store_id => store_id,
+        }
+    }
+
     /// The changes that a neighbour's list brings. It removes nothing while both lists fit. A client of the absent node may have
     /// subscribed again since, or that node may have started without its volume.
     fn changes_to(&self, mut filters: Vec<String>) -> Vec<PeerFrame> {
@@ -69,8 +77,19 @@ impl Peers {
 
     pub(super) fn apply_fixed_interest(&mut self, id: NodeId, config: &ShardConfig) {
         let fixed = config.fixed_interest.iter().find(|fixed| fixed.node == id);
-        if let Some((fixed, peer)) = fixed.zip(self.all.get_mut(&id)) {
-            peer.interest.set_fixed(&fixed.filters);
+        let Some(peer) = self.all.get_mut(&id) else { return };
+        let doubted = peer.doubted.iter().filter_map(|it| TopicFilter::new(it.clone()).ok());
+        let filters: Vec<_> =
+            fixed.into_iter().flat_map(|it| it.filters.clone()).chain(doubted).collect();
+        peer.interest.set_fixed(&filters);
+    }
+
+    /// A peer has answered a check, so its list is not from a store that was silently put back.
+    pub(super) fn end_doubt(&mut self, id: NodeId, router: &mut Router, config: &ShardConfig) {
+        if let Some(peer) = self.all.get_mut(&id).filter(|peer| !peer.doubted.is_empty()) {
+            peer.doubted.clear();
+            self.apply_fixed_interest(id, config);
+            router.receivers_changed();
         }
     }
 
@@ -129,7 +148,7 @@ impl Peers {
             let Some(peer) = self.get(node) else { continue };
             let (version, filters) = (peer.interest_version, peer.interest.durable_filters());
             let name = self.names.get(&node).cloned();
-            let store_id = peer.record.store_id;
+            let store_id = peer.known_store();
             let list = NodeFilters { node, name, store_id, version, filters, is_last: true };
             self.all.get_mut(&id)?.exchange.passing.begin(list);
         }
@@ -165,7 +184,7 @@ impl AbsentFilters<'_> {
     pub(super) fn peer_filters(&mut self, id: NodeId, part: NodeFilters) -> Result<(), String> {
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         let list = peer.exchange.passing.handle_part(part).map_err(|error| error.to_string())?;
-        let Some(NodeFilters { node, name, version, filters, .. }) = list else {
+        let Some(NodeFilters { node, name, store_id, version, filters, .. }) = list else {
             return Ok(());
         };
         let known = self.peers.get(node).map(|peer| peer.interest_version);
@@ -178,6 +197,10 @@ impl AbsentFilters<'_> {
         }
         if let Some(name) = name {
             self.peers.name_peer(node, &name, self.journal);
+        }
+        if let Some(peer) = self.peers.all.get_mut(&node).filter(|it| it.known_store() == 0) {
+            peer.record.reported_store = Some(store_id);
+            self.peers.write_peer(node, self.journal);
         }
         let changes = self.peers.get(node).map(|peer| peer.changes_to(filters));
         for frame in changes.into_iter().flatten() {

@@ -114,6 +114,7 @@ impl Shard {
                 self.replica().handle_check(id, number, sent_ms, version);
             }
             InterestSync::Stored { number, sent_ms } => {
+                self.peers.end_doubt(id, &mut self.router, &self.config);
                 self.peers.handle_stored(
                     id,
                     number,

@@ -441,6 +441,7 @@ impl Shard {
             self.claim_log().changed("renewed", &key);
         }
         self.directory().defend_user(&key, &entry);
+        self.directory().reject_earlier_arrival(&key, &entry);
         let mut is_new = self.directory().defend_request(&key, &entry);
         // The stamp of a handover is older than other writes of its node.
         let is_handover = self.claims().defend_connection(&key, &entry);

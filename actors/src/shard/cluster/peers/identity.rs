@@ -568,7 +568,7 @@ impl Shard {
         self.peers.write_identity(&mut self.journal, &self.config);
         self.peers.request_everything(&mut self.retained, &self.clocks, &mut self.journal);
         self.peers.doubt_leaf_filters(&mut self.router, &mut self.journal);
-        self.takeover.note_restored(self.now.mono_ms);
+        self.request_after_restore();
         self.renew_sessions();
         self.restart_leaving(|_| true);
         let shown = by.map_or_else(

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use outpost_membership::PeerFrame;
-use outpost_membership::interest::{LocalInterest, PeerInterest};
+use outpost_membership::interest::{LocalInterest, PEER_FILTERS_MAX, PeerInterest};
 use outpost_model::{NodeId, Now, QoS};
 use outpost_store::Space;
 
@@ -160,6 +160,10 @@ impl Peers {
             named.extend(peer.interest.all().into_iter().map(|interest| interest.pattern));
         }
         let before: Vec<bool> = named.iter().map(|name| peer.interest.is_durable(name)).collect();
+        let is_unchecked = peer.is_up()
+            && !peer.interest_received
+            && peer.leaf.is_none()
+            && peer.exchange.confirmation.may_answer();
         peer.interest.apply(frame).map_err(|error| error.to_string())?;
         peer.interest_received = (peer.interest_received || is_end) && !is_begin;
         router.receivers_changed();
@@ -169,7 +173,15 @@ impl Peers {
         // Durable interest outlives a restart of this node while the peer is away.
         for (name, before) in named.iter().zip(before) {
             match (before, peer.interest.is_durable(name)) {
-                (true, false) => journal.delete(Space::Peers, interest_key(id, name)),
+                (true, false) => {
+                    journal.delete(Space::Peers, interest_key(id, name));
+                    if is_unchecked
+                        && !name.starts_with("$share/")
+                        && peer.doubted.len() < PEER_FILTERS_MAX
+                    {
+                        peer.doubted.insert(name.clone());
+                    }
+                }
                 (false, true) => {
                     journal.put(Space::Peers, interest_key(id, name), bytes::Bytes::new());
                     peer.interest_mark = journal.mark();

@@ -264,6 +264,7 @@ impl Shard {
             self.outboxes().drop_outbox(id); // in a copy of another node's store; that node sends these messages
         } else {
             self.losses().hold_outbox(id, Loss::Forgotten);
+            self.arrivals().request_for_moves(id);
         }
         let dropped = (self.ledger.dropped_all() - before) as usize;
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
@@ -359,6 +360,7 @@ impl Shard {
             frame @ (PeerFrame::InterestAll(_)
             | PeerFrame::InterestAdd(_)
             | PeerFrame::InterestRemove(_)) => {
+                let doubted = peer.doubted.len();
                 self.peers.peer_interest(
                     id,
                     &frame,
@@ -366,6 +368,9 @@ impl Shard {
                     &mut self.connections,
                     &mut self.journal,
                 )?;
+                if self.peers.get(id).is_some_and(|peer| peer.doubted.len() > doubted) {
+                    self.peers.apply_fixed_interest(id, &self.config);
+                }
                 self.peers.note_member_filters(id, &frame, &mut self.events, self.now);
                 self.peers.send_new_gap(id, &mut self.events, self.now);
             }
@@ -430,6 +435,7 @@ impl Shard {
                 self.forwarding().take_back_entries(id);
             }
             let returned = self.losses().follow_store(id, hello);
+            self.arrivals().request_for_moves(id);
             // Another store, whose numbers start anew, unless it was forgotten here or is an older copy.
             let gone = self.peers.gone.remove(&id);
             if gone.is_some() {

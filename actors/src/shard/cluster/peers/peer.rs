@@ -49,6 +49,9 @@ pub(crate) struct Peer {
     pub(super) interest: PeerInterest,
     /// The peer has sent all its interest on this link.
     pub(super) interest_received: bool,
+    /// Durable filters that the peer's list lacks. They count until the peer answers a check, because a store that was silently put back
+    /// sends its list before it notices that.
+    pub(super) doubted: std::collections::BTreeSet<String>,
     /// Version of the peer's durable filters in `interest`. 0: none has come.
     pub(super) interest_version: u64,
     /// The journal's batch with the last durable filter of the peer.

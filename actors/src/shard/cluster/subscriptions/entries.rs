@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_membership::subscriptions::{Request, just_above};
-use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId};
+use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId, QoS};
 
 use crate::ports::is_bound_to_node;
-use crate::record::{self, StateRecord, SubscriptionEntry};
+use crate::record::{self, StateRecord, SubscriptionEntry, SubscriptionRecord};
 use crate::shard::cluster::peers::cluster_state::OLDEST_STAMP;
 use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::routing::subscribe::options_of;
 use crate::shard::{ClusterState, Directory, Peers, ShardConfig};
 
 /// Prefix of the key. For a local client its node follows, and then a slash, the client id, a zero byte and the filter.
@@ -36,6 +37,13 @@ pub(super) struct Known {
     pub(super) filter: String,
     pub(super) stamp: LwwStamp,
     pub(super) entry: SubscriptionEntry,
+}
+
+impl SubscriptionRecord {
+    /// Whether messages are held for this subscription when its store is lost. Share groups have their own rule.
+    pub(crate) fn is_held_for(self, filter: &str) -> bool {
+        options_of(self.options).qos > QoS::AtMostOnce && !filter.starts_with("$share/")
+    }
 }
 
 impl Known {
@@ -86,7 +94,7 @@ pub(super) fn parts_of<'a>(key: &'a str, config: &ShardConfig) -> Option<(&'a st
 
 impl Peers {
     /// Whether each member that this node has met keeps the entries up to date.
-    fn all_share_subscriptions(&self) -> bool {
+    pub(crate) fn all_share_subscriptions(&self) -> bool {
         self.iter().all(|(_, peer)| peer.may_share_subscriptions())
     }
 }
@@ -107,6 +115,23 @@ impl ClusterState {
         }
         let prefix = key_of(client_id, "", config);
         self.entries(&prefix).filter_map(|(key, it)| Known::of(&key[prefix.len()..], it)).collect()
+    }
+
+    /// The filters of a client with QoS 1 or 2, without share groups.
+    pub(crate) fn durable_filters_of(&self, client_id: &str, config: &ShardConfig) -> Vec<String> {
+        let all = self.subscriptions_of(client_id, config).into_iter();
+        all.filter(|it| it.entry.subscription.is_some_and(|one| one.is_held_for(&it.filter)))
+            .map(|it| it.filter)
+            .collect()
+    }
+
+    /// Whether a client has any entry, which may be a removal.
+    pub(crate) fn knows_client(&self, client_id: &str, config: &ShardConfig) -> bool {
+        !self.subscriptions_of(client_id, config).is_empty()
+    }
+
+    pub(crate) fn has_subscriptions(&self, client_id: &str, config: &ShardConfig) -> bool {
+        self.subscriptions_of(client_id, config).iter().any(Known::is_live)
     }
 
     /// The entries for the last part of a move, which may overtake the cluster state.

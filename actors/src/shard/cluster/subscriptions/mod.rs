@@ -39,7 +39,8 @@ impl Shard {
             && !self.presence.lacks_claims(&self.peers)
             && self.entry_of(session, filter).is_none_or(|it| !it.is_live());
         let began = is_certain.then(|| self.clocks.new_stamp(&mut self.journal, self.now).0);
-        let entry = SubscriptionEntry { began, ..self.present_entry(session, filter) };
+        let was_removed = self.entry_of(session, filter).map(|it| !it.is_live());
+        let entry = SubscriptionEntry { began, was_removed, ..self.present_entry(session, filter) };
         let client_id = self.sessions[session].client_id();
         self.directory().write_request(&client_id, filter, entry);
     }
@@ -51,7 +52,8 @@ impl Shard {
         let all =
             self.cluster_state.subscriptions_of(&self.sessions[session].client_id, &self.config);
         let is_later = |it: &Known| it.entry.began.map(|began| began > mark.stamp.hlc.0);
-        let was_known = all.iter().any(|it| is_later(it) == Some(false));
+        let was_known =
+            all.iter().any(|it| is_later(it) == Some(false) || it.entry.was_removed == Some(true));
         all.into_iter()
             .filter(|it| was_known && is_later(it) == Some(true))
             .map(|it| it.filter)
@@ -173,7 +175,7 @@ impl Shard {
         (held.accepted_wall_ms < at_ms && at_ms <= self.now.wall_ms).then_some(at_ms)
     }
 
-    fn has_entries(&mut self, session: u32) -> bool {
+    pub(crate) fn has_entries(&mut self, session: u32) -> bool {
         let slot = self.sessions.get(session).filter(|slot| slot.durable);
         let is_single = !self.config.expects_peers && self.peers.is_alone();
         let Some(slot) = slot.filter(|_| !(is_single && self.cluster_state.is_empty())) else {
@@ -212,8 +214,9 @@ impl Shard {
     }
 
     fn write_subscription_entry(&mut self, session: u32, filter: &str) {
-        let began = self.entry_of(session, filter).and_then(|it| it.entry.began);
-        let entry = SubscriptionEntry { began, ..self.present_entry(session, filter) };
+        let SubscriptionEntry { began, was_removed, .. } =
+            self.entry_of(session, filter).map(|it| it.entry).unwrap_or_default();
+        let entry = SubscriptionEntry { began, was_removed, ..self.present_entry(session, filter) };
         let client_id = self.sessions[session].client_id();
         if filter != CLEAN_START {
             self.directory().write_request(&client_id, filter, entry);

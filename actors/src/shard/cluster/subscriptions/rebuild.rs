@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use outpost_model::NodeId;
-
 use super::entries::{CLEAN_START, Known, SUBSCRIPTION, key_of, parts_of};
 use crate::ports::Identity;
 use crate::record::SubscriptionEntry;
@@ -40,8 +38,11 @@ impl Shard {
 
     /// Builds a session that this node owns, and that only a lost store has had.
     pub(crate) fn rebuild_if_lost(&mut self, client_id: &str) {
-        if !self.knows_lost_store()
-            || self.sessions.of_client(client_id).is_some()
+        if !self.knows_lost_store() {
+            return;
+        }
+        self.losses().hold_for_sleeper(client_id);
+        if self.sessions.of_client(client_id).is_some()
             || self.takeover.is_waiting(client_id)
             || self.cluster_state.expects_more(client_id, &self.config)
             || self.stopping.is_some()
@@ -56,11 +57,11 @@ impl Shard {
         };
         let migration = self.cluster_state.migration(me, client_id).unwrap_or_default();
         let sources = claim.iter().flat_map(|it| it.from.difference(&migration.finished));
-        let mut lost: Vec<NodeId> = sources.copied().chain([me]).collect();
-        lost.retain(|it| {
-            self.peers.loss_of(*it, &self.cluster_state, &self.clocks, self.now).is_some()
-        });
-        if lost.is_empty() || !self.directory().keeps_subscriptions(client_id) {
+        let is_lost =
+            |it| self.peers.loss_of(it, &self.cluster_state, &self.clocks, self.now).is_some();
+        let was_lost =
+            sources.copied().chain([me]).chain(self.peers.lost_stores_of(client_id)).any(is_lost);
+        if !was_lost || !self.directory().keeps_subscriptions(client_id) {
             return;
         }
         let mut all = self.cluster_state.subscriptions_of(client_id, &self.config);
@@ -86,7 +87,8 @@ impl Shard {
         }
         let seq_below = claim.map_or(0, |it| it.seq_below).max(migration.seq_below);
         let session = self.open_empty(&identity, latest.entry, seq_below);
-        self.arrivals().request_all_held(session, lost);
+        self.protocol_log().moved("rebuilt", session, None);
+        self.arrivals().request_all_held(session);
         self.sync_subscriptions(session);
     }
 

@@ -164,11 +164,12 @@ impl Claims<'_> {
         let mut migration = self.cluster_state.migration(owner, client_id).unwrap_or_default();
         let had_some = migration.received_from.remove(&node);
         // An empty store gives the same answer, while messages of the session are held for the earlier store.
+        let loss = self.peers.loss_of(node, self.cluster_state, self.clocks, self.now);
+        let absence =
+            self.sessions.of_client(client_id).and_then(|it| self.takeover.absences.all.get(&it));
         let is_lost = !self.peers.contains(node)
-            || self
-                .peers
-                .loss_of(node, self.cluster_state, self.clocks, self.now)
-                .is_some_and(|it| it != Loss::Restored);
+            || loss.is_some_and(|it| it != Loss::Restored)
+            || absence.is_some_and(|it| it.lost.contains(&node));
         if had_some && !is_lost {
             migration.finished.insert(node);
         }
@@ -190,7 +191,8 @@ impl Claims<'_> {
                 // The claim of a CONNECT stays, because it may have named an outdated owner. The node with the session would take a
                 // removal for the end of that session.
                 None if (claim.connected_ms.is_none() || claim.discards)
-                    && !self.takeover.is_waiting(client_id) =>
+                    && !self.takeover.is_waiting(client_id)
+                    && !self.may_be_rebuilt(client_id) =>
                 {
                     self.directory().leave_directory(client_id);
                     return false;
@@ -200,6 +202,14 @@ impl Claims<'_> {
         }
         self.takeover.stop_waiting_for_nodes(client_id, [node; 2]);
         true
+    }
+
+    fn may_be_rebuilt(&self, client_id: &str) -> bool {
+        let claim = self.cluster_state.session_claim(client_id, self.config);
+        let is_lost =
+            |node| self.peers.loss_of(node, self.cluster_state, self.clocks, self.now).is_some();
+        claim.is_some_and(|(owner, claim)| claim.from.into_iter().chain([owner]).any(is_lost))
+            && self.cluster_state.has_subscriptions(client_id, self.config)
     }
 
     /// The client ids that may expect an answer of a node.
@@ -213,12 +223,15 @@ impl Claims<'_> {
         let sessions = arriving.filter_map(|session| self.sessions.get(*session));
         let mut client_ids: Vec<_> =
             sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
-        let is_discarded = |client_id: &String| {
+        let is_named = |client_id: &String| {
             let claim = self.cluster_state.session_claim(client_id, self.config);
-            claim.is_some_and(|(_, it)| it.discards && it.discarded.nodes.contains(&node))
+            claim.is_some_and(|(_, it)| {
+                (it.discards && it.discarded.nodes.contains(&node))
+                    || (it.from.contains(&node) && self.sessions.of_client(client_id).is_none())
+            })
         };
         let own = self.cluster_state.client_ids_of(self.config.node);
-        client_ids.extend(own.filter(is_discarded).map(Into::into));
+        client_ids.extend(own.filter(is_named).map(Into::into));
         client_ids
     }
 }

@@ -130,26 +130,6 @@ impl ClusterState {
         ))
     }
 
-    /// The client ids whose sessions a node owns, and with `or_had` those that came from there without a finished move.
-    pub(crate) fn clients_with_sessions_at(
-        &self,
-        node: NodeId,
-        or_had: bool,
-        config: &ShardConfig,
-    ) -> Vec<String> {
-        let all = self.entries(SESSION).filter_map(|(key, _)| key.strip_prefix(SESSION));
-        let is_theirs = |client_id: &&str| {
-            let claim = self.session_claim(client_id, config);
-            claim.is_some_and(|(owner, claim)| {
-                let is_finished = || {
-                    self.migration(owner, client_id).is_some_and(|it| it.finished.contains(&node))
-                };
-                owner == node || (or_had && claim.from.contains(&node) && !is_finished())
-            })
-        };
-        all.filter(is_theirs).map(ToOwned::to_owned).collect()
-    }
-
     /// Stamp of the owner's claim.
     pub(crate) fn claimed_at(&self, client_id: &str) -> Option<Hlc> {
         self.entry(&session_key(client_id)).map(|entry| entry.stamp.hlc)
@@ -232,6 +212,22 @@ impl Directory<'_> {
             discarded,
         });
         self.write_state(&migration_key(self.config.node, client_id), Some(row));
+    }
+
+    /// Looks at an entry of a peer before it is merged. A backup may bring this node's record of an earlier arrival back, by which the
+    /// present move would seem finished.
+    pub(crate) fn reject_earlier_arrival(&mut self, key: &str, entry: &LwwEntry<Bytes>) {
+        let is_own = entry.stamp.node == self.config.node && entry.value.is_some();
+        let Some((_, client_id)) = key.strip_prefix(MIGRATION).and_then(|it| it.split_once('/'))
+        else {
+            return;
+        };
+        if is_own
+            && self.cluster_state.entry(key).is_none()
+            && self.cluster_state.claimed_at(client_id) > Some(entry.stamp.hlc)
+        {
+            self.write_state(key, None);
+        }
     }
 
     pub(crate) fn remove_arrival(&mut self, client_id: &str) {
@@ -387,7 +383,9 @@ impl Shard {
         self.directory().repeat_entry(key);
         if let Some(key) = key.strip_prefix(MIGRATION) {
             self.takeover.recheck();
-            self.rebuild_if_lost(key.split_once('/').unwrap_or_default().1);
+            let (_, client_id) = key.split_once('/').unwrap_or_default();
+            self.losses().release_moved(client_id);
+            self.rebuild_if_lost(client_id);
             return self.answers().check_arrival(key);
         }
         let Some(client_id) = key.strip_prefix(SESSION) else { return };

@@ -150,11 +150,11 @@ impl Shard {
             (_, kind @ PartKind::Wanted { .. }) => {
                 self.handle_wanted(from, SessionPart { kind, ..part });
             }
-            (_, PartKind::Served { lost, number }) => {
+            (_, PartKind::Served { lost, number, is_known }) => {
                 self.takeover.handle_served(
                     &part.client_id,
                     (from, NodeId(lost)),
-                    number,
+                    (number, is_known),
                     &self.sessions,
                 );
             }

@@ -15,6 +15,7 @@ mod late_claim;
 pub(crate) mod migrate_in;
 pub(crate) mod migrate_out;
 pub(crate) mod migrations;
+mod missed;
 mod moved_seqs;
 mod notifications;
 mod pacing;
@@ -477,6 +478,15 @@ impl Shard {
 
     fn handle_absent(&mut self, client_id: &str, node: NodeId) {
         if self.claims().note_absent(client_id, node) {
+            if let Some(session) = self.sessions.of_client(client_id) {
+                let is_lost = self.arrivals().note_losses(session).iter().any(|it| it.0 == node);
+                let state = self.takeover.migrations.all.get(&session);
+                if is_lost && matches!(state, Some(MigrationState::Arriving(it)) if it.from == node)
+                {
+                    self.keep_session(session, false); // its last part will not come
+                    self.sync_subscriptions(session);
+                }
+            }
             self.admit_waiting(client_id);
             self.rebuild_if_lost(client_id);
         }

@@ -13,7 +13,6 @@ use outpost_mqtt::window::SendProgress;
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, AbsenceRecord, DeliveryRecord};
-use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::given::{given_of, rows_of};
 use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState};
@@ -62,6 +61,8 @@ pub(super) struct Absence {
     pub(super) nodes: BTreeSet<NodeId>,
     /// Those of the nodes whose store is lost.
     pub(super) lost: BTreeSet<NodeId>,
+    /// See [`AbsenceRecord::known`].
+    pub(super) known: BTreeSet<NodeId>,
     /// Nodes at which the client may have been, until their claims are known.
     pub(super) unheard: BTreeSet<NodeId>,
     /// See [`AbsenceRecord::in_backup`].
@@ -94,7 +95,7 @@ fn number_at(bytes: &[u8], index: usize) -> Option<u64> {
 }
 
 /// Whether the node that gets this delivery compares it with the receipts, and gives it one.
-pub(super) fn needs_receipt(record: &DeliveryRecord) -> bool {
+pub(crate) fn needs_receipt(record: &DeliveryRecord) -> bool {
     record.share.is_none() && !record.retain && record.is_original.is_some()
 }
 
@@ -135,6 +136,7 @@ impl Takeover {
             lost: numbers(&absence.lost),
             given: None,
             in_backup: absence.in_backup.clone(),
+            known: Some(numbers(&absence.known)).filter(|it: &Vec<u64>| !it.is_empty()),
         })
     }
 
@@ -313,77 +315,6 @@ impl Arrivals<'_> {
         }
     }
 
-    /// Begins the receipts of a new session whose client had a session in a store that is lost.
-    pub(super) fn keep_receipts_if_lost(&mut self, session: u32) {
-        let (me, slot) = (self.config.node, &self.sessions[session]);
-        if slot.subscriptions.len() > 0 {
-            return;
-        }
-        let claim = self
-            .cluster_state
-            .session_claim(&slot.client_id, self.config)
-            .filter(|(_, claim)| !claim.discards);
-        let local = || self.config.is_local_client(&slot.client_id).then(BTreeSet::new);
-        let Some(from) = claim.map(|(_, claim)| claim.from).or_else(local) else { return };
-        let mut lost: Vec<NodeId> = from.into_iter().chain([me]).collect();
-        // The claim of the lost session may have gone, for example in a handover.
-        lost.extend(self.peers.lost_stores_of(&slot.client_id));
-        let Absences { replaced_until_ms, restored_until_ms, .. } = self.takeover.absences;
-        // The mark of a restore comes from the peers.
-        let is_replacement = self.now.mono_ms < replaced_until_ms
-            || (self.now.mono_ms < restored_until_ms && self.presence.lacks_claims(self.peers));
-        lost.retain(|node| {
-            self.peers.loss_of(*node, self.cluster_state, self.clocks, self.now).is_some()
-                || (*node == me && is_replacement)
-        });
-        if !lost.is_empty() {
-            self.keep_receipts(session, lost.clone(), lost);
-        }
-    }
-
-    /// A session that is built from its entries has none of the messages for these lost stores.
-    pub(crate) fn request_all_held(&mut self, session: u32, lost: Vec<NodeId>) {
-        self.keep_receipts(session, lost.clone(), lost);
-        self.note_in_backup(session, Some(Vec::new()));
-    }
-
-    /// A session from a backup is about to get filters that the backup may lack.
-    pub(crate) fn request_for_later_filters(&mut self, session: u32) {
-        if self.takeover.absences.all.get(&session).is_some_and(|it| it.in_backup.is_some()) {
-            return;
-        }
-        let (me, slot) = (self.config.node, &self.sessions[session]);
-        let loss = |node| self.peers.loss_of(node, self.cluster_state, self.clocks, self.now);
-        let mut lost: Vec<NodeId> =
-            self.peers.lost_stores_of(&slot.client_id).chain([me]).collect();
-        lost.retain(|node| match loss(*node) {
-            Some(loss) => loss == Loss::Restored,
-            None => self.presence.lacks_claims(self.peers),
-        });
-        if !lost.is_empty() {
-            let filters =
-                slot.subscriptions.iter().map(|(filter, _)| TopicId::of(filter).0).collect();
-            self.keep_receipts(session, lost.clone(), lost);
-            self.note_in_backup(session, Some(filters));
-        }
-    }
-
-    /// A backup sends its session to one that has begun during the outage. The receipts leave out what both ways bring.
-    pub(super) fn request_beside_backup(&mut self, session: u32, from: NodeId) {
-        let absence = self.takeover.absences.all.get(&session);
-        if absence.is_some_and(|it| it.nodes.contains(&from))
-            && self.peers.restored_upto(from).is_some()
-            && !self.sessions.is_from_backup(session, self.peers)
-        {
-            self.keep_receipts(session, [], [from]);
-        }
-    }
-
-    fn note_in_backup(&mut self, session: u32, filters: Option<Vec<u64>>) {
-        self.takeover.absences.all.entry(session).and_modify(|it| it.in_backup = filters);
-        self.takeover.write_absence(session, self.sessions, self.journal);
-    }
-
     /// Begins the receipts of a session, or adds nodes to them.
     pub(super) fn keep_receipts(
         &mut self,
@@ -399,6 +330,9 @@ impl Arrivals<'_> {
         let before = absence.nodes.len() + absence.lost.len();
         absence.nodes.extend(nodes);
         absence.lost.extend(lost);
+        if absence.lost.len() > 1 {
+            absence.in_backup.iter_mut().for_each(Vec::clear); // the list holds for one store
+        }
         if absence.nodes.len() + absence.lost.len() > before {
             self.takeover.write_absence(session, self.sessions, self.journal);
         }
@@ -406,10 +340,13 @@ impl Arrivals<'_> {
     }
 
     pub(super) fn receive_absence(&mut self, session: u32, record: Option<AbsenceRecord>) {
-        let Some(AbsenceRecord { nodes, lost, in_backup, .. }) = record else { return };
+        let Some(AbsenceRecord { nodes, lost, in_backup, known: known_at, .. }) = record else {
+            return;
+        };
         let known = |numbers: Vec<u64>| -> Vec<NodeId> {
             let is_known = |node: &NodeId| {
                 self.peers.was_peer(*node)
+                    || *node == self.config.node
                     || self
                         .peers
                         .loss_of(*node, self.cluster_state, self.clocks, self.now)
@@ -417,11 +354,21 @@ impl Arrivals<'_> {
             };
             numbers.into_iter().map(NodeId).filter(is_known).collect()
         };
-        let (nodes, lost) = (known(nodes), known(lost));
+        let (mut nodes, lost) = (known(nodes), known(lost));
+        nodes.retain(|node| *node != self.config.node || lost.contains(node));
+        let has_own =
+            self.takeover.absences.all.get(&session).is_some_and(|it| !it.lost.is_empty());
         self.keep_receipts(session, nodes, lost);
-        if in_backup.is_some() {
-            self.note_in_backup(session, in_backup);
+        let Some(absence) = self.takeover.absences.all.get_mut(&session) else { return };
+        let known_at = known_at.into_iter().flatten().map(NodeId);
+        absence.known.extend(known_at.filter(|node| absence.lost.contains(node)));
+        // Of two copies of a session, one may need all held messages.
+        if has_own {
+            absence.in_backup.iter_mut().for_each(Vec::clear);
+        } else {
+            absence.in_backup = in_backup;
         }
+        self.takeover.write_absence(session, self.sessions, self.journal);
     }
 
     /// At start, after the sessions. Rows of sessions that have ended are deleted.
@@ -464,6 +411,7 @@ impl Arrivals<'_> {
             nodes: record.nodes.into_iter().map(NodeId).collect(),
             lost: record.lost.into_iter().map(NodeId).collect(),
             in_backup: record.in_backup,
+            known: record.known.into_iter().flatten().map(NodeId).collect(),
             unheard: self.peers.ids().filter(|_| has_no_nodes).collect(),
             began_ms: now_ms,
             expected_ms: now_ms,

@@ -1,7 +1,7 @@
 //! Requests of a session for the messages that waited for its earlier node, whose store is lost.
 //!
 //! ```text
-//!  the client connects and subscribes ─▶ Wanted, to each node ─▶ that node sends matching held messages, then Served
+//!  the session has its filters ─▶ Wanted, to each node ─▶ that node sends matching held messages, then Served
 //! ```
 //! The other side is [`crate::shard::cluster::peers::custody`]. A request may be repeated: each filter is served once.
 
@@ -12,12 +12,11 @@ use outpost_membership::SessionClaim;
 use outpost_model::{Message, NodeId};
 
 use crate::record::{self, PartKind, SessionPart};
-use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss};
+use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
 use crate::shard::cluster::takeover::migrate_out::fit_into_frame;
 use crate::shard::cluster::takeover::migrations::MigrationState;
-use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Claims, Sessions, Shard, Takeover};
 
 /// Interval at which sessions with receipts are looked at. Shorter: more work while a node is away; longer: held messages
@@ -47,13 +46,11 @@ struct Request {
     number: Option<u64>,
     /// The filters have not changed since, and no store was lost.
     is_current: bool,
+    /// The holder has served nothing, because its directory did not have the session in the lost store.
+    is_refused: bool,
 }
 
 impl Takeover {
-    pub(crate) fn note_restored(&mut self, now_ms: u64) {
-        self.absences.restored_until_ms = now_ms + HELD_MS_MAX;
-    }
-
     pub(crate) fn receipts_due_ms(&self) -> Option<u64> {
         self.absences.due.map(|(due_ms, _)| due_ms)
     }
@@ -88,14 +85,18 @@ impl Takeover {
         &mut self,
         client_id: &str,
         key: (NodeId, NodeId),
-        number: u64,
+        (number, is_known): (u64, Option<bool>),
         sessions: &Sessions,
     ) {
         let session = sessions.of_client(client_id);
         let absence = session.and_then(|session| self.absences.all.get_mut(&session));
-        if let Some(request) = absence.and_then(|absence| absence.requests.sent.get_mut(&key)) {
-            request.number.take_if(|sent| *sent == number);
+        let Some(absence) = absence.filter(|it| it.lost.contains(&key.1)) else { return };
+        if let Some(request) = absence.requests.sent.get_mut(&key)
+            && request.number.take_if(|sent| *sent == number).is_some()
+        {
+            request.is_refused = is_known == Some(false);
         }
+        absence.known.extend((is_known == Some(true)).then_some(key.1));
     }
 
     /// Whether a part belongs to a request for held messages. Feeds and bridges take no other parts.
@@ -154,23 +155,16 @@ impl Shard {
     }
 
     fn look_at_absence(&mut self, session: u32) {
-        let Some(absence) = self.takeover.absences.all.get(&session) else { return };
-        let losses = absence.nodes.iter().filter_map(|node| {
-            Some((*node, self.peers.loss_of(*node, &self.cluster_state, &self.clocks, self.now)?))
-        });
-        // A backup that has the session passes its messages on.
-        let lacks_session = |node: &NodeId| {
-            let migration =
-                self.cluster_state.migration(self.config.node, &self.sessions[session].client_id);
-            migration.is_some_and(|it| it.gone.contains(node) && !it.finished.contains(node))
-        };
-        let losses = losses.filter(|(node, loss)| *loss != Loss::Restored || lacks_session(node));
-        let losses: Vec<(NodeId, Loss)> = losses.collect();
-        self.arrivals().keep_receipts(session, [], losses.iter().map(|(node, _)| *node));
-        if self.takeover.is_arriving_or_leaving(session) {
+        let losses = self.arrivals().note_losses(session);
+        let client_id = self.sessions[session].client_id();
+        // A backup may have the session of a removed device, which must not take the messages of the next device of that name.
+        let claim = self.cluster_state.session_claim(&client_id, &self.config);
+        let tenures = claim.and_then(|(_, it)| it.tenure).zip(self.sessions.tenure(session));
+        if self.takeover.is_arriving_or_leaving(session)
+            || tenures.is_some_and(|(one, other)| one != other)
+        {
             return self.takeover.forget_requests(session);
         }
-        let client_id = self.sessions[session].client_id();
         for (node, _) in &losses {
             // The mark of an earlier loss may have the later stamp. A member that had met the node again would have withdrawn the order.
             let is_ordered = self.departures.forgotten_at(*node).is_some()
@@ -222,7 +216,7 @@ impl Shard {
         let absence = self.takeover.absences.all.get_mut(&session);
         let Some(absence) = absence.filter(|absence| !absence.lost.is_empty()) else { return true };
         let filters = || self.sessions[session].subscriptions.iter().map(|(filter, _)| filter);
-        if filters().next().is_none() {
+        if filters().next().is_none() && absence.in_backup.is_none() {
             return false;
         }
         let requests = &mut absence.requests;
@@ -233,12 +227,19 @@ impl Shard {
         let (mut due, mut is_served) = (Vec::new(), true);
         for node in self.peers.ids().chain([me]) {
             // One request at a time, and only over a link, so that requests do not pile up in an outbox.
-            let is_reached = node == me || self.peers.get(node).is_some_and(Peer::shares_state);
+            // The holder stops collecting at a request, so the session must have got all filters from the holder's entries.
+            let has_entries = self.presence.is_complete(node) || self.peers.has_clock_skew(node);
+            let is_reached =
+                node == me || (has_entries && self.peers.get(node).is_some_and(Peer::shares_state));
             let may_hold =
                 |lost: &NodeId| *lost != node || self.cluster_state.has_lost_filters(node);
             for lost in absence.lost.iter().copied().filter(may_hold) {
                 match requests.sent.get(&(node, lost)) {
-                    Some(Request { number: None, is_current: true }) => continue,
+                    Some(Request { number: None, is_current: true, is_refused })
+                        if !(*is_refused && absence.known.contains(&lost)) =>
+                    {
+                        continue;
+                    }
                     Some(Request { number: Some(_), .. }) => {}
                     _ => due.extend(is_reached.then_some((node, lost))),
                 }
@@ -254,14 +255,14 @@ impl Shard {
     fn send_request(&mut self, session: u32, to: NodeId, lost: NodeId) {
         let number = self.message_ids.next(&mut self.journal).seq;
         if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
-            let request = Request { number: Some(number), is_current: true };
+            let request = Request { number: Some(number), is_current: true, is_refused: false };
             absence.requests.sent.insert((to, lost), request);
         }
         let mut subscriptions = self.sessions.subscriptions_to_send(session, &self.scheduler);
         let later = self.filters_since_loss(session, lost);
         subscriptions.retain(|(filter, _)| !later.contains(filter));
         fit_into_frame(&mut subscriptions);
-        let slot = &self.sessions[session];
+        let (slot, absence) = (&self.sessions[session], self.takeover.absences.all.get(&session));
         let part = SessionPart {
             tenure: None,
             client_id: slot.client_id.to_string(),
@@ -271,12 +272,8 @@ impl Shard {
                 lost: lost.0,
                 number,
                 subscriptions,
-                in_backup: self
-                    .takeover
-                    .absences
-                    .all
-                    .get(&session)
-                    .and_then(|it| it.in_backup.clone()),
+                in_backup: absence.and_then(|it| it.in_backup.clone()),
+                is_known: absence.is_some_and(|it| it.known.contains(&lost)).then_some(true),
                 is_local: self.config.is_local_client(&slot.client_id),
             },
             copied: None,
@@ -296,30 +293,6 @@ impl Shard {
             self.receive_part(to, &record::encode(part), &message);
         } else {
             self.pass_part_on(to, part, message);
-        }
-    }
-
-    /// Every persistent session here may have had messages waiting for this node's earlier store, or for its earlier name.
-    pub(crate) fn expect_held_messages(&mut self, node: NodeId) {
-        let is_mine = node == self.config.node;
-        if is_mine {
-            self.takeover.absences.replaced_until_ms = self.now.mono_ms + RECEIPTS_LINGER_MS;
-        }
-        let is_kept =
-            |(session, slot): &(u32, &SessionSlot)| slot.durable && !self.feeds.is_local(*session);
-        let sessions = self.sessions.iter().filter(is_kept);
-        for session in sessions.map(|(session, _)| session).collect::<Vec<u32>>() {
-            self.arrivals().keep_receipts(session, [node], is_mine.then_some(node));
-        }
-    }
-
-    /// Rules and sinks may start only after the first link of a new store.
-    pub(crate) fn expect_held_for_feed(&mut self, session: u32) {
-        if self.now.mono_ms < self.takeover.absences.replaced_until_ms
-            && !self.feeds.is_local(session)
-        {
-            let me = self.config.node;
-            self.arrivals().keep_receipts(session, [me], [me]);
         }
     }
 }

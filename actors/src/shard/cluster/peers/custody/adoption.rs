@@ -5,11 +5,9 @@
 
 use bytes::Bytes;
 use outpost_model::{NodeId, Now};
-use outpost_store::Space;
 
 use crate::record::{self, LostFilters};
 use crate::shard::cluster::peers::cluster_state::STATE_BYTES_MAX;
-use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, lost_key};
 use crate::shard::{ClusterState, Directory, Events, LogLevel, Losses, Peers};
 
@@ -88,6 +86,17 @@ impl Directory<'_> {
 }
 
 impl Losses<'_> {
+    /// Begins a former store without an outbox. The caller writes the record.
+    pub(super) fn adopt(&mut self, id: NodeId, name: String) {
+        let text = format!(
+            "node {name} has lost a store; messages for the subscriptions in that store are held here for {} hours",
+            HELD_MS_MAX / 3_600_000
+        );
+        self.events.log(LogLevel::Info, text);
+        let record = &mut self.peers.former_mut(id, self.now).record;
+        (record.name, record.since_ms) = (name, self.now.wall_ms);
+    }
+
     /// A leaf links, and is about to send its backlog.
     pub(in crate::shard::cluster::peers) fn adopt_lost_stores(&mut self) {
         let now = self.now;
@@ -95,17 +104,9 @@ impl Losses<'_> {
             let is_wanted = !self.peers.keeps_for(id, lost.store_id) && !self.peers.is_leaf(id);
             let loss = self.peers.loss_of(id, self.cluster_state, self.clocks, now);
             let Some(loss) = loss.filter(|_| is_wanted) else { continue };
-            let text = format!(
-                "node {} has lost a store; messages for the subscriptions in that store are held here for {} hours",
-                lost.name,
-                HELD_MS_MAX / 3_600_000
-            );
-            self.events.log(LogLevel::Info, text);
-            let record = &mut self.peers.former_mut(id, now).record;
-            (record.name, record.since_ms) = (lost.name, now.wall_ms);
+            self.adopt(id, lost.name);
             for filter in lost.filters {
-                self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
-                self.peers.add_former_filter(id, &filter, self.journal, self.events, now);
+                self.outboxes().hold_filter(id, &filter);
             }
             self.mark_lost(id, loss);
             self.takeover.repeat_requests();

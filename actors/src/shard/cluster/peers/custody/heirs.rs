@@ -42,6 +42,10 @@ struct Heir {
 }
 
 impl Heirs {
+    pub(super) fn has_asked(&self, lost: NodeId, client_id: &str) -> bool {
+        self.all.contains_key(&(lost, client_id.to_owned()))
+    }
+
     /// The nodes with an open request for the messages of a lost node.
     pub(super) fn requesting(&self, lost: NodeId) -> impl Iterator<Item = NodeId> {
         let keys = self.open.range((lost, String::new())..).take_while(move |key| key.0 == lost);
@@ -86,6 +90,10 @@ impl Peers {
     /// A node has lost another store. The clients that were served before may have had sessions in that store too, so
     /// their next requests get the messages above `after`.
     pub(super) fn reopen_heirs(&mut self, lost: NodeId, after: u64, journal: &mut ShardJournal) {
+        if self.all_share_subscriptions() {
+            // A session with entries has asked for all its filters, so the earlier store owes it nothing.
+            self.end_heirs(lost, journal);
+        }
         let of_node = self.custody.heirs.all.range_mut((lost, String::new())..);
         let mut keys = Vec::new();
         for (key, heir) in of_node.take_while(|(key, _)| key.0 == lost) {
@@ -124,7 +132,7 @@ impl Peers {
         Some(())
     }
 
-    /// Nothing is held for a node any more. Open requests are answered in their turn.
+    /// Forgets the clients that were served. Open requests are answered in their turn.
     pub(super) fn end_heirs(&mut self, lost: NodeId, journal: &mut ShardJournal) {
         let Heirs { all, open, .. } = &self.custody.heirs;
         let of_node = all.range((lost, String::new())..).map(|(key, _)| key);
@@ -139,7 +147,8 @@ impl Peers {
 impl Shard {
     /// A session at this node or at a peer requests the messages that waited for a lost node.
     pub(crate) fn handle_wanted(&mut self, from: NodeId, part: SessionPart) {
-        let PartKind::Wanted { lost, number, subscriptions, is_local, in_backup } = part.kind
+        let PartKind::Wanted { lost, number, subscriptions, is_local, in_backup, is_known } =
+            part.kind
         else {
             return;
         };
@@ -154,7 +163,7 @@ impl Shard {
                 "further clients get no held messages",
                 self.now,
             );
-            return self.send_served(&key, (from.0, number));
+            return self.send_served(&key, (from.0, number), None);
         }
         let heir = heirs.all.entry(key.clone()).or_insert_with(|| {
             let former = self.peers.custody.former.get(&key.0);
@@ -162,12 +171,13 @@ impl Shard {
             Heir { record: HeirRecord { after, ..HeirRecord::default() }, due: None }
         });
         let after = heir.record.after.unwrap_or(0);
-        heir.record.is_known |= is_local && from == key.0;
+        heir.record.is_known |= is_known == Some(true) || (is_local && from == key.0);
         let wanted = &mut heir.record.wanted;
+        let asked: BTreeSet<&String> = subscriptions.iter().map(|(filter, _)| filter).collect();
+        wanted.retain(|one| one.after == u64::MAX || asked.contains(&one.filter));
         let known: BTreeSet<String> = wanted.iter().map(|one| one.filter.clone()).collect();
         let new = subscriptions.into_iter().filter(|(filter, subscription)| {
-            let is_kept = options_of(subscription.options).qos > QoS::AtMostOnce;
-            is_kept && !filter.starts_with("$share/") && !known.contains(filter)
+            subscription.is_held_for(filter) && !known.contains(filter)
         });
         let room = self.config.subscriptions_max.saturating_sub(known.len());
         let from_start = |(filter, subscription)| WantedRecord { filter, subscription, after };
@@ -272,7 +282,7 @@ impl Shard {
             let Some((owed, message)) = found else { continue };
             let is_will = self.retained.will_flag(&message, &self.config);
             let is_plain = custody.former[&lost].is_plain(&owed, &message.topic);
-            let moving = owed.delivery().filter(|part| !owed.is_taken && part.client_id == key.1);
+            let moving = owed.delivery_for(&key.1);
             let is_moving = moving.is_some();
             let part = moving.or_else(|| {
                 let delivery = delivery_for(&record.wanted, &message).filter(|_| is_plain)?;
@@ -318,6 +328,10 @@ impl Shard {
         heirs.open.remove(key);
         let Some(heir) = heirs.all.get_mut(key) else { return };
         let request = heir.record.request.take();
+        let is_known =
+            self.peers.custody.former.contains_key(&key.0).then_some(heir.record.is_known);
+        // The holder of a forgotten node serves an unknown client too.
+        let is_known = is_known.filter(|it| *it == keeps);
         // Later messages reach the session directly.
         heir.record.wanted.iter_mut().for_each(|one| one.after = u64::MAX);
         heir.due = None;
@@ -329,12 +343,17 @@ impl Shard {
         }
         self.peers.write_heir(key, &mut self.journal);
         if let Some(request) = request {
-            self.send_served(key, request);
+            self.send_served(key, request, is_known);
         }
     }
 
-    fn send_served(&mut self, (lost, client_id): &Key, (to, number): (u64, u64)) {
-        let kind = PartKind::Served { lost: lost.0, number };
+    fn send_served(
+        &mut self,
+        (lost, client_id): &Key,
+        (to, number): (u64, u64),
+        is_known: Option<bool>,
+    ) {
+        let kind = PartKind::Served { lost: lost.0, number, is_known };
         let (client_id, node) = (client_id.clone(), self.config.node.0);
         let part = SessionPart { client_id, user: None, node, kind, copied: None, tenure: None };
         self.send_or_receive_part(NodeId(to), &part, None);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use outpost_membership::interest::PeerInterest;
 use outpost_membership::{EVENT_SHARES_MAX, EventTarget, Interest, PeerFrame, TopicId};
 use outpost_model::{Message, NodeId, Now, QoS};
+use outpost_mqtt::window::SendProgress;
 use outpost_store::Space;
 
 use crate::channel::Recipient;
@@ -18,6 +19,7 @@ use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, addre
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::{Page, Tail};
+use crate::shard::cluster::takeover::receipts::needs_receipt;
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::{Outboxes, Peers, ShardConfig, ShardJournal};
 
@@ -60,6 +62,21 @@ impl Owed {
         matches!(part.kind, PartKind::Delivery { .. }).then_some(part)
     }
 
+    /// That delivery for an heir. The node's present store has got a taken one too, and may have dropped it for lack of the session.
+    /// It is served if the receipts would recognize a repeat.
+    pub(super) fn delivery_for(&self, client_id: &str) -> Option<SessionPart> {
+        let mut part = self.delivery().filter(|part| part.client_id == client_id)?;
+        if self.is_taken
+            && let PartKind::Delivery { seq, record } = &mut part.kind
+        {
+            *seq = 0;
+            if !needs_receipt(record) || record.progress() != SendProgress::Unsent {
+                return None;
+            }
+        }
+        Some(part)
+    }
+
     pub(super) fn groups(&self) -> &[String] {
         self.target.as_ref().map_or(&[], |target| &target.groups)
     }
@@ -82,7 +99,9 @@ impl FormerStore {
     pub(super) fn loss(&self) -> Loss {
         match self.record {
             FormerRecord { is_forgotten: true, .. } => Loss::Forgotten,
-            FormerRecord { restored_upto: Some(_), .. } => Loss::Restored,
+            FormerRecord { restored_upto: Some(_), .. } if self.record.stores.is_empty() => {
+                Loss::Restored
+            }
             _ => Loss::Replaced,
         }
     }

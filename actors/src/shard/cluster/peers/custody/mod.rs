@@ -4,7 +4,7 @@
 //!  outbox ── the node is down ──▶ messages of share groups go to connected members                 (`share_groups`)
 //!     ├── the node comes with a backup ──▶ copies are held for the sessions that it lacks           (`restored`)
 //!     └── the node is forgotten, or comes with an empty store ──▶ held messages                    (`stores`, `held`, `adoption`)
-//!              ├─ a session of that node subscribes again and requests them ──▶ that session       (`heirs`)
+//!              ├─ a session of that node requests them ──▶ that session                            (`clients`, `heirs`)
 //!              ├─ the node is a leaf, and a device subscribes there again ──▶ the outbox            (`gateways`)
 //!              ├─ a share group has a member ──▶ that member
 //!              ├─ the store returns ──▶ the outbox                                                   (`returning`)
@@ -12,6 +12,7 @@
 //! ```
 
 mod adoption;
+mod clients;
 mod contents;
 mod gateways;
 mod heirs;
@@ -160,12 +161,6 @@ impl Peers {
     /// The name of the node whose former store has this address.
     pub(crate) fn former_name(&self, address: NodeId) -> String {
         self.peer_name(address_of(address))
-    }
-
-    /// The nodes whose lost stores had a session of this client, which has not requested its messages yet.
-    pub(crate) fn lost_stores_of(&self, client_id: &str) -> impl Iterator<Item = NodeId> {
-        let all = self.custody.former.iter();
-        all.filter(move |(_, former)| former.clients.contains_key(client_id)).map(|(node, _)| *node)
     }
 
     pub(crate) fn holds_for(&self, node: NodeId) -> bool {

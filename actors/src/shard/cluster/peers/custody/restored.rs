@@ -1,13 +1,14 @@
 //! A peer runs on a backup, which lacks the sessions and subscriptions that came to that peer later.
 //!
 //! The outbox goes to the backup, for the subscriptions that the backup has. As the peer acknowledges these messages, copies are held for the
-//! other subscriptions. Their clients subscribe again and request the copies, as they do after the loss of a whole store.
+//! other subscriptions. Their sessions request the copies, as they do after the loss of a whole store.
 
+use outpost_membership::Hello;
 use outpost_model::NodeId;
 
-use super::{HELD_MS_MAX, Loss};
+use super::{HELD_MS_MAX, Loss, lost_key};
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::{Directory, LogLevel, Outboxes, Peers};
+use crate::shard::{LogLevel, Losses, Outboxes, Peers};
 
 impl Peers {
     /// The last event for a restored peer of which a copy is to be held.
@@ -21,43 +22,52 @@ impl Peers {
     }
 }
 
-impl Directory<'_> {
-    /// At the first hello of a restored member: the clients that had sessions there.
-    pub(super) fn clients_of_restored(&self, id: NodeId) -> Vec<String> {
-        let Self { peers, cluster_state, clocks, config, now, .. } = self;
-        let loss = peers.loss_of(id, cluster_state, clocks, *now);
+impl Losses<'_> {
+    /// At the first hello of another store than the one that the outbox is for.
+    pub(super) fn hold_for_restored(&mut self, id: NodeId, hello: &Hello) {
         // A tail that has returned from a lost store still has the keys of held messages.
         let peer =
-            peers.get(id).filter(|peer| peer.tail.as_ref().is_none_or(|it| !it.head.is_held));
-        let backup = peer.filter(|it| it.record.store_id != 0).and_then(|it| it.earlier.first());
-        let is_first_loss = loss.is_none_or(|loss| loss == Loss::Restored);
-        if !is_first_loss || backup.is_none_or(|it| it.node != id) {
-            return Vec::new();
+            self.peers.get(id).filter(|it| it.tail.as_ref().is_none_or(|it| !it.head.is_held));
+        if peer.is_none_or(|peer| [0, hello.store_id].contains(&peer.known_store())) {
+            return;
         }
-        cluster_state.clients_with_sessions_at(id, true, config)
-    }
-}
-
-impl Outboxes<'_> {
-    pub(super) fn hold_for_restored(&mut self, id: NodeId, clients: Vec<String>) {
+        let loss = self.peers.loss_of(id, self.cluster_state, self.clocks, self.now);
+        let clients = self.directory().clients_of_lost(id, Loss::Restored);
+        if clients.is_empty() && loss.is_none() {
+            return;
+        }
         let text = format!(
-            "peer {} runs on a backup, which may lack subscriptions of {}; messages are held for {} hours, for clients that subscribe again",
+            "peer {} runs on a backup, which may lack subscriptions of {}; messages are held for them for {} hours",
             self.peers.peer_name(id),
             outpost_model::counted(clients.len(), "client"),
             HELD_MS_MAX / 3_600_000
         );
         self.events.log(LogLevel::Warn, text);
-        self.begin_former(id);
+        self.outboxes().begin_former(id);
+        self.add_clients(id, clients);
         let former = self.peers.former_mut(id, self.now);
-        former.add_clients(id, clients, self.journal);
         former.record.restored_upto = Some(self.message_ids.last());
         former.write_record(id, self.journal);
+        // An earlier store may still return.
+        let loss = if loss.is_none_or(|it| it == Loss::Restored) {
+            Loss::Restored
+        } else {
+            Loss::Replaced
+        };
+        self.directory().write_state(&lost_key(id), Some(vec![loss as u8].into()));
+        self.takeover.repeat_requests();
+        self.router.receivers_changed();
     }
+}
 
+impl Outboxes<'_> {
     /// Holds a copy of an event that a restored peer has acknowledged. The row in the outbox is still there.
     pub(crate) fn hold_acked(&mut self, id: NodeId, owed: &Owed) {
         let target = self.peers.target_of_owed(id, owed, self.journal, self.config);
-        if owed.is_part || target.is_some_and(|it| it.hops > 0) {
+        let is_rerouted = target.as_ref().is_some_and(|it| it.hops > 0);
+        let mut copy =
+            Owed::on_disk(owed.seq, owed.bytes, owed.topic, target.filter(|_| owed.is_part));
+        if is_rerouted || (owed.is_part && copy.delivery().is_none()) {
             return;
         }
         let message =
@@ -67,7 +77,7 @@ impl Outboxes<'_> {
         let is_taken = topic.zip(peer.zip(former)).is_some_and(|(topic, (peer, former))| {
             peer.interest.wants(topic) == Some(true) || former.interest.wants(topic).is_none()
         });
-        let copy = Owed { is_taken, ..Owed::on_disk(owed.seq, owed.bytes, owed.topic, None) };
+        copy.is_taken = is_taken || owed.is_part;
         if topic.is_none() {
             // The next read of the contents tries this message again, and counts a damaged one.
             self.peers.former_mut(id, self.now).contents.read_below = 0;

@@ -42,19 +42,6 @@ fn durable(pattern: String) -> Interest {
 }
 
 impl FormerStore {
-    pub(super) fn add_clients(
-        &mut self,
-        id: NodeId,
-        clients: Vec<String>,
-        journal: &mut ShardJournal,
-    ) {
-        for client_id in clients {
-            let key = row_key(id, CLIENT, &client_id);
-            let after = *self.clients.entry(client_id).or_insert(self.record.after.unwrap_or(0));
-            journal.put(Space::Peers, key, after.to_be_bytes().to_vec().into());
-        }
-    }
-
     pub(super) fn write_record(&self, id: NodeId, journal: &mut ShardJournal) {
         journal.put(Space::Peers, row_key(id, RECORD, ""), record::encode(&self.record));
     }
@@ -86,20 +73,6 @@ impl Peers {
         if self.former_mut(id, now).interest.apply(&frame).is_err() {
             journal.delete(Space::Peers, row_key(id, FILTER, filter));
             events.log_limit("PEER_FILTERS_MAX", None, "further filters of a lost store end", now);
-        }
-    }
-
-    /// A client has made a clean start at a node, and wants no messages of its sessions in the lost stores of other nodes.
-    pub(crate) fn discard_lost_sessions(
-        &mut self,
-        client_id: &str,
-        at: NodeId,
-        journal: &mut ShardJournal,
-    ) {
-        for (node, former) in self.custody.former.iter_mut().filter(|(node, _)| **node != at) {
-            if former.clients.remove(client_id).is_some() {
-                journal.delete(Space::Peers, row_key(*node, CLIENT, client_id));
-            }
         }
     }
 
@@ -163,7 +136,8 @@ impl Outboxes<'_> {
     pub(super) fn begin_former(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get(id) else { return };
         let filters = peer.interest.all().into_iter().filter(|interest| interest.durable);
-        let filters: Vec<String> = filters.map(|interest| interest.pattern).collect();
+        let filters: Vec<String> =
+            filters.map(|interest| interest.pattern).chain(peer.doubted.clone()).collect();
         let first = peer.first_owed().unwrap_or_else(|| self.message_ids.next(self.journal).seq);
         let (after, name) = (first.saturating_sub(1), self.peers.peer_name(id));
         let former = self.peers.former_mut(id, self.now);
@@ -175,9 +149,13 @@ impl Outboxes<'_> {
         former.until_ms = self.now.mono_ms + HELD_MS_MAX;
         self.peers.reopen_heirs(id, after, self.journal);
         for filter in filters {
-            self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
-            self.peers.add_former_filter(id, &filter, self.journal, self.events, self.now);
+            self.hold_filter(id, &filter);
         }
+    }
+
+    pub(super) fn hold_filter(&mut self, id: NodeId, filter: &str) {
+        self.journal.put(Space::Peers, row_key(id, FILTER, filter), Bytes::new());
+        self.peers.add_former_filter(id, filter, self.journal, self.events, self.now);
     }
 
     /// Moves an outbox to the former store of its peer. [`Outboxes::continue_holding`] moves the rows of a long one.
@@ -293,10 +271,9 @@ impl Losses<'_> {
 
     /// Writes the clients and the record of a former store, and the mark for the other nodes.
     pub(super) fn mark_lost(&mut self, id: NodeId, loss: Loss) {
-        let clients =
-            self.cluster_state.clients_with_sessions_at(id, loss == Loss::Replaced, self.config);
+        let clients = self.directory().clients_of_lost(id, loss);
+        self.add_clients(id, clients);
         let former = self.peers.former_mut(id, self.now);
-        former.add_clients(id, clients, self.journal);
         (former.record.is_forgotten, former.record.restored_upto) = (loss == Loss::Forgotten, None);
         former.write_record(id, self.journal);
         self.directory().write_state(&lost_key(id), Some(vec![loss as u8].into()));
@@ -331,14 +308,7 @@ impl Losses<'_> {
         {
             self.mark_lost(id, Loss::Replaced);
         } else {
-            let clients = self.directory().clients_of_restored(id);
-            if !clients.is_empty() {
-                self.outboxes().hold_for_restored(id, clients);
-                self.directory()
-                    .write_state(&lost_key(id), Some(vec![Loss::Restored as u8].into()));
-                self.takeover.repeat_requests();
-                self.router.receivers_changed();
-            }
+            self.hold_for_restored(id, hello);
         }
         None
     }

@@ -1,0 +1,157 @@
+//! The clients for which a former store collects messages: those whose session was in the lost store, or on its way from there.
+//!
+//! The directory names these clients, and the entries of their subscriptions name the filters. So a member needs no earlier link to the
+//! lost store.
+
+use outpost_membership::interest::{PEER_FILTERS_MAX, PeerInterest};
+use outpost_membership::takeover::expected_from;
+use outpost_model::NodeId;
+use outpost_store::Space;
+
+use super::Loss;
+use super::stores::{CLIENT, row_key};
+use crate::shard::cluster::takeover::directory::SESSION;
+use crate::shard::{Directory, Losses, Peers, ShardJournal};
+
+/// Filters of a former store above which a further one is widened to its first level.
+const EXACT_FILTERS: usize = PEER_FILTERS_MAX - 1_024;
+
+impl Peers {
+    /// The nodes whose lost stores had a session of this client, which has not requested its messages yet.
+    pub(crate) fn lost_stores_of(&self, client_id: &str) -> impl Iterator<Item = NodeId> {
+        let all = self.custody.former.iter();
+        all.filter(move |(_, former)| former.clients.contains_key(client_id)).map(|(node, _)| *node)
+    }
+
+    /// A client has made a clean start at a node, and wants no messages of its sessions in the lost stores of other nodes.
+    pub(crate) fn discard_lost_sessions(
+        &mut self,
+        client_id: &str,
+        at: NodeId,
+        journal: &mut ShardJournal,
+    ) {
+        self.remove_client(client_id, |node| node != at, journal);
+    }
+
+    fn remove_client(
+        &mut self,
+        client_id: &str,
+        is_at: impl Fn(NodeId) -> bool,
+        journal: &mut ShardJournal,
+    ) {
+        for (node, former) in self.custody.former.iter_mut().filter(|(node, _)| is_at(**node)) {
+            if former.clients.remove(client_id).is_some() {
+                journal.delete(Space::Peers, row_key(*node, CLIENT, client_id));
+            }
+        }
+    }
+}
+
+impl Directory<'_> {
+    pub(super) fn clients_of_lost(&self, node: NodeId, loss: Loss) -> Vec<String> {
+        let all =
+            self.cluster_state.entries(SESSION).filter_map(|(key, _)| key.strip_prefix(SESSION));
+        all.filter(|client_id| self.was_at(client_id, node, loss)).map(ToOwned::to_owned).collect()
+    }
+
+    fn was_at(&self, client_id: &str, node: NodeId, loss: Loss) -> bool {
+        let Some((owner, claim)) = self.cluster_state.session_claim(client_id, self.config) else {
+            return false;
+        };
+        if owner == node {
+            return true;
+        }
+        let migration = self.cluster_state.migration(owner, client_id).unwrap_or_default();
+        let is_unfinished = claim.from.contains(&node) && !migration.finished.contains(&node);
+        if !self.peers.all_share_subscriptions() {
+            return is_unfinished && loss != Loss::Forgotten;
+        }
+        // The owner may have learned of the loss first.
+        expected_from(&claim, Some(&migration)).contains(&node)
+            || (is_unfinished && !self.has_filters_of(client_id, owner))
+    }
+
+    /// Whether new messages for a client go to the owner of its session.
+    fn has_filters_of(&self, client_id: &str, owner: NodeId) -> bool {
+        let Some(peer) = self.peers.get(owner) else {
+            return self.sessions.of_client(client_id).is_some();
+        };
+        let filters = self.cluster_state.durable_filters_of(client_id, self.config);
+        filters.iter().all(|filter| covers(&peer.interest, filter))
+    }
+}
+
+impl Losses<'_> {
+    /// The store may not have announced the filters of a session that was on its way there.
+    pub(super) fn add_clients(&mut self, id: NodeId, clients: Vec<String>) {
+        for client_id in clients {
+            for filter in self.cluster_state.durable_filters_of(&client_id, self.config) {
+                let interest = &self.peers.former_mut(id, self.now).interest;
+                let filter = if interest.len() < EXACT_FILTERS || covers(interest, &filter) {
+                    filter
+                } else {
+                    widest(&filter)
+                };
+                if !covers(interest, &filter) {
+                    self.outboxes().hold_filter(id, &filter);
+                }
+            }
+            let former = self.peers.former_mut(id, self.now);
+            if !former.clients.contains_key(&client_id) {
+                let after = former.record.after.unwrap_or(0);
+                let key = row_key(id, CLIENT, &client_id);
+                self.journal.put(Space::Peers, key, after.to_be_bytes().to_vec().into());
+                former.clients.insert(client_id, after);
+            }
+        }
+        self.router.receivers_changed();
+    }
+
+    /// An entry of a client has come. No node builds the sessions of a forgotten node before their clients connect, so each member
+    /// holds their messages.
+    pub(crate) fn hold_for_sleeper(&mut self, client_id: &str) {
+        let Self { peers, cluster_state, clocks, config, now, .. } = self;
+        let Some((owner, _)) = cluster_state.session_claim(client_id, config) else { return };
+        if !peers.is_forgotten(owner, cluster_state, clocks, config, *now)
+            || cluster_state.is_name_in_use_again(owner, cluster_state.claimed_at(client_id))
+            || peers.is_leaf(owner)
+            || peers.custody.heirs.has_asked(owner, client_id)
+            || cluster_state.durable_filters_of(client_id, config).is_empty()
+        {
+            return;
+        }
+        if !self.peers.holds_for(owner) {
+            self.adopt(owner, self.peers.peer_name(owner));
+            let former = self.peers.former_mut(owner, self.now);
+            former.record.is_forgotten = true;
+            former.write_record(owner, self.journal);
+        }
+        self.add_clients(owner, vec![client_id.to_owned()]);
+    }
+
+    /// A session that had left a store completely before the loss requests nothing.
+    pub(crate) fn release_moved(&mut self, client_id: &str) {
+        if self.peers.custody.former.is_empty() || !self.peers.all_share_subscriptions() {
+            return;
+        }
+        let claim = self.cluster_state.session_claim(client_id, self.config);
+        if let Some(it) =
+            claim.and_then(|(owner, _)| self.cluster_state.migration(owner, client_id))
+        {
+            self.peers.remove_client(client_id, |node| it.finished.contains(&node), self.journal);
+            self.router.receivers_changed();
+        }
+    }
+}
+
+/// A filter with a wildcard counts only if it is there itself.
+fn covers(interest: &PeerInterest, filter: &str) -> bool {
+    interest.is_durable(filter)
+        || (!filter.contains(['+', '#']) && interest.wants(filter) == Some(true))
+}
+
+/// A wildcard in the first level matches no topic that begins with `$`.
+fn widest(filter: &str) -> String {
+    let first = filter.split('/').next().filter(|first| first.starts_with('$'));
+    first.map_or_else(|| "#".to_owned(), |first| format!("{first}/#"))
+}

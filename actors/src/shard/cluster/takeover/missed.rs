@@ -1,0 +1,172 @@
+//! The lost stores that may have had messages for a session. The session [requests](super::requests) the held messages of these stores.
+//!
+//! | the session | asks for |
+//! |---|---|
+//! | is built from its entries | every lost store, because the holders know where the session was |
+//! | is in a move when a store is lost | that store |
+//! | is at a node whose own store was lost | that store |
+
+use std::collections::BTreeSet;
+
+use outpost_membership::TopicId;
+use outpost_model::NodeId;
+
+use crate::shard::cluster::peers::custody::{HELD_MS_MAX, LOST, Loss};
+use crate::shard::cluster::takeover::receipts::Absences;
+use crate::shard::cluster::takeover::requests::RECEIPTS_LINGER_MS;
+use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Arrivals, Shard};
+
+impl Arrivals<'_> {
+    /// Begins the receipts of a new session whose client had a session in a store that is lost.
+    pub(super) fn keep_receipts_if_lost(&mut self, session: u32) {
+        let (me, slot) = (self.config.node, &self.sessions[session]);
+        if slot.subscriptions.len() > 0 {
+            return;
+        }
+        let client_id = &slot.client_id;
+        let claim = self.cluster_state.session_claim(client_id, self.config);
+        let has_entries = self.cluster_state.has_subscriptions(client_id, self.config);
+        let from = claim.filter(|(_, it)| has_entries || !it.discards).map(|(_, it)| it.from);
+        let local = || self.config.is_local_client(client_id).then(BTreeSet::new);
+        let Some(mut lost) = from.or_else(local) else { return };
+        // The claim of the lost session may have gone, for example in a handover.
+        lost.extend(self.peers.lost_stores_of(client_id).chain([me]));
+        if has_entries && !self.config.is_local_client(client_id) {
+            let marks = self.cluster_state.entries(LOST);
+            lost.extend(marks.filter_map(|(key, _)| key[LOST.len()..].parse().ok().map(NodeId)));
+        }
+        // The mark of this node's own loss comes from the peers.
+        let Absences { replaced_until_ms, restored_until_ms, .. } = self.takeover.absences;
+        let is_replacement = self.now.mono_ms < replaced_until_ms.max(restored_until_ms);
+        lost.retain(|node| self.loss_of(*node).is_some() || (*node == me && is_replacement));
+        if !lost.is_empty() {
+            self.keep_receipts(session, lost.clone(), lost);
+        }
+    }
+
+    /// A session that is built from its entries has none of the held messages.
+    pub(crate) fn request_all_held(&mut self, session: u32) {
+        self.keep_receipts_if_lost(session);
+        self.note_in_backup(session, Vec::new());
+    }
+
+    /// A node has lost its store, which may have got messages for the sessions that move between that node and this one.
+    pub(crate) fn request_for_moves(&mut self, lost: NodeId) {
+        let was_there = |session: &u32| {
+            self.peers.lost_stores_of(&self.sessions[*session].client_id).any(|it| it == lost)
+        };
+        let moving = self.takeover.migrations.all.keys().copied();
+        for session in moving.filter(was_there).collect::<Vec<_>>() {
+            self.keep_receipts(session, [lost], [lost]);
+            self.note_in_backup(session, Vec::new());
+        }
+    }
+
+    /// A session from a backup is about to get filters that the backup may lack.
+    pub(crate) fn request_for_later_filters(&mut self, session: u32) {
+        if self.takeover.absences.all.get(&session).is_some_and(|it| it.in_backup.is_some()) {
+            return;
+        }
+        let (me, slot) = (self.config.node, &self.sessions[session]);
+        let mut lost: Vec<NodeId> =
+            self.peers.lost_stores_of(&slot.client_id).chain([me]).collect();
+        lost.retain(|node| match self.loss_of(*node) {
+            Some(loss) => loss == Loss::Restored,
+            None => self.presence.lacks_claims(self.peers),
+        });
+        if !lost.is_empty() {
+            self.request_beyond_backup(session, lost);
+        }
+    }
+
+    /// A backup sends its session to one that has begun during the outage. The receipts leave out what both ways bring.
+    pub(super) fn request_beside_backup(&mut self, session: u32, from: NodeId) {
+        let absence = self.takeover.absences.all.get(&session);
+        if absence.is_some_and(|it| it.nodes.contains(&from))
+            && self.peers.restored_upto(from).is_some()
+            && !self.sessions.is_from_backup(session, self.peers)
+        {
+            self.keep_receipts(session, [], [from]);
+        }
+    }
+
+    /// Notes and returns the earlier nodes of a session whose stores are lost by now.
+    pub(super) fn note_losses(&mut self, session: u32) -> Vec<(NodeId, Loss)> {
+        let Some(absence) = self.takeover.absences.all.get(&session) else { return Vec::new() };
+        let losses = absence.nodes.iter().filter_map(|node| Some((*node, self.loss_of(*node)?)));
+        // A backup that has the session passes its messages on.
+        let lacks_session = |node: &NodeId| {
+            let migration =
+                self.cluster_state.migration(self.config.node, &self.sessions[session].client_id);
+            migration.is_some_and(|it| it.gone.contains(node) && !it.finished.contains(node))
+        };
+        let losses = losses.filter(|(node, loss)| *loss != Loss::Restored || lacks_session(node));
+        let losses: Vec<(NodeId, Loss)> = losses.collect();
+        self.keep_receipts(session, [], losses.iter().map(|(node, _)| *node));
+        losses
+    }
+
+    /// The outboxes serve the present filters of a session that stays in the backup.
+    fn request_beyond_backup(&mut self, session: u32, lost: Vec<NodeId>) {
+        let lacks_more =
+            self.takeover.absences.all.get(&session).is_some_and(|it| !it.lost.is_empty())
+                || self.takeover.is_in_move(session)
+                || self.sessions.is_copied(session, self.peers);
+        let all = self.sessions.subscriptions_to_send(session, self.scheduler);
+        let served = all.iter().filter(|(filter, it)| !lacks_more && it.is_held_for(filter));
+        self.keep_receipts(session, lost.clone(), lost);
+        self.note_in_backup(session, served.map(|(filter, _)| TopicId::of(filter).0).collect());
+    }
+
+    fn note_in_backup(&mut self, session: u32, filters: Vec<u64>) {
+        self.takeover.absences.all.entry(session).and_modify(|it| it.in_backup = Some(filters));
+        self.takeover.write_absence(session, self.sessions, self.journal);
+    }
+
+    fn loss_of(&self, node: NodeId) -> Option<Loss> {
+        self.peers.loss_of(node, self.cluster_state, self.clocks, self.now)
+    }
+}
+
+impl Shard {
+    /// This store is a backup. Each session asks once, after which the holders stop collecting messages for it.
+    pub(crate) fn request_after_restore(&mut self) {
+        self.takeover.absences.restored_until_ms = self.now.mono_ms + HELD_MS_MAX;
+        self.takeover.repeat_requests();
+        for session in self.sessions.iter().map(|(session, _)| session).collect::<Vec<_>>() {
+            let has_entries = !self.peers.is_empty() && self.has_entries(session);
+            // A backup of an earlier release has none, and its clients ask when they subscribe again.
+            if has_entries
+                && self.cluster_state.knows_client(&self.sessions[session].client_id, &self.config)
+            {
+                let me = self.config.node;
+                self.arrivals().request_beyond_backup(session, vec![me]);
+            }
+        }
+    }
+
+    /// Every persistent session here may have had messages waiting for this node's earlier store, or for its earlier name.
+    pub(crate) fn expect_held_messages(&mut self, node: NodeId) {
+        let is_mine = node == self.config.node;
+        if is_mine {
+            self.takeover.absences.replaced_until_ms = self.now.mono_ms + RECEIPTS_LINGER_MS;
+        }
+        let is_kept =
+            |(session, slot): &(u32, &SessionSlot)| slot.durable && !self.feeds.is_local(*session);
+        let sessions = self.sessions.iter().filter(is_kept);
+        for session in sessions.map(|(session, _)| session).collect::<Vec<u32>>() {
+            self.arrivals().keep_receipts(session, [node], is_mine.then_some(node));
+        }
+    }
+
+    /// Rules and sinks may start only after the first link of a new store.
+    pub(crate) fn expect_held_for_feed(&mut self, session: u32) {
+        if self.now.mono_ms < self.takeover.absences.replaced_until_ms
+            && !self.feeds.is_local(session)
+        {
+            let me = self.config.node;
+            self.arrivals().keep_receipts(session, [me], [me]);
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! A client of a lost disk gets each message that was acknowledged after the loss, whatever else happens to its session.
+
+use outpost_actors::shard::{Drain, Leave, RECEIPTS_LINGER_MS};
+use outpost_membership::Lane;
+use outpost_store::MemoryStore;
+
+use crate::lost_nodes::{publish_at, read, subscriber};
+use crate::takeover::{cluster_with_client, numbers, rest, resume};
+use crate::world::{World, v5};
+
+#[test]
+fn a_node_is_forgotten_while_a_connect_waits_for_it() {
+    let mut world = sleeper(0);
+    world.hold_events(0, 2);
+    let client = world.start_connect(2, v5("c"));
+    world.sync();
+    world.take_down(0);
+    world.forget_at(&[1], 0);
+    publish_at(&mut world, 1, "t", (1, 2));
+    world.forget_at(&[2], 0);
+    publish_at(&mut world, 1, "t", (3, 4));
+    world.cut(client);
+    assert_eq!(wake(&mut world, 2), numbers(1, 4));
+}
+
+#[test]
+fn an_heir_builds_the_session_whose_parts_are_lost_with_the_leaving_node() {
+    let mut world = World::with(2, |_| {});
+    world.mesh();
+    fall_asleep(&mut world, 0, "t");
+    world.hold_events(0, 1);
+    let now = world.now();
+    world.shard_mut(0).drain(Drain { leave: Some(Leave::default()), ..Drain::default() }, now);
+    rest(&mut world);
+    world.take_down(0);
+    world.forget_at(&[1], 0);
+    publish_at(&mut world, 1, "t", (1, 2));
+    assert_eq!(wake(&mut world, 1), numbers(1, 2));
+}
+
+#[test]
+fn messages_that_were_forwarded_to_a_lost_store_come_back() {
+    for is_restored in [false, true] {
+        let mut world = sleeper(1);
+        let backup = world.back_up(0);
+        world.hold_events(1, 0);
+        world.start_connect(0, v5("c"));
+        world.sync();
+        world.take_down(0);
+        world.release_events();
+        publish_at(&mut world, 1, "t", (1, 2));
+        let (client, _) = resume(&mut world, 1, "c");
+        lose(&mut world, 0, is_restored.then_some(backup));
+        world.hold_lane(1, 0, Lane::Sync);
+        world.relink(0, &[1]);
+        world.release_events();
+        world.relink(0, &[2]);
+        assert_eq!(read(&mut world, client), numbers(1, 2), "restored: {is_restored}");
+    }
+}
+
+#[test]
+fn a_session_that_moves_on_right_after_a_restore_still_asks() {
+    let mut world = sleeper(1);
+    let backup = world.back_up(0);
+    fall_asleep(&mut world, 0, "t");
+    lose(&mut world, 0, Some(backup));
+    publish_at(&mut world, 2, "t", (1, 2));
+    resume(&mut world, 1, "c");
+    world.relink(0, &[1, 2]);
+    assert_eq!(wake(&mut world, 2), numbers(1, 2));
+}
+
+#[test]
+fn the_list_of_a_store_that_was_put_back_removes_no_filter() {
+    let mut world = sleeper(0);
+    let backup = world.back_up(0);
+    fall_asleep(&mut world, 0, "new");
+    lose(&mut world, 0, Some(backup));
+    world.hold_lane(1, 0, Lane::Control);
+    world.relink(0, &[1]);
+    publish_at(&mut world, 1, "new", (1, 2));
+    world.release_events();
+    world.relink(0, &[2]);
+    assert_eq!(wake(&mut world, 0), numbers(1, 2));
+}
+
+#[test]
+fn a_second_loss_is_handled_like_the_first() {
+    // The node that loses a disk first, and the node whose backup the first node gets then.
+    for (first, image) in [(0, 0), (1, 0), (0, 2)] {
+        let mut world = sleeper(1);
+        let clone = (image != 0).then(|| world.back_up(image));
+        lose(&mut world, first, clone);
+        world.relink(first, &[1 - first, 2]);
+        rest(&mut world);
+        let backup = world.back_up(image);
+        fall_asleep(&mut world, 0, "new");
+        lose(&mut world, 0, Some(backup));
+        publish_at(&mut world, 2, "new", (1, 2));
+        world.hold_lane(2, 0, Lane::Sync);
+        world.relink(0, &[2]);
+        world.release_events();
+        world.relink(0, &[1]);
+        assert_eq!(wake(&mut world, 0), numbers(1, 2), "first {first}, image {image}");
+    }
+}
+
+#[test]
+fn a_later_loss_repeats_nothing_from_the_time_since_a_restore() {
+    let mut world = sleeper(0);
+    let backup = world.back_up(0);
+    fall_asleep(&mut world, 0, "t");
+    lose(&mut world, 0, Some(backup));
+    world.relink(0, &[1, 2]);
+    rest(&mut world);
+    publish_at(&mut world, 1, "t", (1, 2));
+    assert_eq!(wake(&mut world, 0), numbers(1, 2));
+    world.skip(2 * RECEIPTS_LINGER_MS);
+    lose(&mut world, 0, None);
+    publish_at(&mut world, 1, "t", (3, 4));
+    world.relink(0, &[1, 2]);
+    assert_eq!(wake(&mut world, 0), numbers(3, 4));
+}
+
+#[test]
+fn a_member_that_learns_of_the_loss_after_two_moves_serves_the_client() {
+    let mut world = World::with(4, |_| {});
+    world.mesh();
+    fall_asleep(&mut world, 0, "t");
+    world.take_down(3);
+    lose(&mut world, 0, None);
+    publish_at(&mut world, 3, "t", (1, 2));
+    world.forget_at(&[1, 2], 0);
+    fall_asleep(&mut world, 1, "t");
+    fall_asleep(&mut world, 2, "t");
+    world.relink(0, &[1, 2]);
+    world.relink(3, &[1, 2]);
+    world.relink(3, &[0]);
+    assert_eq!(wake(&mut world, 2), numbers(1, 2));
+}
+
+#[test]
+fn a_member_that_has_never_met_the_lost_store_holds_messages_for_its_sleepers() {
+    for is_forgotten in [true, false] {
+        let mut world = sleeper(0);
+        lose(&mut world, 0, None);
+        lose(&mut world, 2, None);
+        if is_forgotten {
+            world.forget_at(&[1], 0);
+        }
+        world.relink(2, &[1]);
+        rest(&mut world);
+        publish_at(&mut world, 2, "t", (1, 2));
+        if !is_forgotten {
+            world.relink(0, &[2, 1]);
+        }
+        assert_eq!(wake(&mut world, 1), numbers(1, 2), "forgotten: {is_forgotten}");
+    }
+}
+
+#[test]
+fn a_filter_gets_no_held_message_from_the_time_in_which_it_was_removed() {
+    let mut world = sleeper(0);
+    subscriber(&mut world, 0, "neighbour", "t");
+    let (client, _) = resume(&mut world, 0, "c");
+    world.unsubscribe(client, "t");
+    rest(&mut world);
+    lose(&mut world, 0, None);
+    world.relink(0, &[1, 2]);
+    publish_at(&mut world, 1, "t", (91, 91));
+    rest(&mut world);
+    let client = subscriber(&mut world, 0, "c", "t");
+    publish_at(&mut world, 1, "t", (1, 1));
+    assert_eq!(read(&mut world, client), ["1"]);
+}
+
+/// Three nodes, and a client that has subscribed to `t` at one of them.
+fn sleeper(node: usize) -> World {
+    let (mut world, _) = cluster_with_client(3, "t", 2);
+    fall_asleep(&mut world, node, "t");
+    world
+}
+
+fn fall_asleep(world: &mut World, node: usize, filter: &str) {
+    let client = subscriber(world, node, "c", filter);
+    world.cut(client);
+    rest(world);
+}
+
+/// The node starts without links, on an empty disk or on a copy.
+fn lose(world: &mut World, node: usize, copy: Option<MemoryStore>) {
+    world.restart_alone(node, |world| match copy {
+        Some(copy) => world.copy(node, copy),
+        None => world.wipe(node),
+    });
+}
+
+fn wake(world: &mut World, node: usize) -> Vec<String> {
+    let (client, _) = resume(world, node, "c");
+    read(world, client)
+}
