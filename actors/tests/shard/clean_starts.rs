@@ -60,6 +60,17 @@ fn a_clean_session_that_has_ended_still_ends_the_session_behind_a_cut() {
 }
 
 #[test]
+fn a_clean_session_at_a_restarted_member_ends_a_session_from_the_time_of_the_stop() {
+    let mut world = crate::takeover::cluster(2);
+    stop(&mut world, 1);
+    subscriber(&mut world, 0, "c", "t");
+    world.pass(100);
+    let client = world.start_connect(1, Connect { clean_start: true, ..v4("c") });
+    world.relink(1, &[0]);
+    assert!(world.connack(client).is_some() && !has_session(&world, 0, "c"));
+}
+
+#[test]
 fn the_claim_of_an_ended_clean_session_goes_when_the_earlier_node_is_forgotten() {
     let mut world = cut_off_from_the_session();
     clean_start(&mut world, v4("c"));

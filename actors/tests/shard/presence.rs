@@ -5,6 +5,7 @@ use outpost_membership::{Lane, PeerFrame};
 use outpost_model::NodeId;
 use outpost_mqtt::packet::{Connect, Publish, ReasonCode, Will};
 
+use crate::handover::stop;
 use crate::takeover::{cluster, reason_of_end, rest};
 use crate::world::{Client, World, fleeting, node_id, publish, v5, will};
 
@@ -127,6 +128,53 @@ fn a_connect_that_has_waited_through_a_cut_yields_to_a_connection_of_that_time()
         world.cut(later);
         rest(&mut world);
         assert_eq!(status(&mut world, 1), "gone");
+    }
+}
+
+#[test]
+fn a_takeover_at_a_restarted_member_publishes_the_will() {
+    let anew = Connect { clean_start: true, ..v5("lamp") };
+    for connect in [fleeting("lamp"), v5("lamp"), anew] {
+        let mut world = cluster(3);
+        let watcher = watch(&mut world, 2);
+        stop(&mut world, 1);
+        come_online(&mut world, 0, connect.clone());
+        world.pass(100);
+        let later = world.start_connect(1, connect);
+        // The news of the CONNECT comes through node 2, before the cluster state of the new link.
+        world.hold_lane(1, 0, Lane::Sync);
+        world.relink(1, &[0]);
+        world.pass(100);
+        world.relink(1, &[2]);
+        world.release_events();
+        assert!(world.connack(later).is_some());
+        assert_eq!(world.drain(watcher), ["online", "gone"]);
+    }
+}
+
+#[test]
+fn a_clean_start_that_waits_for_links_yields_to_a_later_connection() {
+    let mut world = cluster(2);
+    stop(&mut world, 1);
+    let given_up = world.start_connect(1, fleeting("lamp"));
+    world.pass(100);
+    let later = come_online(&mut world, 0, fleeting("lamp"));
+    world.relink(1, &[0]);
+    assert_eq!([given_up, later].map(|client| world.is_open(client)), [false, true]);
+}
+
+#[test]
+fn a_device_that_often_changes_between_two_nodes_is_not_taken_for_two() {
+    let mut world = cluster(2);
+    for round in 0..12 {
+        let first = come_online(&mut world, 0, fleeting("lamp"));
+        if round % 3 == 0 {
+            world.disconnect(first);
+        }
+        world.skip(1_000);
+        come_online(&mut world, 1, fleeting("lamp"));
+        world.skip(1_000);
+        assert!(!world.is_open(first), "round {round}");
     }
 }
 

@@ -429,6 +429,7 @@ fn a_new_node_keeps_the_old_messages_of_a_peer_that_lost_its_disk() {
 fn a_removal_at_a_new_node_holds_after_its_first_link() {
     for payloads in [&[""][..], &["new", ""]] {
         let mut world = World::with(2, |config| config.expects_peers = true);
+        world.pass(outpost_actors::shard::DEFERRED_MS_MAX);
         crate::leaves::send(&mut world, 0, retained("t", "old", 1, 1));
         world.pass(1_000);
         for payload in payloads {

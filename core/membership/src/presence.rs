@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_model::NodeId;
+use outpost_model::LwwStamp;
 
 /// Client ids whose takeovers by other nodes are remembered; a further one replaces the id with the oldest takeover.
 /// Lower: clients that share an id disconnect each other for longer; higher: 60 bytes each, and a longer search.
@@ -67,12 +67,15 @@ pub fn meet(earlier: &Presence, later: &Presence) -> Meeting {
 /// Finds client ids that two clients use at two nodes.
 ///
 /// Such clients disconnect each other without end: each reconnects to its own node as soon as the other has taken over.
+/// So each connection ends by the next one. Any other end begins the count anew, because one device may change its node often.
 #[derive(Debug, Default)]
 pub struct Rivals(BTreeMap<u64, Row>);
 
 #[derive(Debug)]
 struct Row {
-    by: NodeId,
+    /// The connection that has taken over last.
+    by: LwwStamp,
+    has_returned: bool,
     first_ms: u64,
     last_ms: u64,
     returns: u32,
@@ -80,11 +83,13 @@ struct Row {
 }
 
 impl Rivals {
-    /// A connection at node `by` has closed the connection here. `id` is a digest of the client id.
-    pub fn handle_taken_over(&mut self, id: u64, by: NodeId, now_ms: u64) {
-        let goes_on = |row: &&mut Row| row.by == by && now_ms - row.last_ms <= QUIET_MS;
+    /// The connection `by` has closed the connection here. `id` is a digest of the client id.
+    pub fn handle_taken_over(&mut self, id: u64, by: LwwStamp, now_ms: u64) {
+        let goes_on = |row: &&mut Row| {
+            row.by.node == by.node && row.has_returned && now_ms - row.last_ms <= QUIET_MS
+        };
         if let Some(row) = self.0.get_mut(&id).filter(goes_on) {
-            row.last_ms = now_ms;
+            (row.by, row.has_returned, row.last_ms) = (by, row.is_rival, now_ms);
             return;
         }
         if self.0.len() >= RIVAL_IDS_MAX
@@ -93,18 +98,25 @@ impl Rivals {
         {
             self.0.remove(&oldest);
         }
-        let row = Row { by, first_ms: now_ms, last_ms: now_ms, returns: 0, is_rival: false };
+        let row = Row {
+            by,
+            has_returned: false,
+            first_ms: now_ms,
+            last_ms: now_ms,
+            returns: 0,
+            is_rival: false,
+        };
         self.0.insert(id, row);
     }
 
-    /// The client id connects here while it is connected at node `at`. Returns `true` when this shows a rival.
-    pub fn handle_return(&mut self, id: u64, at: NodeId, now_ms: u64) -> bool {
+    /// The client id connects here while it has the connection `at`. Returns `true` when this shows a rival.
+    pub fn handle_return(&mut self, id: u64, at: LwwStamp, now_ms: u64) -> bool {
         let Some(row) = self.0.get_mut(&id).filter(|row| !row.is_rival) else { return false };
-        if row.by != at || now_ms - row.last_ms > QUIET_MS {
+        if row.by != at || row.has_returned || now_ms - row.last_ms > QUIET_MS {
             self.0.remove(&id);
             return false;
         }
-        row.returns += 1;
+        (row.returns, row.has_returned) = (row.returns + 1, true);
         row.is_rival = row.returns >= RETURNS && now_ms - row.first_ms >= RETURNS_FOR_MS;
         row.is_rival
     }
@@ -116,7 +128,13 @@ impl Rivals {
 
 #[cfg(test)]
 mod tests {
+    use outpost_model::{Hlc, NodeId};
+
     use super::*;
+
+    fn connection(node: u64, number: u64) -> LwwStamp {
+        LwwStamp { hlc: Hlc(number), node: NodeId(node) }
+    }
 
     fn clean() -> Presence {
         Presence { is_clean: true, ..Presence::default() }
@@ -149,8 +167,8 @@ mod tests {
     fn found_in(every_ms: u64, at: u64) -> Option<u64> {
         let mut rivals = Rivals::default();
         (0..20).find(|round| {
-            rivals.handle_taken_over(7, NodeId(2), round * every_ms);
-            rivals.handle_return(7, NodeId(at), round * every_ms + every_ms / 2)
+            rivals.handle_taken_over(7, connection(2, *round), round * every_ms);
+            rivals.handle_return(7, connection(at, *round), round * every_ms + every_ms / 2)
         })
     }
 
@@ -167,10 +185,10 @@ mod tests {
     fn rivals_outlast_the_takeovers_of_a_fleet() {
         let mut rivals = Rivals::default();
         for round in 0..6 {
-            rivals.handle_taken_over(0, NodeId(2), round * 3_000);
-            rivals.handle_return(0, NodeId(2), round * 3_000);
+            rivals.handle_taken_over(0, connection(2, round), round * 3_000);
+            rivals.handle_return(0, connection(2, round), round * 3_000);
         }
-        (1..3_000).for_each(|id| rivals.handle_taken_over(id, NodeId(2), 20_000));
+        (1..3_000).for_each(|id| rivals.handle_taken_over(id, connection(2, 0), 20_000));
         assert!(rivals.has_rival(0) && !rivals.has_rival(2_999));
         assert_eq!(rivals.0.len(), RIVAL_IDS_MAX);
     }

@@ -301,7 +301,7 @@ impl Shard {
             return self.reject(conn, &connect, Cause::IdleMemory);
         }
         if self.must_defer(conn, &identity.client_id, clean) {
-            return self.defer_connect(conn, connect, identity);
+            return self.defer_connect(conn, connect, identity, clean);
         }
         if !clean {
             existing = self.unless_outdated(existing);
@@ -441,7 +441,7 @@ impl Shard {
             .unwrap_or(connect.keep_alive_s);
         let now_ms = self.now.mono_ms;
         let Some(connection) = self.connections.get_mut(conn) else { return };
-        let has_waited = connection.phase == Phase::Fetching;
+        let has_waited = connection.phase == Phase::Fetching && !connect.clean_start;
         connection.phase = Phase::Open(session);
         connection.keep_alive_s = if is_own { 0 } else { keep_alive_s };
         let assigned = std::mem::take(&mut connection.assigned);

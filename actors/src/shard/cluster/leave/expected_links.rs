@@ -1,5 +1,5 @@
 //! The links that a member expects just after an orderly restart or its first start. Its clients are there before these links, and
-//! would miss their sessions. A site expects none, because its devices reach no other node.
+//! would miss their sessions and earlier connections. A site expects none, because its devices reach no other node.
 
 use std::collections::BTreeSet;
 
@@ -25,10 +25,14 @@ impl ExpectedLinks {
         self.heard.extend((now.mono_ms < self.until_ms).then_some(node));
     }
 
+    pub(crate) fn is_starting(&self, now: Now) -> bool {
+        now.mono_ms < self.until_ms
+    }
+
     /// Whether a link is still missing. A new member may know the `owner` of a session only from its claim.
     pub(crate) fn is_missing(&self, owner: Option<NodeId>, peers: &Peers, now: Now) -> bool {
         let is_unheard = |node| !self.heard.contains(&node);
-        now.mono_ms < self.until_ms
+        self.is_starting(now)
             && match &self.nodes {
                 Some(nodes) => nodes.iter().copied().any(is_unheard),
                 None => {

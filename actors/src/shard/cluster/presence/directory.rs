@@ -44,6 +44,9 @@ pub(crate) struct ConnectionRecord {
     /// The CONNACK waits for the node of the earlier connection. Otherwise the client may have published already.
     #[n(6)]
     is_before_connack: bool,
+    /// The time of the CONNECT, as a claim has it. `None`: the entry was written later, or by an earlier release.
+    #[n(7)]
+    pub(crate) connected_ms: Option<u64>,
 }
 
 impl ConnectionRecord {
@@ -63,7 +66,7 @@ impl Presences {
     fn look_for_rival(
         &mut self,
         session: u32,
-        at: NodeId,
+        at: LwwStamp,
         peers: &Peers,
         sessions: &Sessions,
         events: &mut Events,
@@ -74,7 +77,7 @@ impl Presences {
             let text = format!(
                 "two clients use the id {client_id:?}, here and at node {}: both stay connected from now on. Give each client \
                  its own id, or add the id to cluster.local_clients",
-                peers.name(at)
+                peers.name(at.node)
             );
             events.log(LogLevel::Warn, text);
         }
@@ -97,6 +100,7 @@ impl Presences {
             store_id: peers.store_id(),
             will: sessions.will_record(session, None, self, config, now),
             is_before_connack: false,
+            connected_ms: None,
         }
     }
 
@@ -186,7 +190,7 @@ impl Announcer<'_> {
         if let Some((stamp, _)) = &elsewhere {
             self.presence.look_for_rival(
                 session,
-                stamp.node,
+                *stamp,
                 self.peers,
                 self.sessions,
                 self.events,
@@ -195,7 +199,8 @@ impl Announcer<'_> {
         }
         // A full disk may not let the entry leave, and must not keep the client waiting.
         let awaited = elsewhere.filter(|_| self.journal.stalled().is_none());
-        let is_written = self.write_connection_entry(session, awaited.is_some());
+        let is_written =
+            self.write_connection_entry(session, Some(self.now.wall_ms), awaited.is_some());
         let (stamp, earlier) = awaited.filter(|_| is_written)?;
         let meeting = meet(
             &earlier.presence(),
@@ -246,12 +251,17 @@ impl Announcer<'_> {
 
     /// Writes the entry of a connection that has its CONNACK.
     fn write_connection(&mut self, session: u32) {
-        self.write_connection_entry(session, false);
+        self.write_connection_entry(session, None, false);
     }
 
     /// False when the directory has a later connection or no room, or when the disk has failed. A full disk takes only an entry
     /// that replaces another one.
-    fn write_connection_entry(&mut self, session: u32, is_before_connack: bool) -> bool {
+    fn write_connection_entry(
+        &mut self,
+        session: u32,
+        connected_ms: Option<u64>,
+        is_before_connack: bool,
+    ) -> bool {
         let key = key_of(&self.sessions[session].client_id);
         let can_write = self.journal.failed().is_none()
             && (self.journal.stalled().is_none() || self.cluster_state.get(&key).is_some());
@@ -262,6 +272,7 @@ impl Announcer<'_> {
         let since = local.since;
         let record = ConnectionRecord {
             is_before_connack,
+            connected_ms,
             ..self.presence.connection_record(
                 session,
                 self.peers,
@@ -364,10 +375,10 @@ impl Announcer<'_> {
         match later.map_or(Meeting::Unclear, |later| meet(&here, &later.presence())) {
             Meeting::TakenOver => {
                 let id = digest(&*self.sessions[session].client_id);
-                self.presence.rivals.handle_taken_over(id, stamp.node, self.now.mono_ms);
-                if !(later.is_some_and(|later| later.is_before_connack)
-                    && self.presence.is_connect_waiting(stamp, self.peers, self.clocks, self.now))
-                {
+                self.presence.rivals.handle_taken_over(id, stamp, self.now.mono_ms);
+                if !later.is_some_and(|it| {
+                    it.is_before_connack && self.is_connect_waiting(stamp, it.connected_ms)
+                }) {
                     self.skip_will(session);
                 }
                 return Some(session);

@@ -189,20 +189,19 @@ impl Announcer<'_> {
         }
         // A node that meets its first peer also claims sessions, whose clients have been connected for a while. Such a claim
         // names no other node, and its session has sequence numbers already.
-        let is_of_connect =
-            self.cluster_state.session_claim(&client_id, self.config).is_some_and(|(_, claim)| {
-                let names_this_node = claim.from.contains(&self.config.node);
-                !claim.is_after_connack
-                    && (claim.discards || claim.seq_below == 0 || names_this_node)
+        let is_waiting =
+            self.cluster_state.session_claim(&client_id, self.config).is_some_and(|(_, it)| {
+                let names_this_node = it.from.contains(&self.config.node);
+                !it.is_after_connack
+                    && (it.discards || it.seq_below == 0 || names_this_node)
+                    && self.is_connect_waiting(claim, it.connected_ms)
             });
         // A claim that was written again, after its CONNACK, may follow the client's new status.
         let will = self.sessions[session].will.as_ref();
         let status = will.and_then(|it| self.retained.retained_stamp(&it.will.topic));
         let has_new_status = status
             .is_some_and(|it| it.node == claim.node && Some(it.hlc) > self.presence.since(session));
-        let is_awaited = is_of_connect
-            && !has_new_status
-            && self.presence.is_connect_waiting(claim, self.peers, self.clocks, self.now);
+        let is_awaited = is_waiting && !has_new_status;
         if let Some(held) = self.presence.held.all.get(&*client_id) {
             if Some(claim.hlc) > held.record.connected() {
                 self.discard_held_will(&client_id);

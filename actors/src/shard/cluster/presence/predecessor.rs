@@ -4,8 +4,9 @@
 use outpost_model::{LwwStamp, NodeId, Now};
 use outpost_mqtt::packet::{Connack, Connect};
 
+use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Announcer, Clocks, ConnId, Peers, Presences, Sessions, ShardJournal};
+use crate::shard::{Announcer, ConnId, Peers, Presences, Sessions, ShardJournal};
 
 /// Time that a CONNACK waits for the node of the client's earlier connection, milliseconds. Shorter: more wills are
 /// skipped on slow links; longer: the clients of a node that has just died wait as long.
@@ -52,24 +53,20 @@ impl Presences {
             }
         }
     }
-
-    /// Whether the CONNECT behind a peer's entry still waits for this node: the entry is recent, and did not come with the
-    /// backlog of a new link or of a stall.
-    pub(crate) fn is_connect_waiting(
-        &self,
-        stamp: LwwStamp,
-        peers: &Peers,
-        clocks: &Clocks,
-        now: Now,
-    ) -> bool {
-        self.complete.contains(&stamp.node)
-            && !self.is_waking()
-            && peers.state_confirmed_by(stamp.node).is_some()
-            && clocks.wall_now(now).wall_ms.saturating_sub(stamp.hlc.ms()) <= AWAITED_MS
-    }
 }
 
 impl Announcer<'_> {
+    /// Whether the CONNECT behind a peer's entry still waits for this node: the entry is recent, and is not of the
+    /// backlog of a new link or of a stall. Through a third node, a later entry can overtake that backlog.
+    pub(super) fn is_connect_waiting(&self, stamp: LwwStamp, connected_ms: Option<u64>) -> bool {
+        let theirs = self.peers.get(stamp.node).and_then(Peer::lead).zip(connected_ms);
+        let is_of_link = theirs.is_some_and(|(lead, ms)| lead.to_ours(ms) > lead.measured_ms);
+        (is_of_link || self.presence.is_complete(stamp.node))
+            && !self.presence.is_waking()
+            && self.peers.state_confirmed_by(stamp.node).is_some()
+            && self.clocks.wall_now(self.now).wall_ms.saturating_sub(stamp.hlc.ms()) <= AWAITED_MS
+    }
+
     /// Holds a CONNACK until `node` has confirmed the entry that was just written.
     pub(crate) fn wait_for_predecessor(
         &mut self,

@@ -82,6 +82,7 @@ pub(crate) enum Waited {
 struct Deferred {
     conn: ConnId,
     identity: Identity,
+    is_clean: bool,
     connected_ms: u64,
     /// The time of the CONNECT whose claim was known by then.
     earlier_ms: Option<u64>,
@@ -310,7 +311,21 @@ impl Shard {
             );
         }
         let has_waited = self.connections.get(conn).is_some_and(Connection::awaits_session);
-        !clean && !has_waited && self.is_out_of_reach(client_id)
+        !has_waited && self.is_too_early(client_id, clean)
+    }
+
+    /// A clean start waits only for the links of a starting member, which bring the session and the connection that it has to end.
+    fn is_too_early(&self, client_id: &str, is_clean: bool) -> bool {
+        if !is_clean {
+            return self.is_out_of_reach(client_id);
+        }
+        let Self { peers, presence, cluster_state, config, departures, now, .. } = self;
+        let other = || cluster_state.node_of(client_id, config).filter(|it| *it != config.node);
+        departures.expected.is_starting(*now)
+            && !config.is_local_client(client_id)
+            && !client_id.starts_with(outpost_model::ASSIGNED_ID_PREFIX)
+            && (presence.is_catching_up(peers, *now)
+                || departures.expected.is_missing(other(), peers, *now))
     }
 
     /// Whether a session may be ready to move in a moment. The clients of a restarted node are back before its links are, and a new
@@ -346,12 +361,14 @@ impl Shard {
         conn: ConnId,
         connect: Box<Connect>,
         identity: Identity,
+        is_clean: bool,
     ) {
         let client_id = connect.client_id.clone();
         let claim = self.cluster_state.session_claim(&client_id, &self.config);
         let earlier_ms = claim.and_then(|(_, claim)| claim.connected_ms);
         if self.connections.await_session(conn, connect, self.now.mono_ms + DEFERRED_MS_MAX) {
-            let deferred = Deferred { conn, identity, connected_ms: self.now.wall_ms, earlier_ms };
+            let deferred =
+                Deferred { conn, identity, is_clean, connected_ms: self.now.wall_ms, earlier_ms };
             self.takeover.pending.deferred.insert(client_id, deferred);
         }
     }
@@ -377,29 +394,29 @@ impl Shard {
             return;
         }
         self.continue_turns();
-        let deferred = self.takeover.pending.deferred.keys();
-        let due: Vec<_> = deferred.filter(|id| !self.is_out_of_reach(id)).cloned().collect();
-        for client_id in due {
+        let deferred = self.takeover.pending.deferred.iter();
+        let due = deferred.filter(|(id, it)| !self.is_too_early(id, it.is_clean));
+        for client_id in due.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.resume_deferred(&client_id);
         }
         self.settle();
     }
 
     fn resume_deferred(&mut self, client_id: &str) {
-        let Some(Deferred { conn, identity, connected_ms, earlier_ms }) =
+        let Some(Deferred { conn, identity, is_clean, connected_ms, earlier_ms }) =
             self.takeover.pending.deferred.remove(client_id)
         else {
             return;
         };
-        let is_overtaken = self.cluster_state.session_claim(client_id, &self.config).is_some_and(
-            |(owner, claim)| {
-                let theirs = self.peers.get(owner).and_then(Peer::lead).zip(claim.connected_ms);
-                theirs.is_some_and(|(lead, ms)| {
-                    Some(ms) != earlier_ms && !lead.is_before(ms, connected_ms)
-                })
-            },
-        );
-        if is_overtaken {
+        let is_later = |node, ms: Option<u64>| {
+            let theirs = self.peers.get(node).and_then(Peer::lead).zip(ms);
+            ms != earlier_ms && theirs.is_some_and(|(lead, ms)| !lead.is_before(ms, connected_ms))
+        };
+        let claim = self.cluster_state.session_claim(client_id, &self.config);
+        let entry = self.cluster_state.connection_entry(client_id).filter(|_| is_clean);
+        if claim.is_some_and(|(owner, it)| is_later(owner, it.connected_ms))
+            || entry.is_some_and(|(stamp, it)| is_later(stamp.node, it.connected_ms))
+        {
             self.close(conn, ReasonCode::SessionTakenOver, "it has connected to another node");
         } else {
             self.enter_again(conn, identity, Waited::NotYet);
