@@ -317,6 +317,9 @@ pub struct PeerRecord {
     /// Before the first link: the store whose filters a neighbour has passed on.
     #[n(23)]
     pub reported_store: Option<u64>,
+    /// The first event that this store has got from the peer. Earlier ones may have been for a lost store.
+    #[n(24)]
+    pub first_event: Option<u64>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

@@ -192,3 +192,29 @@ fn a_standby_drops_a_removal_that_the_leaf_has() {
     (0..2).for_each(|_| settle(&mut world));
     assert_eq!([OLD, NEW, THIRD].map(|node| world.shard(node).stats().retained_tombstones), [0; 3]);
 }
+
+/// A new disk learns of its leaves from a member, so it meets that member first.
+#[test]
+fn a_rebuilt_member_fetches_the_commands_that_never_reached_the_hub() {
+    for restarts in [false, true] {
+        let mut world = fleet();
+        let device = subscriber(&mut world, LEAF, "cmd/a/#", 2);
+        settle(&mut world);
+        world.unlink(OLD, THIRD);
+        send_all(&mut world, THIRD, "cmd/a/x", 2, &["1"]);
+        world.restart_alone(NEW, |world| world.wipe(NEW));
+        world.relink(NEW, &[OLD, THIRD]);
+        world.place(LEAF, &share(), OLD, &[NEW]);
+        settle(&mut world);
+        send_all(&mut world, THIRD, "cmd/a/y", 2, &["2"]);
+        if restarts {
+            world.take_down(NEW);
+            world.relink(NEW, &[THIRD]);
+        }
+        lose_hub(&mut world);
+        (0..4).for_each(|_| settle(&mut world));
+        let mut got = world.drain(device);
+        got.sort();
+        assert_eq!(got, ["1", "2"], "restarts: {restarts}");
+    }
+}

@@ -262,7 +262,7 @@ impl Shard {
         peer.traffic.duplicates_in += u64::from(!is_new);
         if !event.is_ahead {
             if peer.record.events_seen == 0 {
-                peer.first_event = event.seq;
+                peer.record.first_event = Some(event.seq);
             }
             peer.record.events_seen = peer.record.events_seen.max(event.seq);
             let age_ms = self.now.wall_ms.saturating_sub(event.message.accepted_wall_ms);

@@ -28,8 +28,6 @@ const CHECKED: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
-    /// The first event that this store has got from the peer, if that was since the start.
-    pub(super) first_event: u64,
     pub(super) phase: LinkPhase,
     /// Until then QoS 1 and 2 are kept for all its subscribers, so that a change of the path loses none.
     pub(super) relayed_until_ms: u64,

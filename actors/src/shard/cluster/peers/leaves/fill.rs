@@ -237,7 +237,6 @@ impl Outboxes<'_> {
                 let members = self.peers.all.members.keys().copied();
                 self.peers.leaves.standby.postpone(members, leaf, self.message_ids.last());
             }
-            self.set_lack(leaf, (!is_last).then_some(Lack { after: upto, ..lack }));
             if let Some(link) = self.peers.leaf_link_mut(leaf) {
                 link.unfetched.remove(&from);
                 link.gaps.get_mut(&from).into_iter().for_each(|gap| gap.after = upto);
@@ -245,6 +244,7 @@ impl Outboxes<'_> {
                     link.filled = Some(Lack { after: upto, ..lack });
                 }
             }
+            self.set_lack(leaf, (!is_last).then_some(Lack { after: upto, ..lack }));
             if is_last && lack.after > 0 && !lack.is_gap {
                 let (leaf, from) = (self.peers.name(leaf), self.peers.name(from));
                 let text = format!("the earlier messages for leaf {leaf} have come from {from}");

@@ -33,7 +33,7 @@ pub(super) enum Coverage {
 
 impl Peer {
     fn has_sent(&self, seq: u64) -> bool {
-        (self.first_event..=self.record.events_seen).contains(&seq)
+        (self.record.first_event.unwrap_or(0)..=self.record.events_seen).contains(&seq)
     }
 }
 
@@ -65,11 +65,14 @@ impl Outboxes<'_> {
     /// This store meets a member for the first time. Since the fill of this store, that member may have sent messages to the hub
     /// alone, or kept them for the lost store that this one replaces.
     pub(in crate::shard::cluster::peers) fn fetch_again(&mut self, member: NodeId) {
-        let links = self.peers.all.outer.values_mut().filter_map(|peer| peer.leaf.as_deref_mut());
-        for link in
-            links.filter(|link| link.can_move && (link.filled.is_some() || link.lack.is_some()))
-        {
-            link.unfetched.insert(member);
+        let members: Vec<NodeId> = self.peers.ids().collect();
+        for leaf in self.peers.all.outer.keys().copied().collect::<Vec<_>>() {
+            let link = self.peers.leaf_link_mut(leaf).filter(|link| link.can_move);
+            if let Some(link) = link {
+                link.unfetched.retain(|id| members.contains(id));
+                link.unfetched.insert(member);
+                self.peers.write_leaf_link(leaf, self.journal);
+            }
         }
         let filled = self.peers.all.outer.iter().filter_map(|(leaf, peer)| {
             let link = peer.leaf.as_deref().filter(|link| link.lack.is_none())?;

@@ -140,7 +140,7 @@ pub(crate) struct LeafLink {
     filled: Option<fill::Lack>,
     /// The last message of each first node that a fill of this start has brought.
     fetched: gaps::Senders,
-    /// The members that this store has met only after its fill began. Their copies may have messages that no other node has.
+    /// The members whose copies this store has never fetched. Those may have messages that the source of the fill lacked.
     unfetched: BTreeSet<NodeId>,
     /// At a standby: the hub lacks none either.
     is_confirmed: bool,
@@ -412,6 +412,9 @@ impl Shard {
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return };
         let (is_stranger, Some(link)) = (peer.record.store_id == 0, &mut peer.leaf) else { return };
         if !link.can_move || (is_stranger && !link.lacks_filters) {
+            if is_stranger {
+                link.unfetched.extend(self.peers.all.members.keys());
+            }
             link.can_move = true;
             link.lacks_filters |= is_stranger;
             self.peers.write_leaf_link(id, &mut self.journal);

@@ -44,6 +44,8 @@ struct LinkRecord {
     routed: Option<cursors::RoutedRecord>,
     #[n(14)]
     shadow_topics: Option<Vec<String>>,
+    #[n(15)]
+    unfetched: Option<Vec<u64>>,
 }
 
 impl Peers {
@@ -68,6 +70,7 @@ impl Peers {
             is_gap: link.lack.map(|lack| lack.is_gap),
             shadow_topics: shadow_topics.map(|it| it.filters().map(str::to_owned).collect()),
             can_move: Some(link.can_move),
+            unfetched: Some(link.unfetched.iter().map(|id| id.0).collect()),
             routed: self.routed(id).map(cursors::Routed::record),
             lack: link.lack.map(|lack| (lack.source.map(|id| id.0), lack.after)),
         };
@@ -95,6 +98,7 @@ impl Peers {
         link.release.is_recovered = true;
         link.gateway = record.gateway.unwrap_or(0);
         link.can_move = record.can_move == Some(true);
+        link.unfetched = record.unfetched.into_iter().flatten().map(NodeId).collect();
         link.routed = record.routed.map(|routed| Box::new(routed.into()));
         let is_gap = record.is_gap == Some(true);
         link.lack =
