@@ -81,7 +81,7 @@ impl World {
         match self.options {
             Options { line: Some(_), .. } | Options { mutant: Some(_), .. } => 0,
             Options { restore: true, .. } => 6,
-            Options { roam: true, .. } => 5,
+            Options { roam: true, .. } => 9,
             Options { maintain: true, .. } => 2,
             _ => 1,
         }
