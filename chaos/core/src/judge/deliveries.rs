@@ -9,7 +9,7 @@ use super::faults::{CONTACT, span};
 use super::missing::Drops;
 use super::owed::{Debt, Delivery, Term};
 use super::{Check, Excuse, MESSAGES_LISTED_MAX, Step, Verdict, Violation};
-use crate::record::{Arrival, ClientIndex, Kind, Sent, Stream, only};
+use crate::record::{Arrival, ClientIndex, Connection, Kind, Sent, Stream, only};
 use crate::timeline::Micros;
 
 /// One stream at one subscriber.
@@ -284,20 +284,29 @@ impl Flow<'_> {
             .then_some(Excuse::DuringFault)
     }
 
-    /// The same for a will without a status. Its client has sent another CONNECT before the will was due, or before a fault was over.
+    /// The same for a will without a status. Another CONNECT of its client has taken effect before a fault was over.
     fn excuse_yield(&self, will: &Sent) -> Option<Excuse> {
         let (faults, client) = (&self.case.faults, &self.case.record.clients[will.client as usize]);
         let (due, since) = (will.acknowledged()?, client.connection_at(will.at)?.asked);
+        let (way, during) = (self.case.way(will.client as usize, 0), span(will.at, due + CONTACT));
+        // A node may read an unanswered CONNECT late.
+        let is_late = |it: &Connection| {
+            faults.hinder(only(it.node), span(it.asked, it.ended.unwrap_or(it.asked)))
+                && faults.contact(only(it.node) | only(will.node()), it.asked) >= will.at
+        };
+        if client.attempts.iter().any(|it| it.asked < since && is_late(it)) {
+            return Some(Excuse::DuringFault);
+        }
         let visits = client.connections.iter().chain(&client.attempts);
         visits.filter(|it| it.asked > since).find_map(|next| {
             let nodes = only(will.node()) | only(next.node);
-            let during = span(will.at, due.saturating_add(CONTACT));
-            let is_takeover = next.asked <= due && !nodes.is_power_of_two();
-            if faults.lasting(nodes, during).is_some_and(|fault| next.asked <= fault.until)
-                || (is_takeover && faults.were_apart(nodes, span(next.asked, next.asked)))
-            {
+            // A clone is a fault at another node that has the session too.
+            let is_copied =
+                [due, next.asked].iter().all(|at| way.has(Excuse::LostDisk, span(*at, *at)));
+            if is_copied || faults.lasting(nodes, during).is_some_and(|it| next.asked <= it.until) {
                 return Some(Excuse::DuringFault);
             }
+            let is_takeover = next.asked <= due && !nodes.is_power_of_two();
             (is_takeover && faults.clock_error(during) > 0).then_some(Excuse::Clocks)
         })
     }

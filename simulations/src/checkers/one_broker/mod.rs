@@ -9,10 +9,11 @@ mod watchers;
 
 use std::collections::BTreeMap;
 
-use outpost_chaos::judge::{CONTACT, Terms};
+use outpost_chaos::judge::Terms;
 
 use crate::clock::{MS, Micros, SECOND};
 use crate::node::Link;
+use crate::schedule::RELINK;
 use crate::world::{Happening, World};
 
 /// Time in which a change reaches every node and client while no fault lasts.
@@ -33,8 +34,8 @@ enum Subject {
     Connections,
     /// The status after this connection.
     Status(Link),
-    /// A watcher, and the time at which the value that it lacks was sent.
-    Watcher(usize, Micros),
+    /// A watcher, and the message that it lacks, or has although it was removed.
+    Watcher(usize, usize),
 }
 
 impl Suspects {
@@ -47,7 +48,7 @@ impl Suspects {
 pub fn inspect(world: &mut World) {
     let at = world.clock.now();
     let is_whole = world.members().iter().all(crate::node::Node::is_up)
-        && world.maintenance.suspects.last_start + CONTACT <= at;
+        && world.maintenance.suspects.last_start + RELINK <= at;
     world.maintenance.suspects.is_clear = is_whole;
     if is_whole {
         let all = [presence::inspect_connections, presence::inspect_status, watchers::inspect];
@@ -80,10 +81,9 @@ fn check_differences(world: &World, terms: &Terms) -> Vec<String> {
                 || match *subject {
                     Subject::Connections => false,
                     Subject::Status(link) => presence::is_open_question(world, terms, link, at),
-                    Subject::Watcher(client, sent) => {
+                    Subject::Watcher(client, number) => {
                         has_paused(world, client, at)
-                            || (world.clients[client].profile.durable
-                                && terms.limits_session(client, sent, at))
+                            || watchers::may_miss(world, terms, (client, number), at)
                     }
                 }
         };

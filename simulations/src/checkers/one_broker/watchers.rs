@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use outpost_chaos::judge::Terms;
 use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
 use super::Subject;
 use crate::clock::{Micros, SECOND};
+use crate::history::{Published, Transmission};
 use crate::maintain::{WATCHED, status_topic};
 use crate::profile::Role;
 use crate::workload::RETAINED;
@@ -36,12 +38,28 @@ pub(super) fn inspect(world: &World) -> Vec<(String, Subject)> {
                 let text = format!(
                     "STALE client-{client} saw {seen:?} last on {topic}, but its node {node} retains {retained:?}"
                 );
-                let sent = retained.or(seen).and_then(|it| world.history.publishes[it].sent);
-                found.push((text, Subject::Watcher(client, sent.unwrap_or(0))));
+                found.extend(retained.or(seen).map(|it| (text, Subject::Watcher(client, it))));
             }
         }
     }
     found
+}
+
+/// A persistent watcher does not subscribe again, so it may lack a message that the contract does not owe it.
+pub(super) fn may_miss(
+    world: &World,
+    terms: &Terms,
+    (client, number): (usize, usize),
+    at: Micros,
+) -> bool {
+    let may_miss = |sent: &Transmission| {
+        let mut new_disks = world.history.replacements.iter().filter(|it| it.0 == sent.node);
+        terms.limits_session(client, sent.at, at)
+            || new_disks
+                .any(|(node, since)| (*since..terms.contact(*node, *since)).contains(&sent.at))
+    };
+    world.clients[client].profile.durable
+        && world.history.publishes[number].transmissions.iter().any(may_miss)
 }
 
 /// Whether a value, or a removal, was written with QoS 0 so recently that a watcher may be ahead of its node.
@@ -64,8 +82,14 @@ pub(super) fn check_repeats(world: &World) -> Vec<String> {
         let Some(number) = news.filter(|_| before == Some(news)) else { continue };
         let (publish, watcher) = (&history.publishes[number], &world.clients[seen.link.0]);
         let has_moved = watcher.profile.durable && watcher.roaming.has_moved;
+        let may_cross = |it: &Published| {
+            (it.qos, &it.topic) == (QoS::AtMostOnce, &publish.topic)
+                && it.sent.zip(publish.sent).is_some_and(|(a, b)| a.abs_diff(b) <= READINGS_WAIT)
+        };
         // Watchers have QoS 1, so the contract allows each repeat. These are the ones that have a reason.
-        let may_repeat = history.has_lost_disk() || (publish.is_will && history.has_accident);
+        let may_repeat = history.has_lost_disk()
+            || (publish.is_will && history.has_accident)
+            || (publish.qos > QoS::AtMostOnce && history.publishes.iter().any(may_cross));
         if publish.retain && publish.transmissions.len() == 1 && !has_moved && !may_repeat {
             found.push(format!(
                 "REPEATED m{number} on {} came twice to client-{}",
