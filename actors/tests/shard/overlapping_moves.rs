@@ -120,6 +120,23 @@ fn a_new_member_waits_for_its_links_before_it_claims_a_session() {
 }
 
 #[test]
+fn a_starting_member_begins_no_session_that_another_member_could_not_fetch() {
+    for is_new in [true, false] {
+        let mut world = World::with(3, |config| config.expects_peers = true);
+        world.relink(0, &[1]);
+        if !is_new {
+            world.relink(2, &[0, 1]);
+            stop(&mut world, 2);
+        }
+        let client = world.start_connect(2, Connect { clean_start: true, ..v5("c") });
+        world.relink(2, &[1]);
+        assert_eq!(world.connack(client), None, "new: {is_new}");
+        world.relink(2, &[0]);
+        assert!(world.connack(client).is_some());
+    }
+}
+
+#[test]
 fn a_move_that_a_member_does_not_confirm_is_counted_and_logged() {
     for is_silent in [false, true] {
         let (mut world, _) = cluster_with_client(3, "t", 1);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use outpost_model::{NodeId, Now};
 use outpost_store::{ReadError, Space};
 
-use crate::shard::{DEFERRED_MS_MAX, Offers, Peers};
+use crate::shard::{DEFERRED_MS_MAX, Offers, Shard};
 
 /// Key in `Space::Meta` of the peers that were linked at an orderly stop.
 const LINKED_KEY: &[u8] = b"linked_at_stop";
@@ -28,18 +28,24 @@ impl ExpectedLinks {
     pub(crate) fn is_starting(&self, now: Now) -> bool {
         now.mono_ms < self.until_ms
     }
+}
 
-    /// Whether a link is still missing. A new member may know the `owner` of a session only from its claim.
-    pub(crate) fn is_missing(&self, owner: Option<NodeId>, peers: &Peers, now: Now) -> bool {
-        let is_unheard = |node| !self.heard.contains(&node);
-        self.is_starting(now)
-            && match &self.nodes {
-                Some(nodes) => nodes.iter().copied().any(is_unheard),
-                None => {
-                    peers.hub().is_none()
-                        && (peers.is_empty() || peers.ids().chain(owner).any(is_unheard))
-                }
-            }
+impl Shard {
+    /// Whether a link is still missing. A new member may know the `owner` of a session, and other members, only from their entries.
+    pub(crate) fn lacks_expected_link(&self, owner: Option<NodeId>) -> bool {
+        let Self { peers, cluster_state, departures, config, now, .. } = self;
+        let is_unheard = |node| !departures.expected.heard.contains(&node);
+        if !departures.expected.is_starting(*now) {
+            return false;
+        }
+        if let Some(nodes) = &departures.expected.nodes {
+            return nodes.iter().copied().any(is_unheard);
+        }
+        let writers = cluster_state.rules_epochs().into_iter().map(|(node, _)| node);
+        let members =
+            writers.filter(|it| *it != config.node && departures.forgotten_at(*it).is_none());
+        peers.hub().is_none()
+            && (peers.is_empty() || peers.ids().chain(owner).chain(members).any(is_unheard))
     }
 }
 

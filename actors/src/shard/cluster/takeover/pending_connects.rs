@@ -324,8 +324,7 @@ impl Shard {
         departures.expected.is_starting(*now)
             && !config.is_local_client(client_id)
             && !client_id.starts_with(outpost_model::ASSIGNED_ID_PREFIX)
-            && (presence.is_catching_up(peers, *now)
-                || departures.expected.is_missing(other(), peers, *now))
+            && (presence.is_catching_up(peers, *now) || self.lacks_expected_link(other()))
     }
 
     /// Whether a session may be ready to move in a moment. The clients of a restarted node are back before its links are, and a new
@@ -337,7 +336,7 @@ impl Shard {
         let claim = cluster_state.session_claim(client_id, config);
         let other = claim.as_ref().map(|(owner, _)| *owner).filter(|it| *it != config.node);
         let lacks_claims = (presence.is_catching_up(peers, *now) && other.is_none_or(is_unheard))
-            || self.departures.expected.is_missing(other, peers, *now);
+            || self.lacks_expected_link(other);
         let Some((owner, claim)) = claim else {
             return lacks_claims
                 && self.sessions.of_client(client_id).is_none()
