@@ -24,6 +24,9 @@ const HTTP_CLIENT: &str = "(http)";
 /// no request.
 pub(crate) const CATCH_UP_TOPIC: &str = "$shadows/catch-up";
 
+/// The shard's request for [`Hub::resend_delta`], with the `update` topic of the shadow as payload.
+pub(crate) const RESEND_TOPIC: &str = "$shadows/resend";
+
 /// The shard's request for [`Hub::handle_foreign`] has this before the topic of the message.
 pub(crate) const FOREIGN_TOPICS: &str = "$shadows/foreign/";
 
@@ -143,6 +146,10 @@ impl ShadowDriver {
         if let (CATCH_UP_TOPIC, ([peer, number], _)) = (topic, payload.as_chunks::<8>()) {
             let peer = NodeId(u64::from_be_bytes(*peer));
             return self.hub.catch_up(peer, u64::from_be_bytes(*number), now);
+        }
+        if topic == RESEND_TOPIC {
+            let shadow = std::str::from_utf8(payload).ok().and_then(parse_topic);
+            return shadow.into_iter().for_each(|(key, _)| self.hub.resend_delta(&key, now));
         }
         if let Some(topic) = topic.strip_prefix(FOREIGN_TOPICS) {
             self.hub.handle_foreign(client, topic, payload, now);
@@ -389,6 +396,21 @@ mod tests {
         assert!(done.contains(&"accepted".to_owned()), "{done:?}");
         assert!(done.contains(&"7 Success".to_owned()), "{done:?}");
         assert!(driver.is_idle());
+    }
+
+    #[test]
+    fn a_delta_is_sent_again_only_while_the_device_has_work() {
+        let (mut driver, store) = (driver(), MemoryStore::new(1));
+        let mut request = |topic, payload: &[u8]| {
+            driver.request(topic, payload, "app", 0, NOW);
+            driver.write(&store);
+            driver.release(store.sync_all());
+            actions(&mut driver)
+        };
+        request(UPDATE, br#"{"state":{"desired":{"on":true}}}"#);
+        assert_eq!(request(RESEND_TOPIC, UPDATE.as_bytes()), ["delta"]);
+        request(UPDATE, ON);
+        assert_eq!(request(RESEND_TOPIC, UPDATE.as_bytes()), [""; 0]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! A client of a lost disk gets each message that was acknowledged after the loss, whatever else happens to its session.
 
 use outpost_actors::shard::{Drain, Leave, RECEIPTS_LINGER_MS};
-use outpost_membership::Lane;
+use outpost_membership::{Lane, PeerFrame};
+use outpost_mqtt::packet::Connect;
 use outpost_store::MemoryStore;
 
 use crate::lost_nodes::{publish_at, read, subscriber};
@@ -83,6 +84,21 @@ fn the_list_of_a_store_that_was_put_back_removes_no_filter() {
     world.release_events();
     world.relink(0, &[2]);
     assert_eq!(wake(&mut world, 0), numbers(1, 2));
+}
+
+#[test]
+fn a_store_that_was_put_back_acknowledges_nothing_before_the_last_cursor_has_come() {
+    let mut world = sleeper(0);
+    let backup = world.back_up(0);
+    fall_asleep(&mut world, 0, "new");
+    lose(&mut world, 0, Some(backup));
+    publish_at(&mut world, 1, "new", (1, 2));
+    world.hold_lane(1, 0, Lane::Control);
+    world.relink(0, &[1]);
+    world.release_some(|frame| {
+        matches!(frame, PeerFrame::SharesSubscriptions | PeerFrame::Hello(_))
+    });
+    assert_eq!(world.shard(1).stats().outbox, 2);
 }
 
 #[test]
@@ -173,6 +189,67 @@ fn a_filter_gets_no_held_message_from_the_time_in_which_it_was_removed() {
     let client = subscriber(&mut world, 0, "c", "t");
     publish_at(&mut world, 1, "t", (1, 1));
     assert_eq!(read(&mut world, client), ["1"]);
+}
+
+#[test]
+fn a_filter_gets_no_held_message_from_the_time_since_a_clean_start() {
+    let mut world = sleeper(0);
+    subscriber(&mut world, 0, "neighbour", "t");
+    world.connect_to(0, Connect { clean_start: true, ..v5("c") });
+    rest(&mut world);
+    lose(&mut world, 0, None);
+    world.relink(0, &[1, 2]);
+    publish_at(&mut world, 1, "t", (91, 91));
+    rest(&mut world);
+    let client = subscriber(&mut world, 0, "c", "t");
+    publish_at(&mut world, 1, "t", (1, 1));
+    assert_eq!(read(&mut world, client), ["1"]);
+}
+
+#[test]
+fn a_share_group_whose_only_member_is_newer_than_the_backup_misses_nothing() {
+    let mut world = sleeper(1);
+    let backup = world.back_up(0);
+    fall_asleep(&mut world, 0, "$share/g/work");
+    lose(&mut world, 0, Some(backup));
+    publish_at(&mut world, 2, "work", (1, 2));
+    world.hold_lane(2, 0, Lane::Sync);
+    world.relink(0, &[2]);
+    publish_at(&mut world, 2, "work", (3, 4));
+    world.release_events();
+    world.relink(0, &[1]);
+    assert_eq!(wake(&mut world, 0), numbers(1, 4));
+}
+
+#[test]
+fn a_clone_does_not_take_a_connected_client_from_its_original() {
+    let mut world = sleeper(0);
+    world.connect_to(1, Connect { clean_start: true, ..v5("c") });
+    rest(&mut world);
+    fall_asleep(&mut world, 1, "t");
+    let (client, _) = resume(&mut world, 1, "c");
+    rest(&mut world);
+    let image = world.back_up(1);
+    lose(&mut world, 0, Some(image));
+    world.relink(0, &[1, 2]);
+    publish_at(&mut world, 2, "t", (1, 2));
+    assert_eq!(read(&mut world, client), numbers(1, 2));
+}
+
+#[test]
+fn a_rebuilt_session_asks_for_the_present_deltas_of_its_shadows() {
+    let mut world = sleeper(0);
+    for filter in
+        ["a/shadow/update/delta", "b/#", "c/shadow/name/n/update/+", "d/shadow/get/+", "+/#"]
+    {
+        fall_asleep(&mut world, 0, &format!("$aws/things/{filter}"));
+    }
+    lose(&mut world, 0, None);
+    world.relink(0, &[1, 2]);
+    rest(&mut world);
+    let asked: Vec<_> = world.requests.iter().map(|(_, topic)| topic.clone()).collect();
+    let shadows = ["a/shadow", "b/shadow", "c/shadow/name/n"];
+    assert_eq!(asked, shadows.map(|it| format!("$aws/things/{it}/update")));
 }
 
 /// Three nodes, and a client that has subscribed to `t` at one of them.

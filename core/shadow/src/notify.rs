@@ -102,6 +102,14 @@ impl Hub {
         self.finish();
     }
 
+    /// Publishes the present delta again, for the plain subscribers of this node.
+    pub fn resend_delta(&mut self, key: &ShadowKey, now: Now) {
+        if let Some(delta) = self.document(key, now).and_then(|it| resent_delta(&it)) {
+            self.notify(key, DELTA, delta, ChangeOrigin::Peer(self.config.node));
+        }
+        self.finish();
+    }
+
     pub(crate) fn report_caught_up(&mut self, peer: NodeId, number: u64) {
         self.then.push(Output::Event(Event::CaughtUp { peer, number }));
     }

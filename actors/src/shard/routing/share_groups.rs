@@ -276,7 +276,12 @@ impl Shard {
         self.ledger.accept(has_receivers, false, false);
         let hops = target.map_or(0, |target| target.hops) + 1;
         for shared in away {
-            let to = match self.room().choose(&shared, message.qos, message.id.seq) {
+            let chosen = self.room().choose(&shared, message.qos, message.id.seq);
+            let has_no_way = chosen.is_none() || hops > SHARE_HOPS_MAX;
+            if has_no_way && self.outboxes().hold_for_group(&shared.name, message) {
+                continue;
+            }
+            let to = match chosen {
                 Some(Destination::Peer(peer)) => Some(peer),
                 // No known node has a member. The sender may know more nodes.
                 None if message.qos > QoS::AtMostOnce => Some(from),

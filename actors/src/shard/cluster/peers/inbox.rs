@@ -239,8 +239,7 @@ impl Shard {
     /// Routes an event, unless it is a duplicate. False when the event has to wait.
     fn try_event(&mut self, id: NodeId, event: &Arrived) -> bool {
         // Only the hello names the store that the event's number belongs to.
-        let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.phase.has_received_hello())
-        else {
+        let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.is_compared()) else {
             return false;
         };
         let topic = &event.message.topic;

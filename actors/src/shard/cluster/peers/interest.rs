@@ -175,10 +175,7 @@ impl Peers {
             match (before, peer.interest.is_durable(name)) {
                 (true, false) => {
                     journal.delete(Space::Peers, interest_key(id, name));
-                    if is_unchecked
-                        && !name.starts_with("$share/")
-                        && peer.doubted.len() < PEER_FILTERS_MAX
-                    {
+                    if is_unchecked && peer.doubted.len() < PEER_FILTERS_MAX {
                         peer.doubted.insert(name.clone());
                     }
                 }

@@ -314,7 +314,7 @@ impl Shard {
         if !peer.phase.has_received_hello() && !is_handshake && frame.lane() == Lane::Control {
             return Err("a control frame before its hello".to_owned());
         }
-        if !peer.phase.has_received_hello() && frame.lane() == Lane::Sync {
+        if !peer.is_compared() && frame.lane() == Lane::Sync {
             let waiting: usize = peer.early.iter().map(PeerFrame::cost_bytes).sum();
             if peer.early.len() >= PEER_EARLY_MAX || waiting >= STALLED_BYTES_MAX {
                 let frames = peer.early.len();
@@ -352,10 +352,7 @@ impl Shard {
             PeerFrame::Hello(hello) => {
                 self.node_reached(id);
                 self.peer_hello(id, &hello);
-                let early = self.peers.all.get_mut(&id).map(|peer| std::mem::take(&mut peer.early));
-                for frame in early.into_iter().flatten() {
-                    self.peer_frame(id, frame, now)?;
-                }
+                self.handle_early_frames(id, now)?;
             }
             frame @ (PeerFrame::InterestAll(_)
             | PeerFrame::InterestAdd(_)
@@ -398,7 +395,10 @@ impl Shard {
             }
             PeerFrame::RetainedNote(note) => self.peer_retained_note(id, note),
             PeerFrame::RetainedSeen { feed_seq } => self.replica().retained_confirmed(id, feed_seq),
-            PeerFrame::StateHello { feed_seq } => self.peer_state_hello(id, feed_seq),
+            PeerFrame::StateHello { feed_seq } => {
+                self.peer_state_hello(id, feed_seq);
+                self.handle_early_frames(id, now)?;
+            }
             PeerFrame::State { feed_seq, entry } => self.peer_state(id, feed_seq, entry)?,
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
             PeerFrame::SharesSubscriptions => peer.shares_subscriptions = true,
@@ -425,6 +425,15 @@ impl Shard {
         }
         self.settle();
         Ok(())
+    }
+
+    /// Goes on with the changes and events that have overtaken the peer's cursors.
+    fn handle_early_frames(&mut self, id: NodeId, now: Now) -> Result<(), String> {
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|it| it.is_compared()) else {
+            return Ok(());
+        };
+        self.connections.retry_held_publishes();
+        std::mem::take(&mut peer.early).into_iter().try_for_each(|it| self.peer_frame(id, it, now))
     }
 
     fn peer_hello(&mut self, id: NodeId, hello: &Hello) {
@@ -494,7 +503,6 @@ impl Shard {
         }
         self.outboxes().pump(id);
         self.replica().pump_retained(id);
-        self.connections.retry_held_publishes(); // events that came before the hello
     }
 
     /// At start: a row of `Space::Peers`.

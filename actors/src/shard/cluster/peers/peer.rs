@@ -170,6 +170,13 @@ impl Peer {
         self.is_up() && self.supports_state
     }
 
+    /// Whether this store has compared its history with all cursors of the peer. Until then, a store that was silently put back
+    /// would answer and acknowledge in the name of its lost life. Leaves and earlier releases may send no cursor of the cluster state.
+    pub(super) fn is_compared(&self) -> bool {
+        self.phase.has_received_hello()
+            && (self.supports_state || !self.shares_subscriptions || self.leaf.is_some())
+    }
+
     pub(crate) fn interest(&self) -> &PeerInterest {
         &self.interest
     }
@@ -288,7 +295,7 @@ impl Peer {
         assert!(self.sent > 0 || self.window.in_flight() == 0, "window of peer {id}");
         self.inbox.check(id);
         assert!(
-            self.early.is_empty() || !self.phase.has_received_hello(),
+            self.early.is_empty() || !self.is_compared(),
             "frames of peer {id} wait for its hello"
         );
     }

@@ -46,14 +46,17 @@ impl Shard {
     }
 
     /// The filters that a client has added after the loss of a store, which get no held messages. Without an entry from before the loss,
-    /// any filter may be one of the lost session.
+    /// a removal or a clean start, any filter may be one of the lost session.
     pub(crate) fn filters_since_loss(&self, session: u32, lost: NodeId) -> BTreeSet<String> {
         let Some(mark) = self.cluster_state.entry(&lost_key(lost)) else { return BTreeSet::new() };
         let all =
             self.cluster_state.subscriptions_of(&self.sessions[session].client_id, &self.config);
         let is_later = |it: &Known| it.entry.began.map(|began| began > mark.stamp.hlc.0);
-        let was_known =
-            all.iter().any(|it| is_later(it) == Some(false) || it.entry.was_removed == Some(true));
+        let was_known = all.iter().any(|it| {
+            is_later(it) == Some(false)
+                || it.entry.was_removed == Some(true)
+                || it.filter == CLEAN_START
+        });
         all.into_iter()
             .filter(|it| was_known && is_later(it) == Some(true))
             .map(|it| it.filter)
@@ -268,5 +271,6 @@ impl Shard {
         }
         self.subscribing().set_subscription(session, filter, record);
         self.arrivals().keep_receipts_if_cut(session);
+        self.arrivals().request_delta(session, filter);
     }
 }

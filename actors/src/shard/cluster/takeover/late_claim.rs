@@ -52,8 +52,9 @@ impl Claims<'_> {
         let connection = slot.conn.and_then(|conn| self.connections.get(conn));
         let opened_ms = connection.map(|it| it.opened_wall_ms(self.now));
         let connects = claim.connected_ms.zip(opened_ms).filter(|_| !claim.discards);
-        let is_discarded =
-            claim.discarded.nodes.contains(&me) && !self.takeover.is_leaving(session);
+        let is_discarded = claim.discarded.nodes.contains(&me)
+            && !self.takeover.is_leaving(session)
+            && !self.sessions.is_copied(session, self.peers);
         let last_ms = self.takeover.last_connects.get(session);
         let clean_start = is_discarded.then_some(claim.discarded.at_ms).zip(last_ms);
         let mut pairs = connects.into_iter().chain(clean_start);

@@ -8,14 +8,18 @@
 
 use std::collections::BTreeSet;
 
+use bytestring::ByteString;
 use outpost_membership::TopicId;
 use outpost_model::NodeId;
+use outpost_model::topic::pattern_matches;
 
+use crate::shadow_driver::RESEND_TOPIC;
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, LOST, Loss};
 use crate::shard::cluster::takeover::receipts::Absences;
 use crate::shard::cluster::takeover::requests::RECEIPTS_LINGER_MS;
+use crate::shard::routing::service::Service;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Arrivals, Shard};
+use crate::shard::{Arrivals, Event, Shard};
 
 impl Arrivals<'_> {
     /// Begins the receipts of a new session whose client had a session in a store that is lost.
@@ -88,6 +92,21 @@ impl Arrivals<'_> {
             && !self.sessions.is_from_backup(session, self.peers)
         {
             self.keep_receipts(session, [], [from]);
+        }
+    }
+
+    /// No node holds the deltas of a lost store, because each node publishes its own. So a filter for one shadow gets the present delta.
+    pub(crate) fn request_delta(&mut self, session: u32, filter: &str) {
+        if self.takeover.absences.all.get(&session).is_some_and(|it| !it.lost.is_empty())
+            && let Some(update) = update_topic_of(filter)
+        {
+            self.events.push_back(Event::Request {
+                service: Service::Shadows,
+                topic: ByteString::from_static(RESEND_TOPIC),
+                payload: update.into(),
+                client: ByteString::new(),
+                request_id: 0,
+            });
         }
     }
 
@@ -169,4 +188,17 @@ impl Shard {
             self.arrivals().keep_receipts(session, [me], [me]);
         }
     }
+}
+
+/// The `update` topic of the shadow that a filter names, if the filter matches that shadow's `delta`.
+fn update_topic_of(filter: &str) -> Option<String> {
+    let levels: Vec<&str> = filter.strip_prefix("$aws/things/")?.split('/').collect();
+    let update = match levels[..] {
+        [thing, "shadow", "name", name, ..] => {
+            format!("$aws/things/{thing}/shadow/name/{name}/update")
+        }
+        _ => format!("$aws/things/{}/shadow/update", levels.first()?),
+    };
+    (!update.contains(['+', '#']) && pattern_matches(filter, &format!("{update}/delta")))
+        .then_some(update)
 }

@@ -104,6 +104,19 @@ impl Outboxes<'_> {
         (!may_have_it || message.qos < QoS::ExactlyOnce).then_some((message, target))
     }
 
+    /// Holds a message that has found no member of its group, if a lost store had one. A backup sends such a message back until it has
+    /// built that member's session again.
+    pub(crate) fn hold_for_group(&mut self, group: &str, message: &Message) -> bool {
+        let mut all = self.peers.custody.former.iter();
+        let found = all
+            .find(|(_, it)| it.interest.share(group).is_some() && self.now.mono_ms < it.until_ms);
+        let Some((&id, _)) = found.filter(|_| message.qos > QoS::AtMostOnce) else { return false };
+        let copy = Message { id: self.message_ids.next(self.journal), ..message.clone() };
+        let target = EventTarget { groups: vec![group.to_owned()], hops: 1, session: None };
+        self.hold_new(id, Some(Arc::new(target)), &copy);
+        true
+    }
+
     fn remove_held_group(&mut self, id: NodeId, message: &Message, group: &str) {
         let Some(former) = self.peers.change_held(id) else { return };
         let Ok(Some(owed)) = former.queue.get(message.id.seq, self.journal) else { return };
