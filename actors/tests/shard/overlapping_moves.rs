@@ -25,6 +25,27 @@ fn a_parked_message_stays_behind_the_older_one_in_the_next_move() {
 }
 
 #[test]
+fn a_forwarded_status_stays_behind_the_parked_one_of_another_node() {
+    let (mut world, _) = cluster_with_client(3, "t", 1);
+    let [near, far] = [2, 1].map(|node| world.connect_to(node, fleeting(&format!("s{node}"))));
+    let slow = [(2, 0, Lane::Events), (1, 2, Lane::Events)];
+    world.hold_all_frames();
+    for sender in [near, far] {
+        world.publish(sender, publish("t", "early", 1, 1));
+    }
+    let client = world.start_connect(2, v5("c"));
+    for (sender, status) in [(near, "gone"), (far, "online")] {
+        pass_except(&mut world, &slow);
+        world.pass(10);
+        world.publish(sender, Publish { retain: true, ..publish("t", status, 1, 2) });
+    }
+    pass_except(&mut world, &slow);
+    assert!(world.connack(client).is_some());
+    world.release_all_frames();
+    assert_eq!(world.drain(client), ["early", "early", "gone", "online"]);
+}
+
+#[test]
 fn a_client_that_turns_back_gets_the_messages_of_that_node_in_order() {
     let (mut world, _) = cluster_with_client(2, "t", 2);
     let sender = world.connect_to(0, fleeting("s"));

@@ -161,6 +161,11 @@ impl<T> Parking<T> {
         self.topics.contains_key(&topic)
     }
 
+    /// The parked message of a topic that is released next.
+    pub fn first_of(&self, topic: TopicId) -> Option<&T> {
+        Some(&self.topics.get(&topic)?.front()?.item)
+    }
+
     /// Whether this message, or an older one of its node and topic, is parked.
     pub fn has_upto(&self, topic: TopicId, id: MessageId) -> bool {
         let mut parked =

@@ -250,7 +250,14 @@ impl Shard {
         } else {
             parking.handle_forwarded(topic, id, self.now.mono_ms)
         };
-        let waits = (awaits_others || parking.has_upto(topic, id))
+        // A status must not pass an older one of another node, such as the will of the earlier connection.
+        let is_kept = || self.retained.get(&message.topic).is_some_and(|kept| kept.id == id);
+        let is_newer_status = message.retain
+            && parking.first_of(topic).is_some_and(|first| {
+                first.record.node != record.node
+                    && (first.message.accepted_wall_ms <= message.accepted_wall_ms || is_kept())
+            });
+        let waits = (awaits_others || parking.has_upto(topic, id) || is_newer_status)
             && !is_repeat
             && !is_notification(&message.topic);
         if waits {
