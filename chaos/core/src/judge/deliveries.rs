@@ -288,7 +288,7 @@ impl Flow<'_> {
     fn excuse_yield(&self, will: &Sent) -> Option<Excuse> {
         let (faults, client) = (&self.case.faults, &self.case.record.clients[will.client as usize]);
         let (due, since) = (will.acknowledged()?, client.connection_at(will.at)?.asked);
-        let (way, during) = (self.case.way(will.client as usize, 0), span(will.at, due + CONTACT));
+        let during = span(will.at, due + CONTACT);
         // A node may read an unanswered CONNECT late.
         let is_late = |it: &Connection| {
             faults.hinder(only(it.node), span(it.asked, it.ended.unwrap_or(it.asked)))
@@ -300,10 +300,7 @@ impl Flow<'_> {
         let visits = client.connections.iter().chain(&client.attempts);
         visits.filter(|it| it.asked > since).find_map(|next| {
             let nodes = only(will.node()) | only(next.node);
-            // A clone is a fault at another node that has the session too.
-            let is_copied =
-                [due, next.asked].iter().all(|at| way.has(Excuse::LostDisk, span(*at, *at)));
-            if is_copied || faults.lasting(nodes, during).is_some_and(|it| next.asked <= it.until) {
+            if faults.lasting(nodes, during).is_some_and(|it| next.asked <= it.until) {
                 return Some(Excuse::DuringFault);
             }
             let is_takeover = next.asked <= due && !nodes.is_power_of_two();
