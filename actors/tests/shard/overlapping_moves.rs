@@ -46,6 +46,22 @@ fn a_forwarded_status_stays_behind_the_parked_one_of_another_node() {
 }
 
 #[test]
+fn a_second_claim_of_the_owner_is_answered_after_a_crash_in_its_wait() {
+    let (mut world, _) = cluster_with_client(4, "t", 1);
+    world.take_down(3); // keeps the first move open
+    resume(&mut world, 1, "c");
+    world.hold_lane(2, 0, Lane::Sync);
+    world.connect_to(1, Connect { clean_start: true, ..v5("c") });
+    world.crash_now(&[0]);
+    world.hold_lane(2, 0, Lane::Sync); // drops the frames of the lost link
+    world.release_events();
+    world.relink(0, &[1, 2]);
+    world.relink(3, &[0, 1, 2]);
+    rest(&mut world);
+    assert!(!crate::takeover::has_session(&world, 0, "c"));
+}
+
+#[test]
 fn a_client_that_turns_back_gets_the_messages_of_that_node_in_order() {
     let (mut world, _) = cluster_with_client(2, "t", 2);
     let sender = world.connect_to(0, fleeting("s"));

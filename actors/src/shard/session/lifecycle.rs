@@ -92,7 +92,8 @@ impl SessionRows<'_> {
             left_wall_ms,
             username: slot.user.as_ref().map(ToString::to_string),
             leaves_to,
-            all_parts_sent,
+            all_parts_sent: all_parts_sent
+                .map(|it| it && !self.takeover.owes_second_answer(session, &slot.client_id)),
             renewals: Some(slot.renewals.into()).filter(|renewals| *renewals > 0),
             sent_below: Some(sent.below),
             unsure: Some(unsure),

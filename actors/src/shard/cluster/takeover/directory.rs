@@ -506,7 +506,7 @@ impl Shard {
             TakeoverAction::MoveTo(to)
                 if self.peers.contains(to) && self.claims().awaits_other_claims(session, to) =>
             {
-                self.close_session(session, "the client has connected to another node");
+                self.await_turn(session, client_id);
             }
             TakeoverAction::MoveTo(to) => self.migrate_out(session, to),
             TakeoverAction::End(owner) => {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_model::{Hlc, NodeId};
 
-use crate::shard::{Claims, ClusterState, Peers, Shard, ShardConfig};
+use crate::shard::{Claims, ClusterState, Peers, Shard, ShardConfig, Takeover};
 
 /// Time that a move waits until the other linked members have stored its claim. Shorter: a client that connects at two nodes in quick
 /// succession may get repeats; longer: a dead link that is not noticed yet delays each move as long. `outpost_mqtt_claim_timeouts_total`
@@ -37,6 +37,14 @@ struct Turn {
 impl Turns {
     pub(super) fn is_waiting(&self, client_id: &str) -> bool {
         self.all.contains_key(client_id)
+    }
+}
+
+impl Takeover {
+    /// Whether the node that a session leaves for has claimed it again, and still waits for the answer.
+    pub(crate) fn owes_second_answer(&self, session: u32, client_id: &str) -> bool {
+        let turn = self.pending.turns.all.get(client_id);
+        turn.is_some_and(|turn| self.leaving_record(session).0 == Some(turn.owner.0))
     }
 }
 
@@ -127,6 +135,14 @@ impl ClusterState {
 }
 
 impl Shard {
+    /// A session waits by the first rule. Its row must not let a start take the new claim for answered.
+    pub(super) fn await_turn(&mut self, session: u32, client_id: &str) {
+        if self.takeover.owes_second_answer(session, client_id) {
+            self.session_rows().write_session(session, None);
+        }
+        self.close_session(session, "the client has connected to another node");
+    }
+
     /// Begins the moves whose claims the other nodes have stored.
     pub(super) fn continue_turns(&mut self) {
         let claims = self.claims();
