@@ -179,6 +179,19 @@ fn a_device_that_often_changes_between_two_nodes_is_not_taken_for_two() {
 }
 
 #[test]
+fn a_connection_that_ends_before_its_connack_leaves_no_will_beside_an_open_connection() {
+    let mut world = cluster(2);
+    let earlier = come_online(&mut world, 0, fleeting("lamp"));
+    let will = Some(Box::new(Will { retain: true, ..*will("status", 0) }));
+    let later = world.start_connect(1, Connect { will, ..fleeting("lamp") });
+    world.cut(later);
+    rest(&mut world);
+    assert!(!world.is_open(earlier));
+    assert_eq!(world.shard(0).stats().directory_connections, 0);
+    assert_eq!(status(&mut world, 0), "gone");
+}
+
+#[test]
 fn a_short_connection_costs_other_nodes_nothing() {
     let mut world = cluster(2);
     rest(&mut world);

@@ -578,12 +578,7 @@ impl Shard {
         }
         if self.presence.due_ms().is_some() {
             self.announcer().announce_due();
-            self.presence.release_connacks(
-                &self.peers,
-                &mut self.sessions,
-                &mut self.journal,
-                self.now,
-            );
+            self.announcer().release_connacks();
             self.release_wills();
             self.settle();
         }

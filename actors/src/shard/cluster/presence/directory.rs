@@ -171,7 +171,8 @@ impl Announcer<'_> {
             since =
                 Hlc::from_ms(since.ms().saturating_sub(age_ms)).max(just_above(known)).min(since);
         }
-        let local = Local { since, is_announced: false, doubt: None, has_met: false };
+        let local =
+            Local { since, is_announced: false, doubt: None, has_met: false, keeps_entry: false };
         self.presence.local.insert(session, local);
     }
 
@@ -305,7 +306,7 @@ impl Announcer<'_> {
     }
 
     pub(crate) fn end_presence(&mut self, session: u32) {
-        if self.presence.local.remove(&session).is_some() {
+        if self.presence.local.remove(&session).is_some_and(|local| !local.keeps_entry) {
             self.remove_own_connection(&self.sessions[session].client_id());
         }
     }

@@ -83,7 +83,13 @@ impl Presences {
     /// Tracks the restored will of a session like the will of a connection that has just ended.
     pub(crate) fn resume_presence(&mut self, session: u32, since: Option<Hlc>) {
         if let Some(since) = since {
-            let local = super::Local { since, is_announced: true, doubt: None, has_met: false };
+            let local = super::Local {
+                since,
+                is_announced: true,
+                doubt: None,
+                has_met: false,
+                keeps_entry: false,
+            };
             self.local.insert(session, local);
         }
     }

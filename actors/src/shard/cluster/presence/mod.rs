@@ -48,6 +48,8 @@ struct Local {
     doubt: Option<u64>,
     /// A later connection has replaced this one in the directory.
     has_met: bool,
+    /// The CONNACK waits for another node. The entry stays for that time, because a removal would close no connection there.
+    keeps_entry: bool,
 }
 
 impl Presences {

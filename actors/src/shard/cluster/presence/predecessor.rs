@@ -1,12 +1,12 @@
 //! CONNACKs that wait until another node has closed the client's earlier connection. The will of that connection then
 //! comes before the first message of the new one, as with one broker.
 
-use outpost_model::{LwwStamp, NodeId, Now};
+use outpost_model::{LwwStamp, NodeId};
 use outpost_mqtt::packet::{Connack, Connect};
 
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Announcer, ConnId, Peers, Presences, Sessions, ShardJournal};
+use crate::shard::{Announcer, ConnId};
 
 /// Time that a CONNACK waits for the node of the client's earlier connection, milliseconds. Shorter: more wills are
 /// skipped on slow links; longer: the clients of a node that has just died wait as long.
@@ -27,35 +27,32 @@ pub(crate) struct WaitingConnack {
     connack: Box<Connack>,
 }
 
-impl Presences {
-    pub(crate) fn release_connacks(
-        &mut self,
-        peers: &Peers,
-        sessions: &mut Sessions,
-        journal: &mut ShardJournal,
-        now: Now,
-    ) {
-        let now_ms = now.mono_ms;
-        for (node, mut all) in std::mem::take(&mut self.waiting) {
-            let confirmed = peers.state_confirmed_by(node).unwrap_or(u64::MAX);
+impl Announcer<'_> {
+    pub(crate) fn release_connacks(&mut self) {
+        let now_ms = self.now.mono_ms;
+        for (node, mut all) in std::mem::take(&mut self.presence.waiting) {
+            let confirmed = self.peers.state_confirmed_by(node).unwrap_or(u64::MAX);
             while let Some(waiting) =
                 all.pop_front_if(|one| one.feed_seq <= confirmed || one.due_ms <= now_ms)
             {
                 let WaitingConnack { session, number, conn, connect, connack, .. } = waiting;
-                if let Some(slot) = sessions.slot_of(session, number) {
+                let present = self.sessions.of_client(&connect.client_id);
+                match present.and_then(|it| self.presence.local.get_mut(&it)) {
+                    Some(local) => local.keeps_entry = false,
+                    None => self.remove_own_connection(&connect.client_id),
+                }
+                if let Some(slot) = self.sessions.slot_of(session, number) {
                     slot.held += 1;
                     let welcome = AfterSync::Welcome { session, number, conn, connect, connack };
-                    journal.hold(welcome);
+                    self.journal.hold(welcome);
                 }
             }
             if !all.is_empty() {
-                self.waiting.insert(node, all);
+                self.presence.waiting.insert(node, all);
             }
         }
     }
-}
 
-impl Announcer<'_> {
     /// Whether the CONNECT behind a peer's entry still waits for this node: the entry is recent, and is not of the
     /// backlog of a new link or of a stall. Through a third node, a later entry can overtake that backlog.
     pub(super) fn is_connect_waiting(&self, stamp: LwwStamp, connected_ms: Option<u64>) -> bool {
@@ -80,5 +77,6 @@ impl Announcer<'_> {
         let number = self.sessions[session].number;
         let waiting = WaitingConnack { due_ms, feed_seq, session, number, conn, connect, connack };
         self.presence.waiting.entry(node).or_default().push_back(waiting);
+        self.presence.local.entry(session).and_modify(|local| local.keeps_entry = true);
     }
 }
