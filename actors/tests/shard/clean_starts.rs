@@ -31,6 +31,22 @@ fn a_clean_start_behind_a_cut_gets_only_later_messages_of_its_new_filters() {
 }
 
 #[test]
+fn a_third_node_that_is_cut_off_serves_a_filter_that_is_repeated_after_a_clean_start() {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.cut(client);
+    world.take_down(2);
+    publish_at(&mut world, 2, "t", (91, 91));
+    rest(&mut world);
+    let client = world.connect_to(1, Connect { clean_start: true, ..v5("c") });
+    world.subscribe(client, "t", 2);
+    rest(&mut world);
+    publish_at(&mut world, 2, "t", (1, 2));
+    publish_at(&mut world, 0, "t", (3, 4));
+    world.relink(2, &[0, 1]);
+    assert_eq!(read(&mut world, client), numbers(1, 4));
+}
+
+#[test]
 fn a_clean_start_before_a_cut_is_noticed_gets_the_later_messages() {
     let (mut world, client) = cluster_with_client(2, "t", 2);
     world.cut(client);

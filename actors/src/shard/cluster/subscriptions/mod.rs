@@ -226,7 +226,21 @@ impl Shard {
         }
     }
 
-    /// Each copy of a session follows a removal. Only the owner adds subscriptions and writes entries.
+    /// A discarded copy of a session takes the filters of the new session. A node that is cut off still sends by the old filters, and
+    /// the client may have subscribed to these again.
+    pub(crate) fn follow_new_session(&mut self, session: u32, filter: &str) {
+        let (me, slot) = (self.config.node, &self.sessions[session]);
+        let claim = self.cluster_state.session_claim(&slot.client_id, &self.config);
+        if claim.is_some_and(|(owner, it)| owner != me && it.discarded.nodes.contains(&me))
+            && let Some(record) =
+                self.entry_of(session, filter).and_then(|it| it.entry.subscription)
+            && record.is_held_for(filter)
+        {
+            self.subscribing().subscribe_again(session, filter, record);
+        }
+    }
+
+    /// Each copy of a session follows a removal. Only the owner writes entries.
     fn sync_subscription(&mut self, session: u32, filter: &str) {
         let known = self.entry_of(session, filter);
         if known.as_ref().is_some_and(|it| !it.is_live()) {
@@ -242,7 +256,7 @@ impl Shard {
             None => self.config.is_local_client(&slot.client_id),
         };
         if !is_owner || self.takeover.is_arriving_or_leaving(session) {
-            return;
+            return self.follow_new_session(session, filter);
         }
         let present = self.present_entry(session, filter);
         let Some(Known { stamp, entry, .. }) = known else {

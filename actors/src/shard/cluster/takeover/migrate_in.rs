@@ -283,6 +283,7 @@ impl Shard {
             PartKind::Unsubscribed { filter } => {
                 if self.takeover.is_leaving(session) {
                     self.subscribing().remove_subscription(session, &filter);
+                    self.follow_new_session(session, &filter); // a later SUBSCRIBE may have overtaken this part
                 }
             }
         }

@@ -8,6 +8,7 @@ use outpost_model::{NodeId, Now};
 
 use crate::record::{self, LostFilters};
 use crate::shard::cluster::peers::cluster_state::STATE_BYTES_MAX;
+use crate::shard::cluster::peers::custody::held::FormerStore;
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, lost_key};
 use crate::shard::{ClusterState, Directory, Events, LogLevel, Losses, Peers};
 
@@ -60,8 +61,15 @@ impl Peers {
     }
 
     /// Whether new messages for a store already go to an outbox here, or to its held messages.
-    fn keeps_for(&self, id: NodeId, store_id: u64) -> bool {
-        self.holds_for(id)
+    fn keeps_for(&self, id: NodeId, lost: &LostFilters) -> bool {
+        // A former store that has begun from the entries of sleepers lacks the filters of bridges and sinks.
+        let is_whole = |former: &FormerStore| {
+            !former.record.stores.is_empty()
+                || former.record.restored_upto.is_some()
+                || lost.filters.iter().all(|filter| former.interest.is_durable(filter))
+        };
+        let store_id = lost.store_id;
+        self.custody.former.get(&id).is_some_and(is_whole)
             || self.store_id() == store_id
             || self.get(id).is_some_and(|peer| [0, store_id].contains(&peer.record.store_id))
     }
@@ -101,7 +109,7 @@ impl Losses<'_> {
     pub(in crate::shard::cluster::peers) fn adopt_lost_stores(&mut self) {
         let now = self.now;
         for (id, lost) in self.cluster_state.lost_filters(self.clocks.wall_now(now).wall_ms) {
-            let is_wanted = !self.peers.keeps_for(id, lost.store_id) && !self.peers.is_leaf(id);
+            let is_wanted = !self.peers.keeps_for(id, &lost) && !self.peers.is_leaf(id);
             let loss = self.peers.loss_of(id, self.cluster_state, self.clocks, now);
             let Some(loss) = loss.filter(|_| is_wanted) else { continue };
             self.adopt(id, lost.name);
