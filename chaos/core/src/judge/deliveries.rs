@@ -12,6 +12,9 @@ use super::{Check, Excuse, MESSAGES_LISTED_MAX, Step, Verdict, Violation};
 use crate::record::{Arrival, ClientIndex, Connection, Kind, Sent, Stream, only};
 use crate::timeline::Micros;
 
+/// Other nodes have learned of a connection after this time. Before that, a CONNACK there cannot wait for its will.
+const ANNOUNCED: Micros = 250_000;
+
 /// One stream at one subscriber.
 struct Flow<'a> {
     case: &'a Case<'a>,
@@ -287,23 +290,26 @@ impl Flow<'_> {
     /// The same for a will without a status. Another CONNECT of its client has taken effect before a fault was over.
     fn excuse_yield(&self, will: &Sent) -> Option<Excuse> {
         let (faults, client) = (&self.case.faults, &self.case.record.clients[will.client as usize]);
-        let (due, since) = (will.acknowledged()?, client.connection_at(will.at)?.asked);
+        let (due, own) = (will.acknowledged()?, client.connection_at(will.at)?);
         let during = span(will.at, due + CONTACT);
         // A node may read an unanswered CONNECT late.
         let is_late = |it: &Connection| {
             faults.hinder(only(it.node), span(it.asked, it.ended.unwrap_or(it.asked)))
                 && faults.contact(only(it.node) | only(will.node()), it.asked) >= will.at
         };
-        if client.attempts.iter().any(|it| it.asked < since && is_late(it)) {
+        if client.attempts.iter().any(|it| it.asked < own.asked && is_late(it)) {
             return Some(Excuse::DuringFault);
         }
         let visits = client.connections.iter().chain(&client.attempts);
-        visits.filter(|it| it.asked > since).find_map(|next| {
+        visits.filter(|it| it.asked > own.asked).find_map(|next| {
             let nodes = only(will.node()) | only(next.node);
             if faults.lasting(nodes, during).is_some_and(|it| next.asked <= it.until) {
                 return Some(Excuse::DuringFault);
             }
             let is_takeover = next.asked <= due && !nodes.is_power_of_two();
+            if is_takeover && next.asked <= own.opened + ANNOUNCED {
+                return Some(Excuse::NotCovered);
+            }
             (is_takeover && faults.clock_error(during) > 0).then_some(Excuse::Clocks)
         })
     }
