@@ -252,6 +252,34 @@ fn a_rebuilt_session_asks_for_the_present_deltas_of_its_shadows() {
     assert_eq!(asked, shadows.map(|it| format!("$aws/things/{it}/update")));
 }
 
+#[test]
+fn a_request_does_not_overtake_the_filters_of_its_session() {
+    let mut world = sleeper(0);
+    world.take_down(0);
+    world.forget_at(&[1, 2], 0);
+    world.hold_lane(1, 2, Lane::Control);
+    let (client, _) = resume(&mut world, 1, "c");
+    rest(&mut world);
+    publish_at(&mut world, 2, "t", (1, 2));
+    world.release_events();
+    assert_eq!(read(&mut world, client), numbers(1, 2));
+}
+
+#[test]
+fn the_queue_of_an_ended_member_waits_for_the_lost_member_of_its_group() {
+    let mut world = sleeper(0);
+    fall_asleep(&mut world, 0, "$share/g/work");
+    let other = subscriber(&mut world, 1, "other", "$share/g/work");
+    world.cut(other);
+    world.take_down(0);
+    world.forget_at(&[1, 2], 0);
+    publish_at(&mut world, 1, "work", (1, 2));
+    world.connect_to(1, Connect { clean_start: true, ..v5("other") });
+    rest(&mut world);
+    assert_eq!(wake(&mut world, 2), numbers(1, 2));
+    world.check_ledgers();
+}
+
 /// Three nodes, and a client that has subscribed to `t` at one of them.
 fn sleeper(node: usize) -> World {
     let (mut world, _) = cluster_with_client(3, "t", 2);

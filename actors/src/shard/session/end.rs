@@ -110,10 +110,14 @@ impl Shard {
             &*self.gate,
         );
         let node = self.room().choose(&shared, delivery.message.qos, delivery.message.id.seq);
-        let Some(node) = node.or(shared.here.map(Destination::Here)) else { return };
+        let node = node.or(shared.here.map(Destination::Here));
+        if node.is_none() && !self.outboxes().hold_for_group(&shared.name, &delivery.message) {
+            return;
+        }
         if counted {
             self.ledger.take_back(DropReason::SessionEnded);
         }
+        let Some(node) = node else { return };
         match node {
             // Sent after the sync that deletes the old row. Before that, a crash could give the message to two members.
             Destination::Here(group) => self.enqueue_group(group, &delivery.message, true),

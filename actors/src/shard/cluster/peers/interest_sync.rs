@@ -75,6 +75,18 @@ impl Peers {
         self.send_check(id, events, now);
     }
 
+    /// Whether a peer routes by this announcement. If not, the peer is asked.
+    pub(crate) fn has_confirmed(&mut self, id: NodeId, number: u64) -> bool {
+        let Some(confirmation) = self.get(id).map(|peer| &peer.exchange.confirmation) else {
+            return false;
+        };
+        let is_confirmed = !confirmation.may_answer() || confirmation.has_confirmed(number);
+        if !is_confirmed {
+            self.own.request_check(number);
+        }
+        is_confirmed
+    }
+
     /// When [`Shard::end_interest_turn`] has work.
     pub(crate) fn interest_due_ms(&self, now: Now) -> Option<u64> {
         if self.own.is_due() { Some(now.mono_ms) } else { self.subacks.due_ms() }

@@ -246,6 +246,11 @@ impl Shard {
                 is_served = false;
             }
         }
+        // A request may overtake the filters, by which the holder sends the later messages.
+        if !due.is_empty() {
+            let number = filters().map(|it| self.peers.announcement_of(it)).max().unwrap_or(0);
+            due.retain(|(node, _)| *node == me || self.peers.has_confirmed(*node, number));
+        }
         for (node, lost) in due {
             self.send_request(session, node, lost);
         }
