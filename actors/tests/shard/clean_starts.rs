@@ -47,6 +47,26 @@ fn a_third_node_that_is_cut_off_serves_a_filter_that_is_repeated_after_a_clean_s
 }
 
 #[test]
+fn a_clean_start_in_a_cut_does_not_bring_a_removed_filter_back() {
+    for clean_starts in [1, 2] {
+        let (mut world, client) = cluster_with_client(2, "t", 2);
+        world.unlink(0, 1);
+        world.unsubscribe(client, "t");
+        for _ in 0..clean_starts {
+            let client = world.connect_to(0, Connect { clean_start: true, ..v5("c") });
+            world.cut(client);
+        }
+        rest(&mut world);
+        let client = subscriber(&mut world, 1, "c", "new");
+        world.relink(0, &[1]);
+        rest(&mut world);
+        publish_at(&mut world, 0, "t", (91, 91));
+        publish_at(&mut world, 0, "new", (1, 1));
+        assert_eq!(read(&mut world, client), ["1"], "{clean_starts}");
+    }
+}
+
+#[test]
 fn a_clean_start_before_a_cut_is_noticed_gets_the_later_messages() {
     let (mut world, client) = cluster_with_client(2, "t", 2);
     world.cut(client);

@@ -23,7 +23,7 @@ pub(super) const CLEAN_START: &str = "";
 
 /// Removed filters that the cluster remembers for one client; the older half goes first. Fewer: an absent node or a backup may bring
 /// a removed subscription back; more: entries at every member. `outpost_mqtt_directory_refused_total`
-const REMOVED_FILTERS_MAX: usize = 128;
+pub(super) const REMOVED_FILTERS_MAX: usize = 128;
 
 /// Bytes of the entries that travel with a session. The further subscriptions count as made at its arrival.
 const MOVED_ENTRY_BYTES: usize = 256 << 10;

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use outpost_membership::takeover::may_take_over;
 use outpost_model::{Message, NodeId};
 
-use self::entries::{CLEAN_START, Known, key_of, parts_of};
+use self::entries::{CLEAN_START, Known, REMOVED_FILTERS_MAX, key_of, parts_of};
 use crate::ports::Identity;
 use crate::record::{PartKind, SessionPart, SubscriptionEntry, SubscriptionRecord};
 use crate::shard::Shard;
@@ -18,7 +18,7 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::subscribe::options_byte;
 use crate::shard::session::tenure::is_removed;
 
-/// The subscriptions that a clean start ends.
+/// The subscriptions that a clean start ends, after the removals that it repeats.
 pub(crate) struct Earlier(Vec<Known>);
 
 impl Shard {
@@ -80,22 +80,34 @@ impl Shard {
     /// Read before the session ends.
     pub(crate) fn earlier_subscriptions(&self, identity: &Identity) -> Earlier {
         let mut all = self.cluster_state.subscriptions_of(&identity.client_id, &self.config);
+        // A member that has missed a removal would take the end of its entry for a reason to write the subscription again.
+        let last = self.cluster_state.last_seq();
+        let keeps_removals = self.presence.lacks_claims(&self.peers)
+            || !self
+                .peers
+                .ids()
+                .all(|id| self.peers.has_stored_state(id, last, &self.cluster_state));
         all.retain(|it| {
-            it.is_live() && may_take_over(it.entry.user.as_deref(), identity.user.as_deref())
+            it.filter != CLEAN_START
+                && may_take_over(it.entry.user.as_deref(), identity.user.as_deref())
         });
+        all.sort_by_key(|it| (it.is_live(), it.entry.asked));
+        let kept = if keeps_removals { REMOVED_FILTERS_MAX / 2 } else { 0 };
+        all.drain(..all.partition_point(|it| !it.is_live()).saturating_sub(kept));
         Earlier(all)
     }
 
     /// A clean session of a client without a claim leaves no entry, because most clients are such.
     pub(crate) fn share_clean_start(&mut self, identity: &Identity, earlier: Earlier, stays: bool) {
         let (client_id, Earlier(earlier)) = (&identity.client_id, earlier);
-        let is_known = !earlier.is_empty()
-            || self.cluster_state.session_claim(client_id, &self.config).is_some();
+        let live = earlier.iter().filter(|it| it.is_live()).count();
+        let is_known =
+            live > 0 || self.cluster_state.session_claim(client_id, &self.config).is_some();
         let mut directory = self.directory();
         if !(stays || is_known) || !directory.keeps_subscriptions(client_id) {
             return;
         }
-        directory.limit_removed_filters(client_id, earlier.len());
+        directory.limit_removed_filters(client_id, live);
         for Known { filter, entry, .. } in earlier {
             let removal = SubscriptionEntry { subscription: None, ..entry };
             directory.write_request(client_id, &filter, removal);
