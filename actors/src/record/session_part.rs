@@ -126,7 +126,7 @@ pub enum PartKind {
         /// See [`AbsenceRecord::in_backup`].
         #[n(4)]
         in_backup: Option<Vec<u64>>,
-        /// Another holder has known the session to be in the lost store.
+        /// True: another holder has known the session to be in the lost store. False: the session has no sign of that itself.
         #[n(5)]
         is_known: Option<bool>,
     },

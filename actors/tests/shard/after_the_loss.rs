@@ -7,7 +7,7 @@ use outpost_store::MemoryStore;
 
 use crate::lost_nodes::{publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, numbers, rest, resume};
-use crate::world::{World, v5};
+use crate::world::{World, v5, will};
 
 #[test]
 fn a_node_is_forgotten_while_a_connect_waits_for_it() {
@@ -278,6 +278,76 @@ fn the_queue_of_an_ended_member_waits_for_the_lost_member_of_its_group() {
     rest(&mut world);
     assert_eq!(wake(&mut world, 2), numbers(1, 2));
     world.check_ledgers();
+}
+
+#[test]
+fn a_new_member_holds_messages_for_the_share_group_of_a_sleeper() {
+    let mut world = before_a_new_member("$share/g/t");
+    world.relink(2, &[1]);
+    rest(&mut world);
+    publish_at(&mut world, 2, "t", (1, 2));
+    assert_eq!(wake(&mut world, 1), numbers(1, 2));
+}
+
+#[test]
+fn of_the_clients_that_a_new_member_has_before_its_first_link_only_the_lost_one_is_served() {
+    let mut world = before_a_new_member("t");
+    publish_at(&mut world, 1, "t", (1, 2));
+    rest(&mut world);
+    let [lost, other] = ["c", "other"].map(|name| subscriber(&mut world, 2, name, "t"));
+    world.hold_lane(1, 2, Lane::Sync);
+    world.relink(2, &[1]);
+    rest(&mut world);
+    world.release_events();
+    assert_eq!([lost, other].map(|it| read(&mut world, it)), [numbers(1, 2), Vec::new()]);
+}
+
+#[test]
+fn a_rebuilt_session_gets_nothing_that_is_held_for_another_node() {
+    let mut world = sleeper(0);
+    subscriber(&mut world, 2, "other", "t");
+    world.take_down(2);
+    world.forget_at(&[0, 1], 2);
+    publish_at(&mut world, 1, "t", (1, 2));
+    assert_eq!(wake(&mut world, 0), numbers(1, 2));
+    lose(&mut world, 0, None);
+    publish_at(&mut world, 1, "t", (3, 4));
+    world.relink(0, &[1]);
+    assert_eq!(wake(&mut world, 0), numbers(3, 4));
+}
+
+#[test]
+fn a_clone_keeps_the_session_that_had_moved_to_its_name_after_the_image() {
+    let mut world = sleeper(0);
+    let with_will = || Connect { will: Some(will("gone", 0)), ..v5("c") };
+    world.connect_to(0, with_will());
+    rest(&mut world);
+    let image = world.back_up(0);
+    world.connect_to(1, with_will());
+    rest(&mut world);
+    lose(&mut world, 1, Some(image));
+    publish_at(&mut world, 0, "t", (1, 2));
+    // The clone sends its copy to the original, before the later claim comes from the third node.
+    world.link(1, 0);
+    world.lose_link(1, 0);
+    world.hold_lane(2, 1, Lane::Sync);
+    world.relink(1, &[2]);
+    rest(&mut world);
+    assert_eq!(world.shard(1).stats().sessions_moving, 1);
+    world.release_events();
+    world.relink(1, &[0]);
+    (0..4).for_each(|_| rest(&mut world));
+    assert_eq!(wake(&mut world, 1), numbers(1, 2));
+}
+
+/// The first node is forgotten with a sleeper. The third node has had no link yet.
+fn before_a_new_member(filter: &str) -> World {
+    let mut world = World::with(3, |_| {});
+    world.relink(0, &[1]);
+    fall_asleep(&mut world, 0, filter);
+    world.take_down(0);
+    world.forget_at(&[1], 0);
+    world
 }
 
 /// Three nodes, and a client that has subscribed to `t` at one of them.

@@ -67,6 +67,34 @@ fn a_clean_start_in_a_cut_does_not_bring_a_removed_filter_back() {
 }
 
 #[test]
+fn the_earlier_node_of_a_clean_start_forwards_nothing_past_the_direct_messages() {
+    let (mut world, client) = cluster_with_client(3, "old", 2);
+    world.cut(client);
+    world.hold_events(2, 0);
+    publish_at(&mut world, 2, "old", (91, 91));
+    let client = world.connect_to(1, Connect { clean_start: true, ..v5("c") });
+    world.subscribe(client, "t", 2);
+    publish_at(&mut world, 2, "t", (1, 2));
+    assert!(has_session(&world, 0, "c"));
+    assert_eq!((world.drain(client), world.shard(2).stats().outbox), (numbers(1, 2), 1));
+}
+
+#[test]
+fn a_clean_start_ends_a_queue_that_has_just_left_its_node() {
+    let (mut world, client) = cluster_with_client(2, "t", 2);
+    world.cut(client);
+    publish_at(&mut world, 0, "t", (91, 91));
+    world.hold_events(0, 1);
+    world.start_connect(1, v5("c"));
+    world.skip(100);
+    let client = world.connect_to(0, Connect { clean_start: true, ..v5("c") });
+    world.subscribe(client, "new", 2);
+    world.release_events();
+    publish_at(&mut world, 1, "new", (1, 1));
+    assert_eq!(read(&mut world, client), ["1"]);
+}
+
+#[test]
 fn a_clean_start_before_a_cut_is_noticed_gets_the_later_messages() {
     let (mut world, client) = cluster_with_client(2, "t", 2);
     world.cut(client);

@@ -117,12 +117,14 @@ impl ClusterState {
         self.entries(&prefix).filter_map(|(key, it)| Known::of(&key[prefix.len()..], it)).collect()
     }
 
-    /// The filters of a client with QoS 1 or 2, without share groups.
+    /// The filters of a client with QoS 1 or 2.
     pub(crate) fn durable_filters_of(&self, client_id: &str, config: &ShardConfig) -> Vec<String> {
         let all = self.subscriptions_of(client_id, config).into_iter();
-        all.filter(|it| it.entry.subscription.is_some_and(|one| one.is_held_for(&it.filter)))
-            .map(|it| it.filter)
-            .collect()
+        all.filter(|it| {
+            it.entry.subscription.is_some_and(|one| options_of(one.options).qos > QoS::AtMostOnce)
+        })
+        .map(|it| it.filter)
+        .collect()
     }
 
     /// Whether a client has any entry, which may be a removal.

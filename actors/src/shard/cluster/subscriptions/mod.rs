@@ -239,11 +239,12 @@ impl Shard {
     }
 
     /// A discarded copy of a session takes the filters of the new session. A node that is cut off still sends by the old filters, and
-    /// the client may have subscribed to these again.
+    /// the client may have subscribed to these again. Without such a node, the forwarded messages would only overtake direct ones.
     pub(crate) fn follow_new_session(&mut self, session: u32, filter: &str) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         let claim = self.cluster_state.session_claim(&slot.client_id, &self.config);
         if claim.is_some_and(|(owner, it)| owner != me && it.discarded.nodes.contains(&me))
+            && self.misses_a_member()
             && let Some(record) =
                 self.entry_of(session, filter).and_then(|it| it.entry.subscription)
             && record.is_held_for(filter)

@@ -145,7 +145,12 @@ impl Arrivals<'_> {
     }
 
     /// The time of the clean start that has discarded the session of a part. `is_requested`: the part may be a held message.
-    pub(super) fn discarded_ms(&self, part: &SessionPart, is_requested: bool) -> Option<u64> {
+    pub(super) fn discarded_ms(
+        &self,
+        part: &SessionPart,
+        via: NodeId,
+        is_requested: bool,
+    ) -> Option<u64> {
         let claim = self.cluster_state.session_claim(&part.client_id, self.config);
         let (owner, SessionClaim { discarded, .. }) =
             claim.filter(|(_, it)| !it.discarded.nodes.is_empty())?;
@@ -157,8 +162,10 @@ impl Arrivals<'_> {
         let is_held = is_requested && absence.is_some_and(|it| it.lost.is_subset(&discarded.nodes));
         let migration = self.cluster_state.migration(owner, &part.client_id);
         let lead = self.peers.get(owner).and_then(Peer::lead);
-        (is_held || discarded.is_at(NodeId(part.node), migration.as_ref()))
-            .then(|| lead.map_or(discarded.at_ms, |lead| lead.to_ours(discarded.at_ms)))
+        // A node of the discarded session passes on the parts that were on their way there, also those from this node.
+        (is_held
+            || [NodeId(part.node), via].iter().any(|it| discarded.is_at(*it, migration.as_ref())))
+        .then(|| lead.map_or(discarded.at_ms, |lead| lead.to_ours(discarded.at_ms)))
     }
 
     /// A delivery of the discarded session, as the subscriptions of the present session ask for it.

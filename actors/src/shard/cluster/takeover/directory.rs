@@ -376,6 +376,7 @@ impl Shard {
         if key.starts_with(LOST) {
             if self.cluster_state.get(key).is_some() {
                 self.takeover.repeat_requests();
+                self.arrivals().request_for_early_sessions();
             }
             self.look_for_lost_sessions();
             return self.takeover.review_all(&self.sessions); // the claims of that node may have come first
@@ -468,6 +469,9 @@ impl Shard {
         if let TakeoverAction::MoveTo(node) | TakeoverAction::End(node) = action {
             let hlc = self.cluster_state.claimed_at(client_id).unwrap_or_default();
             self.announcer().skip_will_before_claim(session, LwwStamp { hlc, node });
+        }
+        if action == TakeoverAction::Keep && self.takeover.is_leaving(session) {
+            self.keep_session(session, false); // a peer has brought back a later claim of a lost store
         }
         match action {
             TakeoverAction::Keep if self.cluster_state.expects_more(client_id, &self.config) => {

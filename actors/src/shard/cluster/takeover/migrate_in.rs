@@ -133,7 +133,7 @@ impl Shard {
             return self.events.log(LogLevel::Warn, text);
         }
         self.directory().note_discarded_begin(&part, message);
-        let discarded_ms = self.arrivals().discarded_ms(&part, is_requested);
+        let discarded_ms = self.arrivals().discarded_ms(&part, from, is_requested);
         self.receive_entries(&mut part, discarded_ms.is_some());
         let held_ms =
             (is_requested && is_delivery).then(|| self.clean_start_after(&part.client_id, message));

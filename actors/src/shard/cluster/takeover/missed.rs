@@ -2,7 +2,7 @@
 //!
 //! | the session | asks for |
 //! |---|---|
-//! | is built from its entries | every lost store, because the holders know where the session was |
+//! | is built from its entries, or is older than the first link of its node | every lost store, because the holders know where the session was |
 //! | is in a move when a store is lost | that store |
 //! | is at a node whose own store was lost | that store |
 
@@ -36,16 +36,45 @@ impl Arrivals<'_> {
         let Some(mut lost) = from.or_else(local) else { return };
         // The claim of the lost session may have gone, for example in a handover.
         lost.extend(self.peers.lost_stores_of(client_id).chain([me]));
-        if has_entries && !self.config.is_local_client(client_id) {
-            let marks = self.cluster_state.entries(LOST);
-            lost.extend(marks.filter_map(|(key, _)| key[LOST.len()..].parse().ok().map(NodeId)));
-        }
+        let may_have_moved = has_entries && !self.config.is_local_client(client_id);
         // The mark of this node's own loss comes from the peers.
         let Absences { replaced_until_ms, restored_until_ms, .. } = self.takeover.absences;
         let is_replacement = self.now.mono_ms < replaced_until_ms.max(restored_until_ms);
         lost.retain(|node| self.loss_of(*node).is_some() || (*node == me && is_replacement));
         if !lost.is_empty() {
             self.keep_receipts(session, lost.clone(), lost);
+        }
+        if may_have_moved {
+            self.request_from_any(session);
+        }
+    }
+
+    /// The first link of this store begins. The sessions so far have begun without the directory.
+    pub(super) fn note_early_sessions(&mut self) {
+        let kept = self
+            .sessions
+            .iter()
+            .filter(|(_, it)| it.durable && !self.config.is_local_client(&it.client_id));
+        self.takeover.absences.early = kept.map(|(session, _)| session).collect();
+    }
+
+    /// The mark of a lost store has come. Only the holders know whether that store had the clients of the early sessions.
+    pub(super) fn request_for_early_sessions(&mut self) {
+        if self.peers.ids().any(|id| self.presence.is_complete(id)) {
+            self.takeover.absences.early.clear();
+        }
+        for session in self.takeover.absences.early.clone() {
+            self.request_from_any(session);
+        }
+    }
+
+    /// These stores are not among the earlier nodes of the session, so a holder serves the session only if it knows the client.
+    fn request_from_any(&mut self, session: u32) {
+        let marks = self.cluster_state.entries(LOST);
+        let nodes = marks.filter_map(|(key, _)| key[LOST.len()..].parse().ok().map(NodeId));
+        let lost: Vec<NodeId> = nodes.filter(|node| self.loss_of(*node).is_some()).collect();
+        if !lost.is_empty() {
+            self.keep_receipts(session, [], lost);
         }
     }
 

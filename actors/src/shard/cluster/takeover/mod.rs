@@ -129,6 +129,7 @@ impl Takeover {
         self.migrations.unsorted.remove(&session);
         self.last_connects.forget(session);
         self.reported_new.remove(&session);
+        self.absences.early.remove(&session);
         self.absences.ended.extend(self.absences.all.remove(&session));
     }
 

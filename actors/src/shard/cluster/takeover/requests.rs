@@ -278,7 +278,10 @@ impl Shard {
                 number,
                 subscriptions,
                 in_backup: absence.and_then(|it| it.in_backup.clone()),
-                is_known: absence.is_some_and(|it| it.known.contains(&lost)).then_some(true),
+                is_known: absence.and_then(|it| {
+                    let is_known = it.known.contains(&lost);
+                    (is_known || !it.nodes.contains(&lost)).then_some(is_known)
+                }),
                 is_local: self.config.is_local_client(&slot.client_id),
             },
             copied: None,

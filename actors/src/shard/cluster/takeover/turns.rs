@@ -23,6 +23,8 @@ pub(super) struct Turns {
     pub(super) due_ms: Option<u64>,
     /// Moves that have reached [`CLAIM_WAIT_MS_MAX`].
     pub(super) timeouts: u64,
+    /// The mark of the last such move.
+    late_mark: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -70,6 +72,7 @@ impl Claims<'_> {
             turns.due_ms.get_or_insert(turn.due_ms);
         } else if !has_begun && let Some(node) = self.node_without_claim(turn) {
             self.takeover.pending.turns.timeouts += 1;
+            self.takeover.pending.turns.late_mark = turn.mark;
             let effect = format!(
                 "its session moves although node {} has not confirmed the move, so messages may repeat. Check the link and the disk \
                  of that node",
@@ -135,6 +138,16 @@ impl ClusterState {
 }
 
 impl Shard {
+    /// Whether a member has no link, or has not stored a claim in time.
+    pub(crate) fn misses_a_member(&self) -> bool {
+        let mark = self.takeover.pending.turns.late_mark;
+        self.presence.lacks_claims(&self.peers)
+            || !self
+                .peers
+                .ids()
+                .all(|id| self.peers.has_stored_state(id, mark, &self.cluster_state))
+    }
+
     /// A session waits by the first rule. Its row must not let a start take the new claim for answered.
     pub(super) fn await_turn(&mut self, session: u32, client_id: &str) {
         if self.takeover.owes_second_answer(session, client_id) {

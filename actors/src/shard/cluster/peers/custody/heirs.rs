@@ -155,6 +155,11 @@ impl Shard {
         let in_backup = in_backup.filter(|_| self.peers.restored_upto(NodeId(lost)).is_some());
         let in_backup: BTreeSet<u64> = in_backup.into_iter().flatten().collect();
         let key = (NodeId(lost), part.client_id);
+        let is_listed = self.peers.lost_stores_of(&key.1).any(|node| node == key.0);
+        if is_known == Some(false) && !is_listed && !self.peers.custody.heirs.all.contains_key(&key)
+        {
+            return self.send_served(&key, (from.0, number), is_known);
+        }
         let heirs = &mut self.peers.custody.heirs;
         if heirs.all.len() >= self.config.directory_max && !heirs.all.contains_key(&key) {
             self.events.log_limit(
