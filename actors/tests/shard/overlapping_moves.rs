@@ -10,6 +10,20 @@ use crate::takeover::{cluster, cluster_with_client, numbers, rest, resume};
 use crate::world::{Client, Way, World, fleeting, publish, v5};
 
 #[test]
+fn a_move_outlasts_the_copy_of_a_message_for_a_clean_session() {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.cut(client);
+    let clean = world.connect_to(1, fleeting("clean"));
+    world.subscribe(clean, "t", 2);
+    world.hold_events(2, 1);
+    publish_at(&mut world, 2, "t", (1, 2));
+    let (client, _) = resume(&mut world, 1, "c");
+    rest(&mut world);
+    world.release_events();
+    assert_eq!(read(&mut world, client), numbers(1, 2));
+}
+
+#[test]
 fn a_parked_message_stays_behind_the_older_one_in_the_next_move() {
     for next in [0, 2, 3] {
         let (mut world, _) = cluster_with_client(4, "t", 2);

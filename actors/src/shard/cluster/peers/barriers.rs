@@ -6,8 +6,9 @@ use std::collections::VecDeque;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 
+use crate::record::PartKind;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Answers, Events, MessageIds, Peers, ShardJournal};
+use crate::shard::{Answers, Events, Peers, ShardJournal};
 
 /// Barriers of one peer that wait for the peer's outbox. Fewer: under load a barrier replaces the one before it, and both wait
 /// longer; more: a peer that keeps asking takes more memory.
@@ -71,20 +72,6 @@ impl Peers {
         }
     }
 
-    pub(crate) fn peer_barrier(
-        &mut self,
-        id: NodeId,
-        number: u64,
-        message_ids: &MessageIds,
-        journal: &mut ShardJournal,
-    ) {
-        let upto = message_ids.last();
-        if let Some(peer) = self.all.get_mut(&id) {
-            peer.barriers.push(number, upto);
-        }
-        self.pass_barriers(id, journal);
-    }
-
     /// Answers the barriers of a peer that has everything which waited for it then.
     pub(crate) fn pass_barriers(&mut self, id: NodeId, journal: &mut ShardJournal) {
         let Some(peer) = self.all.get_mut(&id) else { return };
@@ -103,6 +90,17 @@ impl Peers {
 }
 
 impl Answers<'_> {
+    pub(crate) fn peer_barrier(&mut self, id: NodeId, number: u64) {
+        // The answer takes another lane than a message that has bypassed the outbox. So it waits for an empty part behind that message.
+        if self.peers.get(id).is_some_and(|peer| peer.has_transient_in_flight && peer.owed() == 0) {
+            self.outboxes().send_part(id, "", None, PartKind::Absent, None);
+        }
+        if let Some(peer) = self.peers.all.get_mut(&id) {
+            peer.barriers.push(number, self.message_ids.last());
+        }
+        self.peers.pass_barriers(id, self.journal);
+    }
+
     /// A peer answers a barrier.
     pub(crate) fn barrier_passed(&mut self, id: NodeId, number: u64) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };

@@ -410,9 +410,7 @@ impl Shard {
                 self.departures.expected.handle_heard(id, self.now);
                 self.takeover.handle_confirmed();
             }
-            PeerFrame::Barrier { number } => {
-                self.peers.peer_barrier(id, number, &self.message_ids, &mut self.journal)
-            }
+            PeerFrame::Barrier { number } => self.answers().peer_barrier(id, number),
             PeerFrame::BarrierPassed { number } => self.answers().barrier_passed(id, number),
             PeerFrame::Custody(note) => self.leaf_custody().handle_custody(id, note)?,
             PeerFrame::Shadow(_)
