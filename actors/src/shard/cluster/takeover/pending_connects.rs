@@ -19,8 +19,8 @@ use crate::shard::connection::Connection;
 use crate::shard::connection::reject::Cause;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{
-    Answers, ClusterState, ConnId, Connections, LogLevel, Peers, Presences, Scheduler, Sessions,
-    Shard, ShardConfig, ShardJournal, Takeover,
+    Answers, ClusterState, ConnId, LogLevel, Peers, Presences, Scheduler, Sessions, Shard,
+    ShardConfig, ShardJournal, Takeover,
 };
 
 /// Time that a CONNECT waits for parts of the session at other linked nodes, milliseconds. Shorter: older messages come after
@@ -194,7 +194,7 @@ impl Takeover {
 
     /// Each CONNECT that waits belongs to a connection that waits for it.
     #[cfg(debug_assertions)]
-    pub(super) fn check_pending_connects(&self, connections: &Connections) {
+    pub(super) fn check_pending_connects(&self, connections: &crate::shard::Connections) {
         for (client_id, waiting) in self.pending.waiting.iter().take(16) {
             let connection = connections.get(waiting.conn);
             assert!(
