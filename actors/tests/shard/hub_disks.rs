@@ -1,7 +1,8 @@
 //! A hub or a gateway comes back with an empty disk, or with a backup.
 
-use outpost_actors::shard::ShardConfig;
+use outpost_actors::shard::{FeedSpec, ShardConfig};
 use outpost_membership::{Lane, PeerFrame};
+use outpost_model::TopicFilter;
 
 use crate::hub_change::{
     LEAF, NEW, OLD, THIRD, fleet, hand_over, lose_hub, send_all, settle, share,
@@ -9,6 +10,7 @@ use crate::hub_change::{
 use crate::leaves::{send, subscriber};
 use crate::lost_nodes::marked_as_restored;
 use crate::retained::retained;
+use crate::world::World;
 
 #[test]
 fn a_backup_from_before_a_change_of_hub_brings_no_removed_message_back() {
@@ -159,6 +161,29 @@ fn commands_stay_awaited_for_a_local_client_whose_filter_is_that_of_the_share() 
     let logger = subscriber(&mut world, OLD, filter, 1);
     settle(&mut world);
     assert_eq!(world.drain(logger), ["1", "2"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
+}
+
+#[test]
+fn commands_stay_awaited_for_a_sink_whose_filter_is_that_of_the_share() {
+    let open_sink = |world: &mut World| {
+        let (filters, now) = (vec![TopicFilter::new("cmd/a/#").unwrap()], world.now());
+        let spec = FeedSpec { filters, cluster: true, ..FeedSpec::default() };
+        world.shard_mut(OLD).open_feed("sink/db", &spec, now);
+        settle(world);
+    };
+    let mut world = fleet();
+    open_sink(&mut world);
+    lose_hub(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/valve", 1, &["1"]);
+    world.restart_alone(OLD, |world| world.wipe(OLD));
+    world.relink(OLD, &[NEW, THIRD]);
+    settle(&mut world);
+    send_all(&mut world, THIRD, "cmd/a/valve", 1, &["2"]);
+    assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 2, "a leave waits for these");
+    open_sink(&mut world);
+    let entries = world.shard_mut(OLD).read_feed("sink/db", 0, 9, 1 << 20).unwrap();
+    assert_eq!(entries.iter().map(|it| &it.message.payload).collect::<Vec<_>>(), ["1", "2"]);
     assert_eq!(world.shard(THIRD).stats().custody.held_awaited, 0);
 }
 
