@@ -150,6 +150,12 @@ pub enum PartKind {
         #[n(0)]
         nodes: Vec<u64>,
     },
+    /// To the owner: its claim has replaced the claim of this node, and does not list that node.
+    #[n(10)]
+    Unlisted {
+        #[n(0)]
+        node: u64,
+    },
 }
 
 impl PartKind {
@@ -166,6 +172,7 @@ impl PartKind {
             Self::Served { .. } => "served",
             Self::Parked => "parked",
             Self::Senders { .. } => "senders",
+            Self::Unlisted { .. } => "unlisted",
         }
     }
 }

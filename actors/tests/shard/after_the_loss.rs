@@ -5,7 +5,8 @@ use outpost_membership::{Lane, PeerFrame};
 use outpost_mqtt::packet::Connect;
 use outpost_store::MemoryStore;
 
-use crate::lost_nodes::{publish_at, read, subscriber};
+use crate::long_backlogs::paged;
+use crate::lost_nodes::{marked_as_restored, publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, numbers, rest, resume};
 use crate::world::{World, v5, will};
 
@@ -58,6 +59,28 @@ fn messages_that_were_forwarded_to_a_lost_store_come_back() {
         world.relink(0, &[2]);
         assert_eq!(read(&mut world, client), numbers(1, 2), "restored: {is_restored}");
     }
+}
+
+#[test]
+fn forwarded_messages_come_back_from_the_part_of_an_outbox_that_is_only_on_disk() {
+    let mut world = paged(3, |_| {});
+    fall_asleep(&mut world, 1, "t");
+    world.hold_events(1, 0);
+    world.start_connect(0, v5("c"));
+    world.sync();
+    world.take_down(0);
+    world.release_events();
+    publish_at(&mut world, 1, "t", (1, 100));
+    let (client, _) = resume(&mut world, 1, "c");
+    lose(&mut world, 0, None);
+    world.hold_lane(1, 0, Lane::Sync);
+    world.relink(0, &[1]);
+    rest(&mut world);
+    world.release_events();
+    world.relink(0, &[2]);
+    rest(&mut world);
+    assert_eq!([read(&mut world, client), read(&mut world, client)].concat(), numbers(1, 100));
+    world.check_ledgers();
 }
 
 #[test]
@@ -253,6 +276,20 @@ fn a_rebuilt_session_asks_for_the_present_deltas_of_its_shadows() {
 }
 
 #[test]
+fn a_session_that_has_gone_on_elsewhere_asks_for_its_delta_once_the_loss_is_known() {
+    let mut world = sleeper(0);
+    fall_asleep(&mut world, 0, "$aws/things/a/shadow/update/delta");
+    world.take_down(0);
+    resume(&mut world, 1, "c");
+    rest(&mut world);
+    assert!(world.requests.is_empty(), "the earlier node may return");
+    world.forget_at(&[1, 2], 0);
+    rest(&mut world);
+    let asked: Vec<_> = world.requests.iter().map(|(_, topic)| topic.clone()).collect();
+    assert_eq!(asked, ["$aws/things/a/shadow/update"]);
+}
+
+#[test]
 fn a_request_does_not_overtake_the_filters_of_its_session() {
     let mut world = sleeper(0);
     world.take_down(0);
@@ -300,6 +337,62 @@ fn of_the_clients_that_a_new_member_has_before_its_first_link_only_the_lost_one_
     rest(&mut world);
     world.release_events();
     assert_eq!([lost, other].map(|it| read(&mut world, it)), [numbers(1, 2), Vec::new()]);
+}
+
+#[test]
+fn a_client_gets_the_held_messages_at_a_member_that_has_missed_its_claim() {
+    for is_new in [true, false] {
+        for loss in ["forgotten", "replaced", "restored"] {
+            let mut world = World::with(3, |_| {});
+            world.relink(0, &[1]);
+            if !is_new {
+                world.relink(2, &[0, 1]);
+                world.take_down(2);
+            }
+            let backup = marked_as_restored(world.back_up(0));
+            fall_asleep(&mut world, 0, "t");
+            world.take_down(0);
+            publish_at(&mut world, 1, "t", (1, 2));
+            let client = subscriber(&mut world, 2, "c", "t");
+            world.hold_lane(1, 2, Lane::Sync);
+            world.relink(2, &[1]);
+            rest(&mut world);
+            world.release_events();
+            world.skip(2 * RECEIPTS_LINGER_MS);
+            publish_at(&mut world, 1, "t", (3, 4));
+            if loss == "forgotten" {
+                world.forget_at(if is_new { &[1] } else { &[1, 2] }, 0);
+            } else {
+                lose(&mut world, 0, (loss == "restored").then_some(backup));
+                world.relink(0, &[1, 2]);
+            }
+            assert_eq!(read(&mut world, client), numbers(1, 4), "new: {is_new}, {loss}");
+        }
+    }
+}
+
+#[test]
+fn a_client_gets_the_held_messages_of_a_node_that_seemed_alive_when_its_claim_lost() {
+    let mut world = World::with(3, |_| {});
+    world.mesh();
+    world.take_down(2);
+    fall_asleep(&mut world, 0, "t");
+    let client = subscriber(&mut world, 2, "c", "t");
+    // The first node is dead from here on, and its link has not timed out.
+    world.hold_all_frames();
+    publish_at(&mut world, 1, "t", (1, 2));
+    world.link(1, 2);
+    for _ in 0..20 {
+        while let Some(way) = world.next_way(|(from, to, _)| from != 0 && to != 0) {
+            world.pass_way(way, |_| {});
+        }
+        world.sync();
+    }
+    world.lose_link(0, 1);
+    world.release_all_frames();
+    rest(&mut world);
+    world.forget_at(&[1, 2], 0);
+    assert_eq!(read(&mut world, client), numbers(1, 2));
 }
 
 #[test]

@@ -86,6 +86,7 @@ impl ProtocolLog<'_> {
             let nodes = match &part.kind {
                 PartKind::Delivery { .. } => return None,
                 PartKind::Senders { nodes } => log.names(nodes.iter().copied().map(NodeId)),
+                PartKind::Unlisted { node } => Some(log.peers.name(NodeId(*node))),
                 _ => None,
             };
             let (peer, kind) = (Some(log.peers.name(peer)), Some(part.kind.name()));

@@ -376,7 +376,6 @@ impl Shard {
         if key.starts_with(LOST) {
             if self.cluster_state.get(key).is_some() {
                 self.takeover.repeat_requests();
-                self.arrivals().request_for_early_sessions();
             }
             self.look_for_lost_sessions();
             return self.takeover.review_all(&self.sessions); // the claims of that node may have come first
@@ -504,7 +503,7 @@ impl Shard {
                     )
                     && !self.takeover.is_leaving(session) =>
             {
-                self.arrivals().keep_receipts(session, [lost], [lost]);
+                self.arrivals().request_from(session, vec![lost]);
                 self.claims().adopt(session, lost);
             }
             TakeoverAction::MoveTo(to)

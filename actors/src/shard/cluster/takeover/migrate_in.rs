@@ -162,7 +162,10 @@ impl Shard {
             (_, PartKind::Gone)
                 if self.cluster_state.is_gone_outdated(&part.client_id, from, &self.config) => {}
             (_, PartKind::Gone) => self.handle_absent(&part.client_id, from),
-            (None, PartKind::Parked | PartKind::Senders { .. }) => {}
+            (None, PartKind::Parked | PartKind::Senders { .. } | PartKind::Unlisted { .. }) => {}
+            (Some(session), PartKind::Unlisted { node }) => {
+                self.claims().handle_unlisted(session, NodeId(node));
+            }
             (Some(session), PartKind::Parked) => self.takeover.handle_parked(session, from),
             (Some(session), PartKind::Senders { nodes }) => {
                 self.takeover.parkings.handle_report(session, from, &nodes, self.config.node);
@@ -253,7 +256,8 @@ impl Shard {
             | PartKind::Wanted { .. }
             | PartKind::Served { .. }
             | PartKind::Parked
-            | PartKind::Senders { .. } => {}
+            | PartKind::Senders { .. }
+            | PartKind::Unlisted { .. } => {}
             PartKind::Delivery { seq, record } => {
                 let number = self.sessions[session].number;
                 if seq == 0 && self.park_forwarded((session, from), &record, message) {

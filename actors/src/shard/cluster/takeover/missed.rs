@@ -2,7 +2,7 @@
 //!
 //! | the session | asks for |
 //! |---|---|
-//! | is built from its entries, or is older than the first link of its node | every lost store, because the holders know where the session was |
+//! | is built from its entries | every lost store, because the holders know where the session was |
 //! | is in a move when a store is lost | that store |
 //! | is at a node whose own store was lost | that store |
 
@@ -49,25 +49,6 @@ impl Arrivals<'_> {
         }
     }
 
-    /// The first link of this store begins. The sessions so far have begun without the directory.
-    pub(super) fn note_early_sessions(&mut self) {
-        let kept = self
-            .sessions
-            .iter()
-            .filter(|(_, it)| it.durable && !self.config.is_local_client(&it.client_id));
-        self.takeover.absences.early = kept.map(|(session, _)| session).collect();
-    }
-
-    /// The mark of a lost store has come. Only the holders know whether that store had the clients of the early sessions.
-    pub(super) fn request_for_early_sessions(&mut self) {
-        if self.peers.ids().any(|id| self.presence.is_complete(id)) {
-            self.takeover.absences.early.clear();
-        }
-        for session in self.takeover.absences.early.clone() {
-            self.request_from_any(session);
-        }
-    }
-
     /// These stores are not among the earlier nodes of the session, so a holder serves the session only if it knows the client.
     fn request_from_any(&mut self, session: u32) {
         let marks = self.cluster_state.entries(LOST);
@@ -91,8 +72,19 @@ impl Arrivals<'_> {
         };
         let moving = self.takeover.migrations.all.keys().copied();
         for session in moving.filter(was_there).collect::<Vec<_>>() {
-            self.keep_receipts(session, [lost], [lost]);
+            self.request_from(session, vec![lost]);
             self.note_in_backup(session, Vec::new());
+        }
+    }
+
+    /// The stores of some earlier nodes are lost, and the session may have its filters already.
+    pub(super) fn request_from(&mut self, session: u32, lost: Vec<NodeId>) {
+        let absence = self.takeover.absences.all.get(&session);
+        let is_first = !lost.is_empty() && absence.is_none_or(|it| it.lost.is_empty());
+        self.keep_receipts(session, lost.clone(), lost);
+        let sessions = self.sessions;
+        for (filter, _) in sessions[session].subscriptions.iter().filter(|_| is_first) {
+            self.request_delta(session, filter);
         }
     }
 
@@ -151,7 +143,7 @@ impl Arrivals<'_> {
         };
         let losses = losses.filter(|(node, loss)| *loss != Loss::Restored || lacks_session(node));
         let losses: Vec<(NodeId, Loss)> = losses.collect();
-        self.keep_receipts(session, [], losses.iter().map(|(node, _)| *node));
+        self.request_from(session, losses.iter().map(|(node, _)| *node).collect());
         losses
     }
 

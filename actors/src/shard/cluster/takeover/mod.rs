@@ -29,6 +29,7 @@ mod rest;
 pub(crate) mod sorting;
 mod taken;
 mod turns;
+mod unlisted;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -129,7 +130,6 @@ impl Takeover {
         self.migrations.unsorted.remove(&session);
         self.last_connects.forget(session);
         self.reported_new.remove(&session);
-        self.absences.early.remove(&session);
         self.absences.ended.extend(self.absences.all.remove(&session));
     }
 

@@ -44,8 +44,6 @@ pub(crate) struct Absences {
     pub(super) replaced_until_ms: u64,
     /// Until then, new sessions may be those that this node has lost in a restore.
     pub(super) restored_until_ms: u64,
-    /// The sessions from before the first link, until that link has brought the cluster state.
-    pub(super) early: BTreeSet<u32>,
     /// The id of the part that came last, and the id under which its message was accepted.
     pub(super) last_part: Option<(MessageId, Option<(u64, u64)>)>,
     /// See `Takeover::note_single`.
@@ -67,6 +65,8 @@ pub(super) struct Absence {
     pub(super) known: BTreeSet<NodeId>,
     /// Nodes at which the client may have been, until their claims are known.
     pub(super) unheard: BTreeSet<NodeId>,
+    /// Linked nodes that may have the session, although its claim does not list them. See [`super::unlisted`].
+    pub(super) unlisted: BTreeSet<NodeId>,
     /// See [`AbsenceRecord::in_backup`].
     pub(super) in_backup: Option<Vec<u64>>,
     pub(super) receipts: Receipts,
@@ -310,7 +310,6 @@ impl Arrivals<'_> {
     /// A new node has served clients before its first link. Their sessions may be at any member.
     pub(crate) fn keep_receipts_if_alone(&mut self) {
         if self.peers.ids().nth(1).is_none() {
-            self.note_early_sessions();
             let connected = self.sessions.iter().filter(|(_, slot)| slot.conn.is_some());
             for session in connected.map(|(session, _)| session).collect::<Vec<_>>() {
                 self.keep_receipts_if_cut(session);

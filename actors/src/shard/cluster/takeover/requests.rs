@@ -155,6 +155,7 @@ impl Shard {
     }
 
     fn look_at_absence(&mut self, session: u32) {
+        self.claims().list_absent_nodes(session);
         let losses = self.arrivals().note_losses(session);
         let client_id = self.sessions[session].client_id();
         // A backup may have the session of a removed device, which must not take the messages of the next device of that name.

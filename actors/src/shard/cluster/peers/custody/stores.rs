@@ -207,11 +207,10 @@ impl Outboxes<'_> {
                 && self.peers.contains(id)
                 && let Ok(Some((message, _))) = self.read_owed(id, owed.seq, false)
             {
-                // The present store may have later events already, so the part needs a new number.
+                // The present store may have later events already, so the part needs a new number. The former store keeps a copy.
                 let part = self.message_ids.message_of_part(Some(&message), self.journal, self.now);
-                self.enqueue_peer(id, true, owed.target, false, part);
-                self.ledger.delivered += 1;
-                self.journal.release_body(self.peers.own_message(owed.seq, self.config));
+                self.enqueue_peer(id, true, owed.target.clone(), false, part);
+                self.hold_owed(id, Owed { is_taken: true, ..owed });
             } else {
                 self.hold_owed(id, owed);
             }
