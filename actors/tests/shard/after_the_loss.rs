@@ -84,6 +84,25 @@ fn forwarded_messages_come_back_from_the_part_of_an_outbox_that_is_only_on_disk(
 }
 
 #[test]
+fn a_session_that_a_forwarded_message_opens_on_a_backup_asks_for_the_held_messages() {
+    let mut world = sleeper(1);
+    let backup = marked_as_restored(world.back_up(0));
+    world.hold_events(2, 1);
+    publish_at(&mut world, 2, "t", (1, 1));
+    let (client, _) = resume(&mut world, 0, "c");
+    world.cut(client);
+    lose(&mut world, 0, Some(backup));
+    world.release_events();
+    publish_at(&mut world, 2, "t", (2, 3));
+    rest(&mut world);
+    world.relink(0, &[2]);
+    world.relink(0, &[1]);
+    rest(&mut world);
+    let (client, is_present) = resume(&mut world, 0, "c");
+    assert_eq!((is_present, read(&mut world, client)), (false, numbers(1, 3)));
+}
+
+#[test]
 fn a_session_that_moves_on_right_after_a_restore_still_asks() {
     let mut world = sleeper(1);
     let backup = world.back_up(0);

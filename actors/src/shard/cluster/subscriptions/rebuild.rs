@@ -87,6 +87,11 @@ impl Shard {
         }
         let seq_below = claim.map_or(0, |it| it.seq_below).max(migration.seq_below);
         let session = self.open_empty(&identity, latest.entry, seq_below);
+        self.fill_rebuilt(session);
+    }
+
+    /// Gives an empty session the subscriptions and the held messages of the lost one.
+    pub(crate) fn fill_rebuilt(&mut self, session: u32) {
         self.protocol_log().moved("rebuilt", session, None);
         self.arrivals().request_all_held(session);
         self.sync_subscriptions(session);

@@ -45,7 +45,8 @@ impl Shard {
         }
     }
 
-    /// Opens the session for a delivery whose first part went on to another node before the client came back here.
+    /// Opens the session for a delivery whose first part went on to another node before the client came back here, or was lost with
+    /// this node's earlier store.
     /// The session has the longest expiry interval until the client's CONNECT completes.
     pub(super) fn open_without_begin(&mut self, part: &SessionPart) {
         let (client_id, user) = (&*part.client_id, part.user.as_deref());
@@ -74,7 +75,12 @@ impl Shard {
         // The subscriptions that follow lie below the mount point already.
         let mount = self.gate.mount_point(&self.sessions[session].identity());
         self.sessions[session].set_mount(mount);
+        let is_rebuilt = !self.takeover.is_waiting(client_id) && self.arrivals().has_lost_store();
+        self.sessions[session].set_from_other_backup(is_rebuilt);
         self.keep_session(session, false);
+        if is_rebuilt {
+            self.fill_rebuilt(session);
+        }
     }
 
     /// Reduces a part from before a clean start to what the present session wants. Such a part opens no session.

@@ -37,16 +37,20 @@ impl Arrivals<'_> {
         // The claim of the lost session may have gone, for example in a handover.
         lost.extend(self.peers.lost_stores_of(client_id).chain([me]));
         let may_have_moved = has_entries && !self.config.is_local_client(client_id);
-        // The mark of this node's own loss comes from the peers.
-        let Absences { replaced_until_ms, restored_until_ms, .. } = self.takeover.absences;
-        let is_replacement = self.now.mono_ms < replaced_until_ms.max(restored_until_ms);
-        lost.retain(|node| self.loss_of(*node).is_some() || (*node == me && is_replacement));
+        lost.retain(|node| self.loss_of(*node).is_some() || (*node == me && self.has_lost_store()));
         if !lost.is_empty() {
             self.keep_receipts(session, lost.clone(), lost);
         }
         if may_have_moved {
             self.request_from_any(session);
         }
+    }
+
+    /// Whether an earlier store of this node is lost. The mark of that loss comes from the peers, and may not be here yet.
+    pub(super) fn has_lost_store(&self) -> bool {
+        let Absences { replaced_until_ms, restored_until_ms, .. } = self.takeover.absences;
+        self.now.mono_ms < replaced_until_ms.max(restored_until_ms)
+            || self.loss_of(self.config.node).is_some()
     }
 
     /// These stores are not among the earlier nodes of the session, so a holder serves the session only if it knows the client.
