@@ -49,6 +49,18 @@ async fn each_fault_is_seen_to_take_effect() {
 }
 
 #[e2e]
+async fn a_node_whose_disk_can_be_filled_is_backed_up_and_restored() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let script = "nodes a b\nfull-disk a for 1s\nwait 4s\nrestore a for 1s";
+    let done = finish_in(20 * DEADLINE, lab(folder.path(), script, "--json")).await;
+    if done.stderr.contains("this machine cannot inject") {
+        give_up(&done.stderr);
+    }
+    assert_eq!(done.code, Some(0), "{}{}", done.stdout, done.stderr);
+    assert!(done.stderr.contains("backup restored"), "{}", done.stderr);
+}
+
+#[e2e]
 async fn a_node_that_dies_by_itself_is_a_violation_and_its_folder_is_kept() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut running =

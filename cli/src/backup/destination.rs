@@ -61,7 +61,10 @@ impl Destination {
         };
         let path = std::path::absolute(path)?;
         let folder = path.parent().unwrap_or(&path).canonicalize().map_err(cannot)?;
-        if folder.starts_with(manifest.data_dir.canonicalize()?) {
+        let data_dir = manifest.data_dir.canonicalize().map_err(|why| {
+            Failure::new(format!("cannot resolve {}: {why}", manifest.data_dir.display()))
+        })?;
+        if folder.starts_with(data_dir) {
             let why = "lies in the data directory, which the backup copies; choose another folder";
             return Err(Failure::usage(format!("{} {why}", path.display())));
         }

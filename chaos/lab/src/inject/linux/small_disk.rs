@@ -54,6 +54,8 @@ impl SmallDisk {
             return Err(io::Error::other("/proc does not show the mount"));
         }
         fs::DirBuilder::new().mode(0o700).create(disk.root.join("data"))?;
+        // `realpath` resolves the link to this path outside the namespace. `outpost backup` compares such paths, so the path must exist.
+        fs::create_dir(point.join("data"))?;
         std::os::unix::fs::symlink(disk.root.join("data"), &disk.link)?;
         Ok(disk)
     }
