@@ -40,6 +40,10 @@ const CLOCK_ERRORS: [i64; 8] = [5, -5, 45, -45, 600, -600, 7_200, -86_400];
 const HOLD_S_MAX: u64 = 45;
 /// Seconds of the calm in a long run that outlasts the excuses of the faults before it.
 const LONG_CALM_S: u64 = 30;
+/// A run of this length has the longer calm. A client that moves during a fault is excused for all of that fault and 15 s more, so the
+/// shorter calm leaves only three quarters of its deliveries to be judged.
+const THOROUGH_RUN: Duration = Duration::from_mins(15);
+const THOROUGH_CALM_S: u64 = 90;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Card {
@@ -77,9 +81,10 @@ pub fn faults(
     let mut draw = Draw { scenario, dice: Dice::new(scenario.seed), deck: Vec::new(), restores };
     let (mut text, mut left) = (String::new(), length.as_secs());
     let hold_max = (left / 6).clamp(2, HOLD_S_MAX);
+    let long_calm = if length >= THOROUGH_RUN { THOROUGH_CALM_S } else { LONG_CALM_S };
     let mut is_long = false;
     while left > 0 {
-        let calm = if is_long { LONG_CALM_S } else { draw.dice.between(1, hold_max.div_ceil(5)) };
+        let calm = if is_long { long_calm } else { draw.dice.between(1, hold_max.div_ceil(5)) };
         let calm = calm.min(left);
         is_long = !is_long && hold_max >= LONG_CALM_S;
         let _ = writeln!(text, "wait {calm}s");
@@ -244,6 +249,17 @@ mod tests {
         let words: Vec<_> = runs.flat_map(|it| it.steps).map(|it| it.fault.word()).collect();
         for word in ["lose-disk", "restore", "clock"] {
             assert!(words.iter().filter(|it| **it == word).count() >= 2, "{word}: {words:?}");
+        }
+    }
+
+    #[test]
+    fn the_longer_calm_of_a_release_costs_no_fault() {
+        let faults = |seed, minutes| -> Vec<_> {
+            let run = read(&script(seed, Duration::from_mins(minutes), &mut |_| true));
+            run.steps.iter().map(|step| step.fault).collect()
+        };
+        for seed in 0..5 {
+            assert!(faults(seed, 18).starts_with(&faults(seed, 10)), "seed {seed}");
         }
     }
 
