@@ -4,7 +4,7 @@ use outpost_actors::shard::HELD_MS_MAX;
 use outpost_membership::{Lane, PeerFrame};
 use outpost_mqtt::packet::{Connect, RetainHandling, SubscribeOptions};
 
-use crate::lost_nodes::{publish_at, read, subscriber};
+use crate::lost_nodes::{marked_as_restored, publish_at, read, subscriber};
 use crate::retained::retained;
 use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
 use crate::world::{World, fleeting, v4, v5};
@@ -86,6 +86,24 @@ fn a_backup_gets_the_later_changes_of_subscriptions() {
     for name in ["c", "later"] {
         let (client, _) = resume(&mut world, 0, name);
         assert_eq!(read(&mut world, client), numbers(1, 4), "{name}");
+    }
+}
+
+/// MQTT 3.1.1 is an open fault: its clean session ends with the connection, and takes the record of the clean start along.
+#[test]
+fn a_clean_start_holds_through_a_restore_while_its_session_lasts() {
+    for (start, returns) in [(v5("c"), false), (v4("c"), true)] {
+        let mut world = sleeper();
+        let backup = marked_as_restored(world.back_up(0));
+        let client = world.connect_to(0, Connect { clean_start: true, ..start });
+        world.disconnect(client);
+        rest(&mut world);
+        world.restart_alone(0, |world| world.restore(0, backup));
+        world.relink(0, &[1, 2]);
+        rest(&mut world);
+        publish_at(&mut world, 1, "t", (1, 1));
+        let (client, _) = resume(&mut world, 0, "c");
+        assert_eq!(read(&mut world, client), numbers(1, returns.into()));
     }
 }
 
