@@ -58,8 +58,15 @@ async fn a_session_that_moves_while_its_shadow_changes_gets_each_version_once() 
     let mut client = Client::connect(nodes[0].mqtt(), options()).await;
     client.subscribe(DOCUMENTS, 1).await;
     let mut got = BTreeSet::new();
-    for (hop, node) in (1..=12).zip(nodes.iter().cycle().skip(1)) {
+    for hop in 1..=12 {
+        let (last, node) = (&nodes[(hop - 1) % 3], &nodes[hop % 3]);
         client.disconnect().await;
+        // A busy node may otherwise get the next node's claim before it has read the PUBACKs.
+        until("the node has read the DISCONNECT", async || {
+            let (status, found) = http::get(last.http(), "/api/v1/client?id=app").await;
+            status == 200 && found["connection"].is_null()
+        })
+        .await;
         let writes = async {
             for value in 0..3 {
                 write(&nodes[0], value).await;
