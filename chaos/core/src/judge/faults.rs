@@ -12,6 +12,8 @@ pub const BACKLOG_PER_MESSAGE: Micros = SECOND / 1_000;
 pub const CONTACT: Micros = 3 * SECOND;
 /// A clock with a larger error counts as a cut.
 const CLOCK_CUTS_S: u64 = 60;
+/// A node notices a step of its clock within this time, and only then renews its links.
+const CLOCK_NOTICED: Micros = 2 * SECOND;
 /// A node follows a corrected clock once that clock has run steadily for a minute.
 const CLOCK_TRUSTED: Micros = 60 * SECOND + AFTERMATH;
 /// Another member takes a leaf that has been without its hub for this long.
@@ -76,7 +78,9 @@ impl<'a> Faults<'a> {
                 let [before, with] =
                     [holds.from, holds.until].map(|at| sent.partition_point(|it| *it < at) as u64);
                 let backlog = with.saturating_sub(before) * BACKLOG_PER_MESSAGE;
-                let [parts, lasts] = [record.redial.unwrap_or(AFTERMATH), AFTERMATH]
+                let is_step = matches!(episode.fault, Fault::Clock { .. });
+                let redial = record.redial.map(|it| it + if is_step { CLOCK_NOTICED } else { 0 });
+                let [parts, lasts] = [redial.unwrap_or(AFTERMATH), AFTERMATH]
                     .map(|time| span(holds.from, holds.until.saturating_add(time + backlog)));
                 let is_planned = is_stop(episode.fault) && !episode.lost_data;
                 hits.push(Hit { fault: episode.fault, holds, parts, lasts, is_planned });

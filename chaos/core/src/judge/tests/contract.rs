@@ -59,6 +59,18 @@ fn a_node_that_was_apart_at_the_suback_needs_contact_unless_it_still_has_the_fil
 }
 
 #[test]
+fn a_step_of_a_clock_parts_the_nodes_until_it_is_noticed_and_they_have_dialled() {
+    for (step, wrong, excused) in [(95, 3, &[][..]), (96, 2, &[(Excuse::NoContact, 1)])] {
+        let mut run = flow(&[]);
+        run.record.redial = Some(s(1));
+        run.fault(Fault::Clock { node: A, seconds: 30 }, step, 1_000);
+        let first = &mut run.record.clients[SUBSCRIBER].subscriptions[0];
+        (first.asked, first.granted) = (s(99), Some(s(99)));
+        run.expect(Check::Delivery, wrong, excused);
+    }
+}
+
+#[test]
 fn a_session_is_present_unless_it_moves_in_a_fault_or_has_lost_its_disk() {
     for (node, fault, at, excuse) in [
         (B, Fault::Kill { node: B }, 125, None),
