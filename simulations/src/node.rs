@@ -257,12 +257,15 @@ impl Node {
         }
     }
 
-    /// A connection has waited in the kernel.
-    pub fn connect_is_old(&mut self, link: Link, age_ms: u64, now: Now) {
+    /// A connection has waited in the kernel. A real node asks the socket for both facts, before its first input.
+    pub fn note_backlog(&mut self, link: Link, age_ms: u64, has_ended: bool, now: Now) {
         if let Some(process) = &mut self.process
             && let Some(conn) = process.by_link.get(&link)
         {
             process.shard.connect_is_old(*conn, age_ms as u32, now);
+            if has_ended {
+                process.shard.connect_given_up(*conn);
+            }
         }
     }
 

@@ -51,6 +51,11 @@ impl World {
             return;
         };
         self.history.step(at, &[33, node as u64], || format!("node {node} wakes"));
+        let ended = waiting.iter().filter_map(|(_, it)| match it {
+            Happening::LostAtNode(link, _) => Some(*link),
+            _ => None,
+        });
+        let ended: Vec<_> = ended.collect();
         for (since, happening) in waiting {
             let (Happening::Accept(link) | Happening::ToNode(link, ..)) = happening else {
                 self.happen(happening);
@@ -63,7 +68,8 @@ impl World {
             self.happen(happening);
             self.wires.entry(link).and_modify(|wire| wire.cut_to_node = is_cut);
             if is_new {
-                self.call(node, |node, now| node.connect_is_old(link, (at - since) / MS, now));
+                let (age_ms, has_ended) = ((at - since) / MS, ended.contains(&link));
+                self.call(node, |node, now| node.note_backlog(link, age_ms, has_ended, now));
             }
         }
     }
