@@ -2,13 +2,13 @@
 
 use outpost_actors::shard::{CONNECT_STALL_MS_MAX, WAKE_WAIT_MS_MAX};
 use outpost_membership::Lane;
-use outpost_mqtt::packet::{Connect, Packet, Unsubscribe};
+use outpost_mqtt::packet::{Connect, Packet, Unsubscribe, Will};
 
 use crate::lost_nodes::publish_at;
 use crate::presence::{BOTH, come_online, say, status, watch};
 use crate::retained::retained;
 use crate::takeover::{cluster, cluster_with_client, rest};
-use crate::world::{fleeting, id, publish, v5};
+use crate::world::{World, fleeting, id, publish, v5, will};
 
 #[test]
 fn old_input_replaces_no_newer_value() {
@@ -94,6 +94,26 @@ fn only_a_client_that_has_not_moved_leaves_a_will() {
             assert_eq!(world.drain(watcher), [expected]);
         }
     }
+}
+
+#[test]
+fn a_connect_that_was_given_up_leaves_no_will() {
+    let mut world = World::with(2, |config| config.expects_peers = true);
+    world.mesh();
+    world.pass(1_000);
+    world.stall(0, |world| {
+        world.pass(3_000);
+        let later = come_online(world, 1, fleeting("door"));
+        world.disconnect(later);
+        world.pass(2_000);
+    });
+    let will = Some(Box::new(Will { retain: true, ..*will("status", 0) }));
+    let given_up = world.start_old_connect(0, Connect { will, ..fleeting("door") }, Some(4_000));
+    world.sync();
+    world.cut(given_up);
+    world.relink(0, &[1]);
+    rest(&mut world);
+    assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
 }
 
 #[test]

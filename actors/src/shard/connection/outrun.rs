@@ -73,8 +73,8 @@ impl Connections {
         }
     }
 
-    /// The reason to refuse a CONNECT. A client id that no node knows gets its answer unless it could end a session, because
-    /// a probe may close only its own direction.
+    /// The reason to refuse a CONNECT. A client id that no node knows gets its answer unless it could end a session or leave a
+    /// will, because a probe may close only its own direction.
     /// `stays`: the session outlives the connection.
     pub(super) fn why_outrun(
         &self,
@@ -87,14 +87,17 @@ impl Connections {
     ) -> Option<&'static str> {
         let (doubt, client_id) = (self.get(conn)?.extras.doubt()?, &*connect.client_id);
         let is_claimed = cluster_state.session_claim(client_id, config).is_some();
-        let is_known = is_claimed || cluster_state.connection_entry(client_id).is_some();
         let is_shared = config.expects_peers && !config.is_local_client(client_id);
+        // A later connection may have ended already, or be unknown here. The will would replace its status all the same.
+        let may_outrun = is_claimed
+            || cluster_state.connection_entry(client_id).is_some()
+            || (is_shared && connect.will.is_some());
         let may_discard = connect.clean_start && (is_claimed || (stays && is_shared));
         let is_here = sessions.of_client(client_id).is_some_and(|it| sessions[it].conn.is_some());
         match doubt {
             Doubt::Start => may_discard.then_some("it has waited for the start of this node, and the client may have a later session elsewhere (CONNECT_STALL_MS_MAX)"),
-            Doubt::Stall => (may_discard || is_known).then_some("it has waited while this node stood still, and the client may be connected elsewhere (CONNECT_STALL_MS_MAX)"),
-            Doubt::Closed => (may_discard || is_known || is_here).then_some("the client has closed this connection before the CONNACK, and may have a later one"),
+            Doubt::Stall => (may_discard || may_outrun).then_some("it has waited while this node stood still, and the client may be connected elsewhere (CONNECT_STALL_MS_MAX)"),
+            Doubt::Closed => (may_discard || may_outrun || is_here).then_some("the client has closed this connection before the CONNACK, and may have a later one"),
         }
     }
 }
