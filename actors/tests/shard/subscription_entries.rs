@@ -89,22 +89,93 @@ fn a_backup_gets_the_later_changes_of_subscriptions() {
     }
 }
 
-/// MQTT 3.1.1 is an open fault: its clean session ends with the connection, and takes the record of the clean start along.
 #[test]
-fn a_clean_start_holds_through_a_restore_while_its_session_lasts() {
-    for (start, returns) in [(v5("c"), false), (v4("c"), true)] {
-        let mut world = sleeper();
-        let backup = marked_as_restored(world.back_up(0));
-        let client = world.connect_to(0, Connect { clean_start: true, ..start });
-        world.disconnect(client);
-        rest(&mut world);
-        world.restart_alone(0, |world| world.restore(0, backup));
-        world.relink(0, &[1, 2]);
-        rest(&mut world);
-        publish_at(&mut world, 1, "t", (1, 1));
-        let (client, _) = resume(&mut world, 0, "c");
-        assert_eq!(read(&mut world, client), numbers(1, returns.into()));
+fn the_end_of_a_session_holds_through_a_restore() {
+    let ends: [fn(&mut World, usize); 6] = [
+        |world, node| visit(world, node, Connect { clean_start: true, ..v5("c") }),
+        |world, node| visit(world, node, Connect { clean_start: true, ..v4("c") }),
+        |world, node| (0..2).for_each(|_| visit(world, node, fleeting("c"))),
+        |world, node| visit(world, node, Connect { session_expiry_s: None, ..v5("c") }),
+        |world, node| {
+            visit(world, node, v5("c"));
+            end_session(world, node, "c");
+        },
+        |world, node| {
+            let (client, _) = resume(world, node, "c");
+            world.unsubscribe(client, "t");
+            end_session(world, node, "c");
+        },
+    ];
+    for (index, end) in ends.into_iter().enumerate() {
+        for (node, returns) in [(0, false), (1, false), (0, true), (1, true)] {
+            let mut world = sleeper();
+            let backup = marked_as_restored(world.back_up(0));
+            end(&mut world, node);
+            rest(&mut world);
+            if returns {
+                let client = subscriber(&mut world, node, "c", "new");
+                world.cut(client);
+                rest(&mut world);
+            }
+            world.restart_alone(0, |world| world.restore(0, backup));
+            world.relink(0, &[1, 2]);
+            rest(&mut world);
+            publish_at(&mut world, 1, "t", (91, 91));
+            publish_at(&mut world, 1, "new", (1, 1));
+            let (client, _) = resume(&mut world, 0, "c");
+            let expected = numbers(1, returns.into());
+            assert_eq!(read(&mut world, client), expected, "end {index} at node {node}");
+        }
     }
+}
+
+#[test]
+fn an_ended_session_removes_no_filter_of_another_session() {
+    for node in [0, 1, 2] {
+        let mut world = World::with(3, |_| {});
+        world.relink(0, &[1]);
+        subscriber(&mut world, 0, "c", "t");
+        end_session(&mut world, 0, "c");
+        rest(&mut world);
+        let client = subscriber(&mut world, node, "c", "t");
+        world.relink(2, &[0, 1]);
+        rest(&mut world);
+        publish_at(&mut world, 0, "t", (1, 1));
+        assert_eq!(read(&mut world, client), ["1"], "at node {node}");
+    }
+}
+
+#[test]
+fn ended_sessions_leave_the_room_to_others() {
+    let mut world = World::with(2, |it| it.directory_max = 64);
+    world.relink(0, &[1]);
+    for index in 0..200 {
+        subscriber(&mut world, index % 2, &format!("c{index}"), "t");
+        end_session(&mut world, index % 2, &format!("c{index}"));
+    }
+    let kept = bytes(&world, 1);
+    let client = subscriber(&mut world, 0, "last", "t");
+    world.cut(client);
+    assert!((1..=8 * (bytes(&world, 1) - kept)).contains(&kept));
+    world.restart_alone(0, |world| world.wipe(0));
+    world.relink(0, &[1]);
+    rest(&mut world);
+    publish_at(&mut world, 1, "t", (1, 1));
+    let (client, _) = resume(&mut world, 0, "last");
+    assert_eq!(read(&mut world, client), ["1"]);
+    assert!(world.shard(1).stats().directory_refused > 0);
+}
+
+fn visit(world: &mut World, node: usize, connect: Connect) {
+    let client = world.connect_to(node, connect);
+    world.disconnect(client);
+    rest(world);
+}
+
+fn end_session(world: &mut World, node: usize, client_id: &str) {
+    let now = world.now();
+    assert!(world.shard_mut(node).kick(client_id, true, now).is_some_and(|it| it.session_ended));
+    world.sync();
 }
 
 /// Each sequence of three requests, each on either side of a cut.
@@ -208,7 +279,7 @@ fn a_rebuilt_subscription_is_new_for_retained_messages() {
 }
 
 #[test]
-fn the_entries_are_bounded_and_end_with_their_session() {
+fn the_entries_are_bounded_and_expire_with_their_session() {
     let (mut world, client) = cluster_with_client(2, "t", 2);
     let one = bytes(&world, 1);
     for number in 0..400 {
@@ -216,10 +287,10 @@ fn the_entries_are_bounded_and_end_with_their_session() {
         world.unsubscribe(client, &number.to_string());
     }
     assert!((60 * one..140 * one).contains(&bytes(&world, 1)));
-    let client = world.connect_to(1, Connect { clean_start: true, ..v4("c") });
-    world.disconnect(client);
+    visit(&mut world, 1, Connect { session_expiry_s: Some(60), ..v5("c") });
+    world.pass(60_000);
     rest(&mut world);
-    assert!(!has_session(&world, 0, "c"));
+    assert!(!has_session(&world, 0, "c") && !has_session(&world, 1, "c"));
     assert_eq!([bytes(&world, 0), bytes(&world, 1)], [0, 0]);
 }
 

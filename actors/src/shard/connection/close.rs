@@ -248,7 +248,7 @@ impl Shard {
         }
         let left = self.sessions.of_client(client_id).filter(|left| !self.feeds.contains(*left));
         if let (true, Some(session)) = (end_session, left) {
-            self.end_session(session);
+            self.end_on_request(session);
             self.settle();
         }
         let session_ended = self.sessions.of_client(client_id).is_none();

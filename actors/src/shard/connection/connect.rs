@@ -387,7 +387,7 @@ impl Shard {
         stays: bool,
     ) -> Ended {
         let earlier = self.directory().next_claim(&identity.client_id);
-        let subscriptions = self.earlier_subscriptions(identity);
+        let subscriptions = self.earlier_subscriptions(identity, stays);
         let here = existing.is_some() && self.journal.failed().is_none();
         if let Some(session) = existing {
             self.end_session(session);

@@ -217,7 +217,7 @@ impl Shard {
         self.drop_qos0_buffer(session);
         self.retained.suback_sent(session, None);
         if expiry_ms == 0 {
-            return self.end_session(session);
+            return self.end_on_request(session);
         }
         match delay_ms {
             Some(0) => self.publish_will(session),

@@ -1,7 +1,8 @@
 //! The subscriptions of persistent sessions as entries of the cluster state. [`outpost_membership::subscriptions`] orders them.
 //!
-//! A removed filter keeps an entry until its session ends, so that neither a moving session nor a backup brings the filter back. The entry
-//! with the empty filter is the client's last clean start. A missing entry says nothing, and the session's owner writes it again.
+//! A removed filter keeps an entry while its session lasts, [or longer](super::ended), so that neither a moving session nor a backup
+//! brings the filter back. The entry with the empty filter is the client's last clean start. A missing entry says nothing, and the
+//! session's owner writes it again.
 
 use std::sync::Arc;
 
@@ -238,6 +239,13 @@ impl Directory<'_> {
             self.cluster_state.count_refused();
             let effect = "a removed subscription may return with the rest of its session";
             self.events.log_limit("REMOVED_FILTERS_MAX", Some(client_id), effect, self.now);
+        }
+    }
+
+    /// A session has ended. The removals of an [earlier session](super::ended) may stay.
+    pub(crate) fn forget_entries_of_session(&mut self, client_id: &str) {
+        for known in self.entries_of_session(client_id) {
+            self.remove_in_place(&key_of(client_id, &known.filter, self.config));
         }
     }
 

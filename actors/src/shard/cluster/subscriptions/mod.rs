@@ -1,5 +1,6 @@
 //! Keeps the subscriptions of persistent sessions equal to their [entries] in the cluster state.
 
+mod ended;
 pub(crate) mod entries;
 mod moved;
 mod rebuild;
@@ -77,12 +78,16 @@ impl Shard {
         }
     }
 
-    /// Read before the session ends.
-    pub(crate) fn earlier_subscriptions(&self, identity: &Identity) -> Earlier {
-        let mut all = self.cluster_state.subscriptions_of(&identity.client_id, &self.config);
+    /// Read before the session ends. `stays`: a persistent session follows.
+    pub(crate) fn earlier_subscriptions(&mut self, identity: &Identity, stays: bool) -> Earlier {
+        let mut all = self.directory().entries_of_session(&identity.client_id);
+        if all.is_empty() {
+            return Earlier(all);
+        }
         // A member that has missed a removal would take the end of its entry for a reason to write the subscription again.
         let last = self.cluster_state.last_seq();
-        let keeps_removals = self.presence.lacks_claims(&self.peers)
+        let keeps_removals = !stays
+            || self.presence.lacks_claims(&self.peers)
             || !self
                 .peers
                 .ids()
@@ -101,8 +106,9 @@ impl Shard {
     pub(crate) fn share_clean_start(&mut self, identity: &Identity, earlier: Earlier, stays: bool) {
         let (client_id, Earlier(earlier)) = (&identity.client_id, earlier);
         let live = earlier.iter().filter(|it| it.is_live()).count();
+        let had_filters = !earlier.is_empty();
         let is_known =
-            live > 0 || self.cluster_state.session_claim(client_id, &self.config).is_some();
+            had_filters || self.cluster_state.session_claim(client_id, &self.config).is_some();
         let mut directory = self.directory();
         if !(stays || is_known) || !directory.keeps_subscriptions(client_id) {
             return;
@@ -115,6 +121,9 @@ impl Shard {
         let user = identity.user.as_deref().map(Into::into);
         let entry = SubscriptionEntry { user, ..SubscriptionEntry::default() };
         directory.write_request(client_id, CLEAN_START, entry);
+        if had_filters && !stays {
+            directory.mark_as_ended(client_id);
+        }
     }
 
     /// Applies all entries of a session, and writes those that are missing.

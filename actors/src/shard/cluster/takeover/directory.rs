@@ -249,7 +249,7 @@ impl Directory<'_> {
         }
         self.withdraw_claim(client_id);
         match self.cluster_state.session_claim(client_id, self.config) {
-            None => self.forget_subscriptions(client_id),
+            None => self.forget_entries_of_session(client_id),
             Some((owner, _)) if owner == self.config.node => {
                 self.forget_own_subscriptions(client_id)
             }
