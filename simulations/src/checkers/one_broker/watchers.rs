@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use outpost_chaos::judge::Terms;
+use outpost_chaos::judge::{CONTACT, Terms};
+use outpost_chaos::scenario::Fault;
 use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
@@ -86,8 +87,15 @@ pub(super) fn check_repeats(world: &World) -> Vec<String> {
             (it.qos, &it.topic) == (QoS::AtMostOnce, &publish.topic)
                 && it.sent.zip(publish.sent).is_some_and(|(a, b)| a.abs_diff(b) <= READINGS_WAIT)
         };
+        // The node has queued the event, and may have lost its entry, which then looks like news.
+        let kill = Fault::Kill { node: watcher.profile.node };
+        let has_crashed = history.timeline.episodes.iter().any(|it| {
+            it.fault == kill
+                && publish.sent.is_some_and(|sent| (sent..sent + CONTACT).contains(&it.began))
+        });
         // Watchers have QoS 1, so the contract allows each repeat. These are the ones that have a reason.
         let may_repeat = history.has_lost_disk()
+            || (watcher.profile.durable && has_crashed)
             || (publish.is_will && history.has_accident)
             || (publish.qos > QoS::AtMostOnce && history.publishes.iter().any(may_cross));
         if publish.retain && publish.transmissions.len() == 1 && !has_moved && !may_repeat {
