@@ -143,6 +143,22 @@ fn a_rebuilt_standby_fetches_the_commands_that_were_waiting() {
 }
 
 #[test]
+fn a_hub_answers_a_fetch_that_comes_before_its_own_hello() {
+    let (mut world, device, sent) = with_rebuilt_standby();
+    // The hello of the hub waits for this write.
+    world.start_connect(OLD, v5("app"));
+    world.link(NEW, OLD);
+    for _ in 0..2 {
+        world.sync_one(NEW);
+        world.pass(1_000);
+    }
+    settle(&mut world);
+    assert_eq!(world.leaf(NEW, LEAF).messages, 600);
+    lose_hub(&mut world);
+    assert_eq!(world.drain(device), sent);
+}
+
+#[test]
 fn a_new_command_stays_behind_those_that_a_rebuilt_standby_fetches() {
     for has_fetched in [true, false] {
         let (mut world, device, mut sent) = with_rebuilt_standby();

@@ -87,6 +87,21 @@ impl Peers {
         }
     }
 
+    /// Answers a question, which the peer may have sent before this link's hello has left. The peer does not ask again.
+    pub(crate) fn answer_peer(
+        &self,
+        id: NodeId,
+        frame: PeerFrame,
+        journal: &mut ShardJournal,
+        events: &mut Events,
+    ) {
+        if self.all.get(&id).is_some_and(|peer| peer.phase.has_sent_hello()) {
+            events.push_back(Event::Peer(id, frame));
+        } else {
+            journal.hold(AfterSync::Peer(id, frame));
+        }
+    }
+
     fn remember_gone(&mut self, id: NodeId, record: PeerRecord, journal: &mut ShardJournal) {
         let written = |record: &PeerRecord| record.retained_own;
         if self.gone.len() >= GONE_PEERS_MAX

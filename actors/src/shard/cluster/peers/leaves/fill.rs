@@ -154,7 +154,7 @@ impl Outboxes<'_> {
         let is_hub = self.peers.standby_for(leaf).is_none();
         let is_filling = is_hub && source.is_some_and(|it| it != to && self.peers.is_linked(it));
         let note = CustodyNote::Copies { leaf, upto, is_last: is_at_end && !is_filling, messages };
-        self.peers.send_to_peer(to, PeerFrame::Custody(note), self.events);
+        self.peers.answer_peer(to, PeerFrame::Custody(note), self.journal, self.events);
     }
 
     /// Reads a page behind the number `upto`, and moves that number. Returns whether no further message waits, in the outbox

@@ -209,7 +209,7 @@ impl Outboxes<'_> {
         for ((standby, upto), leaves) in answers {
             for leaves in leaves.chunks(NOTE_LEAVES) {
                 let cleared = CustodyNote::Cleared { upto, leaves: leaves.into() };
-                peers.send_to_peer(standby, PeerFrame::Custody(cleared), self.events);
+                peers.answer_peer(standby, PeerFrame::Custody(cleared), self.journal, self.events);
             }
         }
         (self.peers.leaves.standby.asked, self.peers.leaves.standby.open) = (asked, open);
