@@ -98,22 +98,27 @@ fn only_a_client_that_has_not_moved_leaves_a_will() {
 
 #[test]
 fn a_connect_that_was_given_up_leaves_no_will() {
-    let mut world = World::with(2, |config| config.expects_peers = true);
-    world.mesh();
-    world.pass(1_000);
-    world.stall(0, |world| {
-        world.pass(3_000);
-        let later = come_online(world, 1, fleeting("door"));
-        world.disconnect(later);
-        world.pass(2_000);
-    });
-    let will = Some(Box::new(Will { retain: true, ..*will("status", 0) }));
-    let given_up = world.start_old_connect(0, Connect { will, ..fleeting("door") }, Some(4_000));
-    world.sync();
-    world.cut(given_up);
-    world.relink(0, &[1]);
-    rest(&mut world);
-    assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
+    for was_accepted in [false, true] {
+        let mut world = World::with(2, |config| config.expects_peers = true);
+        world.mesh();
+        world.pass(1_000);
+        let will = Some(Box::new(Will { retain: true, ..*will("status", 0) }));
+        let connect = Connect { will, ..fleeting("door") };
+        let accepted = was_accepted.then(|| world.accept(0, &connect, None));
+        world.stall(0, |world| {
+            world.pass(3_000);
+            let later = come_online(world, 1, fleeting("door"));
+            world.disconnect(later);
+            world.pass(2_000);
+        });
+        let given_up = accepted.unwrap_or_else(|| world.accept(0, &connect, Some(4_000)));
+        world.send(given_up, Packet::Connect(Box::new(connect)));
+        world.relink(0, &[1]);
+        rest(&mut world);
+        world.cut(given_up);
+        rest(&mut world);
+        assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
+    }
 }
 
 #[test]

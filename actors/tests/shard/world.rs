@@ -212,6 +212,13 @@ impl World {
         connect: Connect,
         age_ms: Option<u32>,
     ) -> Client {
+        let client = self.accept(node, &connect, age_ms);
+        self.send(client, Packet::Connect(Box::new(connect)));
+        client
+    }
+
+    /// Opens the connection for a CONNECT, which is not sent yet.
+    pub fn accept(&mut self, node: usize, connect: &Connect, age_ms: Option<u32>) -> Client {
         let origin =
             Origin { listener: "tcp".into(), remote: (self.remote, 9).into(), certificate: None };
         let conn = self.nodes[node].shard.accept(origin, self.now).expect("there is room");
@@ -232,9 +239,7 @@ impl World {
             open: true,
             deaf: false,
         });
-        let client = Client(self.wires.len() - 1);
-        self.send(client, Packet::Connect(Box::new(connect)));
-        client
+        Client(self.wires.len() - 1)
     }
 
     /// The node handles the packet; nothing is synced.

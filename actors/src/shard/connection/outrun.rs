@@ -10,6 +10,7 @@
 use outpost_model::Now;
 use outpost_mqtt::packet::Connect;
 
+use crate::shard::connection::slot::Phase;
 use crate::shard::{ClusterState, ConnId, Connections, Sessions, ShardConfig};
 
 /// Time that a CONNECT may wait for a member that does not run. Shorter: more patient clients must connect again; longer: a CONNECT
@@ -62,6 +63,12 @@ impl Connections {
         {
             connection.extras.add_doubt(doubt);
         }
+    }
+
+    /// The shard has stood still. The CONNECT of a connection that was accepted before may have waited all that time.
+    pub(crate) fn doubt_unread(&mut self) {
+        let opening = self.slots.iter_mut().filter(|(_, it)| it.phase == Phase::Opening);
+        opening.for_each(|(_, connection)| connection.extras.add_doubt(Doubt::Stall));
     }
 
     pub(super) fn doubt_if_stalled(&mut self, conn: ConnId, age_ms: u64, now: Now) {
