@@ -6,7 +6,7 @@ use outpost_mqtt::packet::{Connect, RetainHandling, SubscribeOptions};
 
 use crate::lost_nodes::{marked_as_restored, publish_at, read, subscriber};
 use crate::retained::retained;
-use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
+use crate::takeover::{cluster, cluster_with_client, has_session, numbers, rest, resume};
 use crate::world::{World, fleeting, v4, v5};
 
 #[test]
@@ -91,7 +91,14 @@ fn a_backup_gets_the_later_changes_of_subscriptions() {
 
 #[test]
 fn the_end_of_a_session_holds_through_a_restore() {
-    let ends: [fn(&mut World, usize); 6] = [
+    let ends: [fn(&mut World, usize); 8] = [
+        |world, node| {
+            (0..3).for_each(|_| visit(world, node, Connect { clean_start: true, ..v5("c") }))
+        },
+        |world, node| {
+            (0..2).for_each(|_| visit(world, node, Connect { clean_start: true, ..v5("c") }));
+            end_session(world, node, "c");
+        },
         |world, node| visit(world, node, Connect { clean_start: true, ..v5("c") }),
         |world, node| visit(world, node, Connect { clean_start: true, ..v4("c") }),
         |world, node| (0..2).for_each(|_| visit(world, node, fleeting("c"))),
@@ -127,6 +134,58 @@ fn the_end_of_a_session_holds_through_a_restore() {
             assert_eq!(read(&mut world, client), expected, "end {index} at node {node}");
         }
     }
+}
+
+#[test]
+fn a_backup_takes_no_client_id_back_from_a_later_user() {
+    let of = |user: &str| Connect { username: Some(user.to_owned().into()), ..v5("c") };
+    for (node, is_ended_too) in [(0, false), (1, false), (0, true)] {
+        let mut world = cluster(3);
+        let mut backup = None;
+        for (user, filter) in [("ann", "old"), ("bob", "new")] {
+            let client = world.connect_to(0, of(user));
+            [filter, "t"].iter().for_each(|it| world.subscribe(client, it, 2));
+            world.cut(client);
+            rest(&mut world);
+            if backup.is_none() {
+                publish_at(&mut world, 1, "t", (90, 90));
+                backup = Some(marked_as_restored(world.back_up(0)));
+            } else if !is_ended_too {
+                break;
+            }
+            end_session(&mut world, 0, "c");
+            rest(&mut world);
+        }
+        world.restart_alone(0, |world| world.restore(0, backup.expect("a backup")));
+        publish_at(&mut world, 1, "t", (1, 1));
+        world.relink(0, &[1, 2]);
+        rest(&mut world);
+        assert_eq!(has_session(&world, 0, "c"), !is_ended_too);
+        publish_at(&mut world, 1, "old", (91, 91));
+        publish_at(&mut world, 0, "t", (2, 2));
+        publish_at(&mut world, 2, "new", (3, 3));
+        let client = world.connect_to(node, of("bob"));
+        let expected = numbers(1, if is_ended_too { 0 } else { 3 });
+        assert_eq!(read(&mut world, client), expected, "at node {node}");
+    }
+}
+
+#[test]
+fn a_filter_from_before_and_after_a_clean_start_loses_nothing_in_a_restore() {
+    let mut world = sleeper();
+    let backup = marked_as_restored(world.back_up(0));
+    (0..2).for_each(|_| visit(&mut world, 0, Connect { clean_start: true, ..v5("c") }));
+    let client = subscriber(&mut world, 0, "c", "t");
+    world.cut(client);
+    rest(&mut world);
+    world.restart_alone(0, |world| world.restore(0, backup));
+    publish_at(&mut world, 0, "t", (1, 1));
+    publish_at(&mut world, 1, "t", (2, 2));
+    world.relink(0, &[1, 2]);
+    rest(&mut world);
+    publish_at(&mut world, 2, "t", (3, 3));
+    let (client, _) = resume(&mut world, 0, "c");
+    assert_eq!(read(&mut world, client), numbers(1, 3));
 }
 
 #[test]

@@ -47,6 +47,7 @@ impl Shard {
         }
         let is_from_backup = self.sessions.is_from_backup(session, &self.peers);
         let is_outlived = is_from_backup && self.is_of_removed_device(session);
+        let replaced_at = is_from_backup.then(|| self.replaced_at(session)).flatten();
         let slot = self.sessions.slots.remove(session as usize);
         self.sessions.remove_from_index(&slot.client_id, session);
         self.diagnostics.note_login_ended(&slot, &self.clocks, self.now);
@@ -54,6 +55,8 @@ impl Shard {
         self.access.set_device_roles(session, None);
         if is_outlived {
             self.forget_removed_device(&slot.client_id);
+        } else if let Some(at) = replaced_at {
+            self.forget_replaced(&slot.client_id, slot.user.as_deref(), at);
         } else {
             self.directory().leave_directory(&slot.client_id);
         }

@@ -424,6 +424,7 @@ impl Shard {
                 self.departures.handed_over.try_again();
                 self.departures.expected.handle_heard(id, self.now);
                 self.takeover.handle_confirmed();
+                self.takeover.review_backup(&self.sessions, self.now);
             }
             PeerFrame::Barrier { number } => self.answers().peer_barrier(id, number),
             PeerFrame::BarrierPassed { number } => self.answers().barrier_passed(id, number),

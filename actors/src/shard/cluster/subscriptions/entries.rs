@@ -57,7 +57,7 @@ impl Known {
         self.entry.subscription.is_some()
     }
 
-    fn request(&self) -> Request {
+    pub(super) fn request(&self) -> Request {
         let (asked, asked_ms) = (Hlc(self.entry.asked), self.entry.asked_ms);
         Request {
             is_removal: !self.is_live(),

@@ -3,6 +3,7 @@
 mod ended;
 pub(crate) mod entries;
 mod moved;
+mod outlived;
 mod rebuild;
 
 use std::collections::BTreeSet;
@@ -19,8 +20,8 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::subscribe::options_byte;
 use crate::shard::session::tenure::is_removed;
 
-/// The subscriptions that a clean start ends, after the removals that it repeats.
-pub(crate) struct Earlier(Vec<Known>);
+/// The subscriptions that a clean start ends, after the removals that it repeats. `None`: the session had no entry at all.
+pub(crate) struct Earlier(Option<Vec<Known>>);
 
 impl Shard {
     /// A client has subscribed to a filter, or has removed it. An unchanged subscription is written too, because the client may have
@@ -82,7 +83,7 @@ impl Shard {
     pub(crate) fn earlier_subscriptions(&mut self, identity: &Identity, stays: bool) -> Earlier {
         let mut all = self.directory().entries_of_session(&identity.client_id);
         if all.is_empty() {
-            return Earlier(all);
+            return Earlier(None);
         }
         // A member that has missed a removal would take the end of its entry for a reason to write the subscription again.
         let last = self.cluster_state.last_seq();
@@ -99,16 +100,16 @@ impl Shard {
         all.sort_by_key(|it| (it.is_live(), it.entry.asked));
         let kept = if keeps_removals { REMOVED_FILTERS_MAX / 2 } else { 0 };
         all.drain(..all.partition_point(|it| !it.is_live()).saturating_sub(kept));
-        Earlier(all)
+        Earlier(Some(all))
     }
 
     /// A clean session of a client without a claim leaves no entry, because most clients are such.
     pub(crate) fn share_clean_start(&mut self, identity: &Identity, earlier: Earlier, stays: bool) {
-        let (client_id, Earlier(earlier)) = (&identity.client_id, earlier);
+        let (client_id, had_entries) = (&identity.client_id, earlier.0.is_some());
+        let earlier = earlier.0.unwrap_or_default();
         let live = earlier.iter().filter(|it| it.is_live()).count();
-        let had_filters = !earlier.is_empty();
         let is_known =
-            had_filters || self.cluster_state.session_claim(client_id, &self.config).is_some();
+            had_entries || self.cluster_state.session_claim(client_id, &self.config).is_some();
         let mut directory = self.directory();
         if !(stays || is_known) || !directory.keeps_subscriptions(client_id) {
             return;
@@ -121,7 +122,7 @@ impl Shard {
         let user = identity.user.as_deref().map(Into::into);
         let entry = SubscriptionEntry { user, ..SubscriptionEntry::default() };
         directory.write_request(client_id, CLEAN_START, entry);
-        if had_filters && !stays {
+        if had_entries && !stays {
             directory.mark_as_ended(client_id);
         }
     }
@@ -282,7 +283,10 @@ impl Shard {
         }
         let present = self.present_entry(session, filter);
         let Some(Known { stamp, entry, .. }) = known else {
-            if present.subscription.is_some() && !self.is_of_removed_device(session) {
+            if present.subscription.is_some()
+                && !self.is_of_removed_device(session)
+                && !self.is_entry_of_successor(session, filter)
+            {
                 self.write_subscription_entry(session, filter);
             }
             return;

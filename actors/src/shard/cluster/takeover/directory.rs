@@ -423,6 +423,7 @@ impl Shard {
 
     /// Compares a session with the directory, and keeps, claims, migrates or ends it.
     pub(crate) fn review(&mut self, client_id: &str) {
+        self.follow_lost_life(client_id);
         let Some(session) = self.sessions.of_client(client_id) else { return };
         if self.peers.is_empty() {
             return;

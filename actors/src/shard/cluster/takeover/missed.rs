@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 use outpost_membership::TopicId;
-use outpost_model::NodeId;
 use outpost_model::topic::pattern_matches;
+use outpost_model::{NodeId, Now};
 
 use crate::shadow_driver::RESEND_TOPIC;
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, LOST, Loss};
@@ -19,7 +19,7 @@ use crate::shard::cluster::takeover::receipts::Absences;
 use crate::shard::cluster::takeover::requests::RECEIPTS_LINGER_MS;
 use crate::shard::routing::service::Service;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Arrivals, Event, Shard};
+use crate::shard::{Arrivals, Event, Sessions, Shard, Takeover};
 
 impl Arrivals<'_> {
     /// Begins the receipts of a new session whose client had a session in a store that is lost.
@@ -170,6 +170,15 @@ impl Arrivals<'_> {
 
     fn loss_of(&self, node: NodeId) -> Option<Loss> {
         self.peers.loss_of(node, self.cluster_state, self.clocks, self.now)
+    }
+}
+
+impl Takeover {
+    /// A peer has returned all that it knows about the sessions of a backup.
+    pub(crate) fn review_backup(&mut self, sessions: &Sessions, now: Now) {
+        if now.mono_ms < self.absences.restored_until_ms {
+            self.review_all(sessions);
+        }
     }
 }
 
