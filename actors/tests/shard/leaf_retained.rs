@@ -8,7 +8,7 @@ use outpost_mqtt::packet::Packet;
 use crate::leaves::{A, B, HUB, MEMBER, fleet, send, share, shares, subscriber};
 use crate::retained::retained;
 use crate::rng::Rng;
-use crate::world::{World, fleeting, text};
+use crate::world::{World, fleeting, text, v5};
 
 fn retain(world: &mut World, node: usize, topic: &str, payload: &str) {
     world.skip(1_000);
@@ -89,6 +89,26 @@ fn a_value_without_an_event_reaches_the_subscribers_after_the_cut() {
     world.relink(A, &[HUB]);
     settle(&mut world);
     assert_eq!(readers.map(|reader| world.drain(reader)), [["new"]; 3]);
+}
+
+#[test]
+fn a_leaf_that_crashes_after_the_losing_message_delivers_the_winner() {
+    for (loser, winner) in [("older", "newer"), ("", "newer")] {
+        let mut world = fleet(|_| {});
+        retain(&mut world, HUB, "all/mode", "first");
+        let reader = subscriber(&mut world, A, "all/#", 1);
+        world.hold_events(MEMBER, HUB);
+        retain(&mut world, MEMBER, "all/mode", loser);
+        retain(&mut world, HUB, "all/mode", winner);
+        world.release_events();
+        assert_eq!(world.drain(reader), ["first", winner, loser]);
+        world.sync();
+        world.take_down(A);
+        world.relink(A, &[HUB]);
+        settle(&mut world);
+        let reader = world.connect_to(A, v5(&format!("reader-{A}-all/#")));
+        assert_eq!(world.drain(reader), [winner]);
+    }
 }
 
 #[test]

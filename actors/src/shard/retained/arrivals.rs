@@ -114,6 +114,7 @@ impl Retained {
                 return;
             }
         }
+        state.entry_origin = self.value(&topic).map(|id| id.node);
         state.change(self.unsettled.next_number(), now.mono_ms);
         self.unsettled.put(topic, state);
     }
@@ -240,6 +241,7 @@ impl Replica<'_> {
         };
         let (key, mut state) = self.retained.take_unsettled(topic, shown);
         (state.shown, state.unasked_since_ms) = (shown, None);
+        state.is_from_hub = self.peers.hub().is_some();
         let chosen = (!state.seen.is_empty()).then(|| {
             let gets_it = |recipient: &&Recipient| {
                 !self.sessions.has_had(&mut state, message, recipient, self.config)

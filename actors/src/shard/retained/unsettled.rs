@@ -69,6 +69,10 @@ pub(super) struct Unsettled {
     pub(super) repeat_ms: Option<u64>,
     /// A persistent session subscribes with QoS 1 or 2, and will not get the entry for a new SUBSCRIBE.
     pub(super) is_owed: bool,
+    /// The last event has come from this leaf's hub, which stands as the writer of all events and entries.
+    pub(super) is_from_hub: bool,
+    /// The node at which the entry's message was published. `None` for a removal.
+    pub(super) entry_origin: Option<NodeId>,
     /// The topic has stayed unsettled until its first review.
     is_reviewed: bool,
     pause_ms: u64,
@@ -103,6 +107,8 @@ impl Unsettled {
             unasked_since_ms: None,
             repeat_ms: None,
             is_owed: false,
+            is_from_hub: false,
+            entry_origin: None,
             is_reviewed: false,
             pause_ms: SETTLE_MS,
             due_ms: None,
@@ -117,7 +123,11 @@ impl Unsettled {
     /// Whether subscribers may lack the entry, or have a message that has lost against it. Nothing would show that after a restart.
     /// A message of the entry's own writer is followed by that writer's next event.
     fn needs_row(&self) -> bool {
-        let has_rival = self.stamp.map_or(self.is_reviewed, |stamp| stamp.node != self.shown.node);
+        let has_other_origin =
+            self.is_from_hub && self.entry_origin != self.shown.value.map(|id| id.node);
+        let has_rival = self
+            .stamp
+            .map_or(self.is_reviewed, |stamp| stamp.node != self.shown.node || has_other_origin);
         self.repeat_ms.is_some()
             || if self.shown.event_ms.is_some() { has_rival } else { self.is_owed }
     }
