@@ -82,7 +82,7 @@ pub use config::{Paging, ShardConfig};
 pub use connection::auth::LATE_CHECK;
 pub(crate) use connection::hand_over::Piece;
 pub use connection::io::Received;
-pub use connection::outrun::CONNECT_STALL_MS_MAX;
+pub use connection::outrun::{CONNECT_DOUBT_MS, CONNECT_STALL_MS_MAX};
 pub use connection::redirect::{
     DRAIN_RATE_MAX, MOVED_AT_ONCE_MAX, REFERENCE_BYTES_MAX, Redirect, RedirectInfo,
 };

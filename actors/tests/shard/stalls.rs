@@ -1,6 +1,6 @@
 //! A member that wakes from a stall does not act on the old input of clients that have moved.
 
-use outpost_actors::shard::{CONNECT_STALL_MS_MAX, WAKE_WAIT_MS_MAX};
+use outpost_actors::shard::{CONNECT_DOUBT_MS, CONNECT_STALL_MS_MAX, WAKE_WAIT_MS_MAX};
 use outpost_membership::Lane;
 use outpost_mqtt::packet::{Connect, Packet, Unsubscribe, Will};
 
@@ -118,6 +118,26 @@ fn a_connect_that_was_given_up_leaves_no_will() {
         world.cut(given_up);
         rest(&mut world);
         assert_eq!([0, 1].map(|node| status(&mut world, node)), ["online"; 2]);
+    }
+}
+
+#[test]
+fn a_connect_from_the_last_second_of_a_stall_is_refused_and_one_from_its_end_is_not() {
+    for (waited_ms, is_taken) in [(800, false), (CONNECT_DOUBT_MS as u32 - 1, true)] {
+        let mut world = cluster(2);
+        world.connect_to(0, v5("bystander"));
+        let mut later = None;
+        world.stall(0, |world| {
+            world.pass(5_000);
+            later = Some(come_online(world, 1, fleeting("door")));
+        });
+        let will = Some(Box::new(Will { retain: true, ..*will("status", 0) }));
+        let connect = Connect { will, ..fleeting("door") };
+        let waiting = world.accept(0, &connect, Some(waited_ms));
+        world.send(waiting, Packet::Connect(Box::new(connect)));
+        world.relink(0, &[1]);
+        rest(&mut world);
+        assert_eq!([waiting, later.unwrap()].map(|it| world.is_open(it)), [is_taken, !is_taken]);
     }
 }
 

@@ -17,6 +17,10 @@ use crate::shard::{ClusterState, ConnId, Connections, Sessions, ShardConfig};
 /// that was given up sooner takes the client id over. `outpost_mqtt_connects_refused_total`
 pub const CONNECT_STALL_MS_MAX: u64 = 2_000;
 
+/// A member with clients knows that it has stood still, so it doubts a CONNECT that has waited only this long. In a shorter time, no
+/// client gives up and connects elsewhere.
+pub const CONNECT_DOUBT_MS: u64 = 100;
+
 /// Why a CONNECT may be outdated, from the weakest reason to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Doubt {
@@ -34,27 +38,31 @@ pub(super) enum Doubt {
 pub(super) struct Wake {
     at_ms: u64,
     doubt: Doubt,
+    /// The wait before `at_ms` from which a CONNECT is in doubt.
+    wait_ms: u64,
     /// Of the last connection that was accepted before.
     generation: u32,
 }
 
 impl Wake {
     pub(super) fn of_start(at_ms: u64) -> Self {
-        Self { at_ms, doubt: Doubt::Start, generation: 0 }
+        Self { at_ms, doubt: Doubt::Start, wait_ms: CONNECT_STALL_MS_MAX, generation: 0 }
     }
 }
 
 impl Connections {
     /// The shard has not run for [`CONNECT_STALL_MS_MAX`]. If it was only idle, no connection has waited. False: that is known already.
+    /// `was_due`: a timer shows that the shard was not idle.
     #[cold]
-    pub(crate) fn note_wake(&mut self, since_ms: u64, at_ms: u64) -> bool {
+    pub(crate) fn note_wake(&mut self, since_ms: u64, at_ms: u64, was_due: bool) -> bool {
         if at_ms < self.wake.at_ms + CONNECT_STALL_MS_MAX {
             return false; // a call has brought a time from before the same stall
         }
         // The recovery is a part of the start.
         let is_start = since_ms == self.wake.at_ms && self.generation == 0;
         let doubt = if is_start { self.wake.doubt } else { Doubt::Stall };
-        self.wake = Wake { at_ms, doubt, generation: self.generation };
+        let wait_ms = if was_due { CONNECT_DOUBT_MS } else { CONNECT_STALL_MS_MAX };
+        self.wake = Wake { at_ms, doubt, wait_ms, generation: self.generation };
         true
     }
 
@@ -72,10 +80,10 @@ impl Connections {
     }
 
     pub(super) fn doubt_if_stalled(&mut self, conn: ConnId, age_ms: u64, now: Now) {
-        let Wake { at_ms, doubt, generation } = self.wake;
+        let Wake { at_ms, doubt, wait_ms, generation } = self.wake;
         // Otherwise the client may have been silent.
         let was_in_backlog = conn.generation.wrapping_sub(generation).cast_signed() > 0;
-        if was_in_backlog && now.mono_ms + CONNECT_STALL_MS_MAX <= at_ms + age_ms {
+        if was_in_backlog && now.mono_ms + wait_ms <= at_ms + age_ms {
             self.doubt(conn, doubt);
         }
     }

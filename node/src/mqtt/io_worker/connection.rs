@@ -16,7 +16,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use outpost_actors::out_buffer::{OutBuffer, SLICES_MAX};
-use outpost_actors::shard::CONNECT_STALL_MS_MAX;
+use outpost_actors::shard::CONNECT_DOUBT_MS;
 use outpost_actors::shard::{ConnId, Received};
 use outpost_flow::fair_share::{Quantum, is_heavy};
 use outpost_mqtt::codec::Decoder;
@@ -336,7 +336,7 @@ impl Connection {
     fn note_first_input(&self, worker: &IoWorker<impl ShardPort>, bytes: &[u8]) {
         if let Stream::Tcp(socket) = &*self.stream.borrow()
             && let Some(age_ms) = tcp_info::silent_ms(socket.as_raw_fd())
-            && u64::from(age_ms) >= CONNECT_STALL_MS_MAX
+            && u64::from(age_ms) >= CONNECT_DOUBT_MS
         {
             worker.shard.connect_is_old(self.id, age_ms);
         }

@@ -77,7 +77,8 @@ impl Shard {
     /// The shard has not run for [`CONNECT_STALL_MS_MAX`].
     #[cold]
     pub(crate) fn wake(&mut self, now: Now) {
-        if !self.connections.note_wake(self.now.mono_ms, now.mono_ms) || !self.has_beat() {
+        let has_beat = self.has_beat();
+        if !self.connections.note_wake(self.now.mono_ms, now.mono_ms, has_beat) || !has_beat {
             return;
         }
         self.connections.doubt_unread();
