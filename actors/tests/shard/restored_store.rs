@@ -446,6 +446,25 @@ fn an_unnoticed_backup_does_not_begin_at_the_packet_ids_that_its_client_holds() 
 }
 
 #[test]
+fn a_session_that_begins_on_an_unnoticed_backup_is_present_after_the_copy_is_noticed() {
+    for (node, restarts) in [(0, false), (0, true), (1, false)] {
+        let Story { mut world, backup } = begin(1, 1, 1);
+        world.restore(0, backup);
+        let (client, is_present) = resume(&mut world, 0, "new");
+        assert!(!is_present);
+        world.disconnect(client);
+        world.join();
+        rest(&mut world);
+        assert!(world.logs.iter().any(|log| log.contains("older copy")));
+        if restarts {
+            world.crash(0);
+            world.join();
+        }
+        assert!(resume(&mut world, node, "new").1, "at {node}, after a restart: {restarts}");
+    }
+}
+
+#[test]
 fn a_copied_disk_does_not_repeat_what_a_member_of_a_share_group_was_sent() {
     let (mut world, client) = cluster_with_client(3, "$share/g/t", 2);
     send(&mut world, 2, &numbers(1, 3), 2);

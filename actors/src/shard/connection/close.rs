@@ -257,6 +257,10 @@ impl Shard {
 
     /// Disconnects the clients of durable sessions when the store turns out to be an older copy. They connect again.
     pub(crate) fn renew_sessions(&mut self) {
+        for session in self.takeover.begun_early.clone() {
+            self.sessions[session].renewals = self.peers.renewals();
+            self.session_rows().rewrite_session_row(session);
+        }
         let here = self.sessions.iter().filter(|(_, slot)| slot.durable);
         let conns: Vec<ConnId> = here.filter_map(|(_, slot)| slot.conn).collect();
         for conn in conns {

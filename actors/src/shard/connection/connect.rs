@@ -358,6 +358,9 @@ impl Shard {
                     .map_or(0, |(_, home)| home.seq_below);
                 let slot = &mut self.sessions[session];
                 slot.next_seq = slot.next_seq.max(seq_below);
+                if self.presence.lacks_claims(&self.peers) {
+                    self.takeover.begun_early.insert(session);
+                }
                 session
             }
         };

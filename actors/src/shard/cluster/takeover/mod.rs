@@ -73,6 +73,8 @@ pub(crate) struct Takeover {
     pub(crate) rebuild_from: Option<Arc<str>>,
     /// Sessions with subscriptions whose clients have got `session present = 0`.
     pub(crate) reported_new: BTreeSet<u32>,
+    /// Sessions that a CONNECT has begun while this store could still turn out to be an older copy. They are not from that copy.
+    pub(crate) begun_early: BTreeSet<u32>,
 }
 
 impl Takeover {
@@ -130,6 +132,7 @@ impl Takeover {
         self.migrations.unsorted.remove(&session);
         self.last_connects.forget(session);
         self.reported_new.remove(&session);
+        self.begun_early.remove(&session);
         self.absences.ended.extend(self.absences.all.remove(&session));
     }
 
