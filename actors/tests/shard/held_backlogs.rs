@@ -137,6 +137,27 @@ fn a_full_store_of_held_messages_gives_up_the_taken_ones_first() {
 }
 
 #[test]
+fn a_taken_message_that_a_slow_client_still_lacks_counts_as_dropped() {
+    let mut world = paged(2, |config| {
+        (config.outbox_messages_max, config.queue_messages_max) = (30, 10);
+    });
+    for (name, filter) in [("quick", "t/a"), ("slow", "t/a"), ("absent", "t/b")] {
+        subscriber(&mut world, CLOUD, name, filter);
+    }
+    world.take_down(CLOUD);
+    publish_at(&mut world, SITE, "t/a", (1, 30));
+    world.forget_at(&[SITE], CLOUD);
+    let quick = subscriber(&mut world, SITE, "quick", "t/a");
+    assert_eq!(read(&mut world, quick), numbers(1, 30));
+    let slow = subscriber(&mut world, SITE, "slow", "t/a");
+    work(&mut world, 20);
+    publish_at(&mut world, SITE, "t/b", (1, 25));
+    let missing = 30 - read(&mut world, slow).len() as u64;
+    assert!(missing > 0);
+    assert_eq!(world.shard(SITE).ledger().dropped[DropReason::OutboxFull as usize], missing);
+}
+
+#[test]
 fn a_start_reads_no_held_message() {
     let mut world = with_backlog(|_| {});
     rebuild_cloud(&mut world);

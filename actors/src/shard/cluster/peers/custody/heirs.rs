@@ -48,8 +48,17 @@ impl Heirs {
 
     /// The nodes with an open request for the messages of a lost node.
     pub(super) fn requesting(&self, lost: NodeId) -> impl Iterator<Item = NodeId> {
+        self.open_of(lost).filter_map(|it| it.request).map(|(node, _)| NodeId(node))
+    }
+
+    /// The number of open requests that a held message is still due for.
+    pub(super) fn count_awaiting(&self, lost: NodeId, message: &Message) -> u64 {
+        self.open_of(lost).filter(|it| delivery_for(&it.wanted, message).is_some()).count() as u64
+    }
+
+    fn open_of(&self, lost: NodeId) -> impl Iterator<Item = &HeirRecord> {
         let keys = self.open.range((lost, String::new())..).take_while(move |key| key.0 == lost);
-        keys.filter_map(|key| self.all.get(key)?.record.request).map(|(node, _)| NodeId(node))
+        keys.filter_map(|key| Some(&self.all.get(key)?.record))
     }
 }
 

@@ -310,9 +310,28 @@ impl Outboxes<'_> {
             let name = &former.record.name;
             let effect = format!("the oldest messages for the lost store of {name} are dropped");
             self.events.log_limit(HELD_LIMIT, None, &effect, self.now);
-            self.end_held(node, &owed, Some(DropReason::OutboxFull));
+            self.drop_held(node, &owed);
         }
         self.peers.wake_custody(0, self.now);
+    }
+
+    /// Counts one drop for each client that is being served and still lacks the message, even if another client has taken it.
+    fn drop_held(&mut self, node: NodeId, owed: &Owed) {
+        if self.peers.custody.heirs.requesting(node).next().is_some() {
+            match self.read_held(node, owed.seq) {
+                Ok(None) => return,
+                Ok(Some((_, message))) => {
+                    let custody = &self.peers.custody;
+                    if custody.former[&node].is_plain(owed, &message.topic) {
+                        let awaiting = custody.heirs.count_awaiting(node, &message);
+                        let further = awaiting.saturating_sub((!owed.is_taken).into());
+                        self.ledger.drop_unqueued(DropReason::OutboxFull, further);
+                    }
+                }
+                Err(_) => {}
+            }
+        }
+        self.end_held(node, owed, Some(DropReason::OutboxFull));
     }
 
     /// Adds a page of held messages to the [`Contents`].
