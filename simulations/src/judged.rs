@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use outpost_actors::ledger::DropReason;
 use outpost_chaos::judge::{Terms, Violation};
 use outpost_chaos::record::{
     self, Answer, Arrival, Final, Kind, Record, Sent, Stream, StreamIndex, only,
@@ -95,9 +96,20 @@ impl World {
             finals: (0..self.topology.nodes)
                 .map(|node| self.final_at(node, &streams, &places))
                 .collect(),
+            drops: self.drops_of_held_messages(),
             streams,
             ..Record::default()
         }
+    }
+
+    /// The queues of a run refuse publishers when they are full. Only the messages that are held for a lost store are dropped at their limit.
+    fn drops_of_held_messages(&self) -> Vec<record::Dropped> {
+        let dropped = |node: &crate::node::Node| {
+            let holds = node.stats()?.custody.lost_stores > 0;
+            let count = node.shard()?.ledger().dropped[DropReason::OutboxFull as usize];
+            holds.then(|| record::Dropped { node: node.index, at: self.clock.now(), count })
+        };
+        self.nodes.iter().filter_map(dropped).collect()
     }
 
     fn streams(&self) -> (Vec<Stream>, Places) {
