@@ -58,8 +58,9 @@ impl Finding {
         let (subject, time) = ("certificates", duration(left_s.unsigned_abs()));
         let remedy = "replace the files; `outpost cert server` issues them for listeners, `outpost ca issue` for nodes";
         let new_ca = format!("make a new CA: {}", outpost_node::docs::url("guides/renewal.md"));
-        // A new CA takes a visit to each node.
-        let (remedy, before_s) = if name == "cluster CA" || name.ends_with("(cluster.ca)") {
+        // A new CA takes a change at each node, or at each device.
+        let is_ca = ["cluster CA", "CA of the listeners"].contains(&name);
+        let (remedy, before_s) = if is_ca || name.ends_with("(cluster.ca)") {
             (&*new_ca, CA_RENEW_BEFORE_S)
         } else {
             (remedy, RENEW_BEFORE_S)

@@ -3,6 +3,8 @@
 //! Separate from the cluster's CA, whose certificates never name hosts: with this CA's key one can admit devices, but
 //! not nodes.
 
+mod renewal;
+
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
@@ -16,9 +18,14 @@ use rcgen::{
 use rustls::pki_types::CertificateDer;
 
 use crate::ca::{
-    CA_FILE, CA_KEY_FILE, CA_VALID, CaError, Issued, common_name, dated, file_error, fingerprint,
+    CA_FILE, CA_KEY_FILE, CaError, Issued, common_name, dated, file_error, fingerprint,
     read_authority, save, write_new,
 };
+
+pub use renewal::OwnCertificate;
+
+/// Validity of a CA for listeners. Devices check its dates, and a new CA takes a change at each device.
+const CA_VALID: Duration = Duration::from_hours(24 * 365 * 50);
 
 /// Longest common name in X.520. It is the user name of a device.
 pub const COMMON_NAME_CHARS_MAX: usize = 64;
@@ -110,27 +117,7 @@ impl ListenerCa {
     /// # Errors
     /// [`CaError::BadName`] for an empty list or an invalid entry.
     pub fn issue_server(&self, hosts: &[String], valid: Duration) -> Result<Issued, CaError> {
-        let bad = |name: &str| CaError::BadName(name.chars().take(200).collect(), "host");
-        let first = hosts.first().ok_or_else(|| bad(""))?;
-        let mut params = leaf(ExtendedKeyUsagePurpose::ServerAuth, valid);
-        // Only the alternative names below are verified; a longer name does not fit here.
-        params.distinguished_name =
-            common_name(&first.chars().take(COMMON_NAME_CHARS_MAX).collect::<String>());
-        for host in hosts {
-            params.subject_alt_names.push(match host.parse::<IpAddr>() {
-                Ok(address) => SanType::IpAddress(address),
-                Err(_) if is_host_name(host) => {
-                    SanType::DnsName(host.as_str().try_into().map_err(|_| bad(host))?)
-                }
-                Err(_) => return Err(bad(host)),
-            });
-        }
-        // Mbed TLS before 3.5 compares an address only with DNS names. Other clients find their entries first.
-        for address in hosts.iter().filter(|host| host.parse::<IpAddr>().is_ok()) {
-            let name = address.as_str().try_into().map_err(|_| bad(address))?;
-            params.subject_alt_names.push(SanType::DnsName(name));
-        }
-        self.issue(&params)
+        self.issue(&server(hosts, valid)?)
     }
 
     /// A certificate and key for a device. The common name becomes its user name.
@@ -160,6 +147,30 @@ impl Issued {
         save(&folder.join(format!("{name}.key")), self.key_pem.as_bytes(), 0o600)?;
         save(&folder.join(format!("{name}.pem")), self.cert_pem.as_bytes(), 0o644)
     }
+}
+
+fn server(hosts: &[String], valid: Duration) -> Result<CertificateParams, CaError> {
+    let bad = |name: &str| CaError::BadName(name.chars().take(200).collect(), "host");
+    let first = hosts.first().ok_or_else(|| bad(""))?;
+    let mut params = leaf(ExtendedKeyUsagePurpose::ServerAuth, valid);
+    // Only the alternative names below are verified; a longer name does not fit here.
+    params.distinguished_name =
+        common_name(&first.chars().take(COMMON_NAME_CHARS_MAX).collect::<String>());
+    for host in hosts {
+        params.subject_alt_names.push(match host.parse::<IpAddr>() {
+            Ok(address) => SanType::IpAddress(address),
+            Err(_) if is_host_name(host) => {
+                SanType::DnsName(host.as_str().try_into().map_err(|_| bad(host))?)
+            }
+            Err(_) => return Err(bad(host)),
+        });
+    }
+    // Mbed TLS before 3.5 compares an address only with DNS names. Other clients find their entries first.
+    for address in hosts.iter().filter(|host| host.parse::<IpAddr>().is_ok()) {
+        let name = address.as_str().try_into().map_err(|_| bad(address))?;
+        params.subject_alt_names.push(SanType::DnsName(name));
+    }
+    Ok(params)
 }
 
 fn leaf(purpose: ExtendedKeyUsagePurpose, valid: Duration) -> CertificateParams {

@@ -135,8 +135,25 @@ async fn a_spare_gateway_has_the_ca_and_the_host_that_the_devices_know() {
     assert!(new.0 != first.0 && new.0 != local);
     assert_eq!(paste("next", line, "").await, new);
 
+    let evict = async || {
+        let evicted = api::run(fleet.hub.http(), "cluster evict site-7").await;
+        assert_eq!(evicted.code, Some(0), "{evicted:?}");
+    };
+    evict().await;
+    assert_eq!(paste("found-again", line, "--site-ca kept").await, new);
+    evict().await;
+    let warned = api::run(fleet.hub.http(), line).await.stderr;
+    assert!(warned.contains("so the spare makes a new CA"), "{warned}");
+    let safe = paste("after-eviction", line, "").await;
+    assert_ne!(safe.0, new.0);
+    assert_eq!(paste("next-but-one", line, "").await, safe);
+    evict().await;
+    paste("own-ca", line, "--site-ca local").await;
+    let last = paste("after-own-ca", line, "").await;
+    assert_ne!(last.0, safe.0);
+
     assert_eq!(api::run(fleet.hub.http(), "leaf rm site-7 --force").await.code, Some(0));
-    assert_ne!(paste("other-site", "leaf add site-7", "").await.0, new.0);
+    assert_ne!(paste("other-site", "leaf add site-7", "").await.0, last.0);
     fleet.hub.stop().await;
 }
 

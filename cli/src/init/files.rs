@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE};
 use outpost_cluster::listener_ca::ListenerCa;
+use outpost_security::listener_renewal::SERVER_LIFE_S;
 use outpost_security::{password, scram};
 use outpost_system::replace_file;
 
@@ -27,8 +28,7 @@ const STAGING: &str = ".init";
 const CREATED: [&str; 4] = ["server.key", "server.pem", PASSWORD_FILE, TOKEN_FILE];
 /// Files that are used where they exist.
 const ADOPTED: [&str; 3] = [CA_KEY_FILE, CA_FILE, DEVICES_FILE];
-/// Apple's systems reject server certificates of more than 825 days.
-const SERVER_VALID: Duration = Duration::from_hours(24 * 820);
+const SERVER_VALID: Duration = Duration::from_secs(SERVER_LIFE_S as u64);
 
 /// The destination, locked against a second `outpost init`.
 pub(super) struct Folder {

@@ -70,7 +70,7 @@ pub(super) struct Join {
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
     /// The CA for a new node's listeners
-    #[arg(long, value_name = "WHICH", default_value = "kept")]
+    #[arg(long, value_name = "WHICH", default_value = "auto")]
     site_ca: site_ca::Choice,
     /// Further sections that `outpost config push --site` may set here; with sink, the cloud can read the node's files
     #[arg(long, value_name = "SECTION,...", value_delimiter = ',', value_parser = outpost_node::config::SITE_SECTIONS)]

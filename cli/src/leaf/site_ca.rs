@@ -12,6 +12,8 @@ use crate::init;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Choice {
+    /// Like kept, but a new CA if the former gateway is evicted
+    Auto,
     /// The CA of the site's former gateway, or else a new one; the cloud keeps its key
     Kept,
     /// A new CA, as after a theft; the cloud keeps its key
@@ -34,7 +36,8 @@ impl Choice {
         let ca = ListenerCa::generate(&init::ca_name(site), KeyType::EcdsaP256);
         let Issued { cert_pem, key_pem } = ca.map_err(|why| Failure::new(why.to_string()))?;
         let hosts = init::hosts_of_this_machine(hosts.to_vec());
-        Ok(Some(SiteCa { cert_pem, key_pem, hosts, replaces: self == Self::New }))
+        let (replaces, takes_exposed) = (self == Self::New, self == Self::Kept);
+        Ok(Some(SiteCa { cert_pem, key_pem, hosts, replaces, takes_exposed }))
     }
 }
 

@@ -14,6 +14,9 @@ pub struct SiteCa {
     /// In a request: this CA takes the place of a stored one.
     #[serde(default)]
     pub replaces: bool,
+    /// In a request: the gateway takes the stored CA even if the former gateway is evicted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_exposed: bool,
 }
 
 impl SiteCa {

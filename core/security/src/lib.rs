@@ -10,6 +10,7 @@ pub mod eviction;
 pub mod forward_proxy;
 pub mod identity;
 pub mod jwt;
+pub mod listener_renewal;
 pub mod password;
 pub mod pem;
 pub mod proxy_line;

@@ -26,6 +26,7 @@ use crate::http::node::views::LastSeen;
 use crate::http::{Backend, Guard, GuardParts, HttpServer};
 use crate::monitor::checks::{Checks, known_ms};
 use crate::monitor::clock_step;
+use crate::monitor::listener_renewal::ListenerRenewal;
 use crate::monitor::modes::Modes;
 use crate::mqtt::data_thread::Command;
 use crate::mqtt::listen::listeners::OpenError;
@@ -90,6 +91,7 @@ impl Node {
             clock: clock.clone(),
             certificates: certificates.clone(),
             problems: self.problems.clone(),
+            renewal: ListenerRenewal::default(),
             warned_s: BTreeMap::new(),
         };
         checks.run_once().await;

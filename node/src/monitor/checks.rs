@@ -8,6 +8,7 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::disk_room;
+use super::listener_renewal::ListenerRenewal;
 use crate::cluster::ClusterPart;
 use crate::feature::Features;
 use crate::health::certificates::{Certificates, Validity, date, now_s};
@@ -42,6 +43,7 @@ pub struct Checks {
     pub(crate) clock: CertificateClock,
     pub(crate) certificates: Certificates,
     pub(crate) problems: Problems,
+    pub(crate) renewal: ListenerRenewal,
     /// Time of the last warning about a certificate, by part.
     pub(crate) warned_s: BTreeMap<String, i64>,
 }
@@ -90,11 +92,14 @@ impl Checks {
         self.problems.replace("name ", self.cluster.duplicates());
         let (listeners, cluster) = (self.listeners.clone(), self.cluster.clone());
         let (features, config) = (Arc::clone(&self.features), Arc::clone(&self.config.borrow()));
+        let (renewal, now_s) = (self.renewal.clone(), now_s(&self.clock));
         // Files may be on a slow disk. A panic ends this check only.
         let files = spawn_blocking(move || {
+            let renewal = renewal.look(&config, &listeners, now_s);
             let all = listeners
                 .validities()
                 .into_iter()
+                .chain(renewal.ca.clone())
                 .chain(cluster.validity())
                 .chain(cluster.ca_validity());
             let unreadable = config.security.user.iter().filter_map(|user| {
@@ -102,9 +107,14 @@ impl Checks {
                 Some((format!("user {}", user.name), format!("the password cannot be read: {why}")))
             });
             let all = all.chain(features.iter().flat_map(|feature| feature.validities()));
-            (all.collect::<Vec<_>>(), unreadable.collect::<Vec<_>>())
+            (all.collect::<Vec<_>>(), unreadable.collect::<Vec<_>>(), renewal)
         });
-        if let Ok((validities, unreadable)) = files.await {
+        if let Ok((validities, unreadable, renewal)) = files.await {
+            match &renewal.failure {
+                Some(why) => self.problems.set("listener certificate", why),
+                None => self.problems.clear("listener certificate"),
+            }
+            self.renewal = renewal;
             self.problems.replace("user ", unreadable);
             self.judge(&validities);
             self.certificates.replace(validities);

@@ -3,5 +3,6 @@
 pub mod checks;
 pub(crate) mod clock_step;
 pub(crate) mod disk_room;
+pub(crate) mod listener_renewal;
 pub mod modes;
 pub mod watchdog;

@@ -80,7 +80,7 @@ pub fn follow_hub(hub_ms: u64) {
 
 /// Whether systemd-timesyncd has set the clock. The kernel knows of every such service, but the filter of the systemd unit ends a
 /// process that calls `adjtimex`.
-fn is_synchronized() -> bool {
+pub(crate) fn is_synchronized() -> bool {
     std::path::Path::new("/run/systemd/timesync/synchronized").exists()
 }
 

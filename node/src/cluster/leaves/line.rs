@@ -26,7 +26,11 @@ impl LeafAdmin {
         let leaf = self.latest(name).ok_or_else(|| Refusal::Unknown(name.to_owned()))?;
         let survey = self.survey().await;
         let mut changed = self.make_line(&survey, &leaf, new.at.as_deref(), new.valid_h).await?;
-        if self.has_linked(&leaf) && self.site_ca(name).is_none() {
+        if self.is_evicted(name) && self.site_ca(name).is_some() {
+            changed.warnings.push(format!(
+                "the former gateway of {name} is evicted and has the key of the site's CA, so the spare makes a new CA; give the devices its ca.pem, or add --site-ca kept to the line if the key is safe"
+            ));
+        } else if self.has_linked(&leaf) && self.site_ca(name).is_none() {
             changed.warnings.push(format!(
                 "the members keep no CA of {name}, so its devices trust a new gateway only if you copy ca.pem and ca.key there before you paste the line"
             ));
@@ -49,8 +53,9 @@ impl LeafAdmin {
         name: &str,
         offered: SiteCa,
     ) -> Result<SiteCa, Refusal> {
+        let replaces = offered.replaces || (self.is_evicted(name) && !offered.takes_exposed);
         // A rebuilt member may not have the row yet.
-        for member in survey.answers.iter().filter(|_| !offered.replaces) {
+        for member in survey.answers.iter().filter(|_| !replaces) {
             let answer = self.ask(&member.name, &Question::SiteCa(name.to_owned())).await;
             if let Ok(stored) = serde_json::from_value(answer) {
                 return Ok(stored);
@@ -60,15 +65,23 @@ impl LeafAdmin {
     }
 
     async fn store_site_ca(&self, name: &str, offered: SiteCa) -> Result<SiteCa, Refusal> {
-        let offered = SiteCa { replaces: false, ..offered };
-        let row = (format!("{SITE_CA_PREFIX}{name}"), Some(offered.encode().into()));
+        let offered = SiteCa { replaces: false, takes_exposed: false, ..offered };
+        self.write_site_ca(name, Some(&offered)).await.map(|()| offered)
+    }
+
+    async fn write_site_ca(&self, name: &str, ca: Option<&SiteCa>) -> Result<(), Refusal> {
+        let row = (format!("{SITE_CA_PREFIX}{name}"), ca.map(|ca| ca.encode().into()));
         self.registry.replace(vec![row]).await.map_err(|why| {
             let me = self.leaves.node_name();
             Refusal::Unavailable(format!(
                 "{me} cannot store the CA of {name}: {why}; paste the line again"
             ))
-        })?;
-        Ok(offered)
+        })
+    }
+
+    /// Whether the last gateway of a site is evicted, and has no successor yet.
+    fn is_evicted(&self, name: &str) -> bool {
+        self.leaves.cluster().is_some_and(|cluster| cluster.evictions().borrow().excludes(name))
     }
 
     pub(super) fn site_ca(&self, name: &str) -> Option<SiteCa> {
@@ -181,6 +194,10 @@ impl LeafAdmin {
         // Before the token is used, so that a failure cannot leave the CA of a stolen gateway in force.
         let site_ca = match offered {
             Some(offered) => Some(self.keep_site_ca(&survey, &name, offered).await?),
+            // A later spare must not get the CA of the evicted gateway either.
+            None if self.is_evicted(&name) => {
+                self.write_site_ca(&name, None).await.map(|()| None)?
+            }
             None => None,
         };
         let cert_pem = self.ask_issuer(&issuer, &Question::Sign(request)).await?;
