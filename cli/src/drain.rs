@@ -9,7 +9,7 @@ use outpost_api::Route;
 use outpost_api::clients::Kicked;
 use outpost_api::drain::{
     DrainItem, DrainPhase, DrainProgress, DrainQuery, GetRedirect, RedirectQuery, StartDrain,
-    StartRedirect, StopRedirect,
+    StartRedirect, StopRedirect, first_names,
 };
 
 use super::api::Api;
@@ -30,6 +30,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 ///
 /// Without options, the command asks before it drains. It only shows the present state when the node is drained
 /// already, or when there is no terminal. Scripts use --yes.
+///
+/// A hub waits until each linked site has a link to another hub. The command fails if no other hub can take a site.
 ///
 /// With --to, MQTT 5 clients get 0x9C (use another server) or, with --moved, 0x9D, and the server reference. MQTT 3.1.1
 /// clients are refused with 0x03.
@@ -88,7 +90,13 @@ impl Drain {
             Some(to) => self.wait_if_asked(self.redirect(to, None)?)?,
             None => self.show_or_ask()?,
         };
-        output::print(&shown(&state))
+        output::print(&shown(&state))?;
+        if (waits || self.timeout.is_some()) && !state.stranded.is_empty() {
+            return Err(Failure::new(
+                "these sites are cut off while this node is stopped; add a second hub, or stop this node all the same, and the sites queue their messages",
+            ));
+        }
+        Ok(())
     }
 
     /// Scripts rely on the bare command to change nothing.
@@ -215,6 +223,10 @@ fn shown(state: &DrainProgress) -> String {
         section("the leave waits for", texts(&state.waits));
     } else {
         section("only on this node, until `outpost drain --leave`", texts(&state.holds));
+    }
+    if !state.stranded.is_empty() {
+        let _ =
+            writeln!(out, "sites that no other hub can take:\n  {}", first_names(&state.stranded));
     }
     out
 }

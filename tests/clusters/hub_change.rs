@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use outpost_membership::leaf::placement::{ADOPTION_WAIT_MS, STALL_WAIT_MS};
 use serde_json::json;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::leaf_messages::{reaches, subscribe_at_leaf};
+use crate::storage::full_disk::{fill, hold_disk};
 use crate::support::client::{Client, Options};
 use crate::support::leaves::{Fleet, Station, cluster};
-use crate::support::{api, http, until};
+use crate::support::{api, http, until, until_after};
 
 async fn client(at: &Station, id: &str) -> Client {
     Client::connect(at.mqtt(), Options::v5(id).kept(3_600)).await
@@ -110,9 +113,56 @@ async fn a_drain_ends_only_when_the_leaves_have_another_hub() {
     assert_eq!(drain.code, Some(0), "{drain:?}");
     let leaf = http::ask(fleet.hub.http(), "GET", "/api/v1/leaves/site-7", "").await.1;
     assert_eq!(leaf["hub"], "cloud-2", "{leaf}");
+    let leaf = http::get(other.http(), "/api/v1/leaves/site-7").await.1;
+    assert_eq!(leaf["linked"], true, "{leaf}");
     links_to(&site, "cloud-2").await;
     let status = api::run(site.http(), "status").await.stdout;
     assert!(status.contains(", linked") && !status.contains("cloud-1: away"), "{status}");
+}
+
+#[e2e]
+async fn a_drain_names_the_sites_that_have_no_other_hub_or_no_way_to_it() {
+    let fleet = Fleet::start().await;
+    let site = fleet.leaf("site-7").await;
+    fleet.add("never-linked", json!({})).await;
+    let alone = api::run(fleet.hub.http(), "drain --yes").await;
+    assert_eq!(alone.code, Some(1), "{alone:?}");
+    assert!(alone.stdout.ends_with("no other hub can take:\n  site-7\n"), "{alone:?}");
+    assert_eq!(api::run(fleet.hub.http(), "drain --stop").await.code, Some(0));
+
+    let firewall = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+    let address = Some(firewall.local_addr().expect("bound").to_string());
+    let other = fleet.member_with("cloud-2", |it| it.leaf_address = address).await;
+    fleet.has_standby(&site, &other).await;
+    let blocked = api::run(fleet.hub.http(), "drain --yes --grace 0 --timeout 5").await;
+    assert_eq!(blocked.code, Some(1), "{blocked:?}");
+    assert!(blocked.stderr.contains("1 site on the way to another hub: site-7"), "{blocked:?}");
+
+    let _open = JoinSet::from_iter([balance(firewall, watch::channel(other.address()).1)]);
+    let drained = api::run(fleet.hub.http(), "drain --yes").await;
+    assert_eq!(drained.code, Some(0), "{drained:?}");
+    assert_eq!(http::get(other.http(), "/api/v1/leaves/site-7").await.1["linked"], true);
+}
+
+#[e2e]
+async fn a_site_leaves_a_hub_with_a_full_disk_and_loses_no_reading() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (_holder, disk) = hold_disk(folder.path()).await;
+    let fleet = Fleet::start_with(|hub| hub.node.data_dir = disk.join("data")).await;
+    let other = fleet.member_with("cloud-2", |cluster| cluster.handover = false).await;
+    let site = fleet.leaf("site-7").await;
+    let (mut app, door) = (client(&other, "app").await, client(&site, "door").await);
+    app.subscribe("site-7/#", 1).await;
+    fleet.has_standby(&site, &other).await;
+    fill(&disk);
+    send(&door, "site-7/door", 0..20).await;
+    let wait = Duration::from_millis(STALL_WAIT_MS + ADOPTION_WAIT_MS);
+    until_after(wait, "the site moves", async || site.is_linked_to("cloud-2").await).await;
+    std::fs::remove_file(disk.join("ballast")).expect("it is there");
+    until("the hub stores again", async || fleet.hub.figure("store", "stalled").await == 0).await;
+    reaches(&fleet.hub, "peers", "outbox", 0).await;
+    send(&door, "site-7/door", 20..21).await;
+    expect(&mut app, 0..21).await;
 }
 
 /// A load balancer that sends each flow to the present backend, from a port of its own.

@@ -34,7 +34,7 @@ async fn start(folder: &Path) -> (Running, PathBuf) {
     (process, root.into())
 }
 
-fn fill(disk: &Path) {
+pub fn fill(disk: &Path) {
     let mut file = std::fs::File::options()
         .create(true)
         .append(true)
@@ -104,7 +104,7 @@ async fn a_full_disk_refuses_what_it_must_keep_and_recovers_by_itself() {
 
 /// Holds a mount namespace with a small disk across node restarts. Returns the disk's path from
 /// outside.
-async fn hold_disk(folder: &Path) -> (Running, PathBuf) {
+pub async fn hold_disk(folder: &Path) -> (Running, PathBuf) {
     needs_namespaces("-rm");
     let script = format!(
         "mount -t tmpfs -o size={DISK_MIB}m tmpfs {} && echo mounted && cat",

@@ -47,10 +47,15 @@ pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the package is cli/program")
 }
 
-pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+pub async fn until(what: &str, condition: impl AsyncFnMut() -> bool) {
+    until_after(Duration::ZERO, what, condition).await;
+}
+
+/// Like [`until`], for a condition that follows a fixed wait of the product.
+pub async fn until_after(wait: Duration, what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let began = Instant::now();
     while !condition().await {
-        assert!(began.elapsed() < DEADLINE, "waited in vain: {what}");
+        assert!(began.elapsed() < wait + DEADLINE, "waited in vain: {what}");
         tokio::time::sleep((began.elapsed() / 8).clamp(PAUSE_FIRST, PAUSE_LONGEST)).await;
     }
 }

@@ -114,6 +114,9 @@ answers! {
         /// During a leave, the data that no leave moves.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub left_behind: Option<Vec<DrainItem>>,
+        /// The sites that no other member can take from this hub. Left out when there are none.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub stranded: Vec<String>,
     }
 
     pub struct RedirectTarget {
@@ -128,4 +131,14 @@ answers! {
         /// The same for people.
         pub text: String,
     }
+}
+
+/// Sites that a sentence names.
+const NAMES_SHOWN: usize = 10;
+
+/// For example `site-1, site-2 and 40 more`.
+pub fn first_names(names: &[String]) -> String {
+    let (first, rest) = names.split_at(names.len().min(NAMES_SHOWN));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    first.join(", ") + &more
 }

@@ -50,6 +50,8 @@ impl Node {
             self.tasks.start("leaves", move || Arc::clone(&follower).run());
             let admin = Arc::clone(&self.leaf_admin);
             self.tasks.start("hub-offer", move || Arc::clone(&admin).offer());
+            let admin = Arc::clone(&self.leaf_admin);
+            self.tasks.start("hub-store", move || Arc::clone(&admin).watch_store());
         }
         self.reloader.follow_push().await;
         for feature in &*self.features {

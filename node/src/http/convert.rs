@@ -88,7 +88,8 @@ structs! {
 
     shard::Remaining => drain::DrainProgress { phase, leave, heir, sessions, messages, holds, waits, unanswered } {
         clients =>
-        redirect: clients.redirect.into_api(), moved: clients.moved, connected: clients.connected, left_behind: None
+        redirect: clients.redirect.into_api(), moved: clients.moved, connected: clients.connected, left_behind: None,
+        stranded: Vec::new()
     };
     shard::Redirect => drain::RedirectTarget { to, moved };
     shard::Wait => drain::DrainItem { kind, count, text };

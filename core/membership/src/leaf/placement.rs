@@ -20,6 +20,8 @@ pub const HUBS_MAX: usize = 8;
 /// Time for which a leaf knocks at another member before that member takes it. Shorter: a restart of a hub moves its leaves;
 /// longer: sites are cut off for longer when a hub dies.
 pub const ADOPTION_WAIT_MS: u64 = 30_000;
+/// Time for which a hub cannot store before it sends its leaves to a standby. Shorter: a hiccup of the disk moves the leaves.
+pub const STALL_WAIT_MS: u64 = 10_000;
 /// A longer pause between two knocks means that the leaf has had a link in between.
 const KNOCK_PAUSE_MS: u64 = 20_000;
 
@@ -93,6 +95,8 @@ pub struct Knock<'a> {
     pub hub: &'a str,
     /// That hub drains, has left, or is forgotten.
     pub is_hub_gone: bool,
+    /// The store of this member takes writes. A member with a full disk cannot tell the others, because its [`HubRow`] is stored too.
+    pub can_store: bool,
     pub greeting: &'a Greeting,
     /// See [`Knocks::note`].
     pub since_ms: u64,
@@ -124,6 +128,25 @@ impl Knocks {
         }
         self.last_ms = Some(now_ms);
         now_ms - self.first_ms
+    }
+}
+
+/// The time in which a hub cannot store.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Stall {
+    since_ms: Option<u64>,
+    has_sent_away: bool,
+}
+
+impl Stall {
+    /// Returns whether the hub closes the links of its leaves now. It does so once, because a leaf that comes back has found no standby.
+    pub fn note(&mut self, can_store: bool, has_standby: bool, now_ms: u64) -> bool {
+        if can_store {
+            *self = Self::default();
+            return false;
+        }
+        let has_lasted = now_ms >= *self.since_ms.get_or_insert(now_ms) + STALL_WAIT_MS;
+        has_lasted && has_standby && !std::mem::replace(&mut self.has_sent_away, true)
     }
 }
 
@@ -217,6 +240,12 @@ impl Knock<'_> {
     pub fn decide(&self) -> Admission {
         let Self { me, greeting, .. } = self;
         let (is_hub, has_waited) = (self.hub == me.name, self.since_ms >= ADOPTION_WAIT_MS);
+        if !self.can_store {
+            // Without a standby, this hub still passes on what needs no disk.
+            let has_standby = self.others.iter().any(|one| one.is_open && one.is_reachable);
+            let is_last_way = !has_standby || self.since_ms >= 2 * ADOPTION_WAIT_MS;
+            return if is_hub && is_last_way { Admission::Take } else { Admission::Wait };
+        }
         let is_due = is_hub || (me.is_open && (self.is_hub_gone || has_waited));
         let is_first_link = greeting.known.is_empty();
         if is_first_link || greeting.knows(me) {
@@ -259,7 +288,29 @@ mod tests {
     fn decide(me: &Candidate, other: Candidate, is_hub_gone: bool, since_ms: u64) -> Admission {
         let known = vec![("a".to_owned(), 1), ("b".to_owned(), 1)];
         let greeting = &Greeting { hub: "a".to_owned(), known, things: None };
-        Knock { me, others: &[other], hub: "a", is_hub_gone, greeting, since_ms }.decide()
+        let others = &[other];
+        Knock { me, others, hub: "a", is_hub_gone, can_store: true, greeting, since_ms }.decide()
+    }
+
+    #[test]
+    fn a_member_that_cannot_store_takes_only_its_own_leaf_that_finds_no_standby() {
+        let (a, b, greeting) = (member("a", 1), member("b", 1), &Greeting::default());
+        let takes = |me: &Candidate, other: &Candidate, since_ms| {
+            let (others, hub) = (std::slice::from_ref(other), "a");
+            let knock =
+                Knock { me, others, hub, is_hub_gone: false, can_store: false, greeting, since_ms };
+            knock.decide() == Admission::Take
+        };
+        assert!(!takes(&a, &b, 2 * ADOPTION_WAIT_MS - 1) && takes(&a, &b, 2 * ADOPTION_WAIT_MS));
+        assert!(takes(&a, &Candidate { is_reachable: false, ..b.clone() }, 0));
+        assert!(!takes(&b, &a, 2 * ADOPTION_WAIT_MS));
+    }
+
+    #[test]
+    fn a_hub_sends_its_leaves_away_once_in_a_lasting_stall_and_only_to_a_standby() {
+        let mut stall = Stall::default();
+        let closes = |s: &u64| stall.note(matches!(*s, 5 | 60), *s >= 20, s * 1_000);
+        assert_eq!((0..100).filter(closes).collect::<Vec<_>>(), [20, 71]);
     }
 
     #[test]

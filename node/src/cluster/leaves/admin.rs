@@ -3,7 +3,7 @@
 //! A member that becomes a leaf, and a leaf of an earlier release that gets another hub, keep their links until the new line is
 //! pasted. Until then the new row waits below [`NEXT_LEAF_PREFIX`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_api::leaves::{LeafChange, LeafChanged, LeafInfo, LeafRemoved};
@@ -37,6 +37,8 @@ pub(crate) struct LeafAdmin {
     pub(super) joining: tokio::sync::Mutex<()>,
     pub(super) knocks: parking_lot::Mutex<BTreeMap<NodeId, Knocks>>,
     pub(super) in_step: parking_lot::Mutex<InStep>,
+    /// The leaves that had a link when a drain gave them away, until they have a link to their new hub.
+    pub(super) given_away: parking_lot::Mutex<BTreeSet<NodeId>>,
 }
 
 /// A request that has changed nothing.
@@ -72,6 +74,7 @@ impl LeafAdmin {
             joining: tokio::sync::Mutex::default(),
             knocks: parking_lot::Mutex::default(),
             in_step: parking_lot::Mutex::default(),
+            given_away: parking_lot::Mutex::default(),
         });
         peers.serve(SUBJECT, Arc::<Self>::downgrade(&admin));
         admin

@@ -6,17 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use outpost_api::leaves::{DeviceAssigned, DevicesAssigned};
 use outpost_devices::{Fleet, FleetError};
 use outpost_membership::leaf::LEAF_PREFIX;
 use outpost_model::SiteNames;
 use outpost_model::share::SHARE_THINGS_MAX;
 use outpost_security::devices::DeviceFile;
-use serde_json::Value;
 
 use super::admin::{LeafAdmin, Refusal};
-use super::members::Question;
 use crate::auth::devices::{check_no_user, with_bytes};
 use crate::leaves::Leaf;
 use crate::registry::Change;
@@ -171,16 +168,8 @@ impl LeafAdmin {
         let former: BTreeMap<&str, &Leaf> =
             former_sites(moves, site).map(|it| (&*it.name, it)).collect();
         let hubs: BTreeSet<&str> = former.values().map(|leaf| &*leaf.hub).collect();
-        let asked: Vec<_> = hubs.into_iter().map(|hub| self.ask(hub, &Question::Linked)).collect();
-        let answers = join_all(asked).await;
-        let linked: BTreeSet<&str> = answers
-            .iter()
-            .filter_map(Value::as_array)
-            .flatten()
-            .filter_map(Value::as_str)
-            .collect();
-        let absent =
-            former.values().filter(|it| self.has_linked(it) && !linked.contains(&*it.name));
+        let linked = self.linked_at(hubs).await;
+        let absent = former.values().filter(|it| self.has_linked(it) && !linked.contains(&it.name));
         warning(absent, |Leaf { name, .. }| {
             format!(
                 "{name} is not known to be linked, and reports that it has not sent stay at its gateway; to get them, assign the devices back until it has linked"

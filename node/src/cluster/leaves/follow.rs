@@ -35,10 +35,10 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct Follower {
     leaves: Leaves,
     registry: Registry,
-    store: Weak<DiskStore>,
+    pub(super) store: Weak<DiskStore>,
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
-    links: Links,
+    pub(super) links: Links,
     /// The rows of the table in the order of their keys, so that only changed rows are read again.
     rows: tokio::sync::Mutex<Vec<Known>>,
 }

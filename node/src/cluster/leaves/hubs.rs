@@ -86,20 +86,6 @@ impl LeafAdmin {
         hub_rows(&self.registry).iter().any(|(name, row)| name == member && row.is_open)
     }
 
-    /// The leaves of this hub that would have no hub without it.
-    pub fn count_bound(&self) -> usize {
-        let me = self.leaves.node_name();
-        let takes = |(name, row): &(String, HubRow)| row.is_open && self.peers.is_linked(name);
-        let has_standby = hub_rows(&self.registry).iter().any(takes);
-        let is_bound = |leaf: &&Arc<Leaf>| leaf.hub == me && !(has_standby && self.can_move(leaf));
-        self.leaves.all().values().filter(is_bound).count()
-    }
-
-    /// The leaves that a drain of this hub still has to give away.
-    pub fn count_movable(&self) -> usize {
-        self.leaves.count_own().saturating_sub(self.count_bound())
-    }
-
     /// See [`outpost_cluster::PeerSink::take_leaf`]. A leaf that is not this node's afterwards is refused by the caller.
     pub async fn take(&self, id: NodeId, greeting: Option<Greeting>) -> Result<(), String> {
         let Some(leaf) = self.leaves.by_id(id) else { return Ok(()) };
@@ -115,7 +101,8 @@ impl LeafAdmin {
         let view = self.view().await.ok_or("a part of this node is restarting")?;
         let since_ms = self.knocks.lock().entry(id).or_default().note(clock::now().mono_ms);
         let (others, is_hub_gone) = (&view.others, view.is_gone(&leaf.hub));
-        let knock = Knock { me: &view.me, others, hub: &leaf.hub, is_hub_gone, greeting, since_ms };
+        let (hub, can_store) = (&*leaf.hub, self.can_store());
+        let knock = Knock { me: &view.me, others, hub, is_hub_gone, can_store, greeting, since_ms };
         match knock.decide() {
             Admission::Take if leaf.hub == me && self.can_move(&leaf) => {}
             Admission::Take => self.adopt(&leaf).await?,
@@ -124,8 +111,10 @@ impl LeafAdmin {
                 self.store(self.moved(&leaf, &other).into_iter().collect()).await?;
                 return Err(format!("{me} has a new store, so {other} is the hub of {name} now"));
             }
+            Admission::Wait if !can_store => {
+                return Err(format!("{me} cannot store messages; another member takes over"));
+            }
             Admission::Wait => {
-                let hub = &leaf.hub;
                 return Err(format!(
                     "the hub of {name} is {hub}; another member takes over if that hub stays away"
                 ));
@@ -134,7 +123,7 @@ impl LeafAdmin {
         self.knocks.lock().remove(&id);
         // The leaf must learn with this link whether this node lags.
         let offer = self.own_offer(&view);
-        if !offer.is_empty() {
+        if !offer.is_empty() && can_store {
             _ = self.store(offer).await; // the registry logs a failure
         }
         if knock.is_handed_over()
@@ -222,6 +211,9 @@ impl LeafAdmin {
         open.sort_by(|one, other| one.name.cmp(&other.name));
         let is_first = open.first().is_some_and(|first| first.name == me.name);
         let mut changes = Vec::new();
+        if me.is_open {
+            self.given_away.lock().clear();
+        }
         for leaf in self.leaves.all().values() {
             let is_due =
                 if leaf.hub == me.name { !me.is_open } else { is_first && is_forgotten(&leaf.hub) };
@@ -230,6 +222,9 @@ impl LeafAdmin {
             {
                 info!("leaf {} moves from {} to {to}", leaf.name, leaf.hub);
                 changes.extend(self.moved(leaf, to));
+                if self.leaves.link(leaf.id()).is_some_and(|link| link.linked) {
+                    self.given_away.lock().insert(leaf.id());
+                }
             }
         }
         let gone = view.others.iter().filter(|one| is_first && is_forgotten(&one.name));

@@ -10,6 +10,7 @@ mod admin;
 mod assign;
 mod enrol;
 mod follow;
+mod giving_away;
 mod hubs;
 mod line;
 mod members;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::{Drain, DrainPhase, Leave, Redirect, Remaining, Shard, Wait};
-use outpost_api::drain::DrainProgress;
+use outpost_api::drain::{DrainProgress, first_names};
 use outpost_cluster::MemberStatus;
 use outpost_model::{NodeId, Now};
 use serde_json::Value;
@@ -128,21 +128,25 @@ impl NodeBackend {
     }
 
     async fn with_left_behind(&self, mut remaining: Remaining) -> DrainProgress {
-        if self.links.departures().phase() == DrainPhase::Draining {
-            // If this node stopped now, a standby would take these leaves only after its wait.
-            let movable = self.leaf_admin.count_movable() as u64;
-            remaining.waits.extend(Wait::counted(
-                "moving_leaves",
-                movable,
-                "site",
-                "on the way to another hub",
-            ));
+        let phase = self.links.departures().phase();
+        if phase == DrainPhase::Draining {
+            remaining.waits.extend(self.moving_leaves().await);
         }
         let mut progress = remaining.into_api();
+        if phase != DrainPhase::Serving {
+            progress.stranded = self.leaf_admin.stranded();
+        }
         if progress.leave {
             progress.left_behind = Some(left_behind(&self.figures().await).into_api());
         }
         progress
+    }
+
+    /// A site that has no way to its new hub is cut off, although the registry names that hub.
+    async fn moving_leaves(&self) -> Option<Wait> {
+        let names = self.leaf_admin.on_their_way().await;
+        let rest = format!("on the way to another hub: {}", first_names(&names));
+        Wait::counted("moving_leaves", names.len() as u64, "site", &rest)
     }
 
     /// The nodes that may take the sessions, the best first.
@@ -157,9 +161,11 @@ impl NodeBackend {
                 "the sessions of a leaf do not move; remove the leaf at its hub (outpost leaf rm)";
             return Err(AdminError::Refused(text.to_owned()));
         }
-        if let count @ 1.. = self.leaf_admin.count_bound() {
+        let bound = self.leaf_admin.bound();
+        if !bound.is_empty() {
+            let (count, names) = (bound.len(), first_names(&bound));
             let text = format!(
-                "this node is the hub of {count} leaves that cannot move by themselves: they have never linked, run release 0.1, or no other member takes leaves; move them first (outpost leaf set --hub)"
+                "this node is the hub of {count} leaves that cannot move by themselves ({names}): they have never linked, run release 0.1, or no other member takes leaves; move them first (outpost leaf set --hub)"
             );
             return Err(AdminError::Refused(text));
         }
@@ -237,7 +243,7 @@ impl NodeBackend {
                 ],
             },
         };
-        shadows.into_iter().chain([registry]).flatten().collect()
+        shadows.into_iter().chain([registry, self.moving_leaves().await]).flatten().collect()
     }
 }
 

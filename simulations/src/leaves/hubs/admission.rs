@@ -88,7 +88,8 @@ impl World {
         let since_ms =
             self.admissions().knocks.entry((member, boot, leaf)).or_default().note(at / MS);
         let (others, hub) = (&others, &row.hub);
-        let knock = Knock { me, others, hub, is_hub_gone: false, greeting, since_ms };
+        let knock =
+            Knock { me, others, hub, is_hub_gone: false, can_store: true, greeting, since_ms };
         match knock.decide() {
             Admission::Wait => {}
             Admission::HandTo(other) => {
