@@ -37,6 +37,9 @@ pub fn refusal(action: Action, topic: &str) -> Option<&'static str> {
     writes_sys.then_some("only the node itself publishes below $SYS/")
 }
 
+/// The reason for refusing a publish on the topic of alarms.
+pub const OF_ALARMS: &str = "only the node raises alarms";
+
 /// The reason for refusing a publish on one of [`DeviceTopics`].
 pub const OF_DEVICE: &str = "only the node's hardware device publishes there; commands end in /set";
 

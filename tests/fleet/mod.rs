@@ -3,6 +3,7 @@
 mod described;
 mod house;
 mod queries;
+mod sites;
 mod supervision;
 
 use std::net::SocketAddr;

@@ -322,7 +322,7 @@ impl Shard {
         self.settle();
     }
 
-    fn route_local(
+    pub(crate) fn route_local(
         &mut self,
         local: LocalPublish,
         audience: Audience,

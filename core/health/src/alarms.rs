@@ -17,6 +17,8 @@ pub struct Alarm {
     pub device: String,
     pub title: Option<String>,
     pub kind: Kind,
+    /// The event is about a leaf itself.
+    pub is_of_leaf: bool,
     pub verdict: Verdict,
     /// The state of the event before.
     pub was: State,
@@ -40,6 +42,8 @@ pub struct Batch {
     /// `None` deletes the row.
     pub rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub alarms: Vec<Alarm>,
+    /// For the other members, once the batch is durable: leaves, each with the notice for [`Health::handle_leaf`].
+    pub notices: Vec<(String, Vec<u8>)>,
 }
 
 impl Alarm {
@@ -75,6 +79,7 @@ impl Health {
                 self.write_rows(id, alarm.as_ref(), &mut batch);
             }
             batch.alarms.extend(alarm);
+            batch.notices.extend(self.unshared_notice(id));
         }
         self.save_store(&mut batch);
         self.free_all(&unused);
@@ -111,16 +116,16 @@ impl Health {
     fn to_announce(&self, id: Id) -> Option<Verdict> {
         let entry = self.at(id);
         match entry.verdict.state {
+            State::Unknown | State::Paused if entry.sources != 0 && entry.kind == Kind::Node => {
+                None
+            }
+            _ if self.leaves.contains_key(&id) => self.leaf_to_announce(id),
             // This node no longer raises the alarms of this entry.
             _ if entry.sources == 0 || (!entry.is_own() && entry.kind != Kind::Node) => {
                 Some(Verdict::OK)
             }
             State::Unknown | State::Paused => None,
             _ if self.is_returning_site(id) => None,
-            // This node only ends an alarm that it has raised as the hub.
-            _ if self.is_leaf_of_other(id) => (entry.verdict.cause != Some(Cause::Lost)
-                && !self.is_deserted_site(id))
-            .then_some(Verdict::OK),
             _ if self.is_deserted_site(id) => Some(entry.verdict),
             _ if !entry.is_own() && entry.verdict.cause != Some(Cause::Lost) => Some(Verdict::OK),
             State::Down | State::Degraded if self.is_quiet(id) => None,
@@ -162,6 +167,8 @@ impl Health {
         let attempt = if is_repeat { entry.attempt } else { 0 };
         if is_repeat {
             self.publish(id);
+        } else {
+            self.count_leaf_event(id);
         }
         self.schedule_repeat(id);
         let thing = self.view(id);
@@ -181,6 +188,7 @@ impl Health {
             device: thing.name().to_owned(),
             title: thing.title().map(str::to_owned),
             kind: thing.kind(),
+            is_of_leaf: self.leaves.contains_key(&id),
             verdict: Verdict { cause, ..verdict },
             was: was.state,
             text,

@@ -168,10 +168,11 @@ impl Health {
             if entry.kind == Kind::Node {
                 // The gateway of one of its devices may have moved to another node.
                 let has_more = self.entries.iter().any(|it| it.site == id && it.kind != Kind::Node);
-                if has_more || self.is_watched_hub(&entry.name) {
+                if has_more || self.is_watched_hub(&entry.name) || self.is_watched_leaf(&entry.name)
+                {
                     return self.wake_by(id, self.now + TOGETHER_MS);
                 }
-                self.release(id); // a site without devices needs no entry
+                self.release(id); // a member without devices needs no entry
             }
             self.set_source(id, Source::Parent, false);
         } else if entry.has_source(Source::Hardware) && entry.wire.is_none() {
@@ -245,6 +246,9 @@ impl Health {
             None if is_site_lost => Verdict::new(State::Down, Cause::Lost),
             None if is_deserted => Verdict::new(State::Down, Cause::ManyDown),
             None if is_hidden => Verdict::BEHIND_PARENT,
+            None if !known.is_failure() && self.leaf_failure(id).is_some() => {
+                Verdict::new(State::Degraded, Cause::Failing)
+            }
             None => known,
         };
         let wall_ms = self.wall(now);
@@ -271,6 +275,7 @@ impl Health {
             self.at_mut(id).flags ^= UNSUPERVISED;
             self.report_again(id);
         }
+        self.watch_leaf(id, was != verdict);
         self.schedule_repeat(id);
         let hides = self.is_out(id);
         self.at_mut(id).set(HIDES, hides);

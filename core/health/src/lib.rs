@@ -17,6 +17,7 @@ mod entries;
 mod entry;
 mod facts;
 mod judge;
+mod leaf_alarms;
 mod leaves;
 mod mirror;
 mod pace;

@@ -162,6 +162,10 @@ impl Health {
         }
     }
 
+    pub(crate) fn has_overview(&self) -> bool {
+        self.mirror.has_overview
+    }
+
     /// Whether the table has devices of other nodes.
     pub fn has_sites(&self) -> bool {
         self.entries.iter().any(crate::entry::Entry::is_remote)
@@ -178,6 +182,7 @@ impl Health {
             let now = self.now;
             let entry = self.at_mut(id);
             (entry.changed, entry.hold_until) = (now, Second::NEVER);
+            self.note_leaf_link(id, is_linked);
             self.touch(id);
         }
         self.relay_link(node, is_linked);

@@ -145,12 +145,16 @@ impl Health {
             if self.relay.followed.remove(&leaf).is_some() {
                 self.handle_link(&leaf, false);
             }
-            if hub_is_other(self, &leaf) && self.relay.remove(&leaf).life != 0 {
+            if !hub_is_other(self, &leaf) {
+                // The other members must learn of a leaf without a link too, such as one that has died while this hub restarted.
+                self.relay.renew(&leaf);
+                self.relay.note_state(&leaf);
+            } else if self.relay.remove(&leaf).life != 0 {
                 self.start_over(&leaf);
             }
             // The leaf gets the usual time to link to its new hub.
             if let Some(id) = self.find_as(&leaf, true).filter(|id| *id != OWN)
-                && !self.at(id).announced.is_failure()
+                && self.at(id).announced.cause != Some(Cause::Lost)
             {
                 self.at_mut(id).changed = self.now;
                 self.clear_fault(id, Cause::Lost);
@@ -166,14 +170,6 @@ impl Health {
             hubs.insert(leaf.to_owned(), hub.to_owned());
             self.set_hubs(hubs);
         }
-    }
-
-    /// Whether an entry is the leaf of another hub. That hub raises the alarms about the leaf.
-    pub(crate) fn is_leaf_of_other(&self, id: Id) -> bool {
-        let entry = self.at(id);
-        entry.kind == Kind::Node
-            && self.relay.hubs.contains_key(&*entry.name)
-            && hub_is_other(self, &entry.name)
     }
 
     /// At a hub: keeps the reports in a frame of a leaf, after the table has taken them.

@@ -88,6 +88,9 @@ struct Row {
     /// The store of a node.
     #[n(16)]
     store: Option<u64>,
+    /// See [`crate::leaf_alarms::Leaf::last_event`].
+    #[n(17)]
+    leaf_event: Option<(u64, bool)>,
 }
 
 /// What the messages of a device have shown.
@@ -185,6 +188,9 @@ impl Health {
         entry.flaps.calm_from = kept;
         row.notes.iter().for_each(|(cause, note)| self.set_note(id, *cause, note));
         self.stores.extend(row.store.map(|store| (id, store)));
+        if let Some(last_event) = row.leaf_event {
+            self.leaves.entry(id).or_default().last_event = last_event;
+        }
         if let Some(messages) = &row.messages {
             self.restore_messages(id, messages);
         } else {
@@ -305,6 +311,7 @@ impl Health {
             is_judged: entry.site != NONE,
             messages: Some(self.messages_of(id)),
             store: self.stores.get(&id).copied(),
+            leaf_event: self.leaves.get(&id).map(|leaf| leaf.last_event),
         };
         batch.rows.push((key(STATE_ROWS, &entry.name, entry.kind), Some(encoded(&row))));
         let entry = self.at_mut(id);

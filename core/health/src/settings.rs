@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     pub lost_after_ms: i64,
+    pub site_alarm_after_ms: i64,
     pub steady_after_ms: i64,
     pub silent_after_ms_min: i64,
     pub stuck_after_ms: i64,
@@ -30,6 +31,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             lost_after_ms: 60_000,
+            site_alarm_after_ms: 300_000,
             steady_after_ms: 600_000,
             silent_after_ms_min: 60_000,
             stuck_after_ms: 900_000,
@@ -46,7 +48,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The time in which a link or a port may come back without an alarm.
+    /// The time in which a link or a port may come back without a change of the verdict.
     pub(crate) fn settle_ms(&self) -> i64 {
         self.lost_after_ms.min(10_000)
     }
@@ -67,7 +69,7 @@ pub struct Profile {
     pub roles: Vec<String>,
     pub labels: BTreeMap<String, String>,
     pub pause: Option<Pause>,
-    /// Replaces the learned limit. 0: the device may be silent for any time.
+    /// Replaces the learned limit, or the limit of a leaf. 0: the device may be silent for any time.
     pub silent_after_s: Option<u32>,
     /// The positions of the watches whose checks apply.
     pub checks: Vec<usize>,

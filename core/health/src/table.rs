@@ -72,6 +72,9 @@ pub struct Health {
     pub(crate) buses: BTreeMap<Id, Bus>,
     pub(crate) mirror: Mirror,
     pub(crate) relay: crate::relay::Relay,
+    pub(crate) leaves: BTreeMap<Id, crate::leaf_alarms::Leaf>,
+    pub(crate) standbys: Vec<String>,
+    pub(crate) short_gaps: u64,
     /// The store of this node and of each site, as in [`Health::set_store`].
     pub(crate) stores: BTreeMap<Id, u64>,
     pub(crate) is_store_unsaved: bool,
@@ -123,6 +126,9 @@ impl Health {
             buses: BTreeMap::new(),
             mirror: Mirror::new(seed),
             relay: crate::relay::Relay::new(seed),
+            leaves: BTreeMap::new(),
+            standbys: Vec::new(),
+            short_gaps: 0,
             stores: BTreeMap::new(),
             is_store_unsaved: false,
             columns: Vec::new(),
@@ -520,6 +526,7 @@ impl Health {
             self.abouts.remove(&id);
             self.failed_elsewhere.remove(&id);
             self.stores.remove(&id);
+            self.leaves.remove(&id);
             self.wishes.remove(&id);
             self.buses.remove(&id);
             self.forget_sensor(id);

@@ -45,6 +45,8 @@ words! {
         9 Parent "parent",
         10 Disabled "disabled",
         11 Paused "paused",
+        // A leaf reports a problem of its own.
+        12 Failing "failing",
     }
 
     /// All kinds but the first one exist only as parents.

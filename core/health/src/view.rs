@@ -36,7 +36,11 @@ impl Health {
 
     /// The device of this name, or else the node.
     pub fn named(&self, name: &str) -> Option<Thing<'_>> {
-        self.thing(self.find(name).or_else(|| self.find_as(name, true))?)
+        self.find(name).and_then(|id| self.thing(id)).or_else(|| self.named_node(name))
+    }
+
+    pub fn named_node(&self, name: &str) -> Option<Thing<'_>> {
+        self.thing(self.find_as(name, true)?)
     }
 
     pub fn things(&self) -> impl Iterator<Item = Thing<'_>> {

@@ -1,6 +1,7 @@
 //! The sentences about a device: its cause, and the remedy.
 
 use crate::entry::{NO_KEEP_ALIVE, OFFLINE, RESTORED, SIGNED_OFF, UNREADABLE};
+use crate::table::OWN;
 use crate::{BATTERY, Cause, Kind, Limit, NEVER, Protocol, State, Thing, Verdict};
 
 /// The place among a device's notes for the sentences of another node about values that it cannot read.
@@ -110,6 +111,7 @@ impl Thing<'_> {
                 "Wait for its next message. Its values are those of the backup."
             }
             Cause::Parent => "Look at its parent first.",
+            Cause::Failing => "Look at the site with `outpost status --site`.",
             Cause::Disabled => "Enable the device to let it log in again.",
             Cause::Paused => "Resume the device to get its alarms again.",
         }
@@ -136,7 +138,15 @@ impl Thing<'_> {
             count => format!("; {count} devices behind it are unknown"),
         };
         match cause {
-            Cause::Lost if is_lost_site => format!("Is unreachable{behind}"),
+            Cause::Lost if is_lost_site => match health.hub_of(&entry.name) {
+                Some(hub) if *hub != *health.at(OWN).name && !health.is_linked(hub) => {
+                    format!("Is unreachable, and so is its hub {hub}{behind}")
+                }
+                _ => format!("Is unreachable{behind}"),
+            },
+            Cause::Failing => {
+                with_note("Reports a problem", health.leaf_failure(self.id).unwrap_or_default())
+            }
             Cause::Lost => {
                 let text = match entry.protocol {
                     Some(Protocol::Hardware) => "Has lost its port",

@@ -99,21 +99,29 @@ pub fn judge(
     is_linked: Option<bool>,
 ) -> (SiteState, Option<String>) {
     let mut errors = report.items.iter().filter_map(|item| Some((item, item.error.as_deref()?)));
-    // A running rule keeps its last error, even if a single bad message has caused the error long ago.
-    let failing = errors.clone().find(|(item, _)| item.state != "running");
     let behind = report.items.iter().find(|item| [PENDING, "incomplete"].contains(&&*item.state));
-    let cause = |item: &SiteItem, why: &str| match &*item.kind {
-        PROBLEM => Some(format!("{}: {why}", item.name)),
-        kind => Some(format!("{kind} {}: {why}", item.name)),
-    };
-    match (is_linked, failing, behind) {
+    match (is_linked, failure(report), behind) {
         (None, ..) => (SiteState::Unknown, Some("its hub does not answer".to_owned())),
         (Some(false), ..) if !has_reported => (SiteState::New, None),
         (Some(false), ..) => (SiteState::Away, None),
         _ if !has_reported => (SiteState::Behind, Some("it has not reported yet".to_owned())),
-        (_, Some((item, why)), _) => (SiteState::Failing, cause(item, why)),
-        (_, _, Some(item)) => (SiteState::Behind, cause(item, &item.state)),
-        _ => (SiteState::Ok, errors.next().and_then(|(item, why)| cause(item, why))),
+        (_, Some(cause), _) => (SiteState::Failing, Some(cause)),
+        (_, _, Some(item)) => (SiteState::Behind, Some(cause(item, &item.state))),
+        _ => (SiteState::Ok, errors.next().map(|(item, why)| cause(item, why))),
+    }
+}
+
+/// The cause, if the report makes its site `failing`.
+pub fn failure(report: &SiteReport) -> Option<String> {
+    // A running rule keeps its last error, even if a single bad message has caused the error long ago.
+    let mut stopped = report.items.iter().filter(|item| item.state != "running");
+    stopped.find_map(|item| Some(cause(item, item.error.as_deref()?)))
+}
+
+fn cause(item: &SiteItem, why: &str) -> String {
+    match &*item.kind {
+        PROBLEM => format!("{}: {why}", item.name),
+        kind => format!("{kind} {}: {why}", item.name),
     }
 }
 

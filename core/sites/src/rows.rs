@@ -16,6 +16,8 @@ pub const RULE_ROWS: &str = "site/rule/";
 pub const PUSH_ROWS: &str = "site/push/";
 /// Followed by a site's name.
 pub const REPORT_ROWS: &str = "site/report/";
+/// Followed by a site's name. The value is the last event about that site, and stays among the members.
+pub const ALARM_ROWS: &str = "site/alarm/";
 
 pub const DOWN: [Down; 5] = [
     down(RULE_ROWS),

@@ -207,7 +207,10 @@ impl Shard {
     ) {
         self.set_now(now);
         rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
-        events.into_iter().for_each(|event| self.raising().raise_health(event));
+        for event in events {
+            self.raise_health(event);
+            self.run_cells(); // a mailbox is not made for all alarms at once
+        }
     }
 
     /// Another node is now `up`, `down` or `forgotten`. Subscribers get the state below `$SYS`.

@@ -1,4 +1,4 @@
-//! Events on the topics of EMQX and AWS IoT. Only feeds receive them, and no client can forge them.
+//! Events on the topics of EMQX and AWS IoT. Feeds take them from the node only. Subscribers get none but [`ALARM`].
 
 use bytes::Bytes;
 use outpost_model::topic::{check_name, pattern_matches};
@@ -6,7 +6,8 @@ use outpost_model::{Now, QoS};
 use serde_json::{Value, json};
 
 use crate::channel::Recipient;
-use crate::shard::{Clocks, Feeds, LocalPublish, Queues, Raising, Sessions};
+use crate::shard::routing::publish::Audience;
+use crate::shard::{Clocks, Feeds, LocalPublish, Queues, Raising, Sessions, Shard};
 
 pub(super) const CONNECTED: &str = "$events/client_connected";
 pub(super) const DISCONNECTED: &str = "$events/client_disconnected";
@@ -132,14 +133,21 @@ impl Queues<'_> {
     }
 }
 
-impl Raising<'_> {
-    pub(crate) fn raise_health(&mut self, event: Value) {
+impl Shard {
+    pub(crate) fn raise_health(&mut self, mut event: Value) {
         if is_alarm(&event) {
-            self.raise(ALARM, None, |_| event.clone());
+            self.raising().raise(ALARM, None, |_| event.clone());
+            if event["timestamp"].is_null() {
+                event["timestamp"] = self.clocks.wall_ms(self.now).into();
+            }
+            // The ledger counts a refusal.
+            _ = self.route_local(LocalPublish::new(ALARM, event.to_string()), Audience::All, 0);
         }
-        self.raise(HEALTH, None, |_| event);
+        self.raising().raise(HEALTH, None, |_| event);
     }
+}
 
+impl Raising<'_> {
     pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
         self.signs.sign_quarantined(session, cause, self.sessions, self.events);
         self.raise(QUARANTINED, Some(session), |parts| {
@@ -189,9 +197,9 @@ impl Raising<'_> {
     }
 }
 
-/// See [`ALARM`].
+/// See [`ALARM`]. The alarm of a leaf comes only once.
 pub(super) fn is_alarm(event: &Value) -> bool {
-    event["attempt"] == 0 || event["gave_up"] == true
+    event["attempt"] == 0 || (event["gave_up"] == true && event["leaf"] != event["device"])
 }
 
 pub(super) fn quarantine(device: &str, kind: &str, cause: &str) -> Value {

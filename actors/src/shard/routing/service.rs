@@ -8,7 +8,8 @@
 
 use crate::channel::Recipient;
 use crate::ports::Gate;
-use crate::reserved::{OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs, shadow_refusal};
+use crate::reserved::{OF_ALARMS, OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs, shadow_refusal};
+use crate::shard::ALARM_EVENTS;
 use crate::shard::bridge::Kind;
 use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::SessionSlot;
@@ -52,6 +53,9 @@ impl ShardConfig {
     pub(crate) fn owner_refusal(&self, topic: &str) -> Option<&'static str> {
         if self.serves_jobs && is_from_jobs(topic) {
             return Some(OF_JOBS);
+        }
+        if topic == ALARM_EVENTS {
+            return Some(OF_ALARMS);
         }
         self.device_topics.contains(topic).then_some(OF_DEVICE)
     }

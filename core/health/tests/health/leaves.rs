@@ -140,8 +140,8 @@ fn another_member_shows_the_devices_of_a_leaf_and_only_the_hub_raises_its_alarm(
     [&mut hub, &mut office].into_iter().for_each(|node| node.wait(601));
     link(&mut hub, &mut leaf, false);
     relay(&mut hub, &mut office);
-    assert_eq!(hub.events_in(70), ["mill down lost"]);
-    assert_eq!(office.events_in(70), NONE);
+    assert_eq!(hub.events_in(301), ["mill down lost"]);
+    assert_eq!(office.events_in(301), NONE);
     assert_eq!(office.verdict("mill-1"), "unknown parent");
 }
 
@@ -165,5 +165,5 @@ fn a_leaf_that_outlives_its_hub_causes_no_alarm_about_itself() {
     assert!(office.events_in(20).iter().all(|event| !event.starts_with("mill")));
     assert_eq!(office.verdict("cloud"), "down lost");
     office.health.handle_link("mill", false);
-    assert!(office.events_in(70).contains(&"mill down lost".to_owned()));
+    assert!(office.events_in(301).contains(&"mill down lost".to_owned()));
 }

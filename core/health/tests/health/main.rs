@@ -4,6 +4,7 @@ mod checks;
 mod devices;
 mod habits;
 mod hostile;
+mod leaf_alarms;
 mod leaves;
 mod node;
 mod nodes;

@@ -17,6 +17,7 @@ pub struct Node {
     pub now: Now,
     pub disk: BTreeMap<Vec<u8>, Vec<u8>>,
     pub alarms: Vec<Alarm>,
+    pub notices: Vec<(String, Vec<u8>)>,
     pub profiles: BTreeMap<String, Profile>,
     connections: BTreeMap<String, u32>,
     /// When each publisher has connected.
@@ -37,6 +38,7 @@ impl Node {
             now,
             disk: BTreeMap::new(),
             alarms: Vec::new(),
+            notices: Vec::new(),
             profiles: BTreeMap::new(),
             connections: BTreeMap::new(),
             joined: BTreeMap::new(),
@@ -150,6 +152,7 @@ impl Node {
                 };
             }
             self.alarms.extend(batch.alarms);
+            self.notices.extend(batch.notices);
         }
     }
 

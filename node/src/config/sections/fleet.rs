@@ -5,11 +5,17 @@ use serde_json::{Map, Value};
 use crate::config::schema::Rule::Range;
 use crate::config::schema::{choice, section};
 
+const LOST_AFTER_S: u32 = 60;
+const SITE_ALARM_AFTER_S: u32 = 300;
+
 section! {
     /// The health of devices.
     pub struct Fleet {
         /// Seconds after which a steady device with a broken connection is lost. Lower: a reboot raises an alarm.
-        pub lost_after_s: u32 = 60, if Range(1, 604_800);
+        pub lost_after_s: u32 = LOST_AFTER_S, if Range(1, 604_800);
+        /// Seconds for which a leaf is away or failing before its alarm. Lower: a gap of a mobile line raises an alarm. Left out: 300, or
+        /// `fleet.lost_after_s` if that is below 60 or above 300.
+        pub site_alarm_after_s: Option<u32> = None, if Range(1, 604_800);
         /// A device that has once held a connection for so many seconds is steady. Lower: devices that sleep without a
         /// DISCONNECT raise alarms.
         pub steady_after_s: u32 = 600, if Range(1, 604_800);
@@ -37,6 +43,18 @@ section! {
         /// Whether this node gets the health of other nodes' devices. `auto`: if the node has no seeds, or another node has
         /// dialled it.
         pub overview: Overview = Overview::Auto;
+    }
+}
+
+impl Fleet {
+    /// In seconds. A configuration that asks for quick alarms about devices gets them about sites too.
+    pub(crate) fn site_alarm_after(&self) -> u32 {
+        let is_usual = (LOST_AFTER_S..SITE_ALARM_AFTER_S).contains(&self.lost_after_s);
+        self.site_alarm_after_s.unwrap_or(if is_usual {
+            SITE_ALARM_AFTER_S
+        } else {
+            self.lost_after_s
+        })
     }
 }
 

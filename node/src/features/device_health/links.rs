@@ -42,26 +42,6 @@ impl Supervisor {
         self.links.lock().values().for_each(|link| self.send_to(link, health));
     }
 
-    /// Tells the table the hub of each leaf. Drops the reports of leaves that are gone, or have lost a part of their share.
-    pub(super) async fn follow_leaves(&self) {
-        let (mut leaves, mut before) = (self.leaves.watch(), self.leaves.all());
-        leaves.mark_changed();
-        while leaves.changed().await.is_ok() {
-            let after = leaves.borrow_and_update().clone();
-            let health = &mut *self.health();
-            health.set_hubs(after.values().map(|it| (it.name.clone(), it.hub.clone())).collect());
-            for (id, old) in &*before {
-                match after.get(id) {
-                    Some(new) if new.share == old.share => {}
-                    Some(new) => with_share(new, |share| health.handle_new_share(share)),
-                    None => health.forget_nodes(&|name| name == old.name),
-                }
-            }
-            before = after;
-            self.things.wake();
-        }
-    }
-
     fn send_to(&self, link: &LinkHandle, health: &mut Health) {
         let peer = link.peer();
         let mut next = || match &peer.role {
@@ -85,7 +65,7 @@ impl Supervisor {
     }
 }
 
-fn with_share<T>(leaf: &Leaf, act: impl FnOnce(LeafShare<'_>) -> T) -> T {
+pub(super) fn with_share<T>(leaf: &Leaf, act: impl FnOnce(LeafShare<'_>) -> T) -> T {
     act(LeafShare { leaf: &leaf.name, has_thing: &|thing| leaf.share.has_thing(thing) })
 }
 

@@ -15,6 +15,7 @@ mod descriptions;
 mod detail;
 mod export;
 mod fleet_update;
+mod leaves;
 mod links;
 mod list;
 mod messages;
@@ -37,7 +38,8 @@ use std::sync::{Arc, Weak};
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::ports::Gate;
-use outpost_actors::shard::Interest;
+use outpost_actors::reserved::OF_ALARMS;
+use outpost_actors::shard::{ALARM_EVENTS, Interest};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_cluster::LinkHandle;
 use outpost_discovery::Listener;
@@ -93,6 +95,7 @@ struct Supervisor {
     /// Another node has dialled this one, or had done so before a restart.
     is_dialled: AtomicBool,
     profiles: profiles::Progress,
+    unread_leaves: leaves::Unread,
     reading: shadows::Reading,
     writer: writer::Writer,
     fleet_writes: Semaphore,
@@ -132,6 +135,7 @@ impl DeviceHealthFeature {
             links: Mutex::default(),
             is_dialled: AtomicBool::new(false),
             profiles: profiles::Progress::following(node.registry),
+            unread_leaves: leaves::Unread::following(node.registry, node.things),
             reading: shadows::Reading::default(),
             writer: writer::Writer::default(),
             fleet_writes: Semaphore::new(fleet_update::FLEET_WRITES_MAX),
@@ -201,6 +205,10 @@ impl Feature for DeviceHealthFeature {
         self.supervisor.things.tell(device, Fact::Request { has_data });
     }
 
+    fn owns_topic(&self, topic: &str) -> Option<&'static str> {
+        (topic == ALARM_EVENTS).then_some(OF_ALARMS)
+    }
+
     fn link_part(&self) -> Option<Arc<dyn LinkPart>> {
         Some(self.supervisor.clone())
     }
@@ -253,6 +261,7 @@ impl Observe for Supervisor {
         meter.set_by("fleet.devices", "health", State::WORDS.iter().copied().zip(census.devices));
         meter.set("fleet.unsupervised", census.unsupervised);
         meter.set("fleet.parents_down", census.parents_down);
+        meter.set("fleet.site_gaps_total", health.short_gaps());
         meter.set(
             "fleet.values_left_out_total",
             health.left_out() + self.signs_left_out.load(Relaxed),

@@ -122,12 +122,13 @@ impl Supervisor {
         let watches = self.watches();
         for name in names {
             let health = &mut *self.health();
-            if self.registry.get(&format!("{WATCH}{name}")).is_some() {
+            // The row of a site is the limit of that site.
+            let is_site = self.leaves.get(name).is_some();
+            if !is_site && self.registry.get(&format!("{WATCH}{name}")).is_some() {
                 health.add(name, Source::Profile);
             }
-            if let Some(id) = health.named(name).map(|thing| thing.id) {
-                self.profile(health, id, &watches);
-            }
+            let ids = [health.named(name), health.named_node(name)].map(|it| Some(it?.id));
+            ids.into_iter().flatten().for_each(|id| self.profile(health, id, &watches));
             self.things.wake();
         }
     }
@@ -174,7 +175,9 @@ impl Supervisor {
             labels: self.row(LABELS, name).unwrap_or_default(),
             ..Profile::default()
         };
-        if thing.kind() == Kind::Device {
+        if thing.kind() == Kind::Node {
+            profile.silent_after_s = self.row(WATCH, name).flatten();
+        } else if thing.kind() == Kind::Device {
             if let Some(device) = self.devices.get(name) {
                 (profile.has_credential, profile.is_disabled) = (true, device.off);
                 profile.roles = device.roles.iter().map(ToString::to_string).collect();

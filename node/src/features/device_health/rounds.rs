@@ -183,7 +183,9 @@ impl Supervisor {
         let has_overview = self.has_overview(config);
         if rounds.has_overview.replace(has_overview) != Some(has_overview) {
             health.set_overview(has_overview);
+            self.unread_leaves.add_all(&self.leaves.all());
         }
+        self.read_leaves(health);
         let Signs { signs, is_deaf, left_out } = signs.unwrap_or_else(|| {
             self.signs_lost.fetch_add(1, Relaxed);
             warn!("the data thread has restarted, or SIGNS_BYTES_MAX is reached: each device gets a full limit to show up");

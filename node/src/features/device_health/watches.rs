@@ -59,6 +59,7 @@ pub(super) fn settings(config: &Config, watches: &Watches) -> Settings {
     let (keys, ms) = (&config.fleet, |seconds: u32| i64::from(seconds) * 1_000);
     Settings {
         lost_after_ms: ms(keys.lost_after_s),
+        site_alarm_after_ms: ms(keys.site_alarm_after()),
         steady_after_ms: ms(keys.steady_after_s),
         silent_after_ms_min: ms(keys.silent_after_s_min),
         stuck_after_ms: ms(keys.stuck_after_s),

@@ -69,6 +69,8 @@ impl Supervisor {
     pub(super) fn restore(&self) {
         let Some(store) = self.store.upgrade() else { return };
         let (mut health, mut skipped) = (self.health(), 0);
+        // Before the first round, which would take a leaf without devices for one that is gone.
+        super::leaves::set_hubs(&mut health, &self.leaves.all());
         let mut restore = |key: &[u8], row: &[u8]| skipped += u64::from(!health.restore(key, row));
         if let Err(why) = store.visit(Space::Meta, STATE_ROWS, &mut restore) {
             warn!("{why}; the health of devices is learned again");
@@ -148,6 +150,9 @@ impl Supervisor {
                 return false;
             }
         }
+        if !self.share_notices(&batch.notices).await {
+            return false;
+        }
         self.writer.events.fetch_add(batch.alarms.len() as u64, Relaxed);
         log(&batch.alarms);
         *self.writer.pending.lock() = None;
@@ -163,7 +168,7 @@ impl Supervisor {
 }
 
 fn event(alarm: &Alarm) -> Value {
-    json!({
+    let mut event = json!({
         "event": "device.health",
         "device": alarm.device,
         "title": alarm.title,
@@ -180,7 +185,11 @@ fn event(alarm: &Alarm) -> Value {
         "children": alarm.children,
         "clientid": alarm.client_id,
         "checks": alarm.checks,
-    })
+    });
+    if alarm.is_of_leaf {
+        event["leaf"] = alarm.device.as_str().into();
+    }
+    event
 }
 
 fn log(alarms: &[Alarm]) {

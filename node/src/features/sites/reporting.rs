@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use outpost_api::features::sites::{SiteItem, SiteReport};
 use outpost_membership::leaf::LEAF_PREFIX;
-use outpost_sites::{Drops, REPORT_ROWS, report};
+use outpost_sites::{ALARM_ROWS, Drops, REPORT_ROWS, report};
 use outpost_store::{Op, Space, Store as _};
 use tokio::time::sleep;
 
@@ -49,7 +49,7 @@ impl Sites {
         }
     }
 
-    /// A site that is added again under the same name must not show the report of the former one.
+    /// A site that is added again under the same name must not show the report or the alarm of the former one.
     pub(super) async fn remove_former_reports(&self) {
         let mut leaves = self.leaves.watch();
         loop {
@@ -58,10 +58,11 @@ impl Sites {
                     let leaf = table.row(&format!("{LEAF_PREFIX}{name}"));
                     leaf.is_some_and(|row| row.value().is_none())
                 };
-                let keys = table.scan(REPORT_ROWS, None).map(|(key, _)| key);
-                keys.filter(|key| is_removed(&key[REPORT_ROWS.len()..]))
-                    .map(str::to_owned)
-                    .collect()
+                let former = |prefix: &'static str| {
+                    let keys = table.scan(prefix, None).map(|(key, _)| key);
+                    keys.filter(|key| is_removed(&key[prefix.len()..])).map(str::to_owned).collect()
+                };
+                [REPORT_ROWS, ALARM_ROWS].map::<_, Vec<String>>(former).concat()
             });
             if !keys.is_empty() {
                 _ = self.registry.write(keys.into_iter().map(|key| (key, None)).collect()).await;

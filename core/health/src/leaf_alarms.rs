@@ -1,0 +1,198 @@
+//! The one alarm of each leaf: the site has been away, or has been failing, for longer than its limit.
+//!
+//! ```text
+//!  the link, the site's report ─▶ verdict ─ after the limit ─▶ event ─▶ Notice ─▶ registry ─▶ other members
+//! ```
+//! Each member that takes leaves judges each leaf. The hub raises an event first, and the standbys follow one after the other unless a
+//! [`Notice`] has told them of that event. So the alarm also comes when the hub is dead, or cannot store.
+
+use minicbor::{Decode, Encode};
+
+use crate::rows::encoded;
+use crate::table::OWN;
+use crate::{Cause, Health, Id, Kind, Ms, NEVER, Verdict};
+
+/// The time that each member leaves the member before it to raise an event, and to pass the notice on.
+const TURN_MS: Ms = 30_000;
+
+/// A site that returns renews its report within this time. Until then, a failure in the report may be over.
+const REPORT_MS: Ms = 20_000;
+
+/// The last event about a leaf, as the members share it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+struct Notice {
+    /// Counts the events, so that a member which returns with an old notice changes nothing.
+    #[n(0)]
+    number: u64,
+    #[n(1)]
+    verdict: Verdict,
+}
+
+const NO_NOTICE: Notice = Notice { number: 0, verdict: Verdict::OK };
+
+/// The state of a leaf beside its entry.
+#[derive(Debug)]
+pub(crate) struct Leaf {
+    /// The number of the last event, and whether this node has raised that event. The entry's row keeps both.
+    pub last_event: (u64, bool),
+    shared: Notice,
+    /// The cause by the site's last report.
+    failure: Option<String>,
+    /// `None` while the site works. A gap of the link does not end this time.
+    failing_since: Option<Ms>,
+    /// The last change of the verdict or of the notice.
+    news_at: Ms,
+    has_lost_link: bool,
+}
+
+impl Default for Leaf {
+    fn default() -> Self {
+        Self {
+            last_event: (0, true),
+            shared: NO_NOTICE,
+            failure: None,
+            failing_since: None,
+            news_at: NEVER,
+            has_lost_link: false,
+        }
+    }
+}
+
+impl Health {
+    /// Names the members that take leaves, in the same order on each member.
+    pub fn set_standbys(&mut self, standbys: Vec<String>) {
+        if self.standbys != standbys {
+            self.standbys = standbys;
+            self.leaves
+                .keys()
+                .copied()
+                .collect::<Vec<_>>()
+                .into_iter()
+                .for_each(|id| self.touch(id));
+        }
+    }
+
+    /// Takes what the members share about a leaf that has reported: the cause of a failure, and the last notice of [`crate::Batch`].
+    pub fn handle_leaf(&mut self, name: &str, failure: Option<String>, notice: Option<&[u8]>) {
+        let Some(id) = self.is_watched_leaf(name).then(|| self.add_site(name)).flatten() else {
+            return;
+        };
+        let notice: Option<Notice> = notice.and_then(|bytes| minicbor::decode(bytes).ok());
+        let (own, now) = (self.notice(id), self.now);
+        let leaf = self.leaves.entry(id).or_default();
+        (leaf.failure, leaf.shared) = (failure, notice.unwrap_or(NO_NOTICE));
+        if leaf.shared != own {
+            if let Some(notice) = notice.filter(|notice| notice.number >= own.number) {
+                (leaf.last_event, leaf.news_at) = ((notice.number, false), now);
+                self.at_mut(id).announced = notice.verdict;
+            }
+            self.mark_dirty(id);
+        }
+        self.touch(id);
+    }
+
+    /// Gaps in the links of this hub's leaves that have ended without an alarm, since the start.
+    pub fn short_gaps(&self) -> u64 {
+        self.short_gaps
+    }
+
+    pub(crate) fn is_watched_leaf(&self, name: &str) -> bool {
+        self.has_overview() && self.hub_of(name).is_some()
+    }
+
+    /// The cause, if the entry is a leaf that reports a failure.
+    pub(crate) fn leaf_failure(&self, id: Id) -> Option<&str> {
+        self.leaves.get(&id)?.failure.as_deref()
+    }
+
+    pub(crate) fn note_leaf_link(&mut self, id: Id, is_linked: bool) {
+        let (entry, me) = (self.at(id), &*self.at(OWN).name);
+        let is_silent = entry.announced.cause != Some(Cause::Lost);
+        let is_counted = is_linked && is_silent && self.hub_of(&entry.name) == Some(me);
+        if let Some(leaf) = self.leaves.get_mut(&id) {
+            let had_gap = std::mem::replace(&mut leaf.has_lost_link, !is_linked);
+            self.short_gaps += u64::from(had_gap && is_counted);
+        }
+    }
+
+    /// Follows each decision about an entry. `has_changed`: the verdict is new.
+    pub(crate) fn watch_leaf(&mut self, id: Id, has_changed: bool) {
+        let (entry, now) = (self.at(id), self.now);
+        if entry.kind != Kind::Node || self.hub_of(&entry.name).is_none() {
+            return;
+        }
+        let is_failing = entry.known.is_failure() || self.leaf_failure(id).is_some();
+        let leaf = self.leaves.entry(id).or_default();
+        leaf.failing_since = is_failing.then(|| leaf.failing_since.unwrap_or(now));
+        if has_changed {
+            leaf.news_at = now;
+        }
+        match self.event_due_at(id).filter(|_| self.at(id).verdict != self.at(id).announced) {
+            Some(at) if at <= now => self.mark_dirty(id),
+            Some(at) => self.wake_by(id, at),
+            None => {}
+        }
+    }
+
+    /// The verdict that this node's events must show for a leaf. Only the member that has raised an alarm repeats it.
+    pub(crate) fn leaf_to_announce(&self, id: Id) -> Option<Verdict> {
+        let (entry, (_, is_own)) = (self.at(id), self.leaves.get(&id)?.last_event);
+        if entry.sources == 0 {
+            return is_own.then_some(Verdict::OK);
+        }
+        let is_due = || self.event_due_at(id).is_some_and(|at| at <= self.now);
+        (if entry.verdict == entry.announced { is_own } else { is_due() }).then_some(entry.verdict)
+    }
+
+    /// This node has raised an event that is no repeat.
+    pub(crate) fn count_leaf_event(&mut self, id: Id) {
+        if let Some(Leaf { last_event, .. }) = self.leaves.get_mut(&id) {
+            *last_event = (last_event.0.saturating_add(1), true);
+        }
+    }
+
+    /// The name of a leaf with its notice, if the other members lack that notice.
+    pub(crate) fn unshared_notice(&self, id: Id) -> Option<(String, Vec<u8>)> {
+        let (entry, notice) = (self.at(id), self.notice(id));
+        let is_new = self.leaves.get(&id)?.shared != notice && entry.sources != 0;
+        is_new.then(|| (entry.name.to_string(), encoded(&notice)))
+    }
+
+    fn notice(&self, id: Id) -> Notice {
+        let number = self.leaves.get(&id).map_or(0, |leaf| leaf.last_event.0);
+        Notice { number, verdict: self.at(id).announced }
+    }
+
+    /// The time at which this node announces the present verdict. `None`: never, as things stand.
+    fn event_due_at(&self, id: Id) -> Option<Ms> {
+        let (entry, leaf) = (self.at(id), self.leaves.get(&id)?);
+        let limit_ms = match entry.profile.silent_after_s {
+            Some(0) => None,
+            Some(limit_s) => Some(Ms::from(limit_s) * 1_000),
+            None => Some(self.settings.site_alarm_after_ms),
+        };
+        let has_lasted_at = if entry.verdict.cause == Some(Cause::Lost) {
+            (entry.changed + limit_ms?).max(entry.hold_until.ms())
+        } else if !self.is_linked(&entry.name) || self.is_returning_site(id) {
+            return None;
+        } else if entry.verdict == Verdict::OK || self.is_deserted_site(id) {
+            entry.changed
+        } else if entry.verdict.is_failure() {
+            let has_returned = entry.announced.cause == Some(Cause::Lost);
+            let reported_at = entry.changed + if has_returned { REPORT_MS } else { 0 };
+            (leaf.failing_since? + limit_ms?).max(reported_at)
+        } else {
+            return None;
+        };
+        Some(has_lasted_at.max(leaf.news_at) + self.turn(&entry.name)? * TURN_MS)
+    }
+
+    /// 0 for the hub of the leaf, and 1, 2, … for the standbys.
+    fn turn(&self, leaf: &str) -> Option<Ms> {
+        let hub = self.hub_of(leaf)?;
+        let standbys = self.standbys.iter().map(String::as_str).filter(|name| *name != hub);
+        let turn =
+            std::iter::once(hub).chain(standbys).position(|name| *name == *self.at(OWN).name);
+        turn.map(|turn| turn as Ms)
+    }
+}

@@ -1,0 +1,68 @@
+//! The alarm of a site, as a subscriber in the cloud gets it.
+
+use outpost_node::config::Config;
+use serde_json::{Value, json};
+
+use super::{act, becomes};
+use crate::clusters::sites::reaches;
+use crate::support::api::run;
+use crate::support::client::{Client, Options};
+use crate::support::leaves::{Fleet, Station, Stopped};
+use crate::support::{http, until};
+
+const ALARM: &str = "$events/device_alarm";
+
+fn impatient(config: &mut Config) {
+    (config.fleet.lost_after_s, config.fleet.site_alarm_after_s) = (1, Some(2));
+}
+
+async fn on_call(at: &Station) -> Client {
+    let client = Client::connect(at.mqtt(), Options::v5("on-call").kept(3_600)).await;
+    client.subscribe(ALARM, 1).await;
+    client
+}
+
+/// Such as `site-7 down lost`.
+async fn next(client: &mut Client) -> String {
+    let event: Value = serde_json::from_str(&client.next().await.payload).expect("JSON");
+    let words = ["device", "state", "cause"].map(|key| event[key].as_str().unwrap_or_default());
+    words.join(" ").trim().to_owned()
+}
+
+#[e2e]
+async fn a_site_without_devices_raises_one_alarm_while_it_is_away_and_one_while_it_fails() {
+    let fleet = Fleet::start_with(impatient).await;
+    let mut other = fleet.member_config("cloud-2");
+    impatient(&mut other);
+    let (other, site) = (Stopped(other).start().await, fleet.leaf("site-7").await);
+    let mut on_call = on_call(&other).await;
+    fleet.has_standby(&site, &other).await;
+    becomes(other.http(), "site-7", "ok").await;
+    let forger = Client::connect(other.mqtt(), Options::v5("forger")).await;
+    let refusal = forger.try_publish(ALARM, "{}", 1).await.expect_err("it is the node's topic");
+    assert!(refusal.contains("NotAuthorized"), "{refusal}");
+
+    let mut site = site.stop().await;
+    assert_eq!(next(&mut on_call).await, "site-7 down lost");
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    site.0.listen.mqtt.bind = taken.local_addr().expect("bound");
+    let site = site.start().await;
+    assert_eq!(next(&mut on_call).await, "site-7 degraded failing");
+    let status = run(other.http(), "status").await.stdout;
+    assert!(status.contains("site-7: degraded (failing). Reports a problem: listener"), "{status}");
+    drop(taken);
+    assert_eq!(next(&mut on_call).await, "site-7 ok");
+
+    let limit = json!({ "names": ["site-7"], "silent_after_s": 600 });
+    assert_eq!(act(fleet.hub.http(), "watch", &limit).await.0, 200);
+    let site = site.stop().await;
+    assert_eq!(becomes(fleet.hub.http(), "site-7", "down lost").await["kind"], "node");
+    let _site = site.start().await;
+    until("the gap is counted", async || fleet.hub.figure("fleet", "site_gaps_total").await == 1)
+        .await;
+    reaches(fleet.hub.http(), "site-7", "ok").await;
+    let events = async |at: &Station| {
+        http::get(at.http(), "/api/v1/stats").await.1["fleet"]["events_total"].clone()
+    };
+    assert_eq!([events(&fleet.hub).await, events(&other).await], [3, 0]);
+}
