@@ -1,7 +1,7 @@
 // Alarms: the failures and recoveries of the whole fleet, and the webhooks that get them.
 
 import { stateLabel } from "../drawings/health.js";
-import { absent, get, optional, post, put, remove } from "../lib/api.js";
+import { absent, get, post, put, remove } from "../lib/api.js";
 import { ask } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { brief, counted, moment, number } from "../lib/format.js";
@@ -22,14 +22,12 @@ const path = (name, tail = "") => `notifications/${encodeURIComponent(name)}${ta
 
 export async function load() {
   // A build without sinks lacks the notifications.
-  const [alarms, stored, sinks, sites] = await Promise.all([
+  const [alarms, stored, sinks] = await Promise.all([
     get("alarms"),
     get("notifications").catch(absent),
     get("sinks").catch(absent),
-    get("sites", { limit: 1 }).catch(optional),
   ]);
-  const hasSites = sites?.sites?.length > 0;
-  return { ...alarms, notifications: stored?.notifications, sinks: sinks?.sinks ?? [], hasSites };
+  return { ...alarms, notifications: stored?.notifications, sinks: sinks?.sinks ?? [] };
 }
 
 export function render(data) {
@@ -60,7 +58,7 @@ function list(alarms, none) {
   return h("ol.events.alarms", {}, alarms.map(line));
 }
 
-function notificationCard({ notifications, sinks, hasSites }) {
+function notificationCard({ notifications, sinks }) {
   const sinkOf = ({ sink }) => sinks.find(({ name }) => name === sink);
   const line = (one) => {
     const { name, server, format } = one;
@@ -91,7 +89,6 @@ function notificationCard({ notifications, sinks, hasSites }) {
     notifications.length > 0
       ? h("ul.settings", {}, notifications.map(line))
       : ui.empty("No person gets these alarms yet. A notification posts each of them to a chat."),
-    hasSites && ui.hint("A site posts its alarms only to the notifications of its own console."),
   );
 }
 

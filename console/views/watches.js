@@ -33,15 +33,11 @@ const DISCOVERY = {
 const path = (name) => `watches/${encodeURIComponent(name)}`;
 
 export async function load() {
-  const [watches, clients, sites] = await Promise.all([
-    get("watches"),
-    loadClients().catch(optional),
-    get("sites", { limit: 1 }).catch(optional),
-  ]);
-  return { ...watches, clients, hasSites: sites?.sites?.length > 0 };
+  const [watches, clients] = await Promise.all([get("watches"), loadClients().catch(optional)]);
+  return { ...watches, clients };
 }
 
-export function render({ watches, discovery, described, clients, hasSites }) {
+export function render({ watches, discovery, described, clients }) {
   const hasPreset = (preset) => watches.some(({ watch }) => watch.preset === preset);
   const quick = Object.entries(PRESETS)
     .filter(([preset]) => !hasPreset(preset))
@@ -55,7 +51,6 @@ export function render({ watches, discovery, described, clients, hasSites }) {
         ? h("ul.settings", {}, watches.map(line))
         : ui.empty("A watch makes topics or clients devices, and gives them limits and checks."),
       hasRole("admin") && ui.row(quick),
-      hasSites && ui.hint("These watches do not apply at a site. Add those in the site's console."),
     ),
     ui.card(
       `Devices that describe themselves: ${number(described)}`,

@@ -19,7 +19,7 @@ pub mod renewal;
 pub mod roaming;
 pub mod setup;
 pub mod share_groups;
-mod site_care;
+pub mod site_care;
 mod site_devices;
 pub mod sites;
 pub mod views;

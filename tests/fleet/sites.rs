@@ -1,9 +1,10 @@
-//! The alarm of a site, as a subscriber in the cloud gets it.
+//! The alarms of a site and of its devices, as a subscriber in the cloud gets them.
 
 use outpost_node::config::Config;
 use serde_json::{Value, json};
 
 use super::{act, becomes};
+use crate::clusters::site_care::add_sections;
 use crate::clusters::sites::reaches;
 use crate::support::api::run;
 use crate::support::client::{Client, Options};
@@ -65,4 +66,40 @@ async fn a_site_without_devices_raises_one_alarm_while_it_is_away_and_one_while_
         http::get(at.http(), "/api/v1/stats").await.1["fleet"]["events_total"].clone()
     };
     assert_eq!([events(&fleet.hub).await, events(&other).await], [3, 0]);
+}
+
+#[e2e]
+async fn the_watches_of_the_cloud_check_the_devices_of_a_site_whatever_their_names() {
+    let of_file = "[[watch]]\ntopic = '+/{name}/data'\nchecks.pressure = 'reported.bar >= 1'";
+    let fleet = Fleet::start_with(|hub| add_sections(hub, of_file)).await;
+    let (site, api) = (fleet.leaf("site-7").await, fleet.hub.http());
+    let mut on_call = on_call(&fleet.hub).await;
+    let stored = json!({ "topic": "local/{name}", "checks": { "level": "reported.level < 90" } });
+    assert_eq!(http::ask(api, "PUT", "/api/v1/watches/tanks", &stored.to_string()).await.0, 200);
+    let has_watches = async |count: usize| {
+        let listed = async || http::get(site.http(), "/api/v1/watches").await.1;
+        until("the site has the watches", async || {
+            listed().await["watches"].as_array().map(Vec::len) == Some(count)
+        })
+        .await;
+    };
+    has_watches(2).await;
+
+    let radio = Client::connect(site.mqtt(), Options::v5("radio")).await;
+    radio.publish("site-7/site-7-pump/data", r#"{"bar":0.2}"#, 1).await;
+    assert_eq!(next(&mut on_call).await, "site-7-pump degraded check");
+    radio.publish("local/tank", r#"{"level":99}"#, 1).await;
+    assert_eq!(next(&mut on_call).await, "site-7:tank degraded check");
+    let page = becomes(api, "site-7:tank", "degraded check").await;
+    assert!(page["name"] == "site-7:tank" && page["readings"].to_string().contains("99"), "{page}");
+
+    let tank = json!({ "names": ["site-7:tank"] });
+    assert_eq!(act(api, "pause", &tank).await.0, 200);
+    becomes(site.http(), "tank", "paused paused").await;
+    assert_eq!(act(api, "resume", &tank).await.0, 200);
+    radio.publish("local/tank", r#"{"level":50}"#, 1).await;
+    assert_eq!(next(&mut on_call).await, "site-7:tank ok");
+    assert_eq!(http::ask(api, "DELETE", "/api/v1/watches/tanks", "").await.0, 200);
+    has_watches(1).await;
+    assert_eq!(fleet.hub.figure("cluster", "leaves_outside_share_total").await, 0);
 }

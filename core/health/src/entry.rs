@@ -82,6 +82,8 @@ pub(crate) const INTRODUCED: u32 = 1 << 25;
 pub(crate) const RESTORED: u32 = 1 << 26;
 /// Another node reports it as unknown, and had reported a failure before.
 pub(crate) const WAS_FAILING: u32 = 1 << 27;
+/// Has failed at this node. A leaf then reports it to the hub even if it is outside the share.
+pub(crate) const HAS_FAILED: u32 = 1 << 28;
 /// The flags that a row keeps in a field that earlier releases skip.
 pub(crate) const YOUNGER_FLAGS: u32 = ONLINE
     | OFFLINE
@@ -92,7 +94,8 @@ pub(crate) const YOUNGER_FLAGS: u32 = ONLINE
     | UNREADABLE
     | MIGRATED
     | RESTORED
-    | WAS_FAILING;
+    | WAS_FAILING
+    | HAS_FAILED;
 
 #[derive(Debug)]
 pub(crate) struct Entry {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::entry::{
-    AWAITED, EXPECTED, FOLDED, HIDES, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD, RESTORED, STEADY,
-    UNSUPERVISED,
+    AWAITED, EXPECTED, FOLDED, HAS_FAILED, HIDES, NO_KEEP_ALIVE, OFFLINE, ONLINE, OWN_WORD,
+    RESTORED, STEADY, UNSUPERVISED,
 };
 use crate::table::{NONE, OWN, TICK_MS};
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict, Wire};
@@ -256,6 +256,9 @@ impl Health {
         let has_news = std::mem::replace(&mut entry.known, known) != known;
         if has_news {
             entry.known_since = Second::of(now);
+        }
+        if entry.is_own() && verdict.is_failure() {
+            entry.set(HAS_FAILED, true);
         }
         let was = std::mem::replace(&mut entry.verdict, verdict);
         if was != verdict {

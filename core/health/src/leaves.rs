@@ -1,9 +1,12 @@
-//! Health between a leaf and its hub. A leaf reports the things of its share, and does nothing else.
+//! Health between a leaf and its hub. The hub takes only the names of the leaf's share.
+//!
+//! Many sites have a device `plc`. So a device outside the share is `site-7:plc` at the hub, and is reported from its first failure on.
 
+use crate::entry::HAS_FAILED;
 use crate::mirror::{FRAME_REPORTS, Frame};
 use crate::rows::encoded;
 use crate::table::OWN;
-use crate::{FrameError, Health, Kind};
+use crate::{FrameError, Health, Id, Kind};
 
 /// Devices of one leaf whose health its hub keeps (`outpost_fleet_refused_total`). Higher: one leaf can use more of the
 /// hub's `fleet.watched_max`.
@@ -17,14 +20,56 @@ pub struct LeafShare<'a> {
 }
 
 impl Health {
-    /// At a leaf: the next frame for the hub. Devices outside the share stay local.
+    /// At a leaf: the next frame for the hub.
     pub fn poll_frame_for_hub(&mut self, hub: &str, share: LeafShare<'_>) -> Option<Vec<u8>> {
         loop {
             let mut frame = self.next_frame(hub)?;
+            self.rename_for_hub(&mut frame, share);
             if share.confine(&mut frame).is_some() {
                 return Some(encoded(&frame));
             }
         }
+    }
+
+    /// At a leaf: the name under which the hub knows a device, a bus or a gateway.
+    pub fn name_at_hub(&self, name: &str, kind: Kind, share: LeafShare<'_>) -> String {
+        let mut name = name.to_owned();
+        if !share.has(&name, kind) {
+            // The hardware device `lamp` has the name `site-7:lamp` already.
+            name.insert_str(0, &self.own_prefix());
+            while self.find(&name).is_some() {
+                name.insert_str(0, &self.own_prefix());
+            }
+        }
+        name
+    }
+
+    /// Like [`Health::find`], for a name that may come from [`Health::name_at_hub`].
+    pub(crate) fn find_for_hub(&self, name: &str) -> Option<Id> {
+        self.find(name).or_else(|| {
+            let prefix = self.own_prefix();
+            let shorter = std::iter::successors(Some(name), |name| name.strip_prefix(&prefix));
+            shorter.filter_map(|name| self.find(name)).find(|id| self.at(*id).is(HAS_FAILED))
+        })
+    }
+
+    /// The start of the names that the default share gives to this node.
+    fn own_prefix(&self) -> String {
+        format!("{}:", self.at(OWN).name.replace('.', "_"))
+    }
+
+    fn rename_for_hub(&self, frame: &mut Frame, share: LeafShare<'_>) {
+        let Frame::Reports { reports, withdrawn, .. } = frame else { return };
+        let rename = |name: &mut String, kind| {
+            if kind != Kind::Node && self.find(name).is_some_and(|id| self.at(id).is(HAS_FAILED)) {
+                *name = self.name_at_hub(name, kind, share);
+            }
+        };
+        for report in reports {
+            rename(&mut report.name, report.kind);
+            report.parent.iter_mut().for_each(|(name, kind)| rename(name, *kind));
+        }
+        withdrawn.iter_mut().for_each(|name| *name = self.name_at_hub(name, Kind::Bus, share));
     }
 
     /// At a hub: takes the part of a frame that lies within the share. Returns whether the frame had more.

@@ -488,7 +488,7 @@ impl Health {
     }
 
     fn handle_moved(&mut self, name: &str, age_ms: Option<u64>) {
-        let Some(id) = self.find(name).filter(|id| self.at(*id).is_own()) else { return };
+        let Some(id) = self.find_for_hub(name).filter(|id| self.at(*id).is_own()) else { return };
         let entry = self.at(id);
         if age_ms.is_none() {
             self.forget(id);

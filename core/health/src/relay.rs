@@ -14,7 +14,7 @@ use minicbor::{Decode, Encode};
 use crate::mirror::{Cursor, FRAME_REPORTS, Frame, Report, WITHDRAWN_KEPT};
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
-use crate::{Cause, Health, Id, Kind, Ms};
+use crate::{Cause, Health, Kind, Ms};
 
 /// News of one leaf in [`Frame::Leaves`].
 #[derive(Debug, Clone, Encode, Decode)]

@@ -36,7 +36,7 @@ impl Health {
 
     /// The device of this name, or else the node.
     pub fn named(&self, name: &str) -> Option<Thing<'_>> {
-        self.find(name).and_then(|id| self.thing(id)).or_else(|| self.named_node(name))
+        self.find_for_hub(name).and_then(|id| self.thing(id)).or_else(|| self.named_node(name))
     }
 
     pub fn named_node(&self, name: &str) -> Option<Thing<'_>> {

@@ -3,6 +3,7 @@
 //! | key | goes down |
 //! |---|---|
 //! | `site/rule/NAME`, `site/push/SELECTOR`, `firmware/release/ID` | if it is addressed to the site |
+//! | `site/watches/MEMBER` | always |
 //! | `modules/…`, `firmware/ticket/…` | if an addressed rule or release needs the row |
 
 use outpost_registry::{Down, Row, Site, Table, Up};
@@ -18,8 +19,11 @@ pub const PUSH_ROWS: &str = "site/push/";
 pub const REPORT_ROWS: &str = "site/report/";
 /// Followed by a site's name. The value is the last event about that site, and stays among the members.
 pub const ALARM_ROWS: &str = "site/alarm/";
+/// Followed by the name of a member that takes leaves. The value lists the watches of that member.
+pub const WATCH_ROWS: &str = "site/watches/";
 
-pub const DOWN: [Down; 5] = [
+pub const DOWN: [Down; 6] = [
+    Down::all(WATCH_ROWS),
     down(RULE_ROWS),
     down(PUSH_ROWS),
     down("firmware/release/"),

@@ -1,5 +1,7 @@
 //! A hub and a leaf.
 
+use std::collections::BTreeSet;
+
 use outpost_health::{LEAF_DEVICES_MAX, LeafShare};
 
 use crate::node::{NONE, Node};
@@ -166,4 +168,35 @@ fn a_leaf_that_outlives_its_hub_causes_no_alarm_about_itself() {
     assert_eq!(office.verdict("cloud"), "down lost");
     office.health.handle_link("mill", false);
     assert!(office.events_in(301).contains(&"mill down lost".to_owned()));
+}
+
+#[test]
+fn a_device_outside_the_share_shows_under_the_name_of_its_site_from_its_first_failure_on() {
+    let share = LeafShare { leaf: "mill", has_thing: &|name| name.starts_with("mill:") };
+    let (mut hub, mut leaf) = linked();
+    ["plc", "kettle", "lamp", "mill:lamp"].iter().for_each(|name| leaf.connect(name));
+    leaf.wait(601);
+    ["plc", "lamp"].iter().for_each(|name| leaf.close(name, outpost_health::Ending::Broken));
+    leaf.wait(70);
+    assert!(!exchange(&mut hub, &mut leaf, Some(share), share));
+    let listed = |hub: &Node| -> Vec<String> {
+        let names =
+            hub.health.things().map(outpost_health::Thing::name).filter(|name| name.contains(':'));
+        names
+            .map(|name| format!("{name} {}", hub.verdict(name)))
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect()
+    };
+    assert_eq!(listed(&hub), ["mill:lamp ok", "mill:mill:lamp down lost", "mill:plc down lost"]);
+
+    leaf.connect("plc");
+    leaf.restart(1);
+    link(&mut hub, &mut leaf, true);
+    exchange(&mut hub, &mut leaf, Some(share), share);
+    let id = hub.health.find("mill:mill:lamp").unwrap();
+    hub.health.forget(id);
+    exchange(&mut hub, &mut leaf, Some(share), share);
+    assert_eq!(listed(&hub), ["mill:lamp ok", "mill:plc ok"]);
+    assert!(leaf.health.find("lamp").is_none() && leaf.health.find("mill:lamp").is_some());
 }

@@ -14,6 +14,7 @@ use outpost_membership::leaf::placement::{
 };
 use outpost_model::NodeId;
 use outpost_registry::Table;
+use outpost_sites::WATCH_ROWS;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -201,7 +202,7 @@ impl LeafAdmin {
         if value == stored { Vec::new() } else { vec![(key, value)] }
     }
 
-    /// A hub that drains moves its own leaves. The first open member moves those of a forgotten hub, and removes its row.
+    /// A hub that drains moves its own leaves. The first open member moves those of a forgotten hub, and removes its rows.
     fn moves(&self, view: &View) -> Vec<Change> {
         let me = &view.me;
         let is_forgotten = |name: &str| view.forgotten.contains(&NodeId::from_name(name));
@@ -228,7 +229,10 @@ impl LeafAdmin {
             }
         }
         let gone = view.others.iter().filter(|one| is_first && is_forgotten(&one.name));
-        changes.extend(gone.map(|one| (format!("{HUB_PREFIX}{}", one.name), None)));
+        let rows = |one: &Candidate| {
+            [HUB_PREFIX, WATCH_ROWS].map(|it| (format!("{it}{}", one.name), None))
+        };
+        changes.extend(gone.flat_map(rows));
         changes
     }
 

@@ -48,13 +48,18 @@ impl Supervisor {
             serde_json::from_value::<Option<ThingDetail>>(answer).ok()?
         });
         match (theirs.max_by_key(|theirs| theirs.last_seen_ms), own) {
-            (Some(theirs), Some(own)) => Some(ThingDetail { credential: own.credential, ..theirs }),
+            (Some(mut theirs), Some(own)) => {
+                // A leaf may know the device under a shorter name.
+                (theirs.thing.name, theirs.credential) = (own.thing.name, own.credential);
+                Some(theirs)
+            }
             (theirs, own) => theirs.or(own),
         }
     }
 
     pub(super) async fn own_detail(&self, name: &str) -> Option<ThingDetail> {
         let (mut detail, kind) = self.judged(name)?;
+        let name = &detail.thing.name.clone();
         detail.events = self.events(name, kind);
         if kind == Kind::Device {
             detail.credential = self.credential(name);

@@ -151,7 +151,10 @@ impl Responder for Supervisor {
                     json!(detail.filter(|detail| detail.thing.node.as_ref() == Some(&self.name)))
                 }
                 Ok(Question::Events(names)) => {
-                    let events = |name: &String| self.failures(name, Kind::Device);
+                    let events = |name: &String| {
+                        let own = self.health().named(name).map(|thing| thing.name().to_owned());
+                        self.failures(own.as_ref().unwrap_or(name), Kind::Device)
+                    };
                     json!(names.iter().take(ALARMS_LISTED_MAX).map(events).collect::<Vec<_>>())
                 }
                 Ok(Question::Writes(asked)) => json!(self.sites_have(asked).await),

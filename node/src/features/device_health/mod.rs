@@ -10,6 +10,7 @@
 
 mod acts;
 mod alarms;
+mod cloud_watches;
 mod deltas;
 mod descriptions;
 mod detail;
@@ -114,7 +115,8 @@ impl Configured for DeviceHealthFeature {
 impl DeviceHealthFeature {
     pub fn new(node: &Context<'_>) -> Self {
         let name = node.config.node.name.clone();
-        let watches = Watches::new(node.config, stored_watches::all(node.registry));
+        let watches =
+            Watches::new(node.config, stored_watches::in_force(node.registry, node.leaves));
         let settings = watches::settings(node.config, &watches);
         let supervisor = Arc::new(Supervisor {
             health: Mutex::new(Health::new(&name, settings, random::random_u64(), clock::now())),
@@ -185,6 +187,7 @@ impl Feature for DeviceHealthFeature {
                     supervisor.write_batches(),
                     supervisor.follow_leaves(),
                     supervisor.follow_retained(),
+                    supervisor.send_watches_down(),
                 );
             }
         })]

@@ -13,8 +13,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 use super::Supervisor;
+use super::links::with_share;
 use super::watches::{Occasion, Selector, Watches};
 use crate::auth::devices::DEVICES_PAGE_MAX;
+use crate::leaves::Leaf;
 use crate::registry::Registry;
 
 /// The start of the registry's keys below. A name follows each of them, and the values are JSON.
@@ -122,9 +124,10 @@ impl Supervisor {
         let watches = self.watches();
         for name in names {
             let health = &mut *self.health();
-            // The row of a site is the limit of that site.
-            let is_site = self.leaves.get(name).is_some();
-            if !is_site && self.registry.get(&format!("{WATCH}{name}")).is_some() {
+            // The name may be that of a site, or the hub's name for a device of this leaf.
+            let is_other = self.leaves.get(name).is_some()
+                || health.named(name).is_some_and(|thing| thing.name() != name);
+            if !is_other && self.registry.get(&format!("{WATCH}{name}")).is_some() {
                 health.add(name, Source::Profile);
             }
             let ids = [health.named(name), health.named_node(name)].map(|it| Some(it?.id));
@@ -169,10 +172,16 @@ impl Supervisor {
             return;
         };
         let name = thing.name();
-        let pause = self.row(PAUSE, name).map(|(until_ms, reason)| Pause { until_ms, reason });
+        let at_hub =
+            |own: Arc<Leaf>| with_share(&own, |it| health.name_at_hub(name, thing.kind(), it));
+        let at_hub = self.leaves.own().map(at_hub).filter(|at_hub| at_hub != name);
+        let names = || std::iter::once(name).chain(at_hub.as_deref());
+        let pause = names()
+            .find_map(|name| self.row(PAUSE, name))
+            .map(|(until_ms, reason)| Pause { until_ms, reason });
         let mut profile = Profile {
             pause,
-            labels: self.row(LABELS, name).unwrap_or_default(),
+            labels: names().find_map(|name| self.row(LABELS, name)).unwrap_or_default(),
             ..Profile::default()
         };
         if thing.kind() == Kind::Node {
@@ -182,7 +191,7 @@ impl Supervisor {
                 (profile.has_credential, profile.is_disabled) = (true, device.off);
                 profile.roles = device.roles.iter().map(ToString::to_string).collect();
             }
-            let own: Option<Option<u32>> = self.row(WATCH, name);
+            let own: Option<Option<u32>> = names().find_map(|name| self.row(WATCH, name));
             (profile.is_watched, profile.silent_after_s) = (own.is_some(), own.flatten());
             for (at, watch) in watches.all.iter().enumerate() {
                 if !watch.applies(thing, &profile.roles) {

@@ -13,6 +13,7 @@ use outpost_flow::log_limit::LimitNotices;
 use outpost_health::{Ending, Health, Id, Kind, Opened, Protocol, Source};
 use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_model::NodeId;
+use outpost_sites::WATCH_ROWS;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -46,8 +47,8 @@ pub(super) struct Rounds {
     left_out: u64,
     hushed: u64,
     descriptions_refused: u64,
-    /// The version of the stored watches that are in force.
-    stored: Option<u64>,
+    /// The versions of the stored watches and of the cloud's watches that are in force.
+    stored: Option<[u64; 2]>,
     notices: LimitNotices,
 }
 
@@ -90,6 +91,7 @@ impl Supervisor {
         let mut rounds =
             Rounds { save_ms: clock::now().mono_ms + SAVE_EVERY_MS, ..Rounds::default() };
         let mut stored = self.registry.watch(stored_watches::ROWS);
+        let mut of_cloud = self.registry.watch(WATCH_ROWS);
         let mut hubs = self.registry.watch(HUB_PREFIX);
         self.catch_up_profiles().await;
         loop {
@@ -100,6 +102,7 @@ impl Supervisor {
                 () = self.things.woken() => {}
                 Ok(()) = live.changed() => {}
                 Ok(()) = stored.changed() => {}
+                Ok(()) = of_cloud.changed() => {}
                 Ok(()) = hubs.changed() => {}
                 () = sleep(Duration::from_millis(due_ms.saturating_sub(clock::now().mono_ms))) => {}
             }
@@ -113,9 +116,10 @@ impl Supervisor {
             .config
             .replace(Arc::clone(&config))
             .is_none_or(|old| !Arc::ptr_eq(&old, &config));
-        let version = *self.registry.watch(stored_watches::ROWS).borrow();
+        let version =
+            [stored_watches::ROWS, WATCH_ROWS].map(|it| *self.registry.watch(it).borrow());
         let is_new = rounds.stored.replace(version) != Some(version) || is_new;
-        let stored = is_new.then(|| stored_watches::all(&self.registry));
+        let stored = is_new.then(|| stored_watches::in_force(&self.registry, &self.leaves));
         let stored = stored.filter(|stored| !self.watches().is_of(&config, stored));
         let has_other_watches = stored.is_some();
         if let Some(stored) = stored {

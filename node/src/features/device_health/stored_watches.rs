@@ -2,14 +2,14 @@
 
 use outpost_api::features::devices::Removal;
 use outpost_api::features::things::{WatchDefinition, WatchEntry, Watches as WatchList};
-use outpost_health::Thing;
 use outpost_security::identity::is_node_name;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Supervisor;
 use super::watches::Watch;
 use crate::config::sections::fleet;
 use crate::http::error::ApiError;
+use crate::leaves::Leaves;
 use crate::registry::Registry;
 
 /// Stored watches of a cluster. The API refuses more. Higher: each watched message is compared with each watch.
@@ -29,23 +29,29 @@ pub(super) fn all(registry: &Registry) -> Vec<(String, fleet::Watch)> {
     .collect()
 }
 
+/// The stored watches, and at a leaf also those of the cloud.
+pub(super) fn in_force(registry: &Registry, leaves: &Leaves) -> Vec<(String, fleet::Watch)> {
+    let of_cloud = leaves.is_leaf().then(|| super::cloud_watches::all(registry));
+    [all(registry), of_cloud.unwrap_or_default()].concat()
+}
+
+/// Without the keys that are not set, so that a release which lacks them reads the watch.
+pub(super) fn encoded(keys: &fleet::Watch) -> Value {
+    let mut row = json!(keys);
+    row.as_object_mut().into_iter().for_each(|row| row.retain(|_, value| !value.is_null()));
+    row
+}
+
 impl Supervisor {
     pub(super) async fn list_watches(&self) -> WatchList {
         self.catch_up_profiles().await;
         let (watches, health) = (self.watches(), self.health());
-        // A leaf judges its devices by its own watches.
-        let is_at_leaf = |thing: Thing<'_>| {
-            thing.is_remote()
-                && thing.node().is_some_and(|node| self.leaves.get(node.name()).is_some())
-        };
         let entry = |watch: &Watch| WatchEntry {
             name: watch.name.clone(),
             watch: serde_json::from_value(json!(watch.keys)).unwrap_or_default(),
             devices: health
                 .things()
-                .filter(|thing| {
-                    watch.applies(*thing, &thing.profile().roles) && !is_at_leaf(*thing)
-                })
+                .filter(|thing| watch.applies(*thing, &thing.profile().roles))
                 .count() as u64,
         };
         WatchList {
@@ -81,10 +87,7 @@ impl Supervisor {
                 ),
             ));
         }
-        // Without the keys that are not set, so that a release which lacks them reads the row.
-        let mut row = json!(keys);
-        row.as_object_mut().into_iter().for_each(|row| row.retain(|_, value| !value.is_null()));
-        self.store_watch(name, Some(row.to_string())).await?;
+        self.store_watch(name, Some(encoded(&keys).to_string())).await?;
         Ok(self.list_watches().await)
     }
 

@@ -85,7 +85,11 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
 impl Watches {
     /// `stored` has the watches of the registry with their names.
     pub fn new(config: &Config, stored: Vec<(String, fleet::Watch)>) -> Self {
-        let named = stored.iter().map(|(name, keys)| (Some(name.clone()), keys));
+        // The cloud may have pushed a watch that it has itself too.
+        let further = stored
+            .iter()
+            .filter(|(name, keys)| !(name.starts_with('@') && config.watch.contains(keys)));
+        let named = further.map(|(name, keys)| (Some(name.clone()), keys));
         let all = config.watch.iter().map(|keys| (None, keys)).chain(named);
         let mut all: Vec<Watch> =
             all.filter_map(|(name, keys)| Watch::new(name, keys).ok()).collect();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use outpost_discovery::{DESCRIPTION_ROWS, Listener};
-use outpost_health::{Alarm, Batch, Cause, Health, STATE_ROWS};
+use outpost_health::{Alarm, Batch, Cause, Health, Kind, STATE_ROWS};
 use outpost_store::{Space, Store};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::Supervisor;
+use super::links::with_share;
 use super::rounds::Rounds;
 use crate::system::random;
 
@@ -138,12 +139,9 @@ impl Supervisor {
             let mut rows = batch.rows.clone();
             rows.push((LAST_BATCH.to_vec(), Some(number.to_be_bytes().to_vec())));
             let events: Vec<_> = batch.alarms.iter().map(event).collect();
-            // A hub of an earlier release would take an event for a message outside the share.
-            let tells_hub = self.leaves.own().is_some_and(|own| self.is_hub(&own.hub));
+            let for_hub = self.events_for_hub(&batch.alarms);
             let write = move |shard: &mut outpost_actors::shard::Shard, now| {
-                if tells_hub {
-                    shard.send_health_to_hub(&events, now);
-                }
+                shard.send_health_to_hub(&for_hub, now);
                 shard.write_health(rows, events, now);
             };
             if self.shard.with_durable(write).await.is_err() {
@@ -157,6 +155,20 @@ impl Supervisor {
         log(&batch.alarms);
         *self.writer.pending.lock() = None;
         true
+    }
+
+    /// At a leaf: the events under the names that the hub knows. The hub raises the events about the leaf itself.
+    fn events_for_hub(&self, alarms: &[Alarm]) -> Vec<Value> {
+        // A hub of an earlier release would take an event for a message outside the share.
+        let Some(own) = self.leaves.own().filter(|own| self.is_hub(&own.hub)) else {
+            return Vec::new();
+        };
+        let health = self.health();
+        let renamed = |alarm: &Alarm| {
+            let device = with_share(&own, |it| health.name_at_hub(&alarm.device, alarm.kind, it));
+            event(&Alarm { device, ..alarm.clone() })
+        };
+        alarms.iter().filter(|alarm| alarm.kind != Kind::Node).map(renamed).collect()
     }
 
     /// Whether a batch has become durable, although the shard has ended before its answer. `None`: not known yet.
