@@ -43,6 +43,17 @@ pub enum DropReason {
     Gateway,
 }
 
+/// What a drop means for the operator. A new reason does not compile until it has one of these kinds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DropKind {
+    /// A client or an operator has asked for the drop, for example with an expiry.
+    Asked,
+    /// The receiver had no claim to the message, for example at QoS 0.
+    Permitted,
+    /// The publisher may have got an acknowledgement, and a receiver with a claim has not got the message.
+    Loss,
+}
+
 impl DropReason {
     /// All reasons, in the order of the counters.
     pub const ALL: [Self; 20] = [
@@ -67,6 +78,31 @@ impl DropReason {
         Self::OutboxFull,
         Self::Gateway,
     ];
+
+    pub fn kind(self) -> DropKind {
+        match self {
+            Self::Expired
+            | Self::SessionEnded
+            | Self::Offline
+            | Self::Denied
+            | Self::Looped
+            | Self::Drained => DropKind::Asked,
+            Self::SlowClient
+            | Self::SlowPeer
+            | Self::SlowDevice
+            | Self::Memory
+            | Self::Revoked
+            | Self::Gateway => DropKind::Permitted,
+            Self::Refused
+            | Self::TooLarge
+            | Self::Quarantined
+            | Self::Crashed
+            | Self::Damaged
+            | Self::WillRefused
+            | Self::QueueFull
+            | Self::OutboxFull => DropKind::Loss,
+        }
+    }
 
     /// The value of the metric's `reason` label.
     pub fn name(self) -> &'static str {

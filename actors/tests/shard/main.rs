@@ -16,6 +16,7 @@ mod clean_starts;
 mod clients;
 mod disk_outage;
 mod driver;
+mod effects;
 mod expiry_and_dup;
 mod fast_path;
 mod feeds;

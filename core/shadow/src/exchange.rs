@@ -314,7 +314,11 @@ impl Hub {
         }
         // Nothing fails from here on.
         self.clock = clock;
+        let writes_before = self.stats.merged;
         let full = self.install_merged(peer, merged, range.is_none(), &mut missing, now);
+        if self.stats.merged == writes_before {
+            items.iter().for_each(|(key, _)| self.idle_exchanges.arrive(key, now.mono_ms));
+        }
         self.ask_for(peer, &missing);
         if range.is_none() {
             items.iter().for_each(|(key, item)| self.answer_registers(peer, key, item));
@@ -448,6 +452,9 @@ impl Hub {
             Some(previous) => previous,
             None => &Shadow::default(),
         };
+        if self.idle_exchanges.follows(key) && !shadow.shows_same_writes(before) {
+            self.idle_exchanges.write(key);
+        }
         if before.known().digest == shadow.known().digest || shadow.shows_same_writes(before) {
             return self.announce_ended_override(key, before, shadow, now);
         }

@@ -23,6 +23,7 @@ use crate::first_sync::{FirstSync, ROW_FIRST_SYNC};
 use crate::foreign::Foreign;
 use crate::history::History;
 use crate::home::Home;
+use crate::idle_exchange::IdleExchanges;
 use crate::key::ShadowKey;
 use crate::leave::Leaving;
 use crate::lost_home::LostHomes;
@@ -239,6 +240,7 @@ pub struct Hub {
     /// No search for the oldest deleted shadows begins before this time.
     pub(crate) next_forgetting_ms: u64,
     pub(crate) stats: HubStats,
+    pub(crate) idle_exchanges: IdleExchanges,
     pub(crate) history: History,
     dirty: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     pub(crate) then: Vec<Output>,
@@ -295,6 +297,7 @@ impl Hub {
             sweep_at_ms: None,
             next_forgetting_ms: 0,
             stats: HubStats::default(),
+            idle_exchanges: IdleExchanges::default(),
             history: History::default(),
             dirty: BTreeMap::new(),
             then: Vec::new(),
@@ -462,6 +465,11 @@ impl Hub {
             is_in_first_sync: self.is_in_first_sync(),
             ..self.stats
         }
+    }
+
+    /// The shadows that peers keep sending although nobody writes to them.
+    pub fn endless_exchanges(&self, now: Now) -> Vec<ShadowKey> {
+        self.idle_exchanges.endless(now.mono_ms)
     }
 
     pub(crate) fn slot(&self) -> u8 {

@@ -47,6 +47,7 @@ mod foreign;
 mod forward;
 mod history;
 mod home;
+mod idle_exchange;
 mod item;
 mod leave;
 mod leaves;

@@ -332,6 +332,7 @@ impl Hub {
     fn written(&mut self, key: &ShadowKey, mut shadow: Shadow, standing: Standing) {
         let partitioned = matches!(standing, Standing::Partitioned);
         self.stats.accepted += 1;
+        self.idle_exchanges.write(key);
         let before = self.shadows.get(key).unwrap_or_default();
         shadow.note_replaced(&before);
         self.stats.epochs +=

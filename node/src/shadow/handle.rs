@@ -91,6 +91,8 @@ pub enum ShadowCommand {
     Move { key: ShadowKey, gone: bool, reply: oneshot::Sender<Option<Home>> },
     /// From HTTP: the hub's figures.
     Stats(oneshot::Sender<HubStats>),
+    /// The shadows that peers keep sending although nobody writes to them.
+    EndlessExchanges(oneshot::Sender<Vec<ShadowKey>>),
     /// From the node itself: the hub's time, milliseconds since 1970.
     Time(oneshot::Sender<u64>),
     /// From HTTP: the peers whose frames are ignored.

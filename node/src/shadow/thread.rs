@@ -250,6 +250,9 @@ impl HubThread {
                 }
                 let _ = reply.send(hub.home(&key));
             }
+            ShadowCommand::EndlessExchanges(reply) => {
+                let _ = reply.send(hub.endless_exchanges(now));
+            }
             ShadowCommand::Stats(reply) => {
                 let _ = reply.send(hub.stats());
             }

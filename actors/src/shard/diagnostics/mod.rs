@@ -3,6 +3,7 @@
 pub(crate) mod actor_groups;
 pub(crate) mod clients;
 pub(super) mod connection_watch;
+pub(crate) mod effects;
 mod figures;
 pub(crate) mod incident;
 pub(crate) mod interest;
@@ -45,6 +46,7 @@ pub(crate) struct Diagnostics {
     shed: Steps,
     sys: Sys,
     refusals: Refusals,
+    effects: effects::EffectWatch,
     ended_logins: logins::EndedLogins,
     incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
     traces: Traces,
@@ -61,6 +63,7 @@ impl Diagnostics {
             shed: Steps::default(),
             sys: Sys::new(now_ms, sys_interval_ms),
             refusals: Refusals::default(),
+            effects: effects::EffectWatch::default(),
             ended_logins: logins::EndedLogins::default(),
             incident_lines: BTreeMap::new(),
             traces: Traces::default(),

@@ -351,6 +351,7 @@ impl Refusing<'_> {
         reason: ReasonCode,
     ) {
         self.span_refused(Some(session), publish, reason);
+        self.notes().count_refused_publish(session);
         let topic = &*publish.topic;
         let subject = (self.sessions.client_id_of(session), topic);
         let detail = self.refusal_detail(session, Action::Publish, topic, reason);

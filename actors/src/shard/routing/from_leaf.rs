@@ -127,6 +127,7 @@ impl Shard {
         }
         if let Some(what) = self.peers.outside_share(leaf, sent, target, &self.config) {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
+            self.notes().count_refused_event(leaf, numbered);
             return self.peers.note_outside(
                 leaf,
                 format!("{what} on {:?}", cut(&sent.topic)),

@@ -208,6 +208,11 @@ impl Peer {
         self.tail.is_some()
     }
 
+    /// The number of the first message that waits in the outbox.
+    pub(crate) fn first_waiting(&self) -> Option<u64> {
+        self.outbox.iter().find(|owed| owed.is_waiting_message()).map(|owed| owed.seq)
+    }
+
     /// The number of the last event in the outbox.
     pub(crate) fn last_owed(&self) -> Option<u64> {
         self.tail.as_ref().map(|tail| tail.head.last).or(self.outbox.back().map(|owed| owed.seq))

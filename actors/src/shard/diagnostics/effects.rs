@@ -1,0 +1,164 @@
+//! Effects that show a fault whatever its cause: queues that stand still, and senders of whose messages most are refused.
+
+use std::collections::BTreeMap;
+
+use bytestring::ByteString;
+use outpost_flow::outcomes::{Outcomes, Sent};
+use outpost_flow::standstill::Standstills;
+use outpost_model::{NodeId, Now};
+
+use crate::shard::diagnostics::refusals::cut;
+use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Connections, Notes, Peers, Sessions, Shard};
+
+/// Senders with recent refusals whose outcomes are kept. A further sender replaces one of them. Lower: a storm of refusals hides
+/// more of its senders; higher: memory.
+const SENDERS_MAX: usize = 1_024;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Effects {
+    pub standing: Vec<StandingQueue>,
+    pub refused: Vec<RefusedSender>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StandingQueue {
+    /// A client id, or the name of a node.
+    pub receiver: String,
+    pub is_node: bool,
+    pub messages: u64,
+    /// The time since a message has last left the queue.
+    pub for_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RefusedSender {
+    /// A client id, or the name of a leaf.
+    pub sender: String,
+    pub is_node: bool,
+    /// So many of the sender's `last` messages were refused.
+    pub refused: u32,
+    pub last: u32,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct EffectWatch {
+    queues: Standstills<Queue>,
+    senders: BTreeMap<Sender, Outcomes>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Queue {
+    Outbox(NodeId),
+    /// The index of the session, and its number, which is never reused.
+    Session(u32, u64),
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Sender {
+    Client(ByteString),
+    Leaf(NodeId),
+}
+
+impl Shard {
+    /// The driver calls this every few seconds, because a standstill is found between two calls.
+    pub fn sample_effects(&mut self, now: Now) -> Effects {
+        let watch = &mut self.diagnostics.effects;
+        Effects {
+            standing: watch.standing(&self.sessions, &self.peers, now),
+            refused: watch.refused(&self.sessions, &self.connections, &self.peers, now),
+        }
+    }
+}
+
+impl Notes<'_> {
+    pub(super) fn count_refused_publish(&mut self, session: u32) {
+        let Some(slot) = self.sessions.get(session) else { return };
+        if let Some(sent) = sent_by(slot, self.connections) {
+            self.diagnostics.effects.refuse(Sender::Client(cut(&slot.client_id)), sent, self.now);
+        }
+    }
+
+    /// `numbered`: the leaf's counter does not have this message yet.
+    pub(crate) fn count_refused_event(&mut self, leaf: NodeId, numbered: bool) {
+        if let Some(sent) = sent_by_leaf(leaf, self.peers) {
+            let sent = Sent { messages: sent.messages + u64::from(numbered), ..sent };
+            self.diagnostics.effects.refuse(Sender::Leaf(leaf), sent, self.now);
+        }
+    }
+}
+
+impl EffectWatch {
+    fn refuse(&mut self, sender: Sender, sent: Sent, now: Now) {
+        if self.senders.len() == SENDERS_MAX && !self.senders.contains_key(&sender) {
+            self.senders.pop_first();
+        }
+        self.senders.entry(sender).or_default().refuse(sent, now.mono_ms);
+    }
+
+    fn standing(&mut self, sessions: &Sessions, peers: &Peers, now: Now) -> Vec<StandingQueue> {
+        let served = sessions.iter().filter(|(_, slot)| slot.conn.is_some() && slot.queued > 0);
+        let served = served.map(|(at, slot)| {
+            (Queue::Session(at, slot.number), slot.next_seq.wrapping_sub(slot.queued.into()))
+        });
+        let linked = peers.every().filter(|(_, peer)| peer.is_up());
+        let linked =
+            linked.filter_map(|(id, peer)| Some((Queue::Outbox(id), peer.first_waiting()?)));
+        let describe = |(queue, for_ms)| {
+            let (receiver, messages) = match queue {
+                Queue::Outbox(id) => (peers.name(id), peers.member_or_leaf(id)?.owed() as u64),
+                Queue::Session(at, _) => {
+                    let slot = sessions.get(at)?;
+                    (cut(&slot.client_id).to_string(), slot.queued.into())
+                }
+            };
+            let is_node = matches!(queue, Queue::Outbox(_));
+            Some(StandingQueue { receiver, is_node, messages, for_ms })
+        };
+        let standing = self.queues.sample(served.chain(linked), now.mono_ms);
+        standing.into_iter().filter_map(describe).collect()
+    }
+
+    fn refused(
+        &mut self,
+        sessions: &Sessions,
+        connections: &Connections,
+        peers: &Peers,
+        now: Now,
+    ) -> Vec<RefusedSender> {
+        self.senders.retain(|sender, outcomes| {
+            let sent = match sender {
+                Sender::Client(id) => {
+                    sessions.of_client(id).and_then(|at| sent_by(sessions.get(at)?, connections))
+                }
+                Sender::Leaf(id) => sent_by_leaf(*id, peers),
+            };
+            if let Some(sent) = sent {
+                outcomes.accept_until(sent);
+            }
+            !outcomes.is_over(now.mono_ms)
+        });
+        let describe = |(sender, outcomes): (&Sender, &Outcomes)| {
+            let (refused, last) = outcomes.mostly_refused(now.mono_ms)?;
+            let (sender, is_node) = match sender {
+                Sender::Client(id) => (id.to_string(), false),
+                Sender::Leaf(id) => (peers.name(*id), true),
+            };
+            Some(RefusedSender { sender, is_node, refused, last })
+        };
+        self.senders.iter().filter_map(describe).collect()
+    }
+}
+
+/// `None` while the client is away.
+fn sent_by(slot: &SessionSlot, connections: &Connections) -> Option<Sent> {
+    let conn = slot.conn?;
+    let messages = connections.get(conn)?.traffic().messages().received.iter().sum();
+    let connection = u64::from(conn.index()) << 32 | u64::from(conn.generation());
+    Some(Sent { connection, messages })
+}
+
+fn sent_by_leaf(leaf: NodeId, peers: &Peers) -> Option<Sent> {
+    let messages = peers.member_or_leaf(leaf)?.traffic().events_in;
+    Some(Sent { connection: 0, messages })
+}

@@ -1,0 +1,66 @@
+//! Queues that stand still and senders that are mostly refused, against what the test has held back and sent.
+
+use outpost_mqtt::packet::Connect;
+
+use crate::long_backlogs::{leave_subscribed, send};
+use crate::world::{World, publish, v4, v5};
+
+/// Lets the time pass, and returns each queue that stands still as receiver and messages.
+fn standing_after(world: &mut World, seconds: u64) -> Vec<(String, u64)> {
+    let sample = |world: &mut World| {
+        let now = world.now();
+        world.shard_mut(0).sample_effects(now).standing
+    };
+    for _ in 0..seconds {
+        sample(world);
+        world.skip(1_000);
+    }
+    sample(world).into_iter().map(|queue| (queue.receiver, queue.messages)).collect()
+}
+
+fn refused(world: &mut World) -> Vec<(String, u32, u32)> {
+    let now = world.now();
+    let senders = world.shard_mut(0).sample_effects(now).refused.into_iter();
+    senders.map(|one| (one.sender, one.refused, one.last)).collect()
+}
+
+#[test]
+fn the_queue_of_a_connected_client_stands_still_and_that_of_an_absent_client_does_not() {
+    let mut world = World::new();
+    leave_subscribed(&mut world, 0, "away", "t");
+    let mute = world.connect(Connect { keep_alive_s: 0, ..v5("mute") });
+    world.subscribe(mute, "t", 1);
+    send(&mut world, 0, "t", 1, 3);
+    assert_eq!(standing_after(&mut world, 59), []);
+    assert_eq!(standing_after(&mut world, 1), [("mute".to_owned(), 3)]);
+    assert_eq!(world.drain(mute).len(), 3);
+    assert_eq!(standing_after(&mut world, 0), []);
+}
+
+#[test]
+fn the_outbox_of_a_linked_peer_stands_still_and_that_of_an_absent_peer_does_not() {
+    let mut world = World::with(2, |_| {});
+    world.mesh();
+    leave_subscribed(&mut world, 1, "remote", "t");
+    world.hold_events(0, 1);
+    send(&mut world, 0, "t", 1, 4);
+    let standing = standing_after(&mut world, 60);
+    assert_eq!(standing.iter().map(|(_, messages)| *messages).collect::<Vec<_>>(), [4]);
+    world.cut_link();
+    assert_eq!(standing_after(&mut world, 70), []);
+}
+
+#[test]
+fn a_client_is_named_while_most_of_its_messages_are_refused() {
+    let mut world = World::new();
+    let (pump, valve) = (world.connect(v4("pump")), world.connect(v5("valve")));
+    for (number, topic) in (1..).zip(["t", "$SYS/x", "$SYS/x", "$SYS/x"]) {
+        world.publish(pump, publish(topic, "", 1, number));
+    }
+    for (number, topic) in (1..).zip(["t", "$SYS/x"].repeat(4)) {
+        world.publish(valve, publish(topic, "", 0, number));
+    }
+    assert_eq!(refused(&mut world), [("pump".to_owned(), 3, 4)]);
+    (5..=6).for_each(|number| world.publish(pump, publish("t", "", 1, number)));
+    assert_eq!(refused(&mut world), []);
+}
