@@ -5,6 +5,7 @@ import { dialog, isDialogOpen } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
 import { counted, number, sum, time } from "./lib/format.js";
 import { button } from "./lib/forms.js";
+import { problemsOf } from "./lib/problems.js";
 import { address } from "./lib/route.js";
 import { state, update } from "./lib/state.js";
 import { badge, banner, empty, link, links, muted } from "./lib/widgets.js";
@@ -97,7 +98,7 @@ function heading(page) {
 }
 
 function alarmsOf({ figures }) {
-  return (figures?.problems?.length ?? 0) + (figures?.modes?.length ?? 0);
+  return problemsOf(figures).length;
 }
 
 function condition(nodes) {

@@ -2,7 +2,6 @@
 
 mod evict;
 mod graph;
-pub(crate) mod path;
 mod usage;
 
 use std::fmt::Write;
@@ -180,7 +179,7 @@ fn table(status: &ClusterStatus, paint: Paint) -> String {
             sum(|lane| lane.bytes_out),
             sum(|lane| lane.bytes_in)
         );
-        for note in path::notes(member) {
+        for note in outpost_problems::paths::notes(member) {
             let _ = writeln!(out, "  {note}");
         }
         if member.legacy {

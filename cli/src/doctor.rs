@@ -70,14 +70,15 @@ pub struct Doctor {
 impl Doctor {
     pub fn run(self) -> Result<(), Failure> {
         let api = self.node.api();
-        let is_chosen = |name| self.only.is_empty() || self.only.iter().any(|only| only == name);
+        let is_chosen =
+            |name: &str| self.only.is_empty() || self.only.iter().any(|only| only == name);
         let findings: Vec<_> = if api.site.is_some() {
             let found = api.call(RunDoctor::call())?;
             let all = found["findings"].as_array().into_iter().flatten().map(of_site);
-            all.filter(|finding| is_chosen(finding.subject)).collect()
+            all.filter(|finding| is_chosen(&finding.subject)).collect()
         } else {
             let installation = Installation::read(&api, self.set.clone())?;
-            let chosen = CHECKS.into_iter().filter(|(name, _)| is_chosen(*name));
+            let chosen = CHECKS.into_iter().filter(|(name, _)| is_chosen(name));
             chosen.flat_map(|(_, check)| check(&installation)).collect()
         };
         output::print(&if self.json {
@@ -154,7 +155,8 @@ fn of_site(sent: &serde_json::Value) -> Finding {
         Some((name, _)) => (name, message),
         None => ("node", format!("{subject}: {message}")),
     };
-    Finding { level, subject, message, remedy: text("remedy") }
+    let since_wall_ms = sent["since_wall_ms"].as_u64();
+    Finding { level, remedy: text("remedy"), since_wall_ms, ..Finding::ok(subject, message) }
 }
 
 /// A warning about a part that cannot start counts as an error.
@@ -162,7 +164,7 @@ fn of_issue(mut issue: Issue, level: Level) -> Finding {
     let subject = if files::is_tls_file(&issue.key) { "certificates" } else { "config" };
     let level = if issue.message.contains("starts without") { Level::Error } else { level };
     let remedy = issue.help.take();
-    Finding { level, subject, message: issue.to_string(), remedy }
+    Finding { level, remedy, ..Finding::ok(subject, issue.to_string()) }
 }
 
 fn configuration(installation: &Installation) -> Vec<Finding> {

@@ -2,15 +2,13 @@
 
 use std::fmt::Write;
 
+use outpost_model::utc;
+pub use outpost_problems::words::{duration, size};
+use outpost_problems::{Level as Listed, ListedProblem, parts};
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::output::Paint;
-
-const DAY_S: u64 = 24 * 3_600;
-/// The node's log warns from the same day on.
-const RENEW_BEFORE_S: i64 = 30 * DAY_S as i64;
-const CA_RENEW_BEFORE_S: i64 = 365 * DAY_S as i64;
+use crate::output::{Paint, one_line};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -23,70 +21,65 @@ pub enum Level {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub level: Level,
-    pub subject: &'static str,
+    pub subject: String,
     pub message: String,
     pub remedy: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since_wall_ms: Option<u64>,
 }
 
 impl Finding {
-    pub fn ok(subject: &'static str, message: impl Into<String>) -> Self {
-        Self { level: Level::Ok, subject, message: message.into(), remedy: None }
+    pub fn ok(subject: &str, message: impl Into<String>) -> Self {
+        let (subject, message) = (subject.to_owned(), message.into());
+        Self { level: Level::Ok, subject, message, remedy: None, since_wall_ms: None }
     }
 
-    pub fn warning(
-        subject: &'static str,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
-        Self {
-            level: Level::Warning,
-            subject,
-            message: message.into(),
-            remedy: Some(remedy.into()),
-        }
+    pub fn warning(subject: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { level: Level::Warning, remedy: Some(remedy.into()), ..Self::ok(subject, message) }
     }
 
-    pub fn error(
-        subject: &'static str,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
+    pub fn error(subject: &str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { level: Level::Error, ..Self::warning(subject, message, remedy) }
     }
 
+    /// The exit code is about the node that was asked, so the error of another member is a warning here.
+    pub fn of(problem: &ListedProblem) -> Self {
+        let ListedProblem { member, subject, part, cause, remedy, .. } = problem;
+        let at = member.as_ref().map(|name| format!("at {name}, ")).unwrap_or_default();
+        let is_error = problem.level == Listed::Error && member.is_none();
+        Self {
+            level: if is_error { Level::Error } else { Level::Warning },
+            since_wall_ms: problem.since_wall_ms,
+            ..Self::warning(subject, format!("{at}{part}: {cause}"), remedy)
+        }
+    }
+
     pub fn certificate(name: &str, left_s: i64) -> Self {
-        let (subject, time) = ("certificates", duration(left_s.unsigned_abs()));
-        let remedy = "replace the files; `outpost cert server` issues them for listeners, `outpost ca issue` for nodes";
-        let new_ca = format!("make a new CA: {}", outpost_node::docs::url("guides/renewal.md"));
-        // A new CA takes a change at each node, or at each device.
-        let is_ca = ["cluster CA", "CA of the listeners"].contains(&name);
-        let (remedy, before_s) = if is_ca || name.ends_with("(cluster.ca)") {
-            (&*new_ca, CA_RENEW_BEFORE_S)
-        } else {
-            (remedy, RENEW_BEFORE_S)
-        };
-        match left_s {
-            ..0 => Self::error(subject, format!("{name} expired {time} ago"), remedy),
-            _ if left_s < before_s => {
-                Self::warning(subject, format!("{name} expires in {time}"), remedy)
+        let time = duration(left_s.unsigned_abs());
+        match parts::certificate(name, left_s, outpost_node::docs::BASE.trim_end_matches('/')) {
+            Some(ending) => {
+                Self { message: format!("{name} {}", ending.cause), ..Self::of(&ending) }
             }
-            _ => Self::ok(subject, format!("{name} expires in {time}")),
+            None => Self::ok("certificates", format!("{name} expires in {time}")),
         }
     }
 }
 
 pub fn table(findings: &[Finding], paint: Paint) -> String {
     let mut out = String::new();
-    for Finding { level, subject, message, remedy } in findings {
+    for Finding { level, subject, message, remedy, since_wall_ms } in findings {
         let level = match level {
             Level::Ok => paint.good("ok     "),
             Level::Warning => paint.fair("warning"),
             Level::Error => paint.bad("error  "),
         };
         // A cause may quote a peer or a foreign broker.
-        let _ = writeln!(out, "{level}  {subject:<13}  {}", message.replace(char::is_control, " "));
+        let _ = writeln!(out, "{level}  {:<13}  {}", one_line(subject), one_line(message));
+        if let Some(since) = since_wall_ms.map(utc).filter(|since| !message.contains(since)) {
+            let _ = writeln!(out, "{:24}since {since}", "");
+        }
         if let Some(remedy) = remedy {
-            let _ = writeln!(out, "{:24}→ {remedy}", "");
+            let _ = writeln!(out, "{:24}→ {}", "", one_line(remedy));
         }
     }
     if worst(findings) == Level::Ok {
@@ -102,18 +95,4 @@ pub fn worst(findings: &[Finding]) -> Level {
 /// Exit code 1 when a finding is an error. The findings are the message.
 pub fn outcome(findings: &[Finding]) -> Result<(), Failure> {
     if worst(findings) == Level::Error { Err(Failure::new("")) } else { Ok(()) }
-}
-
-pub fn duration(seconds: u64) -> String {
-    let units = [(DAY_S, "days"), (3_600, "h"), (60, "min")];
-    let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
-    format!("{} {unit}", seconds / size)
-}
-
-pub fn size(bytes: u64) -> String {
-    let units = [(1_u64 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    match units.into_iter().find(|(size, _)| bytes >= *size) {
-        Some((size, unit)) => format!("{:.1} {unit}", bytes as f64 / size as f64),
-        None => format!("{bytes} B"),
-    }
 }

@@ -15,7 +15,7 @@ use outpost_api::features::things::{
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::output::{self, Paint, one_line};
-pub use show::{quoted, tally, verdict};
+pub use show::{tally, verdict};
 
 /// List the devices with their health, the worst first
 #[derive(Debug, Args)]

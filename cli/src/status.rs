@@ -1,6 +1,6 @@
 //! `outpost status`: a running node at one glance.
 
-mod attention;
+mod without_list;
 
 use std::fmt::Write;
 
@@ -8,20 +8,17 @@ use clap::Args;
 use outpost_api::Route;
 use outpost_api::clients::{Client, ClientsQuery, ListClients};
 use outpost_api::cluster::ClusterStatus;
-use outpost_api::features::rules::{ListRules, RuleStatus};
 use outpost_api::features::things::{ListThings, ThingPage, ThingsQuery};
 use outpost_api::node::{GetHealth, GetStats, Health};
+use outpost_api::problems::ListProblems;
 use serde_json::{Value, json};
 
 use crate::api::{Api, SiteApi};
 use crate::call::read;
 use crate::cluster;
 use crate::failure::Failure;
-use crate::finding::{self, duration, size};
+use crate::finding::{self, Finding, duration, size};
 use crate::output::{self, Paint};
-
-/// Failing devices that get a line each. `outpost fleet` lists all.
-const DEVICES_SHOWN: usize = 10;
 
 /// Show a running node at one glance, with everything that needs attention
 #[derive(Debug, Args)]
@@ -63,7 +60,7 @@ pub struct Snapshot {
     health: Health,
     stats: Value,
     cluster: ClusterStatus,
-    rules: Vec<RuleStatus>,
+    findings: Vec<Finding>,
     /// The worst devices. Empty for a node of an older release.
     fleet: ThingPage,
     /// The first clients with queued messages.
@@ -76,23 +73,27 @@ impl Snapshot {
     pub fn fetch(api: &Api) -> Result<Self, Failure> {
         let stats = api.fetch(GetStats::call())?.json;
         let health = api.attempt(GetHealth::call())?.json;
-        // A node whose rules do not answer still has a status.
-        let rules = api.call(ListRules::call()).unwrap_or_default().rules;
-        let worst =
-            ThingsQuery { fold: Some(true), limit: Some(DEVICES_SHOWN), ..ThingsQuery::default() };
+        let limit = Some(outpost_problems::SINGLY_LISTED_MAX);
+        let worst = ThingsQuery { fold: Some(true), limit, ..ThingsQuery::default() };
         let fleet = api.call(ListThings::call().query(&worst)).unwrap_or_default();
         let queued = ClientsQuery { queued: true, limit: Some(1_000), ..ClientsQuery::default() };
         let queues = api.call(ListClients::call().query(&queued)).unwrap_or_default().clients;
         let (cluster, cluster_json) = cluster::fetch(api)?;
-        Ok(Self {
-            health: read(&health)?,
-            stats,
-            cluster,
-            rules,
-            fleet,
-            queues,
-            as_sent: [health, cluster_json],
-        })
+        let as_sent = [health, cluster_json];
+        let health = read(&as_sent[0])?;
+        let mut node =
+            Self { health, stats, cluster, findings: Vec::new(), fleet, queues, as_sent };
+        node.findings = match api.call(ListProblems::call()) {
+            Ok(list) => list.problems.iter().map(Finding::of).collect(),
+            Err(why) => node.without_list(api, &why),
+        };
+        node.findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        Ok(node)
+    }
+
+    /// Errors first.
+    pub fn findings(&self) -> Vec<Finding> {
+        self.findings.clone()
     }
 
     pub fn headline(&self) -> String {

@@ -9,10 +9,10 @@ use outpost_api::why::{
 };
 use outpost_model::counted;
 use outpost_node::system::clock::utc;
+use outpost_problems::paths::{owed, path};
 
 use super::api::SiteApi;
 use super::client::{printable, recent, shown};
-use super::cluster::path::{owed, path};
 use super::failure::Failure;
 use super::fleet;
 use super::output::{self, Paint};

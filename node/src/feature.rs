@@ -6,6 +6,7 @@
 //!                                                     ├─ routes, logins ─▶ HTTP API
 //!                                                     ├─ link_part ─▶ links to other nodes
 //!                                                     ├─ observe ──▶ /api/v1/stats, /metrics
+//!                                                     ├─ problems ─▶ /api/v1/problems
 //!                                                     └─ failing, validities ─▶ /healthz, log
 //! ```
 
@@ -22,6 +23,7 @@ use outpost_actors::tree::{ChildSpec, TreeMsg};
 use outpost_api::features::sites::SiteItem;
 use outpost_flow::shedding::Steps;
 use outpost_model::Meter;
+use outpost_problems::ListedProblem;
 use outpost_security::api::Policy;
 use outpost_store::disk::DiskStore;
 use ractor::ActorRef;
@@ -198,6 +200,16 @@ pub trait Feature: Send + Sync + 'static {
 
     /// Parts that do not work, each with the cause. Their names begin with [`Feature::name`] and a space.
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
+        Box::pin(ready(Vec::new()))
+    }
+
+    /// Its further entries in the list of problems, which leave `/healthz` as it is. The node calls this every few seconds.
+    fn problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
+        Box::pin(ready(Vec::new()))
+    }
+
+    /// The problems that it finds in devices or sites. Each member finds the same ones, and only on request.
+    fn fleet_problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
         Box::pin(ready(Vec::new()))
     }
 

@@ -7,11 +7,13 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
 
+use futures_util::future::BoxFuture;
 use outpost_cluster::Cluster;
 pub use outpost_cluster::leaf::LeafLink;
 use outpost_flow::token_bucket::{Rate, TokenBucket, TooFast};
 pub use outpost_membership::leaf::{Leaf, Role};
 use outpost_model::{Meter, NodeId, Observe, ThingOwners};
+use outpost_problems::ListedProblem;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tracing::warn;
@@ -25,8 +27,9 @@ const WARN_EVERY_MS: u64 = 60_000;
 /// Rows by the ids of their leaves.
 pub type LeafTable = BTreeMap<NodeId, Arc<Leaf>>;
 
-/// Returns the problems of this node as part and cause, for the report of a leaf.
-pub(crate) type OwnProblems = Box<dyn Fn() -> Vec<(String, String)> + Send + Sync>;
+/// Returns the problems of this node, for the report of a leaf. `None`: the node stops.
+pub(crate) type OwnProblems =
+    Box<dyn Fn() -> BoxFuture<'static, Option<Vec<ListedProblem>>> + Send + Sync>;
 
 /// Clones share it.
 #[derive(Clone)]
@@ -165,8 +168,8 @@ impl Leaves {
     }
 
     /// `None` until the node has started.
-    pub(crate) fn own_problems(&self) -> Option<Vec<(String, String)>> {
-        self.0.own_problems.get().map(|read| read())
+    pub(crate) async fn own_problems(&self) -> Option<Vec<ListedProblem>> {
+        self.0.own_problems.get()?().await
     }
 
     pub(crate) fn set_own_problems(&self, read: OwnProblems) {

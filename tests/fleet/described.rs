@@ -166,7 +166,7 @@ async fn a_leaf_posts_its_alarms_without_its_hub_and_the_cloud_shows_the_device_
     assert_eq!(of_shed.map(|it| &it["health"]).collect::<Vec<_>>(), ["ok", "degraded"]);
 
     let watched = http::ask(cloud, "PUT", "/api/v1/watches/all", r#"{"title":"*"}"#).await.1;
-    assert_eq!(watched["watches"][0]["devices"], 0);
+    assert_eq!(watched["watches"][0]["devices"], 2, "the watch holds at the site too");
     let shed = "site-7:shed@anonymous";
     assert_eq!(act(leaf.http(), "pause", &json!({ "names": [shed] })).await.0, 200);
     Client::connect(leaf.mqtt(), Options::v5("shed")).await.publish("shed/cell", "3", 1).await;

@@ -50,7 +50,7 @@ async fn a_site_without_devices_raises_one_alarm_while_it_is_away_and_one_while_
     let site = site.start().await;
     assert_eq!(next(&mut on_call).await, "site-7 degraded failing");
     let status = run(other.http(), "status").await.stdout;
-    assert!(status.contains("site-7: degraded (failing). Reports a problem: listener"), "{status}");
+    assert!(status.contains("site site-7: failing; listener"), "{status}");
     drop(taken);
     assert_eq!(next(&mut on_call).await, "site-7 ok");
 

@@ -9,6 +9,7 @@ pub mod ledger;
 pub mod listener_renewal;
 mod monitoring;
 pub mod overload;
+mod problems;
 pub mod service;
 pub mod spans;
 pub mod start;

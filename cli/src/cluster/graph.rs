@@ -5,8 +5,8 @@ use std::fmt::Write;
 
 use clap::Args;
 use outpost_api::cluster::{ClusterStatus, Member};
+use outpost_problems::paths::{notes, waiting};
 
-use super::path::{notes, waiting};
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::output;

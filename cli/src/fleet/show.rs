@@ -5,6 +5,7 @@ use std::fmt::Write;
 use outpost_api::features::things::{HealthCounts, Thing, ThingDetail, ThingPage, ThingValue};
 use outpost_history::write_row;
 use outpost_node::system::clock::{now, utc};
+use outpost_problems::words::quoted;
 
 use crate::finding::duration;
 use crate::output::{Paint, columns, one_line};
@@ -35,17 +36,6 @@ pub fn tally(page: &ThingPage) -> String {
         let _ = write!(text, "; sites, buses or gateways down: {}", page.parents_down);
     }
     text
-}
-
-/// A name as one word of a shell command. Devices choose their names, and people paste the command.
-pub fn quoted(name: &str) -> String {
-    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/@".contains(c));
-    let word = if is_plain {
-        name.to_owned()
-    } else {
-        format!("'{}'", one_line(name).replace('\'', "'\\''"))
-    };
-    if name.starts_with('-') { format!("-- {word}") } else { word }
 }
 
 /// The lines about a device's health that `why` and `device show` add.

@@ -27,6 +27,7 @@ pub mod features;
 pub mod leaves;
 pub mod messages;
 pub mod node;
+pub mod problems;
 pub mod shadows;
 pub mod tracing;
 pub mod views;
@@ -44,6 +45,7 @@ pub use frame::parameters::Parameters;
 /// The routes that every build has.
 const GROUPS: &[Group] = &[
     node::GROUP,
+    problems::GROUP,
     config::GROUP,
     drain::GROUP,
     cluster::GROUP,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::clients::{Client, ClientDetail, Kicked};
 use crate::node::{ActiveMode, Problem};
+use crate::problems::ListedProblem;
 use crate::shadows::{HistoryEntry, HistoryQuery};
 
 routes! {
@@ -155,6 +156,8 @@ answers! {
         pub problems: Vec<Problem>,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub modes: Vec<ActiveMode>,
+        /// The node's first own entries in `GET /api/v1/problems`. Null for a node of an earlier release.
+        pub listed: Option<Vec<ListedProblem>>,
     }
 
     pub struct Owed {

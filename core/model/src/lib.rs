@@ -5,6 +5,7 @@
 pub mod age_clock;
 pub mod clock_discipline;
 pub mod datagram;
+mod date;
 pub mod duration;
 pub mod ids;
 pub mod lww;
@@ -19,6 +20,7 @@ pub mod time;
 pub mod topic;
 pub mod topic_table;
 
+pub use date::utc;
 pub use ids::{MessageId, NodeId};
 pub use lww::{LwwEntry, LwwMap, LwwPeer, LwwStamp};
 pub use message::{Message, MessageProperties, QoS};

@@ -2,10 +2,6 @@
 //!
 //! Only the time in which the site runs counts, because a gateway may start with any date.
 
-use outpost_api::features::sites::SiteItem;
-
-use crate::report;
-
 /// A site that has dropped messages is `failing` for this long afterwards.
 const SHOWN_MS: u64 = 24 * 3_600_000;
 
@@ -37,12 +33,9 @@ impl Drops {
         }
     }
 
-    pub fn problem(&self, now_ms: u64) -> Option<SiteItem> {
-        let cause = format!(
-            "{} messages for the hub were dropped; see limits.outbox_messages_max and outbox_bytes_max, and the site's disk",
-            self.recent
-        );
-        (now_ms < self.until_ms).then(|| report::problem("outbox", &cause))
+    /// The drops that are still shown.
+    pub fn recent(&self, now_ms: u64) -> Option<u64> {
+        (now_ms < self.until_ms).then_some(self.recent)
     }
 
     /// What the next start needs: all drops, the recent ones and the remaining milliseconds, such as `[80,50,600000]`.
@@ -58,11 +51,6 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn shown(drops: &Drops, now_ms: u64) -> Option<u64> {
-        let cause = drops.problem(now_ms)?.error.unwrap();
-        Some(cause.split(' ').next().unwrap().parse().unwrap())
-    }
-
     fn restarted_20_hours_after_50_drops() -> Drops {
         let mut drops = Drops::new(None, 0);
         drops.count(50, HOUR_MS);
@@ -73,17 +61,17 @@ mod tests {
     fn a_restart_keeps_the_count_and_the_remaining_time() {
         let mut drops = restarted_20_hours_after_50_drops();
         drops.count(50, 1);
-        assert_eq!(shown(&drops, 4 * HOUR_MS - 1), Some(50));
-        assert_eq!(shown(&drops, 4 * HOUR_MS), None);
+        assert_eq!(drops.recent(4 * HOUR_MS - 1), Some(50));
+        assert_eq!(drops.recent(4 * HOUR_MS), None);
     }
 
     #[test]
     fn drops_add_up_until_a_day_has_had_none() {
         let mut drops = restarted_20_hours_after_50_drops();
         drops.count(57, HOUR_MS);
-        assert_eq!(shown(&drops, 24 * HOUR_MS), Some(57));
+        assert_eq!(drops.recent(24 * HOUR_MS), Some(57));
         drops.count(59, 25 * HOUR_MS);
-        assert_eq!(shown(&drops, 25 * HOUR_MS), Some(2));
+        assert_eq!(drops.recent(25 * HOUR_MS), Some(2));
     }
 
     #[test]

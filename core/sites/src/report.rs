@@ -3,6 +3,7 @@
 //! A stolen site can write any bytes. So a report is cut to its limits again when it is read, and it is only ever shown.
 
 use outpost_api::features::sites::{SiteItem, SiteReport, SiteState, SiteSummary};
+use outpost_api::problems::{ListedProblem, ProblemLevel};
 use outpost_registry::Table;
 
 use crate::{Kind, Labels, REPORT_ROWS};
@@ -59,10 +60,25 @@ pub fn problem(part: &str, cause: &str) -> SiteItem {
     SiteItem {
         kind: PROBLEM.to_owned(),
         name: part.to_owned(),
-        // A busy minute is shown as the cause, and is no failure.
-        state: if part == "short_of_cpu" { "running" } else { "failing" }.to_owned(),
+        state: "failing".to_owned(),
         error: Some(cause.to_owned()),
         ..SiteItem::default()
+    }
+}
+
+/// The item for an entry of the site's own list, if the members need it.
+pub fn listed(one: &ListedProblem) -> Option<SiteItem> {
+    // The members see the state of the link themselves.
+    let is_of_link = one.subject == "peers"
+        && (one.level < ProblemLevel::Error || one.part.starts_with("seed "));
+    let item = SiteItem { since_wall_ms: one.since_wall_ms, ..problem(&one.part, &one.cause) };
+    match one.level {
+        _ if is_of_link => None,
+        // A busy minute is shown as the cause, and is no failure. Other notices count things, and each count would cost a report.
+        ProblemLevel::Notice => {
+            (one.subject == "cpu").then(|| SiteItem { state: "running".to_owned(), ..item })
+        }
+        _ => Some(item),
     }
 }
 
@@ -113,9 +129,12 @@ pub fn judge(
 
 /// The cause, if the report makes its site `failing`.
 pub fn failure(report: &SiteReport) -> Option<String> {
+    failing_item(report).map(|item| cause(item, item.error.as_deref().unwrap_or_default()))
+}
+
+pub fn failing_item(report: &SiteReport) -> Option<&SiteItem> {
     // A running rule keeps its last error, even if a single bad message has caused the error long ago.
-    let mut stopped = report.items.iter().filter(|item| item.state != "running");
-    stopped.find_map(|item| Some(cause(item, item.error.as_deref()?)))
+    report.items.iter().find(|item| item.state != "running" && item.error.is_some())
 }
 
 fn cause(item: &SiteItem, why: &str) -> String {
@@ -170,7 +189,7 @@ mod tests {
             revision: revision.into(),
             state: "running".into(),
             error: error.map(Into::into),
-            wanted: None,
+            ..SiteItem::default()
         }
     }
 

@@ -22,6 +22,7 @@ use crate::health::retry::Starting;
 use crate::http::from_hub::{self, FromHub};
 use crate::http::live::Live;
 use crate::http::node::NodeBackend;
+use crate::http::node::problems::Listing;
 use crate::http::node::views::LastSeen;
 use crate::http::{Backend, Guard, GuardParts, HttpServer};
 use crate::monitor::checks::{Checks, known_ms};
@@ -143,6 +144,7 @@ impl Node {
             outages: self.outages.clone(),
             cluster: self.cluster.clone(),
             problems: self.problems.clone(),
+            listing: Listing::default(),
             certificates,
             last_seen: LastSeen::default(),
             detail: Mutex::default(),
@@ -156,8 +158,11 @@ impl Node {
         backend.links.queries().set_responder(Arc::<NodeBackend>::downgrade(&backend));
         let reporting = Arc::downgrade(&backend);
         backend.links.leaves().set_own_problems(Box::new(move || {
-            reporting.upgrade().map(|backend| backend.site_problems()).unwrap_or_default()
+            let backend = reporting.upgrade();
+            Box::pin(async move { Some(backend?.own_problems().await) })
         }));
+        let listing = Arc::clone(&backend);
+        self.tasks.start("problems", move || Arc::clone(&listing).follow_problems());
         let sampled = Arc::clone(&backend);
         self.tasks.start("live-data", move || sampler.clone().run(sampled.clone()));
         let _ = backend.read_drain().await; // for the first answer of /healthz

@@ -1,4 +1,4 @@
-//! The problems of a running node: a part that does not work, the cause, and since when.
+//! The failed parts of a running node, each with its cause and start. They are the errors in the [list of problems](outpost_problems).
 //!
 //! A failed part never prevents the others from serving devices. Its entry stays until it works. `/healthz`, `outpost
 //! cluster status` and the metric `outpost_problems` read this list.

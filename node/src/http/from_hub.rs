@@ -23,8 +23,9 @@ use crate::cluster::queries::{ANSWER_BYTES_MAX, PEER_QUERIES_MAX, Responder};
 pub(crate) const SUBJECT: &str = "request";
 
 /// The routes that a leaf serves for its hub. None of them changes keys, people, rules or data.
-const SERVED: [(&str, &str); 23] = [
+const SERVED: [(&str, &str); 24] = [
     ("GET", "/healthz"),
+    ("GET", "/api/v1/problems"),
     ("GET", "/api/v1/stats"),
     ("GET", "/api/v1/cluster"),
     ("GET", "/api/v1/clients"),

@@ -121,7 +121,7 @@ pub(crate) fn site_report(registry: &Registry, node: &str) -> (String, Vec<SiteI
             revision: push.id,
             state: if error.is_some() { "rejected" } else { applied }.to_owned(),
             error,
-            wanted: None,
+            ..SiteItem::default()
         }
     };
     let mut items: Vec<_> = followed.rev().map(item).collect();

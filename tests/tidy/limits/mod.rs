@@ -64,6 +64,7 @@ const SECTIONS: [(&str, &[&str]); 16] = [
         "HTTP API, console and diagnostics",
         &[
             "core/api/",
+            "core/problems/",
             "node/src/http/",
             "actors/src/shard/diagnostics/",
             "node/src/health/",

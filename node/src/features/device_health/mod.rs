@@ -42,11 +42,13 @@ use outpost_actors::ports::Gate;
 use outpost_actors::reserved::OF_ALARMS;
 use outpost_actors::shard::{ALARM_EVENTS, Interest};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
+use outpost_api::features::things::ThingsQuery;
 use outpost_cluster::LinkHandle;
 use outpost_discovery::Listener;
 use outpost_health::{Health, State};
 use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_model::{Meter, NodeId, Observe, TopicTable};
+use outpost_problems::{ListedProblem, fleet};
 use outpost_store::disk::DiskStore;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
@@ -210,6 +212,15 @@ impl Feature for DeviceHealthFeature {
 
     fn owns_topic(&self, topic: &str) -> Option<&'static str> {
         (topic == ALARM_EVENTS).then_some(OF_ALARMS)
+    }
+
+    fn fleet_problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
+        Box::pin(async {
+            let limit = Some(outpost_problems::SINGLY_LISTED_MAX);
+            let worst = ThingsQuery { fold: Some(true), limit, ..ThingsQuery::default() };
+            let worst = self.supervisor.page(worst).await.unwrap_or_default();
+            fleet::devices(&worst, |name| self.supervisor.leaves.get(name).is_some())
+        })
     }
 
     fn link_part(&self) -> Option<Arc<dyn LinkPart>> {

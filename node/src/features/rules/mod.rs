@@ -25,6 +25,7 @@ use outpost_actors::shard::FeedView;
 use outpost_actors::tree::ChildSpec;
 use outpost_api::features::sites::SiteItem;
 use outpost_model::{Meter, Observe};
+use outpost_problems::ListedProblem;
 use outpost_rule_engine::{Engine, RULE_FEEDS, Settings};
 use outpost_rule_sql::StateLimits;
 use outpost_store::disk::DiskStore;
@@ -137,6 +138,13 @@ impl Feature for RuleFeature {
             figures.observe(meter);
             meter.set("rules.queued", queued);
             meter.set("rules.refused_total", self.0.refused.load(Relaxed));
+        })
+    }
+
+    fn problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
+        Box::pin(async {
+            let rules = self.briefly(|running| running.engine.status(None, &[])).await;
+            outpost_problems::features::rules(&rules)
         })
     }
 

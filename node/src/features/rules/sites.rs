@@ -47,7 +47,7 @@ impl RuleFeature {
             name: rule.name,
             state: rule.state,
             error: rule.cause.or(rule.last_error),
-            wanted: None,
+            ..SiteItem::default()
         };
         let rules = self.briefly(|running| running.engine.status(None, &[])).await;
         rules.into_iter().map(item).collect()

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use outpost_actors::shard::{LeafStats, Shard};
 use outpost_api::features::sites::{SiteReport, SiteState, SiteSummary};
 use outpost_model::NodeId;
+use outpost_problems::{ListedProblem, fleet};
 use outpost_sites::report;
 use serde_json::{Value, json};
 
@@ -65,12 +66,30 @@ impl Sites {
         (summary, report)
     }
 
-    /// The leaves of this hub in each state.
+    pub(super) async fn problems(&self) -> Vec<ListedProblem> {
+        let all = self.leaves.all();
+        let leaves = all.values().filter(|_| !self.leaves.is_leaf());
+        let leaves: Vec<&Leaf> = leaves.map(|leaf| &**leaf).collect();
+        let figures = self.figures(&leaves).await;
+        let of_leaf = |leaf: &&Leaf| {
+            let (summary, report) = self.describe(leaf, figures.get(&leaf.id().0));
+            let found = fleet::site(&summary, &report, report::failing_item(&report))?;
+            Some((report::sort_key(&summary), found))
+        };
+        let sorted: BTreeMap<_, _> = leaves.iter().filter_map(of_leaf).collect();
+        fleet::sites(sorted.into_values().collect())
+    }
+
+    /// The leaves of this hub in each state. The leaves of a hub that this member does not reach are `unknown`.
     pub(super) fn count(&self) -> [u64; SiteState::WORDS.len()] {
         let mut counts = [0; SiteState::WORDS.len()];
-        for leaf in self.leaves.all().values().filter(|leaf| leaf.hub == self.node) {
-            let (summary, _) = self.describe(leaf, Some(&self.own_figures(leaf.id(), 0)));
-            counts[summary.state as usize] += 1;
+        for leaf in self.leaves.all().values().filter(|_| !self.leaves.is_leaf()) {
+            if leaf.hub == self.node {
+                let (summary, _) = self.describe(leaf, Some(&self.own_figures(leaf.id(), 0)));
+                counts[summary.state as usize] += 1;
+            } else if !self.peers.is_linked(&leaf.hub) {
+                counts[SiteState::Unknown as usize] += 1;
+            }
         }
         counts
     }

@@ -17,6 +17,8 @@ use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_api::features::sites::SiteState;
 use outpost_model::Meter;
+use outpost_problems::ListedProblem;
+use outpost_problems::features::dropped_for_hub;
 use outpost_store::DiskStore;
 use parking_lot::Mutex;
 
@@ -50,6 +52,8 @@ struct Sites {
     audit: Audit,
     reads: Mutex<requests::Reads>,
     store: Weak<DiskStore>,
+    /// At a leaf: the messages that its outbox has dropped lately, as of the last look.
+    dropped: Mutex<Option<u64>>,
 }
 
 impl Configured for SitesFeature {}
@@ -69,6 +73,7 @@ impl SitesFeature {
             audit: node.audit.clone(),
             reads: Mutex::default(),
             store: Arc::downgrade(node.store),
+            dropped: Mutex::default(),
         });
         node.peers.serve(figures::SUBJECT, Arc::<Sites>::downgrade(&sites));
         let (tasks, counted) = Default::default();
@@ -101,6 +106,14 @@ impl Feature for SitesFeature {
 
     fn routes(&self, api: &mut ServiceConfig) {
         routes::all(api.app_data(Data::from(Arc::clone(&self.sites))));
+    }
+
+    fn problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
+        Box::pin(ready(Vec::from_iter(self.sites.dropped.lock().map(dropped_for_hub))))
+    }
+
+    fn fleet_problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
+        Box::pin(self.sites.problems())
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

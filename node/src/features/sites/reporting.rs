@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use outpost_api::features::sites::{SiteItem, SiteReport};
 use outpost_membership::leaf::LEAF_PREFIX;
+use outpost_problems::ListedProblem;
 use outpost_sites::{ALARM_ROWS, Drops, REPORT_ROWS, report};
 use outpost_store::{Op, Space, Store as _};
 use tokio::time::sleep;
@@ -32,9 +33,9 @@ impl Sites {
         let mut drops = Drops::new(self.stored_drops().as_deref(), clock::now().mono_ms);
         loop {
             sleep(FIRST_LOOK).await;
-            let Some(problems) = self.leaves.own_problems() else { continue };
-            let mut own = self.own_report(features, problems).await;
-            own.items.extend(self.dropped(&mut drops).await);
+            self.count_drops(&mut drops).await;
+            let Some(problems) = self.leaves.own_problems().await else { continue };
+            let own = self.own_report(features, &problems).await;
             let row = Some(report::encode(own).into());
             if self.registry.get(&key) != row {
                 // The registry logs a failure, and the next look tries again.
@@ -78,36 +79,38 @@ impl Sites {
         self.store.upgrade()?.get(Space::Meta, DROPS_ROW.as_bytes()).ok()?
     }
 
-    async fn dropped(&self, drops: &mut Drops) -> Option<SiteItem> {
+    async fn count_drops(&self, drops: &mut Drops) {
         let count = self.data_thread.with(|shard, _| shard.dropped_for_hub()).await;
         let now_ms = clock::now().mono_ms;
         if let Ok(count) = count {
             drops.count(count, now_ms);
         }
         let row = Bytes::from(drops.row(now_ms));
-        if self.stored_drops().as_ref() != Some(&row) {
+        if self.stored_drops().as_ref() != Some(&row)
+            && let Some(store) = self.store.upgrade()
+        {
             // A store that cannot write is a problem of its own, and the next look tries again.
-            _ = self.store.upgrade()?.submit(vec![Op::Put(Space::Meta, DROPS_ROW.into(), row)]);
+            _ = store.submit(vec![Op::Put(Space::Meta, DROPS_ROW.into(), row)]);
         }
-        drops.problem(now_ms)
+        *self.dropped.lock() = drops.recent(now_ms);
     }
 
     async fn own_report(
         &self,
         features: &[Arc<dyn Feature>],
-        problems: Vec<(String, String)>,
+        problems: &[ListedProblem],
     ) -> SiteReport {
         let (config_sha256, mut items) = crate::reload::site_report(&self.registry, &self.node);
         for feature in features {
             items.extend(feature.running().await);
         }
-        for (part, cause) in problems {
+        for problem in problems.iter().filter_map(report::listed) {
             let is_it = |item: &SiteItem| {
-                part == format!("{} {}", item.kind, item.name)
-                    || item.error.as_ref() == Some(&cause)
+                let is_named = problem.name == format!("{} {}", item.kind, item.name);
+                is_named || (item.kind != report::PROBLEM && item.error == problem.error)
             };
             if !items.iter().any(is_it) {
-                items.push(report::problem(&part, &cause));
+                items.push(problem);
             }
         }
         let version = env!("CARGO_PKG_VERSION").to_owned();

@@ -5,8 +5,8 @@ pub(crate) mod drain;
 mod eviction;
 mod forget;
 mod paths;
+pub(crate) mod problems;
 mod shadow_history;
-mod site_problems;
 mod stats;
 pub(crate) mod views;
 
@@ -82,6 +82,7 @@ pub struct NodeBackend {
     pub(crate) listeners: Listeners,
     pub(crate) admin: AdminAccess,
     pub(crate) problems: Problems,
+    pub(crate) listing: problems::Listing,
     pub(crate) last_seen: views::LastSeen,
     /// The figures of the features and their monotonic time, kept while the node sheds detailed metrics.
     pub(crate) detail: Mutex<Option<(serde_json::Value, u64)>>,

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use outpost_actors::shard::ShardStats;
 use outpost_flow::shedding::Step;
 use outpost_model::{Figure, Meter, Observe};
+use outpost_problems::Level;
 use serde_json::{Map, Value, json};
 
 use super::NodeBackend;
@@ -49,11 +51,33 @@ impl NodeBackend {
             .unwrap_or_default()
             .observe(&mut tree);
         self.problems.observe(&mut tree);
+        self.observe_listed(&mut tree);
         let (detail, age_ms) = self.figures_of_features().await;
         merge(&mut tree.0, detail);
         tree.record("metrics.detail_age_seconds", age_ms.div_ceil(1_000).into());
         tree.record("shadows.peers_quarantined", quarantined.into());
         tree.0
+    }
+
+    /// The figures that the list of problems reads. None of them costs a read of the disk.
+    pub(super) fn judged_figures(&self, shard: &ShardStats) -> Value {
+        let mut tree = Tree(json!({
+            "mqtt": { "connections_refused_total": self.listeners.refused() },
+            "store": { "free_bytes": self.store.free_bytes() },
+        }));
+        shard.observe(&mut tree);
+        self.links.leaves().observe(&mut tree);
+        tree.0
+    }
+
+    fn observe_listed(&self, meter: &mut dyn Meter) {
+        let all = self.listing.last();
+        let levels =
+            [("notice", Level::Notice), ("warning", Level::Warning), ("error", Level::Error)];
+        let count = |(word, level)| (word, all.iter().filter(|one| one.level == level).count());
+        meter.set_by("listed.problems", "level", levels.map(count));
+        let starts = all.iter().filter_map(|one| Some((&*one.part, one.since_wall_ms? / 1_000)));
+        meter.set_by("listed.since_timestamp_seconds", "part", starts);
     }
 
     /// A figure that is unknown is null, and has no metric.

@@ -39,6 +39,7 @@ pub(super) fn routes(app: &mut ServiceConfig) {
         .service(web::resource("/api/v1/ways/watch").post(watch).default_service(only("POST")))
         .service(web::resource("/api/v1/actors/groups").get(actors).default_service(only("GET")))
         .service(web::resource("/api/v1/config/keys").get(keys).default_service(only("GET")))
+        .service(web::resource("/api/v1/problems").get(problems).default_service(only("GET")))
         .service(web::resource("/api/v1/access").get(access).default_service(only("GET")));
 }
 
@@ -52,6 +53,10 @@ async fn actors(backend: Data<Shared>) -> Answer {
 
 async fn keys(backend: Data<Shared>) -> Answer {
     show(&backend, View::ConfigKeys).await
+}
+
+async fn problems(backend: Data<Shared>) -> Answer {
+    show(&backend, View::Problems).await
 }
 
 async fn access(backend: Data<Shared>) -> Answer {

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::ChildSpec;
 use outpost_model::{Meter, Observe};
-use outpost_rollout_plan::Standing;
+use outpost_problems::ListedProblem;
+use outpost_problems::features::stopped_rollouts;
+use outpost_rollout_plan::{Standing, State};
 use outpost_rollouts::Rollouts;
 use serde_json::Value;
 use tracing::warn;
@@ -78,6 +80,11 @@ impl Feature for RolloutFeature {
 
     fn routes(&self, api: &mut ServiceConfig) {
         routes::all(api.app_data(Data::new(self.rollouts.clone())));
+    }
+
+    fn problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
+        let stopped = self.rollouts.list().iter().filter(|it| it.state == State::Stopped).count();
+        Box::pin(ready(Vec::from_iter(stopped_rollouts(stopped as u64))))
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

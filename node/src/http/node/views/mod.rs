@@ -13,6 +13,7 @@ use outpost_actors::shard::Shard;
 use outpost_api::access::GetAccess;
 use outpost_api::config::{ConfigKeys, ListConfigKeys};
 use outpost_api::node::ActorGroups;
+use outpost_api::problems::{ListProblems, ListedProblem};
 use outpost_api::tracing::{ListWays, WatchStarted, WatchWays};
 use outpost_api::views::{
     ClusterHistory, GetClusterClient, GetClusterShadowHistory, KickClusterClient,
@@ -31,7 +32,7 @@ use super::NodeBackend;
 use crate::cluster::queries::Responder;
 use crate::http::convert::IntoApi;
 use crate::http::typed::{read_each, value};
-use crate::http::{AdminError, BoxFuture};
+use crate::http::{AdminError, Backend as _, BoxFuture};
 use crate::mqtt::data_thread::SHARD;
 use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
@@ -49,6 +50,7 @@ pub enum View {
     Watch { topic: String, for_s: u64 },
     ConfigKeys,
     Access,
+    Problems,
 }
 
 /// The last answers of peers, which are shown during a cut.
@@ -63,6 +65,7 @@ pub(crate) struct LastSeen {
 #[serde(rename_all = "snake_case")]
 enum Query {
     Figures,
+    Problems,
     Clients(ClientSearch),
     Client(String),
     Kick(Kick),
@@ -100,6 +103,7 @@ impl NodeBackend {
                 let keys = keys.map_err(|why| AdminError::Unavailable(why.to_string()))?;
                 value::<ListConfigKeys>(&ConfigKeys { keys })
             }
+            View::Problems => value::<ListProblems>(&self.problem_list().await),
             View::Access => {
                 let config = self.reloader.live().borrow().clone();
                 value::<GetAccess>(&access::overview(
@@ -115,6 +119,15 @@ impl NodeBackend {
         let cells = self.data_thread.with(|shard, _| shard.actor_groups(SHARD)).await;
         let (groups, failed) = cells.unwrap_or_default();
         ActorGroups { actors: self.actors_with(failed).await.into_api(), groups: groups.into_api() }
+    }
+
+    /// The own problems of each other member. `None`: that member has not answered.
+    pub(super) async fn problems_of_members(&self) -> Vec<(String, Option<Vec<ListedProblem>>)> {
+        let mut names = self.node_names().await;
+        names.retain(|name| *name != self.name && self.health().status != "left");
+        let (answers, missing) = self.ask_each(names, &Query::Problems).await;
+        let answers = answers.into_iter().map(|(name, it)| (name, serde_json::from_value(it).ok()));
+        answers.chain(missing.into_iter().map(|name| (name, None))).collect()
     }
 
     async fn all_histories(
@@ -169,6 +182,7 @@ impl NodeBackend {
                 self.links.queries().ping_neighbours(from);
                 json!(self.own_figures().await?)
             }
+            Query::Problems => json!(self.own_problems().await),
             Query::Clients(search) => json!(self.own_clients(&search).await?),
             Query::Client(id) => {
                 let client = thread.with(move |shard, now| shard.client(&id, now)).await.ok()?;

@@ -71,6 +71,8 @@ impl NodeBackend {
     pub(super) async fn own_figures(&self) -> Option<NodeMetrics> {
         let of_shard =
             self.data_thread.with(|shard, now| shard_metrics(shard, now.mono_ms)).await.ok()?;
+        let mut listed = self.own_problems().await;
+        listed.truncate(PROBLEMS_SENT_MAX);
         let mut health = self.health();
         health.problems.truncate(PROBLEMS_SENT_MAX);
         health.modes.truncate(PROBLEMS_SENT_MAX);
@@ -80,6 +82,7 @@ impl NodeBackend {
             uptime_s: health.uptime_s,
             problems: health.problems,
             modes: health.modes,
+            listed: Some(listed),
             resident_bytes: memory::resident().map(|memory| memory.bytes),
             silent: self.links.queries().silent(),
             ..of_shard

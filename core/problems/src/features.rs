@@ -1,0 +1,33 @@
+//! The problems of features whose parts still work: rules, rollouts, and the outbox of a leaf.
+
+use outpost_api::features::rules::RuleStatus;
+
+use crate::{Level, ListedProblem, problem, shortened};
+
+/// A rule that cannot run is a failed part, and that entry hides the one from here.
+pub fn rules(all: &[RuleStatus]) -> Vec<ListedProblem> {
+    let without_node = all.iter().filter(|rule| !rule.absent_nodes.is_empty()).map(|rule| {
+        let cause = format!("its node {} is not reachable", rule.absent_nodes.join(", "));
+        let remedy = "if the node is gone for good: outpost rule set NAME --on NODE";
+        problem(Level::Notice, "rules", format!("rule {}", rule.name), cause, remedy)
+    });
+    let mut found =
+        shortened(without_node.collect(), "further rules that lack a node", "outpost rule ls");
+    let aside = all.iter().map(|rule| rule.aside).sum();
+    found.extend(count(aside, "rules", "messages that rules have failed on", "outpost rule ls"));
+    found
+}
+
+pub fn stopped_rollouts(stopped: u64) -> Option<ListedProblem> {
+    count(stopped, "firmware", "stopped rollouts", "outpost rollout ls")
+}
+
+pub fn dropped_for_hub(messages: u64) -> ListedProblem {
+    let cause = format!("{messages} messages for the hub were dropped");
+    let remedy = "see limits.outbox_messages_max and outbox_bytes_max, and the site's disk";
+    problem(Level::Warning, "messages", "outbox", cause, remedy)
+}
+
+fn count(count: u64, subject: &str, part: &str, remedy: &str) -> Option<ListedProblem> {
+    (count > 0).then(|| problem(Level::Notice, subject, part, count.to_string(), remedy))
+}

@@ -1,0 +1,78 @@
+//! The problems of devices and sites. Each member finds them in the state that all members share.
+
+use outpost_api::features::sites::{SiteItem, SiteReport, SiteState, SiteSummary};
+use outpost_api::features::things::{Thing, ThingPage};
+
+use crate::effects::REFUSED_CLIENT;
+use crate::words::quoted;
+use crate::{Level, ListedProblem, problem, shortened};
+
+/// `worst` is the first page of the folded list of devices. A site has a problem of its own, so it is left out here.
+pub fn devices(worst: &ThingPage, is_site: impl Fn(&str) -> bool) -> Vec<ListedProblem> {
+    let is_listed = |thing: &&Thing| {
+        matches!(&*thing.health, "down" | "degraded")
+            && !(thing.kind == "node" && is_site(&thing.name))
+    };
+    let describe = |thing: &Thing| {
+        let Thing { name, health, text, .. } = thing;
+        let cause = format!("{health} ({}). {text}", thing.cause.as_deref().unwrap_or_default());
+        let remedy = format!("outpost fleet show {}", quoted(name));
+        let found = problem(Level::Warning, "devices", name, cause, remedy);
+        ListedProblem { since_wall_ms: Some(thing.since_ms), ..found }
+    };
+    let failing = worst.things.iter().filter(is_listed);
+    let mut all: Vec<_> = failing.clone().map(describe).collect();
+    let shown = failing.filter(|thing| thing.kind == "device").count() as u64;
+    let more = (worst.counts.down + worst.counts.degraded).saturating_sub(shown);
+    if more > 0 {
+        let part = "further devices that are down or degraded";
+        all.push(problem(Level::Warning, "devices", part, more.to_string(), "outpost fleet"));
+    }
+    all
+}
+
+/// `None` for a site that is `ok`. `failure` is the item of the report that makes the site `failing`.
+pub fn site(
+    summary: &SiteSummary,
+    report: &SiteReport,
+    failure: Option<&SiteItem>,
+) -> Option<ListedProblem> {
+    let SiteSummary { name, state, cause, .. } = summary;
+    let show = format!("outpost leaf show {name}");
+    let (level, since_wall_ms, remedy) = match state {
+        SiteState::Ok => return None,
+        SiteState::Away => (Level::Warning, summary.since_wall_ms, show),
+        SiteState::Unknown => (Level::Warning, None, "outpost cluster status".to_owned()),
+        SiteState::Failing => {
+            let status = || format!("outpost status --site {name}");
+            let remedy =
+                failure.and_then(|item| suspect_pushes(item, report)).unwrap_or_else(status);
+            (Level::Warning, failure.and_then(|item| item.since_wall_ms), remedy)
+        }
+        SiteState::Behind | SiteState::New => (Level::Notice, None, show),
+    };
+    let cause = match cause {
+        Some(cause) => format!("{}; {cause}", state.word()),
+        None => state.word().to_owned(),
+    };
+    let found = problem(level, "leaves", format!("site {name}"), cause, remedy);
+    Some(ListedProblem { since_wall_ms, ..found })
+}
+
+/// Takes the problems of all sites, the worst first.
+pub fn sites(all: Vec<ListedProblem>) -> Vec<ListedProblem> {
+    shortened(all, "further sites that are not ok", "`outpost leaf ls` lists the worst first")
+}
+
+/// A site that refuses its devices may owe that to pushed settings.
+fn suspect_pushes(failure: &SiteItem, report: &SiteReport) -> Option<String> {
+    let applied = |item: &&SiteItem| item.kind == "settings" && item.state.starts_with("applied");
+    let withdrawal = |push: &SiteItem| {
+        let (id, selector) = (&push.revision, quoted(&push.name));
+        format!(
+            "the site runs the push {id}, which `outpost config push --withdraw --site {selector}` takes back"
+        )
+    };
+    let pushes: Vec<_> = report.items.iter().filter(applied).map(withdrawal).collect();
+    (failure.name.starts_with(REFUSED_CLIENT) && !pushes.is_empty()).then(|| pushes.join("; "))
+}

@@ -1,0 +1,45 @@
+//! The one list of problems. A problem has a subject, a cause, a start and a remedy.
+//!
+//! ```text
+//!  parts, figures, effects ─▶ OwnList ─┬─▶ metrics, console, log
+//!                                      ├─▶ a site's report ─▶ `leaf ls`, the site's alarm ─┐
+//!                                      └─▶ merged ◀─ other members, devices, sites ◀───────┘
+//!                                            └─▶ `outpost status`
+//! ```
+
+pub mod effects;
+pub mod features;
+mod figures;
+pub mod fleet;
+mod list;
+pub mod parts;
+pub mod paths;
+pub mod words;
+
+pub use list::{Change, Facts, OwnList, merged};
+pub use outpost_api::problems::{ListedProblem, ProblemLevel as Level};
+
+/// Problems of one kind that are listed singly, for example queues that stand still. One further entry counts the rest.
+pub const SINGLY_LISTED_MAX: usize = 10;
+
+/// A problem whose start is not known yet.
+pub fn problem(
+    level: Level,
+    subject: &str,
+    part: impl Into<String>,
+    cause: impl Into<String>,
+    remedy: impl Into<String>,
+) -> ListedProblem {
+    let (subject, part, cause, remedy) =
+        (subject.to_owned(), part.into(), cause.into(), remedy.into());
+    ListedProblem { member: None, level, subject, part, cause, since_wall_ms: None, remedy }
+}
+
+/// The first problems, and one entry named `part` for the rest.
+fn shortened(mut all: Vec<ListedProblem>, part: &str, remedy: &str) -> Vec<ListedProblem> {
+    let rest = all.split_off(all.len().min(SINGLY_LISTED_MAX));
+    if let Some(worst) = rest.iter().max_by_key(|one| one.level) {
+        all.push(problem(worst.level, &worst.subject, part, rest.len().to_string(), remedy));
+    }
+    all
+}

@@ -1,0 +1,181 @@
+//! Puts the problems of a node together, gives each its start, and merges the lists of members.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use outpost_api::cluster::ClusterStatus;
+use outpost_api::node::Health;
+use outpost_model::Now;
+use serde_json::Value;
+
+use crate::figures::Counters;
+use crate::{Level, ListedProblem, parts, problem};
+
+/// What a node knows about itself at one moment.
+#[derive(Debug)]
+pub struct Facts<'a> {
+    pub health: &'a Health,
+    /// `None` on a single node.
+    pub cluster: Option<&'a ClusterStatus>,
+    /// The figures of `/api/v1/stats`. Null when the data thread does not answer.
+    pub stats: &'a Value,
+    /// The reasons for drops that nobody has asked for, each with its level.
+    pub drops: &'a [(&'a str, Level)],
+    /// The seconds until the end of each certificate.
+    pub certificates: &'a [(&'a str, i64)],
+    /// The problems of features, and those from [effects](crate::effects).
+    pub further: Vec<ListedProblem>,
+    /// The address of the documentation.
+    pub docs: &'a str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    Began(ListedProblem),
+    Ended(ListedProblem),
+}
+
+/// The problems that a node has found in itself.
+#[derive(Debug, Default)]
+pub struct OwnList {
+    problems: Vec<ListedProblem>,
+    counters: Counters,
+}
+
+impl OwnList {
+    /// The most serious first.
+    pub fn problems(&self) -> &[ListedProblem] {
+        &self.problems
+    }
+
+    pub fn update(&mut self, facts: Facts<'_>, now: Now) -> Vec<Change> {
+        let mut all = parts::of_health(facts.health, facts.docs);
+        // To a node that has left, all members only seem to be away.
+        let cluster = facts.cluster.filter(|_| facts.health.status != "left");
+        all.extend(cluster.into_iter().flat_map(parts::of_peers));
+        let certificates = facts.certificates.iter();
+        all.extend(certificates.filter_map(|(name, s)| parts::certificate(name, *s, facts.docs)));
+        all.extend(facts.further);
+        if facts.stats.is_null() {
+            let cause = "does not answer, so the state of queues and clients is unknown";
+            all.push(problem(Level::Warning, "node", "data thread", cause, "outpost actors"));
+        } else {
+            all.extend(self.counters.problems(facts.stats, facts.drops, now.mono_ms));
+        }
+        let mut all = distinct(all);
+        let mut changes = Vec::new();
+        for one in &mut all {
+            let before = self.problems.iter().find(|before| key(before) == key(one));
+            let since = before.and_then(|before| before.since_wall_ms).or(one.since_wall_ms);
+            one.since_wall_ms = Some(since.unwrap_or(now.wall_ms));
+            changes.extend(before.is_none().then(|| Change::Began(one.clone())));
+        }
+        let before = std::mem::replace(&mut self.problems, all);
+        let has_ended = |one: &ListedProblem| self.problems.iter().all(|it| key(it) != key(one));
+        changes.extend(before.into_iter().filter(has_ended).map(Change::Ended));
+        changes
+    }
+}
+
+/// The list that a node shows. `members` has the list of each other member, or `None` if that member has not answered.
+pub fn merged(
+    mut all: Vec<ListedProblem>,
+    members: Vec<(String, Option<Vec<ListedProblem>>)>,
+) -> Vec<ListedProblem> {
+    for (name, list) in members {
+        let Some(list) = list else {
+            let cause = "has not listed its problems; it is busy, or runs an earlier release";
+            all.push(problem(Level::Notice, "peers", &name, cause, "run `outpost status` there"));
+            continue;
+        };
+        // All members miss the same absent member, and one entry about it is enough.
+        let is_news = |one: &ListedProblem| {
+            one.subject != "peers"
+                || one.level == Level::Error
+                || all.iter().all(|it| key(it) != key(one))
+        };
+        let of_member = |one| ListedProblem { member: Some(name.clone()), ..one };
+        let news: Vec<_> = list.into_iter().filter(is_news).map(of_member).collect();
+        all.extend(news);
+    }
+    distinct(all)
+}
+
+/// Sorts the most serious first, and keeps the first problem of each part.
+fn distinct(mut all: Vec<ListedProblem>) -> Vec<ListedProblem> {
+    all.sort_by_key(|one| Reverse(one.level));
+    let mut seen = BTreeSet::new();
+    all.retain(|one| seen.insert((one.member.clone(), one.subject.clone(), one.part.clone())));
+    all
+}
+
+fn key(problem: &ListedProblem) -> (&str, &str) {
+    (&problem.subject, &problem.part)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// Each problem as level, part, the first word of its cause, and its start in hours.
+    fn at(list: &mut OwnList, hour: u64, stats: &Value) -> Vec<String> {
+        let facts = Facts {
+            health: &Health::default(),
+            cluster: None,
+            stats,
+            drops: &[("queue_full", Level::Warning), ("slow_client", Level::Notice)],
+            certificates: &[],
+            further: Vec::new(),
+            docs: "",
+        };
+        list.update(facts, Now { mono_ms: hour * HOUR_MS, wall_ms: hour * HOUR_MS });
+        let line = |one: &ListedProblem| {
+            let word = one.cause.split([' ', ';']).next().unwrap();
+            format!("{:?} {} {word} {}", one.level, one.part, one.since_wall_ms.unwrap() / HOUR_MS)
+        };
+        list.problems().iter().map(line).collect()
+    }
+
+    fn dropped(queue_full: u64, slow_client: u64) -> Value {
+        let reasons = json!({ "queue_full": queue_full, "slow_client": slow_client, "expired": 9 });
+        json!({ "messages": { "dropped_total": { "by_reason": reasons } } })
+    }
+
+    #[test]
+    fn a_loss_keeps_its_start_and_ends_a_day_after_the_last_drop() {
+        let list = &mut OwnList::default();
+        assert_eq!(at(list, 0, &dropped(0, 0)), [""; 0]);
+        let both = ["Warning dropped (queue_full) 3 1", "Notice dropped (slow_client) 5 1"];
+        assert_eq!(at(list, 1, &dropped(3, 5)), both);
+        assert_eq!(at(list, 2, &dropped(4, 5)), ["Warning dropped (queue_full) 4 1"]);
+        // The shard has restarted, and has dropped two more.
+        assert_eq!(at(list, 3, &dropped(2, 0)), ["Warning dropped (queue_full) 6 1"]);
+        assert_eq!(at(list, 26, &dropped(2, 0)).len(), 1);
+        assert_eq!(at(list, 27, &dropped(2, 0)), [""; 0]);
+        assert_eq!(at(list, 28, &dropped(3, 0)), ["Warning dropped (queue_full) 1 28"]);
+    }
+
+    #[test]
+    fn a_gap_in_the_ledger_and_a_silent_data_thread_are_problems() {
+        let list = &mut OwnList::default();
+        assert_eq!(at(list, 1, &json!({ "messages": { "missing": 2 } })), ["Warning ledger the 1"]);
+        assert_eq!(at(list, 2, &Value::Null), ["Warning data thread does 2"]);
+    }
+
+    #[test]
+    fn members_add_their_own_problems_and_an_absent_member_is_listed_once() {
+        let away = || problem(Level::Warning, "peers", "c", "away", "");
+        let full = || problem(Level::Error, "disk", "store", "full", "");
+        let members = [("b", Some(vec![away(), full()])), ("c", None), ("d", None)];
+        let all = merged(vec![away(), full()], members.map(|(name, it)| (name.into(), it)).into());
+        let line = |one: &ListedProblem| {
+            format!("{} {} {:?}", one.member.as_deref().unwrap_or("a"), one.part, one.level)
+        };
+        let lines: Vec<_> = all.iter().map(line).collect();
+        assert_eq!(lines, ["a store Error", "b store Error", "a c Warning", "a d Notice"]);
+    }
+}

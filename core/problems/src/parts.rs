@@ -1,0 +1,123 @@
+//! The problems of a node's parts: what `/healthz` shows, the certificates and the peers.
+
+use outpost_api::cluster::{ClusterStatus, Member};
+use outpost_api::node::{ActiveMode, Health, Problem};
+
+use crate::paths::{path, waiting};
+use crate::words::{DAY_S, duration};
+use crate::{Level, ListedProblem, problem};
+
+pub(crate) const CLUSTER: &str = "outpost cluster status";
+pub(crate) const MAKE_ROOM: &str =
+    "free disk space; `outpost client ls --queued` shows the queues that take it";
+
+/// A certificate is listed from this time before its end. The node's log warns from the same day on.
+const RENEW_BEFORE_S: u64 = 30 * DAY_S;
+/// A new CA takes a change at each node, or at each device.
+const CA_RENEW_BEFORE_S: u64 = 365 * DAY_S;
+/// From this time before its end, a certificate that no node renews needs a person.
+const URGENT_BEFORE_S: u64 = 14 * DAY_S;
+
+/// The entries of `/healthz`. `docs` is the address of the documentation.
+pub fn of_health(health: &Health, docs: &str) -> Vec<ListedProblem> {
+    let failed = health.problems.iter().map(|one| failed_part(one, docs));
+    failed.chain(health.modes.iter().filter_map(mode)).chain(store(health)).collect()
+}
+
+/// `None` while the end of the certificate is far away.
+pub fn certificate(name: &str, left_s: i64, docs: &str) -> Option<ListedProblem> {
+    let is_ca =
+        ["cluster CA", "CA of the listeners"].contains(&name) || name.ends_with("(cluster.ca)");
+    let (remedy, before_s) = if is_ca {
+        (format!("make a new CA: {docs}/guides/renewal.md"), CA_RENEW_BEFORE_S)
+    } else {
+        let remedy = "replace the files; `outpost cert server` issues them for listeners, `outpost ca issue` for nodes";
+        (remedy.to_owned(), RENEW_BEFORE_S)
+    };
+    let time = duration(left_s.unsigned_abs());
+    let (level, cause) = match u64::try_from(left_s) {
+        Err(_) => (Level::Error, format!("expired {time} ago")),
+        Ok(left_s) if left_s >= before_s => return None,
+        // The cluster renews the certificate of a node, and a failed renewal is a problem of its own.
+        Ok(left_s) if left_s >= URGENT_BEFORE_S || name == "cluster" => {
+            (Level::Notice, format!("expires in {time}"))
+        }
+        Ok(_) => (Level::Warning, format!("expires in {time}")),
+    };
+    Some(problem(level, "certificates", format!("certificate of {name}"), cause, remedy))
+}
+
+pub(crate) fn of_peers(cluster: &ClusterStatus) -> impl Iterator<Item = ListedProblem> {
+    cluster.members.iter().filter_map(|member| peer(member, cluster.leaf.is_some()))
+}
+
+fn peer(member: &Member, is_hub: bool) -> Option<ListedProblem> {
+    let name = &member.name;
+    let warning =
+        |cause: String, remedy: &str| problem(Level::Warning, "peers", name, cause, remedy);
+    Some(if !member.is_reachable() {
+        let state: Vec<_> = std::iter::once(path(&member.path())).chain(waiting(member)).collect();
+        let forget = format!("{CLUSTER}; if it is gone for good: outpost cluster forget {name}");
+        let away = warning(state.join("; "), if is_hub { CLUSTER } else { &forget });
+        ListedProblem { since_wall_ms: member.path().since_wall_ms, ..away }
+    } else if member.same_rules == Some(false) {
+        warning("its access rules differ".into(), "compare `outpost config show` of both nodes")
+    } else {
+        let reason = &member.shadows_quarantined.as_ref()?.reason;
+        warning(format!("its shadows are ignored: {reason}"), CLUSTER)
+    })
+}
+
+/// The disk and absent peers have problems with more detail.
+fn mode(one: &ActiveMode) -> Option<ListedProblem> {
+    let (level, subject, remedy) = match one.mode.as_str() {
+        "short_of_cpu" => (Level::Notice, "cpu", "give the node more CPU, or less load"),
+        "short_of_memory" => (Level::Warning, "memory", "raise limits.memory_bytes_max"),
+        "failing_path" => (Level::Notice, "peers", CLUSTER),
+        _ => return None,
+    };
+    let found = problem(level, subject, format!("{}, {}", one.mode, one.part), &one.cause, remedy);
+    Some(ListedProblem { since_wall_ms: Some(one.since_wall_ms), ..found })
+}
+
+fn store(health: &Health) -> Option<ListedProblem> {
+    let cause = Some(health.store.as_str()).filter(|state| !matches!(*state, "" | "ok"))?;
+    let remedy = match health.status.as_str() {
+        "disk_full" => MAKE_ROOM,
+        "data_lost" => "stop the node, and run `outpost store salvage DIR`",
+        _ => "check the disk, for example with `dmesg`",
+    };
+    Some(problem(Level::Error, "disk", "store", cause, remedy))
+}
+
+fn failed_part(Problem { part, cause, since_wall_ms }: &Problem, docs: &str) -> ListedProblem {
+    let (kind, name) = part.split_once(' ').unwrap_or((part, ""));
+    let (subject, remedy) = match kind {
+        "renewal" => ("certificates", &*format!("the steps are in {docs}/guides/renewal.md")),
+        "seed" if cause.contains("the proxy ") => {
+            ("peers", "check [proxy], and cluster.tls_bind at the seed")
+        }
+        "seed" if cause.contains("certificate") => {
+            ("peers", "both nodes need a valid certificate of one CA: outpost ca issue")
+        }
+        "seed" if cause.contains("evicted") => ("peers", CLUSTER),
+        "seed" => {
+            ("peers", "check cluster.seeds, and that the node there runs with its UDP port open")
+        }
+        "name" | "eviction" => ("peers", CLUSTER),
+        "bridge" if cause.contains("no longer configured") => {
+            ("bridges", "configure the bridge again, or drop its messages")
+        }
+        "bridge" => ("bridges", &*format!("outpost bridge show {name}")),
+        "rule" => ("rules", &*format!("outpost rule show {name}")),
+        "actor" | "device" => ("node", "outpost actors"),
+        "certificate" => {
+            ("certificates", "replace its files, or correct the clock; see `outpost doctor`")
+        }
+        _ => ("node", "remove the cause; `outpost doctor` checks configuration and files"),
+    };
+    // After a failed renewal the certificate still works. Its end is a problem of its own.
+    let level = if kind == "renewal" { Level::Warning } else { Level::Error };
+    let found = problem(level, subject, part, cause, remedy);
+    ListedProblem { since_wall_ms: Some(*since_wall_ms), ..found }
+}

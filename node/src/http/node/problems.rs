@@ -1,0 +1,129 @@
+//! Gathers the facts for the list of problems. [`outpost_problems`] decides.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use outpost_actors::ledger::{DropKind, DropReason};
+use outpost_actors::shard::Effects;
+use outpost_api::problems::ProblemList;
+use outpost_model::Now;
+use outpost_problems::effects::{self, Party};
+use outpost_problems::{Change, Facts, Level, ListedProblem, OwnList};
+use outpost_shadow::ShadowKey;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::NodeBackend;
+use crate::http::backend::Backend as _;
+use crate::monitor::checks::CHECK_EVERY;
+use crate::shadow::ShadowCommand;
+use crate::system::clock;
+
+/// A part that is silent for longer does not delay the problems of the other parts.
+const ANSWER_WAIT: Duration = Duration::from_secs(3);
+
+/// The subjects whose problems have no log lines of their own parts.
+const LOGGED: [&str; 5] = ["clients", "leaves", "messages", "queues", "shadows"];
+
+#[derive(Default)]
+pub(crate) struct Listing {
+    list: Mutex<OwnList>,
+    /// Held during an update, so that older facts never follow newer ones.
+    updating: tokio::sync::Mutex<()>,
+}
+
+impl Listing {
+    /// The result of the last update, which is at most a few seconds old.
+    pub(super) fn last(&self) -> Vec<ListedProblem> {
+        self.list.lock().problems().to_vec()
+    }
+}
+
+impl NodeBackend {
+    /// Gives each problem its start and its log line while nobody asks.
+    pub(crate) async fn follow_problems(self: Arc<Self>) {
+        loop {
+            sleep(CHECK_EVERY).await;
+            self.own_problems().await;
+        }
+    }
+
+    pub(super) async fn problem_list(&self) -> ProblemList {
+        let of_fleet = join_all(self.features.iter().map(|feature| feature.fleet_problems()));
+        let (mut all, of_fleet, members) =
+            tokio::join!(self.own_problems(), of_fleet, self.problems_of_members());
+        all.extend(of_fleet.into_iter().flatten());
+        ProblemList { node: self.name.clone(), problems: outpost_problems::merged(all, members) }
+    }
+
+    pub(crate) async fn own_problems(&self) -> Vec<ListedProblem> {
+        let _updating = self.listing.updating.lock().await;
+        let of_shard =
+            self.data_thread.with(|shard, now| (shard.stats(), shard.sample_effects(now)));
+        let of_features = self.features.iter().map(|it| timeout(ANSWER_WAIT, it.problems()));
+        let (of_shard, cluster, endless, of_features) = tokio::join!(
+            timeout(ANSWER_WAIT, of_shard),
+            timeout(ANSWER_WAIT, self.cluster()),
+            timeout(ANSWER_WAIT, self.shadows.ask(ShadowCommand::EndlessExchanges)),
+            join_all(of_features),
+        );
+        let (stats, effects) = of_shard.ok().and_then(Result::ok).unzip();
+        let now = clock::now();
+        let mut further: Vec<_> = of_features.into_iter().flatten().flatten().collect();
+        further.extend(of_effects(&effects.unwrap_or_default(), now));
+        further.extend(effects::endless(endless.into_iter().flatten().flatten().map(name_of)));
+        let certificates = self.certificates.seconds_left(&self.clock);
+        let certificates = certificates.iter().filter_map(|(it, s)| Some((&**it, s.as_i64()?)));
+        let facts = Facts {
+            health: &self.health(),
+            cluster: cluster.as_ref().ok().and_then(Option::as_ref),
+            stats: &stats.map(|stats| self.judged_figures(&stats)).unwrap_or_default(),
+            drops: &self.unasked_drops(),
+            certificates: &certificates.collect::<Vec<_>>(),
+            further,
+            docs: crate::docs::BASE.trim_end_matches('/'),
+        };
+        let changes = self.listing.list.lock().update(facts, now);
+        changes.iter().for_each(log);
+        self.listing.last()
+    }
+
+    fn unasked_drops(&self) -> Vec<(&'static str, Level)> {
+        let level = |why: DropReason| match why.kind() {
+            DropKind::Asked => None,
+            // A leaf lists the drops of its outbox with a count that lasts over restarts.
+            _ if why == DropReason::OutboxFull && self.links.leaves().is_leaf() => None,
+            DropKind::Permitted => Some((why.name(), Level::Notice)),
+            DropKind::Loss => Some((why.name(), Level::Warning)),
+        };
+        DropReason::ALL.into_iter().filter_map(level).collect()
+    }
+}
+
+fn of_effects(Effects { standing, refused }: &Effects, now: Now) -> Vec<ListedProblem> {
+    fn party(name: &str, is_node: bool) -> Party<'_> {
+        if is_node { Party::Node(name) } else { Party::Client(name) }
+    }
+    let standing =
+        standing.iter().map(|it| (party(&it.receiver, it.is_node), it.messages, it.for_ms));
+    let refused = refused.iter().map(|it| (party(&it.sender, it.is_node), it.refused, it.last));
+    [effects::standing(standing, now), effects::refused(refused)].concat()
+}
+
+fn name_of(ShadowKey { thing, name }: ShadowKey) -> String {
+    name.map_or(thing.clone(), |name| format!("{name} of {thing}"))
+}
+
+fn log(change: &Change) {
+    let is_logged =
+        |one: &ListedProblem| one.level > Level::Notice && LOGGED.contains(&&*one.subject);
+    match change {
+        Change::Began(one) if is_logged(one) => {
+            warn!("{}: {}; {}", one.part, one.cause, one.remedy)
+        }
+        Change::Ended(one) if is_logged(one) => info!("{}: the problem is solved", one.part),
+        _ => {}
+    }
+}
