@@ -10,6 +10,9 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::output::{Paint, one_line};
 
+/// The subject of a finding that names what could not be checked.
+pub const UNKNOWN: &str = "unknown";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
@@ -83,7 +86,12 @@ pub fn table(findings: &[Finding], paint: Paint) -> String {
         }
     }
     if worst(findings) == Level::Ok {
-        out += "nothing needs attention\n";
+        let is_whole = findings.iter().all(|finding| finding.subject != UNKNOWN);
+        out += if is_whole {
+            "nothing needs attention\n"
+        } else {
+            "no problem is visible from here\n"
+        };
     }
     out
 }

@@ -61,6 +61,21 @@ async fn a_single_node_is_fine_until_a_queue_overflows() {
 }
 
 #[e2e]
+async fn without_credentials_the_verdict_names_what_is_unknown() {
+    let node = TestNode::start().await;
+    let refusal = http::exchange(node.http(), "GET", "/api/v1/problems", "", "").await;
+    std::fs::remove_file(refusal.body["token_file"].as_str().expect("a file")).expect("removed");
+    let status = at(node.http(), &["status"]).await;
+    expect(
+        &status,
+        0,
+        &["of sites and from effects are unknown", "no problem is visible from here"],
+    );
+    assert!(!status.stdout.contains("nothing needs attention"), "{}", status.stdout);
+    node.stop().await;
+}
+
+#[e2e]
 async fn each_seed_shows_its_last_error_also_after_it_was_linked() {
     let site = Site::new();
     let a = site.start("a", &[]).await;

@@ -9,7 +9,7 @@ use outpost_problems::{Facts, Level, OwnList, features, fleet, problem};
 use super::Snapshot;
 use crate::api::Api;
 use crate::failure::Failure;
-use crate::finding::Finding;
+use crate::finding::{Finding, UNKNOWN};
 
 impl Snapshot {
     /// Applies the node's own rules to the answers that there are. Counts are those since the start of the node.
@@ -43,6 +43,6 @@ impl Snapshot {
         let unknown =
             format!("the problems of other members, of sites and from effects are unknown: {why}");
         let found = list.problems().iter().map(Finding::of).map(dated);
-        found.chain([Finding::ok("node", unknown)]).collect()
+        found.chain([Finding::ok(UNKNOWN, unknown)]).collect()
     }
 }

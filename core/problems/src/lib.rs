@@ -35,6 +35,12 @@ pub fn problem(
     ListedProblem { member: None, level, subject, part, cause, since_wall_ms: None, remedy }
 }
 
+/// Stands in the list for the problems of a part that could not be asked.
+pub fn unknown(part: &str, why: &str) -> ListedProblem {
+    let (part, cause) = (format!("problems of {part}"), format!("are unknown: {why}"));
+    problem(Level::Warning, "node", part, cause, "outpost actors")
+}
+
 /// The first problems, and one entry named `part` for the rest.
 fn shortened(mut all: Vec<ListedProblem>, part: &str, remedy: &str) -> Vec<ListedProblem> {
     let rest = all.split_off(all.len().min(SINGLY_LISTED_MAX));

@@ -218,7 +218,10 @@ impl Feature for DeviceHealthFeature {
         Box::pin(async {
             let limit = Some(outpost_problems::SINGLY_LISTED_MAX);
             let worst = ThingsQuery { fold: Some(true), limit, ..ThingsQuery::default() };
-            let worst = self.supervisor.page(worst).await.unwrap_or_default();
+            let worst = match self.supervisor.page(worst).await {
+                Ok(worst) => worst,
+                Err(why) => return vec![outpost_problems::unknown("devices", &why.to_string())],
+            };
             fleet::devices(&worst, |name| self.supervisor.leaves.get(name).is_some())
         })
     }

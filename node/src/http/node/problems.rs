@@ -62,23 +62,27 @@ impl NodeBackend {
         let _updating = self.listing.updating.lock().await;
         let of_shard =
             self.data_thread.with(|shard, now| (shard.stats(), shard.sample_effects(now)));
-        let of_features = self.features.iter().map(|it| timeout(ANSWER_WAIT, it.problems()));
+        let of_features = self.features.iter().map(|it| answer_of(it.name(), it.problems()));
+        let endless = self.shadows.ask(ShadowCommand::EndlessExchanges);
         let (of_shard, cluster, endless, of_features) = tokio::join!(
             timeout(ANSWER_WAIT, of_shard),
-            timeout(ANSWER_WAIT, self.cluster()),
-            timeout(ANSWER_WAIT, self.shadows.ask(ShadowCommand::EndlessExchanges)),
+            answer_of("cluster", self.cluster()),
+            answer_of("shadows", endless),
             join_all(of_features),
         );
         let (stats, effects) = of_shard.ok().and_then(Result::ok).unzip();
         let now = clock::now();
-        let mut further: Vec<_> = of_features.into_iter().flatten().flatten().collect();
-        further.extend(of_effects(&effects.unwrap_or_default(), now));
-        further.extend(effects::endless(endless.into_iter().flatten().flatten().map(name_of)));
+        let mut further = of_effects(&effects.unwrap_or_default(), now);
+        let endless = endless.map(|keys| effects::endless(keys.into_iter().flatten().map(name_of)));
+        for answer in of_features.into_iter().chain([endless]) {
+            further.extend(answer.unwrap_or_else(|silent| vec![*silent]));
+        }
+        let cluster = cluster.map_err(|silent| further.push(*silent)).unwrap_or_default();
         let certificates = self.certificates.seconds_left(&self.clock);
         let certificates = certificates.iter().filter_map(|(it, s)| Some((&**it, s.as_i64()?)));
         let facts = Facts {
             health: &self.health(),
-            cluster: cluster.as_ref().ok().and_then(Option::as_ref),
+            cluster: cluster.as_ref(),
             stats: &stats.map(|stats| self.judged_figures(&stats)).unwrap_or_default(),
             drops: &self.unasked_drops(),
             certificates: &certificates.collect::<Vec<_>>(),
@@ -100,6 +104,12 @@ impl NodeBackend {
         };
         DropReason::ALL.into_iter().filter_map(level).collect()
     }
+}
+
+/// The silence of a part is a problem itself, because the list lacks what that part knows.
+async fn answer_of<T>(part: &str, asked: impl Future<Output = T>) -> Result<T, Box<ListedProblem>> {
+    let why = || format!("no answer within {} s", ANSWER_WAIT.as_secs());
+    timeout(ANSWER_WAIT, asked).await.map_err(|_| Box::new(outpost_problems::unknown(part, &why())))
 }
 
 fn of_effects(Effects { standing, refused }: &Effects, now: Now) -> Vec<ListedProblem> {
@@ -125,5 +135,18 @@ fn log(change: &Change) {
         }
         Change::Ended(one) if is_logged(one) => info!("{}: the problem is solved", one.part),
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_part_that_does_not_answer_is_listed_as_unknown() {
+        assert_eq!(answer_of("rules", async { 7 }).await, Ok(7));
+        let silent = answer_of("rules", std::future::pending::<()>()).await.unwrap_err();
+        let expected = (Level::Warning, "problems of rules", "are unknown: no answer within 3 s");
+        assert_eq!((silent.level, &*silent.part, &*silent.cause), expected);
     }
 }
