@@ -88,7 +88,7 @@ pub enum Event {
 #[derive(Default)]
 pub(crate) struct Events {
     waiting: VecDeque<Event>,
-    limit_notices: LimitNotices,
+    pub(super) limit_notices: LimitNotices,
     pub(super) protocol_limits: ProtocolLimits,
 }
 
@@ -113,7 +113,7 @@ impl Events {
         self.waiting.push_back(Event::Log(level, text));
     }
 
-    /// Logs that a limit was reached, unless the log has a recent line with the same key.
+    /// Counts that a limit was reached. Logs it too, unless the log has a recent line with the same key.
     #[cold]
     pub(crate) fn log_limit(
         &mut self,

@@ -64,3 +64,14 @@ fn a_client_is_named_while_most_of_its_messages_are_refused() {
     (5..=6).for_each(|number| world.publish(pump, publish("t", "", 1, number)));
     assert_eq!(refused(&mut world), []);
 }
+
+#[test]
+fn senders_beyond_the_limit_are_counted_and_logged_once() {
+    let mut world = World::new();
+    for number in 0..1_027 {
+        let pump = world.connect(v5(&format!("pump-{number}")));
+        world.publish(pump, publish("$SYS/x", "", 0, 1));
+    }
+    assert_eq!(world.shard(0).stats().limits_reached, [("SENDERS_MAX", 3)]);
+    assert_eq!(world.logs.iter().filter(|it| it.starts_with("SENDERS_MAX is reached")).count(), 1);
+}

@@ -58,16 +58,28 @@ impl LogLimiter {
 
 /// One line for each limit that is reached, repeated at most once an hour.
 #[derive(Debug, Default)]
-pub struct LimitNotices(BTreeMap<&'static str, u64>);
+pub struct LimitNotices(BTreeMap<&'static str, Reached>);
+
+#[derive(Debug, Default)]
+struct Reached {
+    times: u64,
+    due_ms: u64,
+}
 
 impl LimitNotices {
     pub fn admit(&mut self, key: &'static str, now_ms: u64) -> bool {
-        let due_ms = self.0.entry(key).or_default();
+        let Reached { times, due_ms } = self.0.entry(key).or_default();
+        *times += 1;
         let is_due = now_ms >= *due_ms;
         if is_due {
             *due_ms = now_ms + REPEAT_MS;
         }
         is_due
+    }
+
+    /// How often each limit was reached, with or without a line.
+    pub fn counts(&self) -> Vec<(&'static str, u64)> {
+        self.0.iter().map(|(key, reached)| (*key, reached.times)).collect()
     }
 }
 

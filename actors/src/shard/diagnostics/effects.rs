@@ -12,7 +12,7 @@ use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Notes, Peers, Sessions, Shard};
 
 /// Senders with recent refusals whose outcomes are kept. A further sender replaces one of them. Lower: a storm of refusals hides
-/// more of its senders; higher: memory.
+/// more of its senders; higher: memory. `outpost_mqtt_limits_reached_total`
 const SENDERS_MAX: usize = 1_024;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Notes<'_> {
     pub(super) fn count_refused_publish(&mut self, session: u32) {
         let Some(slot) = self.sessions.get(session) else { return };
         if let Some(sent) = sent_by(slot, self.connections) {
-            self.diagnostics.effects.refuse(Sender::Client(cut(&slot.client_id)), sent, self.now);
+            self.count_refusal(Sender::Client(cut(&slot.client_id)), sent);
         }
     }
 
@@ -83,19 +83,22 @@ impl Notes<'_> {
     pub(crate) fn count_refused_event(&mut self, leaf: NodeId, numbered: bool) {
         if let Some(sent) = sent_by_leaf(leaf, self.peers) {
             let sent = Sent { messages: sent.messages + u64::from(numbered), ..sent };
-            self.diagnostics.effects.refuse(Sender::Leaf(leaf), sent, self.now);
+            self.count_refusal(Sender::Leaf(leaf), sent);
         }
+    }
+
+    fn count_refusal(&mut self, sender: Sender, sent: Sent) {
+        let senders = &mut self.diagnostics.effects.senders;
+        if senders.len() == SENDERS_MAX && !senders.contains_key(&sender) {
+            senders.pop_first();
+            let effect = "the list of problems may miss a sender whose messages are refused";
+            self.events.log_limit("SENDERS_MAX", None, effect, self.now);
+        }
+        senders.entry(sender).or_default().refuse(sent, self.now.mono_ms);
     }
 }
 
 impl EffectWatch {
-    fn refuse(&mut self, sender: Sender, sent: Sent, now: Now) {
-        if self.senders.len() == SENDERS_MAX && !self.senders.contains_key(&sender) {
-            self.senders.pop_first();
-        }
-        self.senders.entry(sender).or_default().refuse(sent, now.mono_ms);
-    }
-
     fn standing(&mut self, sessions: &Sessions, peers: &Peers, now: Now) -> Vec<StandingQueue> {
         let served = sessions.iter().filter(|(_, slot)| slot.conn.is_some() && slot.queued > 0);
         let served = served.map(|(at, slot)| {

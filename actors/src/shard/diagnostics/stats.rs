@@ -142,6 +142,8 @@ pub struct ShardStats {
     pub peer_events_out: u64,
     /// Lines beyond [`PROTOCOL_LINES_MAX`](crate::shard::PROTOCOL_LINES_MAX).
     pub protocol_lines_suppressed: u64,
+    /// How often each limit was reached, by the name in its log line.
+    pub limits_reached: Vec<(&'static str, u64)>,
     /// Events sent ahead of a backlog.
     pub peer_events_ahead: u64,
     /// Topics that are ahead of a backlog now.
@@ -299,6 +301,7 @@ impl Shard {
             peer_topics_ahead: peers.clone().map(|p| p.overtaking().topics()).sum(),
             peer_events_out: peers.map(|p| p.traffic().events_out).sum(),
             protocol_lines_suppressed: self.events.protocol_limits.suppressed,
+            limits_reached: self.events.limit_notices.counts(),
             store_stalled: self.journal.stalled().map(ToOwned::to_owned),
             store_failed: self.journal.failed().map(ToOwned::to_owned),
         }
