@@ -7,6 +7,7 @@ use outpost_node::config::sections::sink::Sink;
 use outpost_node::config::sections::source::Source;
 
 use crate::clusters::messages::{Site, start};
+use crate::support::client::{Client, Options, Properties};
 use crate::support::http;
 use crate::support::outpost::{Running, command};
 use crate::support::port::free_port;
@@ -42,7 +43,7 @@ fn metrics(text: &str) -> BTreeSet<&str> {
 
 #[e2e]
 async fn each_metric_that_is_named_is_there() {
-    // Metrics with a label appear with their first sink, source or request. Those of renewals need a cluster.
+    // Metrics with a label appear with their first sink, source, request or limit. Those of renewals need a cluster.
     let (name, url) = ("out".to_owned(), format!("http://{}", free_port()));
     let sink = Sink { name, url, ..Sink::default() };
     let source = Source {
@@ -55,11 +56,18 @@ async fn each_metric_that_is_named_is_there() {
     let site = Site::new();
     let mut config = Config { sink: vec![sink], source: vec![source], ..site.config("a", &[]) };
     config.limits.io_threads = Some(1); // its name is a label too
+    config.limits.retained_max = 1;
     let node = start(config).await;
+    let client = Client::connect(node.mqtt(), Options::v5("sensor")).await;
+    for topic in ["kept", "refused", "refused"] {
+        _ = client.publish_with(topic, "x".to_owned(), 1, true, Properties::default()).await.await;
+    }
     http::get(node.http(), "/api/v1/stats").await;
     let (status, scraped) = http::get(node.http(), "/metrics").await;
     let scraped = scraped.as_str().expect("a text");
     assert_eq!(status, 200);
+    let reached = r#"outpost_mqtt_limits_reached_total{limit="limits.retained_max"} 2"#;
+    assert!(scraped.lines().any(|line| line == reached), "{scraped}");
     let there: BTreeSet<&str> = scraped
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())
