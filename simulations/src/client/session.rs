@@ -20,6 +20,11 @@ impl Client {
         history.has_lost_disk() || (self.roaming.has_moved && history.has_accident)
     }
 
+    /// Whether a node has refused a SUBSCRIBE, which the client repeats only after the faults.
+    pub fn lacks_subscription(&self) -> bool {
+        self.refused.iter().any(|it| matches!(it, Operation::Subscribe(_)))
+    }
+
     pub fn repeat_refused(&mut self) {
         self.operations.extend(self.refused.drain(..));
     }

@@ -21,7 +21,8 @@ const READINGS_WAIT: Micros = 10 * SECOND;
 pub(super) fn inspect(world: &World) -> Vec<(String, Subject)> {
     let with_role = |role| world.clients.iter().filter(move |client| client.profile.role == role);
     let mut found = Vec::new();
-    for watcher in with_role(Role::Watcher).filter(|it| it.is_welcomed() && it.is_idle()) {
+    let subscribed = with_role(Role::Watcher).filter(|it| !it.lacks_subscription());
+    for watcher in subscribed.filter(|it| it.is_welcomed() && it.is_idle()) {
         let (client, node) = (watcher.profile.index, watcher.profile.node);
         let statuses = with_role(Role::Device).map(|device| status_topic(device.profile.index));
         // A persistent session misses QoS 0 while its client is away, and does not subscribe again.
