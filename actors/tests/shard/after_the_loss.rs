@@ -7,7 +7,7 @@ use outpost_store::MemoryStore;
 
 use crate::long_backlogs::paged;
 use crate::lost_nodes::{marked_as_restored, publish_at, read, subscriber};
-use crate::takeover::{cluster_with_client, numbers, rest, resume};
+use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
 use crate::world::{World, v5, will};
 
 #[test]
@@ -450,6 +450,54 @@ fn a_clone_keeps_the_session_that_had_moved_to_its_name_after_the_image() {
     world.relink(1, &[0]);
     (0..4).for_each(|_| rest(&mut world));
     assert_eq!(wake(&mut world, 1), numbers(1, 2));
+}
+
+#[test]
+fn a_client_of_an_overwritten_disk_gets_what_the_clone_forwards_to_its_original() {
+    let mut world = clone_as_owner();
+    world.hold_events(2, 1);
+    publish_at(&mut world, 2, "t", (1, 2));
+    let (client, _) = resume(&mut world, 0, "c");
+    world.release_events();
+    assert_eq!(read(&mut world, client), numbers(1, 2));
+}
+
+#[test]
+fn a_client_of_an_overwritten_disk_forgets_its_packet_ids_at_any_node() {
+    for node in 0..3 {
+        let (_, is_present) = resume(&mut clone_as_owner(), node, "c");
+        assert!(!is_present, "node {node}");
+    }
+}
+
+#[test]
+fn a_loss_after_a_finished_move_brings_no_held_message() {
+    let mut world = sleeper(0);
+    let other = subscriber(&mut world, 0, "other", "u");
+    world.cut(other);
+    let (client, _) = resume(&mut world, 1, "c");
+    rest(&mut world);
+    world.take_down(0);
+    publish_at(&mut world, 1, "u", (1, 2));
+    world.forget_at(&[1, 2], 0);
+    // With a member out of reach, the node cannot know that the filter is new.
+    world.take_down(2);
+    world.subscribe(client, "u", 2);
+    publish_at(&mut world, 1, "u", (3, 3));
+    assert_eq!(read(&mut world, client), numbers(3, 3));
+}
+
+/// The session has moved from the first node to the second, which then starts on an earlier image of the first.
+fn clone_as_owner() -> World {
+    let mut world = sleeper(0);
+    let image = world.back_up(0);
+    fall_asleep(&mut world, 1, "t");
+    lose(&mut world, 1, Some(image));
+    world.relink(1, &[2]);
+    world.relink(1, &[0]);
+    (0..2).for_each(|_| rest(&mut world));
+    assert_eq!([0, 1].map(|node| has_session(&world, node, "c")), [false, true]);
+    world
 }
 
 /// The first node is forgotten with a sleeper. The third node has had no link yet.

@@ -43,6 +43,15 @@ impl Sessions {
         peers.was_copied_since(self[session].renewals)
     }
 
+    /// A copied session goes to an owner that expects it from this node. So the first node has no newer one, and the client has used
+    /// packet ids on the disk that the copy has replaced. From now on it is a session from a backup.
+    pub(crate) fn end_copy(&mut self, session: u32, peers: &Peers) {
+        if self.is_copied(session, peers) {
+            self[session].renewals = peers.renewals();
+            self[session].set_from_other_backup(true);
+        }
+    }
+
     /// At a start. If the disk was put back unnoticed, a client may hold the next packet ids, and would take new QoS 2 messages
     /// for repeats. So the session goes on at other ids, which usually last until a peer has shown that the store is a copy.
     pub(crate) fn skip_packet_ids(

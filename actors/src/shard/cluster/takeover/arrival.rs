@@ -172,6 +172,7 @@ impl Claims<'_> {
             || absence.is_some_and(|it| it.lost.contains(&node));
         if had_some && !is_lost {
             migration.finished.insert(node);
+            self.takeover.release_finished(client_id, node, self.sessions, self.journal);
         }
         let is_listed = claim.from.contains(&node) || claim.discarded.nodes.contains(&node);
         if (migration.gone.insert(node) && is_listed) || had_some {

@@ -121,6 +121,9 @@ impl Shard {
             return self.outboxes().send_part(to, &client_id, None, PartKind::Absent, None); // the session ended with the connection
         };
         self.directory().remove_arrival(&client_id);
+        if self.cluster_state.is_expected_from(&client_id, self.config.node, &self.config) {
+            self.sessions.end_copy(session, &self.peers);
+        }
         if !self.prepare_handover(session, to) {
             self.announcer().forget_will(session);
         }

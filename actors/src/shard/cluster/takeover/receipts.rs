@@ -130,6 +130,20 @@ impl Takeover {
         journal.put(Space::Meta, key, record::encode(&record));
     }
 
+    /// An earlier node has forwarded its last message. If its store is lost later, the session requests no held messages.
+    pub(super) fn release_finished(
+        &mut self,
+        client_id: &str,
+        node: NodeId,
+        sessions: &Sessions,
+        journal: &mut ShardJournal,
+    ) {
+        let Some(session) = sessions.of_client(client_id) else { return };
+        if self.absences.all.get_mut(&session).is_some_and(|it| it.nodes.remove(&node)) {
+            self.write_absence(session, sessions, journal);
+        }
+    }
+
     pub(super) fn absence_to_send(&self, session: u32) -> Option<AbsenceRecord> {
         let absence = self.absences.all.get(&session)?;
         let numbers = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
