@@ -14,9 +14,10 @@ def text(value: str) -> bytes:
     return len(value).to_bytes(2, "big") + value.encode()
 
 
-def connect(client_id: str, is_persistent: bool = False, keep_alive_s: int = 0) -> bytes:
-    flags = bytes([4, 0 if is_persistent else 2]) + keep_alive_s.to_bytes(2, "big")
-    return packet(0x10, text("MQTT") + flags + text(client_id))
+def connect(client_id: str, is_persistent: bool = False, keep_alive_s: int = 0, login: tuple[str, ...] = ()) -> bytes:
+    """`login` has the user name and the password."""
+    flags = bytes([4, (0 if is_persistent else 2) | (0xC0 if login else 0)]) + keep_alive_s.to_bytes(2, "big")
+    return packet(0x10, text("MQTT") + flags + b"".join(map(text, (client_id, *login))))
 
 
 def subscribe(topic_filter: str, qos: int) -> bytes:

@@ -63,6 +63,9 @@ impl Finding {
             Some(ending) => {
                 Self { message: format!("{name} {}", ending.cause), ..Self::of(&ending) }
             }
+            None if left_s < 0 => {
+                Self::ok("certificates", format!("{name} expired {time} ago, which nodes accept"))
+            }
             None => Self::ok("certificates", format!("{name} expires in {time}")),
         }
     }

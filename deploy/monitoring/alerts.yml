@@ -57,6 +57,6 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} sites of this hub are {{ $labels.state }}. Run `outpost leaf ls`."}
       - alert: OutpostCertificateExpiring
-        expr: outpost_certificate_seconds_left < 14 * 86400
+        expr: outpost_certificate_seconds_left{part!="cluster CA"} < 14 * 86400
         labels: {severity: warning}
         annotations: {summary: "The certificate of {{ $labels.part }} ends within two weeks, or has ended."}

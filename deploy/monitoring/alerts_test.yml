@@ -33,6 +33,7 @@ tests:
       - {series: 'outpost_sites_sites{instance="good", state="away"}', values: 0x25 1x15}
       - {series: 'outpost_sites_sites{instance="bad", state="failing"}', values: 1x40}
       - {series: 'outpost_certificate_seconds_left{instance="good", part="cluster"}', values: 1300000x40}
+      - {series: 'outpost_certificate_seconds_left{instance="good", part="cluster CA"}', values: 0x40}
       - {series: 'outpost_certificate_seconds_left{instance="bad", part="cluster"}', values: 1200000x40}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})

@@ -11,9 +11,12 @@ pub(crate) const CLUSTER: &str = "outpost cluster status";
 pub(crate) const MAKE_ROOM: &str =
     "free disk space; `outpost client ls --queued` shows the queues that take it";
 
+/// The name of that certificate in the metrics.
+pub const CLUSTER_CA: &str = "cluster CA";
+
 /// A certificate is listed from this time before its end. The node's log warns from the same day on.
 const RENEW_BEFORE_S: u64 = 30 * DAY_S;
-/// A new CA takes a change at each node, or at each device.
+/// A new CA takes a change at each device.
 const CA_RENEW_BEFORE_S: u64 = 365 * DAY_S;
 /// From this time before its end, a certificate that no node renews needs a person.
 const URGENT_BEFORE_S: u64 = 14 * DAY_S;
@@ -24,11 +27,17 @@ pub fn of_health(health: &Health, docs: &str) -> Vec<ListedProblem> {
     failed.chain(health.modes.iter().filter_map(mode)).chain(store(health)).collect()
 }
 
+/// Whether anything stops working when this certificate ends. Nodes do not check the dates of the cluster's CA.
+pub fn end_matters(name: &str) -> bool {
+    name != CLUSTER_CA && !name.ends_with("(cluster.ca)")
+}
+
 /// `None` while the end of the certificate is far away.
 pub fn certificate(name: &str, left_s: i64, docs: &str) -> Option<ListedProblem> {
-    let is_ca =
-        ["cluster CA", "CA of the listeners"].contains(&name) || name.ends_with("(cluster.ca)");
-    let (remedy, before_s) = if is_ca {
+    if !end_matters(name) {
+        return None;
+    }
+    let (remedy, before_s) = if name == "CA of the listeners" {
         (format!("make a new CA: {docs}/guides/renewal.md"), CA_RENEW_BEFORE_S)
     } else {
         let remedy = "replace the files; `outpost cert server` issues them for listeners, `outpost ca issue` for nodes";
@@ -120,4 +129,16 @@ fn failed_part(Problem { part, cause, since_wall_ms }: &Problem, docs: &str) -> 
     let level = if kind == "renewal" { Level::Warning } else { Level::Error };
     let found = problem(level, subject, part, cause, remedy);
     ListedProblem { since_wall_ms: Some(*since_wall_ms), ..found }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ended_certificate_is_an_error_unless_no_node_checks_it() {
+        let level = |name| certificate(name, -1, "").map(|found| found.level);
+        assert_eq!(["cluster", "CA of the listeners"].map(level), [Some(Level::Error); 2]);
+        assert_eq!([CLUSTER_CA, "ca.pem (cluster.ca)"].map(level), [None; 2]);
+    }
 }

@@ -60,7 +60,7 @@ impl ClusterPart {
 
     pub fn ca_validity(&self) -> Option<Validity> {
         let (from_s, until_s) = self.renewer()?.ca_validity_s()?;
-        Some(Validity { part: "cluster CA".to_owned(), from_s, until_s })
+        Some(Validity { part: outpost_problems::parts::CLUSTER_CA.to_owned(), from_s, until_s })
     }
 }
 

@@ -124,8 +124,9 @@ impl Checks {
     /// Lists invalid certificates among the problems, and warns of certificates that end soon.
     fn judge(&mut self, all: &[Validity]) {
         let now_s = now_s(&self.clock);
+        let all = all.iter().filter(|one| outpost_problems::parts::end_matters(&one.part));
         let invalid = all
-            .iter()
+            .clone()
             .filter_map(|one| Some((format!("certificate of {}", one.part), one.wrong_at(now_s)?)));
         let invalid: Vec<_> = invalid.collect();
         for (part, why) in &invalid {
