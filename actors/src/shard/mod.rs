@@ -94,7 +94,7 @@ pub use diagnostics::clients::{
     REFUSALS_SHOWN_MAX, SUBSCRIPTIONS_SHOWN_MAX, SubscriptionInfo,
 };
 pub use diagnostics::connection_watch::{ConnectionChange, Present};
-pub use diagnostics::effects::{Effects, RefusedSender, StandingQueue};
+pub use diagnostics::effects::{Effects, LostStore, RefusedSender, StandingQueue};
 pub use diagnostics::incident::{Incident, IncidentKind};
 pub use diagnostics::interest::InterestStats;
 pub use diagnostics::logins::{ENDED_LOGINS_MAX, Login};

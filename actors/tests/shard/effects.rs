@@ -31,7 +31,7 @@ fn the_queue_of_a_connected_client_stands_still_and_that_of_an_absent_client_doe
     let mute = world.connect(Connect { keep_alive_s: 0, ..v5("mute") });
     world.subscribe(mute, "t", 1);
     send(&mut world, 0, "t", 1, 3);
-    assert_eq!(standing_after(&mut world, 59), []);
+    assert_eq!(standing_after(&mut world, 39), []);
     assert_eq!(standing_after(&mut world, 1), [("mute".to_owned(), 3)]);
     assert_eq!(world.drain(mute).len(), 3);
     assert_eq!(standing_after(&mut world, 0), []);
@@ -74,4 +74,22 @@ fn senders_beyond_the_limit_are_counted_and_logged_once() {
     }
     assert_eq!(world.shard(0).stats().limits_reached, [("SENDERS_MAX", 3)]);
     assert_eq!(world.logs.iter().filter(|it| it.starts_with("SENDERS_MAX is reached")).count(), 1);
+}
+
+#[test]
+fn a_peer_with_an_empty_store_is_named_for_a_day_and_a_restarted_peer_is_not() {
+    let mut world = World::with(2, |_| {});
+    world.mesh();
+    let lost = |world: &mut World| {
+        let now = world.now();
+        world.shard_mut(0).sample_effects(now).lost_stores.iter().map(|it| it.is_backup).collect::<Vec<_>>()
+    };
+    world.restart(1);
+    world.mesh();
+    assert!(lost(&mut world).is_empty());
+    world.wipe(1);
+    world.mesh();
+    assert_eq!(lost(&mut world), [false]);
+    world.skip(24 * 3_600_000);
+    assert!(lost(&mut world).is_empty());
 }

@@ -41,6 +41,8 @@ answers! {
         pub cause: String,
         /// The start, by the clock of the node that has the problem. Null when it is unknown.
         pub since_wall_ms: Option<u64>,
+        /// The entry tells of something that has happened, such as a loss, and ends by itself. Other entries end with their cause.
+        pub past: bool,
         /// A command or a step that helps.
         pub remedy: String,
     }

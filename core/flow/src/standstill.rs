@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-/// A queue stands still when no message has left it for this long.
-pub const STANDSTILL_MS: u64 = 60_000;
+/// A queue stands still when no message has left it for this long. With the pauses between two samples, a standstill is then
+/// known within a minute.
+pub const STANDSTILL_MS: u64 = 40_000;
 
 /// For each queue of the last sample: its position, and the time of the first sample with that position.
 #[derive(Debug)]
@@ -43,8 +44,8 @@ mod tests {
         let mut sample =
             |at_s: u64, queues: &[(char, u64)]| all.sample(queues.iter().copied(), at_s * 1_000);
         assert_eq!(sample(0, &[('a', 7), ('b', 7), ('c', 7)]), []);
-        assert_eq!(sample(59, &[('a', 7), ('b', 8)]), []);
-        assert_eq!(sample(60, &[('a', 7), ('b', 8), ('c', 7)]), [('a', 60_000)]);
-        assert_eq!(sample(119, &[('a', 9), ('b', 8), ('c', 7)]), [('b', 60_000)]);
+        assert_eq!(sample(39, &[('a', 7), ('b', 8)]), []);
+        assert_eq!(sample(40, &[('a', 7), ('b', 8), ('c', 7)]), [('a', 40_000)]);
+        assert_eq!(sample(79, &[('a', 9), ('b', 8), ('c', 7)]), [('b', 40_000)]);
     }
 }

@@ -55,6 +55,18 @@ pub fn refused<'a>(senders: impl Iterator<Item = (Party<'a>, u32, u32)>) -> Vec<
     shortened(all, "further senders that are mostly refused", "outpost why CLIENT")
 }
 
+/// Takes each node that has come back with another store, and whether that store is a backup.
+pub fn lost_stores<'a>(nodes: impl Iterator<Item = (&'a str, bool)>) -> Vec<ListedProblem> {
+    let remedy = "if that was not planned, check the disk of that node";
+    let describe = |(name, is_backup)| {
+        let store = if is_backup { "a backup" } else { "an empty store" };
+        let cause = format!("the node runs on {store} now; what only its earlier store had is lost");
+        problem(Level::Warning, "peers", format!("store of {name}"), cause, remedy)
+    };
+    let all = shortened(nodes.map(describe).collect(), "further stores that are lost", remedy);
+    all.into_iter().map(|found| ListedProblem { past: true, ..found }).collect()
+}
+
 /// Takes the name of each shadow that is exchanged without a write.
 pub fn endless(shadows: impl Iterator<Item = String>) -> Vec<ListedProblem> {
     let remedy =

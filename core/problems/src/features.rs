@@ -25,7 +25,7 @@ pub fn stopped_rollouts(stopped: u64) -> Option<ListedProblem> {
 pub fn dropped_for_hub(messages: u64) -> ListedProblem {
     let cause = format!("{messages} messages for the hub were dropped");
     let remedy = "see limits.outbox_messages_max and outbox_bytes_max, and the site's disk";
-    problem(Level::Warning, "messages", "outbox", cause, remedy)
+    ListedProblem { past: true, ..problem(Level::Warning, "messages", "outbox", cause, remedy) }
 }
 
 fn count(count: u64, subject: &str, part: &str, remedy: &str) -> Option<ListedProblem> {

@@ -97,7 +97,7 @@ impl Counters {
             (rise.recent, rise.until_ms) = (earlier + new, now_ms + shown_ms);
         }
         let cause = rise.recent.to_string();
-        (now_ms < rise.until_ms).then_some(ListedProblem { cause, ..found })
+        (now_ms < rise.until_ms).then_some(ListedProblem { cause, past: true, ..found })
     }
 }
 

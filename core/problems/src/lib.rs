@@ -32,7 +32,7 @@ pub fn problem(
 ) -> ListedProblem {
     let (subject, part, cause, remedy) =
         (subject.to_owned(), part.into(), cause.into(), remedy.into());
-    ListedProblem { member: None, level, subject, part, cause, since_wall_ms: None, remedy }
+    ListedProblem { level, subject, part, cause, remedy, ..ListedProblem::default() }
 }
 
 /// Stands in the list for the problems of a part that could not be asked.

@@ -1,4 +1,4 @@
-//! Effects that show a fault whatever its cause: queues that stand still, and senders of whose messages most are refused.
+//! Effects that show a fault whatever its cause: queues that stand still, senders of whose messages most are refused, and lost stores.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,14 @@ const SENDERS_MAX: usize = 1_024;
 pub struct Effects {
     pub standing: Vec<StandingQueue>,
     pub refused: Vec<RefusedSender>,
+    pub lost_stores: Vec<LostStore>,
+}
+
+/// A peer has come back with another store within the last day.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostStore {
+    pub node: String,
+    pub is_backup: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +75,7 @@ impl Shard {
         Effects {
             standing: watch.standing(&self.sessions, &self.peers, now),
             refused: watch.refused(&self.sessions, &self.connections, &self.peers, now),
+            lost_stores: self.peers.recently_lost(now),
         }
     }
 }

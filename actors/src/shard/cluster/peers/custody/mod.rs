@@ -61,6 +61,8 @@ pub(crate) struct Custody {
     stranded: BTreeMap<NodeId, Stranded>,
     /// Peers whose outbox has got held messages back, and is not in order yet.
     returned: BTreeSet<NodeId>,
+    /// When each peer has last come back with another store, and whether that store is a backup.
+    replaced: BTreeMap<NodeId, (u64, bool)>,
     /// The memory of the names of all held messages.
     pub(super) contents_bytes: u64,
     due_ms: Option<u64>,

@@ -31,6 +31,7 @@ impl Losses<'_> {
         if peer.is_none_or(|peer| [0, hello.store_id].contains(&peer.known_store())) {
             return;
         }
+        self.peers.custody.replaced.insert(id, (self.now.mono_ms, true));
         let loss = self.peers.loss_of(id, self.cluster_state, self.clocks, self.now);
         let clients = self.directory().clients_of_lost(id, Loss::Restored);
         if clients.is_empty() && loss.is_none() {

@@ -14,7 +14,7 @@ use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, addre
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
-use crate::shard::{Events, LogLevel, Losses, Outboxes, Peers, ShardJournal};
+use crate::shard::{LostStore, Events, LogLevel, Losses, Outboxes, Peers, ShardJournal};
 
 /// Time that messages are held for a lost store, unless a cut keeps them from their receivers. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
@@ -59,6 +59,13 @@ impl Peers {
                 OutboxHead { owner: address_of(id).0, is_held: true, ..OutboxHead::default() };
             FormerStore { record, until_ms, queue: Tail::of(head), ..FormerStore::default() }
         })
+    }
+
+    /// The peers that have come back with another store within [`HELD_MS_MAX`].
+    pub(crate) fn recently_lost(&mut self, now: Now) -> Vec<LostStore> {
+        self.custody.replaced.retain(|_, (at_ms, _)| now.mono_ms < *at_ms + HELD_MS_MAX);
+        let describe = |(id, &(_, is_backup)): (&NodeId, _)| LostStore { node: self.name(*id), is_backup };
+        self.custody.replaced.iter().map(describe).collect()
     }
 
     pub(super) fn add_former_filter(
@@ -284,6 +291,7 @@ impl Losses<'_> {
     /// back.
     pub(crate) fn follow_store(&mut self, id: NodeId, hello: &Hello) -> Option<PeerRecord> {
         if let Some(record) = self.peers.returned_store(id, hello).cloned() {
+            self.peers.custody.replaced.remove(&id);
             if record.store_id == hello.store_id {
                 self.return_to_outbox(id, &record);
             } else {
@@ -293,6 +301,7 @@ impl Losses<'_> {
         }
         if self.peers.is_replaced(id, hello) {
             self.hold_outbox(id, Loss::Replaced);
+            self.peers.custody.replaced.insert(id, (self.now.mono_ms, false));
             let text = format!(
                 "peer {} has an empty store now; {} messages for its earlier store are held for {} hours, for that store and \
                  for clients that subscribe again",
