@@ -38,6 +38,20 @@ fn the_queue_of_a_connected_client_stands_still_and_that_of_an_absent_client_doe
 }
 
 #[test]
+fn a_queue_that_only_grows_keeps_standing_still() {
+    let mut world = World::new();
+    let mute = world.connect(Connect { keep_alive_s: 0, ..v5("mute") });
+    world.subscribe(mute, "t", 1);
+    send(&mut world, 0, "t", 1, 1);
+    assert_eq!(standing_after(&mut world, 40).len(), 1);
+    // The window fills, and a long queue leaves gaps between its sequence numbers.
+    for round in 1..=10 {
+        send(&mut world, 0, "t", 1, 30);
+        assert_eq!(standing_after(&mut world, 1), [("mute".to_owned(), 1 + 30 * round)]);
+    }
+}
+
+#[test]
 fn the_outbox_of_a_linked_peer_stands_still_and_that_of_an_absent_peer_does_not() {
     let mut world = World::with(2, |_| {});
     world.mesh();
@@ -82,9 +96,15 @@ fn a_peer_with_an_empty_store_is_named_for_a_day_and_a_restarted_peer_is_not() {
     world.mesh();
     let lost = |world: &mut World| {
         let now = world.now();
-        world.shard_mut(0).sample_effects(now).lost_stores.iter().map(|it| it.is_backup).collect::<Vec<_>>()
+        world
+            .shard_mut(0)
+            .sample_effects(now)
+            .lost_stores
+            .iter()
+            .map(|it| it.is_backup)
+            .collect::<Vec<_>>()
     };
-    world.restart(1);
+    world.crash(1);
     world.mesh();
     assert!(lost(&mut world).is_empty());
     world.wipe(1);

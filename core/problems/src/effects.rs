@@ -60,7 +60,8 @@ pub fn lost_stores<'a>(nodes: impl Iterator<Item = (&'a str, bool)>) -> Vec<List
     let remedy = "if that was not planned, check the disk of that node";
     let describe = |(name, is_backup)| {
         let store = if is_backup { "a backup" } else { "an empty store" };
-        let cause = format!("the node runs on {store} now; what only its earlier store had is lost");
+        let cause =
+            format!("the node runs on {store} now; what only its earlier store had is lost");
         problem(Level::Warning, "peers", format!("store of {name}"), cause, remedy)
     };
     let all = shortened(nodes.map(describe).collect(), "further stores that are lost", remedy);

@@ -9,7 +9,7 @@ use outpost_model::{NodeId, Now};
 
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Connections, Notes, Peers, Sessions, Shard};
+use crate::shard::{Connections, Notes, Peers, Scheduler, Sessions, Shard};
 
 /// Senders with recent refusals whose outcomes are kept. A further sender replaces one of them. Lower: a storm of refusals hides
 /// more of its senders; higher: memory. `outpost_mqtt_limits_reached_total`
@@ -73,7 +73,13 @@ impl Shard {
     pub fn sample_effects(&mut self, now: Now) -> Effects {
         let watch = &mut self.diagnostics.effects;
         Effects {
-            standing: watch.standing(&self.sessions, &self.peers, now),
+            standing: watch.standing(
+                &self.sessions,
+                &self.connections,
+                &self.scheduler,
+                &self.peers,
+                now,
+            ),
             refused: watch.refused(&self.sessions, &self.connections, &self.peers, now),
             lost_stores: self.peers.recently_lost(now),
         }
@@ -108,11 +114,18 @@ impl Notes<'_> {
 }
 
 impl EffectWatch {
-    fn standing(&mut self, sessions: &Sessions, peers: &Peers, now: Now) -> Vec<StandingQueue> {
-        let served = sessions.iter().filter(|(_, slot)| slot.conn.is_some() && slot.queued > 0);
-        let served = served.map(|(at, slot)| {
-            (Queue::Session(at, slot.number), slot.next_seq.wrapping_sub(slot.queued.into()))
-        });
+    fn standing(
+        &mut self,
+        sessions: &Sessions,
+        connections: &Connections,
+        scheduler: &Scheduler,
+        peers: &Peers,
+        now: Now,
+    ) -> Vec<StandingQueue> {
+        let served =
+            sessions.iter().filter(|(_, slot)| slot.queued > 0).filter_map(|(at, slot)| {
+                Some((Queue::Session(at, slot.number), completed(slot, connections, scheduler)?))
+            });
         let linked = peers.every().filter(|(_, peer)| peer.is_up());
         let linked =
             linked.filter_map(|(id, peer)| Some((Queue::Outbox(id), peer.first_waiting()?)));
@@ -160,6 +173,13 @@ impl EffectWatch {
         };
         self.senders.iter().filter_map(describe).collect()
     }
+}
+
+/// The deliveries that the client has acknowledged on its present connection. `None` while the client is away.
+fn completed(slot: &SessionSlot, connections: &Connections, scheduler: &Scheduler) -> Option<u64> {
+    let [_, qos1, qos2] = connections.get(slot.conn?)?.traffic().messages().sent;
+    let in_flight = scheduler.session(slot.cell).map_or(0, |it| it.outbound.in_flight());
+    Some((qos1 + qos2).wrapping_sub(in_flight as u64))
 }
 
 /// `None` while the client is away.

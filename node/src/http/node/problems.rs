@@ -112,7 +112,10 @@ async fn answer_of<T>(part: &str, asked: impl Future<Output = T>) -> Result<T, B
     timeout(ANSWER_WAIT, asked).await.map_err(|_| Box::new(outpost_problems::unknown(part, &why())))
 }
 
-fn of_effects(Effects { standing, refused, lost_stores }: &Effects, now: Now) -> Vec<ListedProblem> {
+fn of_effects(
+    Effects { standing, refused, lost_stores }: &Effects,
+    now: Now,
+) -> Vec<ListedProblem> {
     fn party(name: &str, is_node: bool) -> Party<'_> {
         if is_node { Party::Node(name) } else { Party::Client(name) }
     }
@@ -120,7 +123,8 @@ fn of_effects(Effects { standing, refused, lost_stores }: &Effects, now: Now) ->
         standing.iter().map(|it| (party(&it.receiver, it.is_node), it.messages, it.for_ms));
     let refused = refused.iter().map(|it| (party(&it.sender, it.is_node), it.refused, it.last));
     let lost = lost_stores.iter().map(|it| (&*it.node, it.is_backup));
-    [effects::standing(standing, now), effects::refused(refused), effects::lost_stores(lost)].concat()
+    [effects::standing(standing, now), effects::refused(refused), effects::lost_stores(lost)]
+        .concat()
 }
 
 fn name_of(ShadowKey { thing, name }: ShadowKey) -> String {

@@ -14,7 +14,7 @@ use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, addre
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
-use crate::shard::{LostStore, Events, LogLevel, Losses, Outboxes, Peers, ShardJournal};
+use crate::shard::{Events, LogLevel, Losses, LostStore, Outboxes, Peers, ShardJournal};
 
 /// Time that messages are held for a lost store, unless a cut keeps them from their receivers. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
@@ -64,7 +64,8 @@ impl Peers {
     /// The peers that have come back with another store within [`HELD_MS_MAX`].
     pub(crate) fn recently_lost(&mut self, now: Now) -> Vec<LostStore> {
         self.custody.replaced.retain(|_, (at_ms, _)| now.mono_ms < *at_ms + HELD_MS_MAX);
-        let describe = |(id, &(_, is_backup)): (&NodeId, _)| LostStore { node: self.name(*id), is_backup };
+        let describe =
+            |(id, &(_, is_backup)): (&NodeId, _)| LostStore { node: self.name(*id), is_backup };
         self.custody.replaced.iter().map(describe).collect()
     }
 
