@@ -338,6 +338,23 @@ fn a_leaf_that_has_lost_its_clock_brings_no_removed_message_back() {
 }
 
 #[test]
+fn a_leaf_whose_stamps_are_ahead_of_its_clock_brings_no_removed_message_back() {
+    let mut world = fleet(|_| {});
+    subscriber(&mut world, HUB, "a/t", 1);
+    world.unlink(HUB, A);
+    with_fast_clock(&mut world, |world| send(world, A, retained("other", "raises stamps", 1, 1)));
+    retain(&mut world, A, "a/t", "old");
+    link_for_events_only(&mut world);
+    assert_eq!(kept(&mut world, HUB, "a/t"), ["a/t=old"]);
+    retain(&mut world, HUB, "a/t", "");
+    world.crash_now(&[HUB]);
+    world.tell_hub(HUB, &shares());
+    world.relink(A, &[HUB]);
+    settle(&mut world);
+    assert!([HUB, A].iter().all(|node| kept(&mut world, *node, "a/t").is_empty()));
+}
+
+#[test]
 fn a_restored_leaf_brings_no_removed_message_back_and_misses_no_command() {
     for remover in [A, MEMBER] {
         let mut world = fleet(|_| {});

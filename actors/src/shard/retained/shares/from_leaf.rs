@@ -46,6 +46,11 @@ pub(super) struct LeafState {
     earlier_events: u64,
 }
 
+/// An event has no stamp. It counts as the last write of its millisecond.
+fn time_of_event(accepted_ms: u64) -> Hlc {
+    Hlc(Hlc::from_ms(accepted_ms.saturating_add(1)).0.saturating_sub(1))
+}
+
 impl Retained {
     /// Answers whether something is still on its way to a leaf, for topics of its share. See [`super::super::questions`].
     pub(crate) fn leaf_question(
@@ -162,15 +167,16 @@ impl Retained {
     }
 
     /// The stamp of a leaf's entry. If the entry's event came on an earlier link, a write in the cloud may have replaced that
-    /// event, and the lead of the leaf's clock is taken off. Other stamps stay: the leaf may have had the hub's entry, and
-    /// stamped its write just above it.
+    /// event. The entry then has the time of its event, without the lead of the leaf's clock. Other stamps stay: the leaf may
+    /// have had the hub's entry, and stamped its write just above it.
     fn in_hub_time(&self, leaf: NodeId, sent: &Message, stamp: Hlc, peers: &Peers) -> Hlc {
         let Some(feed) = self.shares.links.get(&leaf) else { return stamp };
         let has_ours = self.map.seq_of(&*sent.topic).is_some_and(|seq| seq <= feed.confirmed);
         if has_ours || sent.id.seq > feed.at_hub.earlier_events {
             return stamp;
         }
-        Hlc(stamp.0.saturating_sub(Hlc::from_ms(peers.leaf_ahead_ms(leaf)).0))
+        let time = stamp.min(time_of_event(sent.accepted_wall_ms));
+        Hlc(time.0.saturating_sub(Hlc::from_ms(peers.leaf_ahead_ms(leaf)).0))
     }
 
     /// Whether the message `write` of a leaf, from the given time, replaces the entry of a topic.
@@ -227,8 +233,7 @@ impl Replica<'_> {
         let feed = self.retained.shares.links.get(&leaf);
         let is_behind_entry =
             !numbered && feed.is_some_and(|it| origin.seq <= it.at_hub.entries_upto);
-        // An event has no stamp. It counts as the last write of its millisecond.
-        let time = Hlc(Hlc::from_ms(accepted_ms + 1).0 - 1);
+        let time = time_of_event(accepted_ms);
         // A stamp is as far ahead as the fastest clock of the cluster. A message of this node's clients has a better time.
         let own = self.retained.get(&topic).filter(|own| own.origin().node == self.config.node);
         let is_after_own = own.is_some_and(|own| own.accepted_wall_ms < accepted_ms);
