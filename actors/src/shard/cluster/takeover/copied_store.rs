@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use outpost_membership::takeover;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, NodeId};
 use outpost_mqtt::window::SendProgress;
@@ -11,7 +12,7 @@ use crate::ledger::DropReason;
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::MigrationState;
-use crate::shard::{Answers, MessageIds, Peers, Sessions, ShardConfig};
+use crate::shard::{Answers, ClusterState, MessageIds, Peers, Sessions, ShardConfig};
 
 /// The result of [`Answers::without_copies`].
 pub(crate) enum Copied {
@@ -69,6 +70,21 @@ impl Peers {
         let Some(peer) = self.get(id) else { return 0 };
         let earlier = peer.previous_stores().iter().find(|one| one.node == config.node);
         earlier.map_or(0, |one| one.events.min(peer.met_after()))
+    }
+}
+
+impl ClusterState {
+    /// Whether the owner of a session still expects parts from a node.
+    pub(super) fn is_expected_from(
+        &self,
+        client_id: &str,
+        node: NodeId,
+        config: &ShardConfig,
+    ) -> bool {
+        self.session_claim(client_id, config).is_some_and(|(owner, claim)| {
+            let migration = self.migration(owner, client_id);
+            takeover::expected_from(&claim, migration.as_ref()).contains(&node)
+        })
     }
 }
 

@@ -165,19 +165,6 @@ impl ClusterState {
             && self.entry(key).is_some_and(|ours| ours.value.is_some() && ours.stamp < entry.stamp)
     }
 
-    /// Whether the owner of a session still expects parts from a node.
-    pub(crate) fn is_expected_from(
-        &self,
-        client_id: &str,
-        node: NodeId,
-        config: &ShardConfig,
-    ) -> bool {
-        self.session_claim(client_id, config).is_some_and(|(owner, claim)| {
-            let migration = self.migration(owner, client_id);
-            takeover::expected_from(&claim, migration.as_ref()).contains(&node)
-        })
-    }
-
     /// Whether this node owns a session and another node may still send parts of it.
     pub(crate) fn expects_more(&self, client_id: &str, config: &ShardConfig) -> bool {
         let me = config.node;
