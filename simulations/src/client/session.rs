@@ -20,9 +20,11 @@ impl Client {
         history.has_lost_disk() || (self.roaming.has_moved && history.has_accident)
     }
 
-    /// Whether a node has refused a SUBSCRIBE, which the client repeats only after the faults.
-    pub fn lacks_subscription(&self) -> bool {
-        self.refused.iter().any(|it| matches!(it, Operation::Subscribe(_)))
+    /// Whether a node has refused the SUBSCRIBE of a filter, which the client repeats only after the faults.
+    pub fn was_refused(&self, filter: &str, history: &History) -> bool {
+        self.refused.iter().any(|it| {
+            matches!(it, Operation::Subscribe(index) if history.subscriptions[*index].filter == filter)
+        })
     }
 
     pub fn repeat_refused(&mut self) {

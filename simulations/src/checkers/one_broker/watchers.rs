@@ -21,14 +21,14 @@ const READINGS_WAIT: Micros = 10 * SECOND;
 pub(super) fn inspect(world: &World) -> Vec<(String, Subject)> {
     let with_role = |role| world.clients.iter().filter(move |client| client.profile.role == role);
     let mut found = Vec::new();
-    let subscribed = with_role(Role::Watcher).filter(|it| !it.lacks_subscription());
-    for watcher in subscribed.filter(|it| it.is_welcomed() && it.is_idle()) {
+    for watcher in with_role(Role::Watcher).filter(|it| it.is_welcomed() && it.is_idle()) {
         let (client, node) = (watcher.profile.index, watcher.profile.node);
         let statuses = with_role(Role::Device).map(|device| status_topic(device.profile.index));
         // A persistent session misses QoS 0 while its client is away, and does not subscribe again.
         let others = RETAINED.into_iter().filter(|_| !watcher.profile.durable).map(str::to_owned);
         for topic in statuses.chain(others) {
-            if !WATCHED.iter().any(|filter| pattern_matches(filter, &topic)) {
+            let mut filters = WATCHED.iter().filter(|filter| pattern_matches(filter, &topic));
+            if filters.all(|filter| watcher.was_refused(filter, &world.history)) {
                 continue;
             }
             let last = world.history.seen.iter().rev().find(|seen| {
