@@ -80,8 +80,8 @@ impl World {
     fn calm_rounds_due(&self) -> u32 {
         match self.options {
             Options { line: Some(_), .. } | Options { mutant: Some(_), .. } => 0,
-            Options { restore: true, .. } => 6,
-            Options { roam: true, .. } => 9,
+            Options { restore: true, .. } => 14,
+            Options { roam: true, .. } => 20,
             Options { maintain: true, .. } => 2,
             _ => 1,
         }
