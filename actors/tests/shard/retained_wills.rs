@@ -1,6 +1,7 @@
 //! Retained wills of a node that was cut off, while the device has moved on.
 
 use bytes::Bytes;
+use outpost_membership::{Lane, PeerFrame};
 use outpost_mqtt::packet::{Connect, Will};
 
 use crate::retained_healing::{later, watch};
@@ -100,6 +101,25 @@ fn the_last_of_three_connections_has_the_last_word() {
         for node in 0..3 {
             assert_eq!(shown(&mut world, node), [last], "node {node}");
         }
+    }
+}
+
+#[test]
+fn a_will_yields_to_a_status_that_a_third_node_has_brought_before_its_connection() {
+    let mut world = World::with(3, |_| {});
+    world.mesh();
+    let first = arrive(&mut world, 0, "online at 0", "offline");
+    isolate(&mut world, 1);
+    arrive(&mut world, 1, "online at 1", "offline");
+    world.hold_lane(2, 0, Lane::Sync);
+    world.relink(1, &[2]);
+    world.release_some(|frame| matches!(frame, PeerFrame::Retained { .. }));
+    assert_eq!(shown(&mut world, 0), ["online at 1"]);
+    lose(&mut world, first);
+    world.release_events();
+    world.relink(1, &[0]);
+    for node in 0..3 {
+        assert_eq!(shown(&mut world, node), ["online at 1"], "node {node}");
     }
 }
 

@@ -62,16 +62,16 @@ impl Retained {
         Some(self.marks.get(topic).map_or(stamp, |mark| LwwStamp { hlc: mark.since, ..stamp }))
     }
 
-    /// The mark for a will whose client connected at this stamp. `lacks_connections`: a link has not brought all connections of a
-    /// node yet, so the write of that node may be that of the client's next connection.
+    /// The mark for a will whose client connected at this stamp. `lacks_connections`: a write may have come before the
+    /// connections of its node, so it may be the write of the client's next connection.
     pub(super) fn mark_of_will(
         &self,
         will: &Message,
         connected: Hlc,
-        lacks_connections: impl Fn(NodeId) -> bool,
+        lacks_connections: impl Fn(LwwStamp) -> bool,
     ) -> RetainedMark {
         let replaced = match self.written_at(&will.topic) {
-            Some(at) if at.node != will.id.node && lacks_connections(at.node) => connected,
+            Some(at) if at.node != will.id.node && lacks_connections(at) => connected,
             written => written.map_or(self.wills.collected, |at| at.hlc),
         };
         RetainedMark { since: connected.max(replaced), will: Some(will.id) }

@@ -343,10 +343,16 @@ impl Replica<'_> {
         }
         let stamp = self.own_stamp();
         self.retained.written.push(message.id);
-        let lacks_connections = |writer| {
-            let is_linked = self.peers.get(writer).is_some_and(Peer::shares_state);
+        let lacks_connections = |write: LwwStamp| {
+            let lacks = |writer: &Peer| {
+                if writer.shares_state() {
+                    !self.presence.is_complete(write.node)
+                } else {
+                    write.hlc > writer.retained().seen_own() // a third node has brought the write
+                }
+            };
             self.presence.is_catching_up(self.peers, self.now)
-                || (is_linked && !self.presence.is_complete(writer))
+                || self.peers.get(write.node).is_some_and(lacks)
         };
         let mark = connected.map(|at| self.retained.mark_of_will(message, at, lacks_connections));
         let need = if mark.is_some() { Need::Now } else { self.need_of(message) };
