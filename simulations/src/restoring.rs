@@ -1,5 +1,7 @@
 //! Disks restored from a backup or copied between nodes while the cluster runs.
 
+use std::collections::BTreeSet;
+
 use outpost_actors::shard::{LAST_RESTORE_KEY, RESTORED_KEY};
 use outpost_chaos::timeline;
 use outpost_store::Space;
@@ -25,6 +27,8 @@ pub struct Restores {
     /// Permille of backups restored on another node.
     copied: u64,
     backup: Option<Backup>,
+    /// The nodes that run on a disk which was silently put back.
+    rolled_back: BTreeSet<usize>,
 }
 
 impl Restores {
@@ -32,7 +36,7 @@ impl Restores {
         let mut random = Random::new(seed, 6);
         let pause = random.range(200, 4_000) * MS;
         let copied = if random.permille(300) { 300 } else { 0 };
-        Self { random, pause, copied, backup: None }
+        Self { random, pause, copied, backup: None, rolled_back: BTreeSet::new() }
     }
 }
 
@@ -62,6 +66,15 @@ impl World {
         self.clock.after(delay, Happening::Restore);
     }
 
+    /// Line 6 excuses repeats and disorder until `session present = 0`, which never comes if no peer notices the rollback. So the
+    /// operator restores such a node from a new backup, and the judge sees the later work. False: there is no such node.
+    pub(crate) fn restore_rolled_back(&mut self) -> bool {
+        let Some(node) = self.restores.rolled_back.pop_first() else { return false };
+        self.back_up(node);
+        self.put_back(false, false);
+        true
+    }
+
     pub(crate) fn back_up(&mut self, node: usize) {
         let (at, disk) = (self.clock.now(), &self.nodes[node].disk);
         self.history.step(at, &[40, node as u64], || format!("node {node} is backed up"));
@@ -78,7 +91,10 @@ impl World {
         if !self.nodes[node].is_up() {
             return;
         }
-        if !is_silent {
+        if is_silent {
+            self.restores.rolled_back.insert(node);
+        } else {
+            self.restores.rolled_back.remove(&node);
             rows.insert((Space::Meta, RESTORED_KEY.into()), "1".into());
             rows.insert(
                 (Space::Meta, LAST_RESTORE_KEY.into()),

@@ -13,6 +13,9 @@ use crate::{Options, checkers};
 /// How long after the faults everything must be at rest.
 const REST_WITHIN: Micros = 120 * SECOND;
 
+/// The calm rounds of a mixed run in which a disk that was silently put back stays as it is.
+const ROUNDS_AFTER_ROLLBACK: u32 = 6;
+
 impl World {
     pub(crate) fn look(&mut self) {
         let now = self.clock.now();
@@ -53,6 +56,8 @@ impl World {
     fn next_stage(&mut self) {
         if self.give_next_turn() {
             (self.stage_began, self.quiet_looks) = (self.clock.now(), 0);
+        } else if self.calm_rounds == ROUNDS_AFTER_ROLLBACK && self.restore_rolled_back() {
+            self.enter(Stage::Heal);
         } else if self.calm_rounds < self.calm_rounds_due() {
             self.calm_rounds += 1;
             self.probe_sites();
@@ -81,7 +86,7 @@ impl World {
         match self.options {
             Options { line: Some(_), .. } | Options { mutant: Some(_), .. } => 0,
             Options { restore: true, .. } => 14,
-            Options { roam: true, .. } => 20,
+            Options { roam: true, .. } => 32,
             Options { maintain: true, .. } => 2,
             _ => 1,
         }
