@@ -487,6 +487,38 @@ fn a_loss_after_a_finished_move_brings_no_held_message() {
     assert_eq!(read(&mut world, client), numbers(3, 3));
 }
 
+#[test]
+fn a_session_is_built_again_although_its_claim_names_a_forgotten_node() {
+    let mut world = sleeper(1);
+    world.take_down(0);
+    world.forget_at(&[1, 2], 0);
+    lose(&mut world, 1, None);
+    world.relink(1, &[2]);
+    rest(&mut world);
+    publish_at(&mut world, 1, "t", (1, 2));
+    assert_eq!(wake(&mut world, 1), numbers(1, 2));
+}
+
+#[test]
+fn a_clean_start_ends_the_holding_for_a_session_of_a_forgotten_node() {
+    for publisher in [1, 2] {
+        let mut world = sleeper(0);
+        world.take_down(0);
+        world.forget_at(&[1, 2], 0);
+        let client = world.connect_to(1, Connect { clean_start: true, ..v5("c") });
+        world.subscribe(client, "t", 2);
+        lose(&mut world, 0, None);
+        world.relink(0, &[1, 2]);
+        world.skip(2 * RECEIPTS_LINGER_MS);
+        publish_at(&mut world, publisher, "t", (1, 2));
+        assert_eq!(read(&mut world, client), numbers(1, 2));
+        // The way through the new store makes the session ask for the messages of the lost store.
+        for node in [0, 2] {
+            assert_eq!(wake(&mut world, node), [""; 0], "publisher at {publisher}");
+        }
+    }
+}
+
 /// The session has moved from the first node to the second, which then starts on an earlier image of the first.
 fn clone_as_owner() -> World {
     let mut world = sleeper(0);

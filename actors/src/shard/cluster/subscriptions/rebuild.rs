@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use outpost_membership::takeover::expected_from;
+
 use super::entries::{CLEAN_START, Known, SUBSCRIPTION, key_of, parts_of};
 use crate::ports::Identity;
 use crate::record::SubscriptionEntry;
@@ -44,7 +46,6 @@ impl Shard {
         self.losses().hold_for_sleeper(client_id);
         if self.sessions.of_client(client_id).is_some()
             || self.takeover.is_waiting(client_id)
-            || self.cluster_state.expects_more(client_id, &self.config)
             || self.stopping.is_some()
         {
             return;
@@ -56,6 +57,13 @@ impl Shard {
             _ => return,
         };
         let migration = self.cluster_state.migration(me, client_id).unwrap_or_default();
+        // A forgotten node sends nothing, and cannot say so to a new store.
+        let may_send = |it| {
+            !self.peers.is_forgotten(it, &self.cluster_state, &self.clocks, &self.config, self.now)
+        };
+        if claim.iter().flat_map(|it| expected_from(it, Some(&migration))).any(may_send) {
+            return;
+        }
         let sources = claim.iter().flat_map(|it| it.from.difference(&migration.finished));
         let is_lost =
             |it| self.peers.loss_of(it, &self.cluster_state, &self.clocks, self.now).is_some();

@@ -404,7 +404,7 @@ impl Shard {
             }
             return;
         }
-        if claim.discards && claim.discarded.nodes.iter().any(|node| self.peers.holds_for(*node)) {
+        if claim.discards {
             self.peers.discard_lost_sessions(client_id, owner, &mut self.journal);
         }
         if self.claims().overrule_late_claim(client_id, owner, &claim) {
