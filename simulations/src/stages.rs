@@ -1,12 +1,14 @@
 //! The stages of a run after its faults, and the rest that ends each of them.
 
 use outpost_chaos::scenario::Fault;
+use outpost_model::QoS;
 use outpost_model::age_clock::SETTLED_AFTER_MS;
 
 use crate::client::Client;
 use crate::clock::{MS, Micros, SECOND};
 use crate::node::Node;
 use crate::rules::Rules;
+use crate::workload::READINGS_WAIT;
 use crate::world::{Happening, Stage, World};
 use crate::{Options, checkers};
 
@@ -75,10 +77,20 @@ impl World {
         {
             self.nodes.iter_mut().filter_map(|node| node.rules.as_mut()).for_each(Rules::flush);
             self.enter(Stage::Probe);
+        } else if self.has_new_reading() {
+            self.enter(Stage::Probe);
         } else {
             checkers::check(self);
             self.stage = Stage::Done;
         }
+    }
+
+    /// Whether a retained value with QoS 0 may still wait for its sync, although its node is quiet.
+    fn has_new_reading(&self) -> bool {
+        self.history.publishes.iter().any(|it| {
+            (it.retain, it.qos) == (true, QoS::AtMostOnce)
+                && it.sent.is_some_and(|sent| self.clock.now() <= sent + READINGS_WAIT)
+        })
     }
 
     /// The more the contract excuses during the faults of a run, the more work follows in the calm.

@@ -7,7 +7,7 @@ use outpost_model::{QoS, TopicFilter};
 use outpost_mqtt::packet::Version;
 
 use crate::client::{Client, Operation, payload_of};
-use crate::clock::{MS, Micros};
+use crate::clock::{MS, Micros, SECOND};
 use crate::history::{Published, ShadowWrite, Subscribed};
 use crate::maintain::status_topic;
 use crate::profile::{Profile, Role};
@@ -31,6 +31,8 @@ const FILTERS: [&str; 9] = [
 pub const SHARED: [&str; 4] =
     ["$share/w/plant/#", "$share/w/alarm", "$share/v/plant/1/+", "$share/v/yard/gate"];
 const GROUPS: [&str; 2] = ["w", "v"];
+/// The contract does not cover QoS 0. Other nodes retain such a value after this time at most.
+pub(crate) const READINGS_WAIT: Micros = 10 * SECOND;
 pub(crate) const RETAINED: [&str; 4] = ["keep/a", "keep/b", "keep/c/d", "plant/1/config"];
 pub(crate) const THINGS: [&str; 3] = ["lamp", "pump", "door"];
 /// Writes to shadows in a run: each adds a key, and a shadow holds 8 KB.

@@ -8,15 +8,12 @@ use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
 use super::Subject;
-use crate::clock::{Micros, SECOND};
+use crate::clock::Micros;
 use crate::history::{Published, Transmission};
 use crate::maintain::{WATCHED, status_topic};
 use crate::profile::Role;
-use crate::workload::RETAINED;
+use crate::workload::{READINGS_WAIT, RETAINED};
 use crate::world::World;
-
-/// The contract does not cover QoS 0. Other nodes retain such a value after this time at most.
-const READINGS_WAIT: Micros = 10 * SECOND;
 
 pub(super) fn inspect(world: &World) -> Vec<(String, Subject)> {
     let with_role = |role| world.clients.iter().filter(move |client| client.profile.role == role);
