@@ -68,6 +68,9 @@ pub struct PeerRecord {
     /// The first event that this store has got from the peer. Earlier ones may have been for a lost store.
     #[n(24)]
     pub first_event: Option<u64>,
+    /// `state_seen` before the peer's last restore, and the last stamp of that backup.
+    #[n(25)]
+    pub state_of_backup: Option<(u64, u64)>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

@@ -137,6 +137,45 @@ fn the_end_of_a_session_holds_through_a_restore() {
 }
 
 #[test]
+fn the_backup_of_another_member_brings_no_expired_subscription_back() {
+    for (is_relayed, restores) in [(false, 1), (true, 1), (false, 2)] {
+        let mut world = sleeper();
+        let backups: Vec<_> = (0..restores).map(|_| marked_as_restored(world.back_up(2))).collect();
+        visit(&mut world, 0, Connect { session_expiry_s: Some(60), ..v5("c") });
+        world.pass(60_000);
+        rest(&mut world);
+        let entries = world.shard(0).stats().directory;
+        for backup in backups {
+            world.restart_alone(2, |world| world.restore(2, backup));
+            world.relink(2, &[1]);
+            world.reach(0, 2, is_relayed);
+            rest(&mut world);
+        }
+        for node in 0..3 {
+            let left = (bytes(&world, node), world.shard(node).stats().directory);
+            assert_eq!(left, (0, entries), "node {node}, {restores} times, relayed: {is_relayed}");
+        }
+        let (client, _) = resume(&mut world, 0, "c");
+        publish_at(&mut world, 1, "t", (91, 91));
+        assert!(read(&mut world, client).is_empty());
+    }
+}
+
+#[test]
+fn a_restored_member_returns_the_subscriptions_of_an_emptied_node() {
+    for is_relayed in [false, true] {
+        let mut world = sleeper();
+        let backup = marked_as_restored(world.back_up(2));
+        world.take_down(1);
+        world.restart_alone(0, |world| world.wipe(0));
+        world.restart_alone(2, |world| world.restore(2, backup));
+        world.reach(0, 2, is_relayed);
+        rest(&mut world);
+        assert!(bytes(&world, 0) > 0 && bytes(&world, 0) == bytes(&world, 2), "{is_relayed}");
+    }
+}
+
+#[test]
 fn a_backup_takes_no_client_id_back_from_a_later_user() {
     let of = |user: &str| Connect { username: Some(user.to_owned().into()), ..v5("c") };
     for (node, is_ended_too) in [(0, false), (1, false), (0, true)] {

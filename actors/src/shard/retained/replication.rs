@@ -286,8 +286,8 @@ impl Replica<'_> {
             let note = RetainedNote::FirstWrite { stamp };
             self.events.push_back(Event::Peer(id, PeerFrame::RetainedNote(note)));
         }
-        let ends = (self.config.node, id);
-        while let Some((feed_seq, topic, entry)) = feed.next(ends, &self.retained.map) {
+        let writers = [self.config.node];
+        while let Some((feed_seq, topic, entry)) = feed.next(id, &writers, &self.retained.map) {
             let bytes = entry.value.as_ref().map_or(topic.len(), |kept| kept.0.cost_bytes());
             feed.sent(feed_seq, bytes, self.now.mono_ms);
             if let Some(&mark) = self.retained.marks.get(topic) {

@@ -306,8 +306,9 @@ impl ClusterState {
         let Some(peer) = peer.filter(|peer| peer.shares_state() && !peer.has_clock_skew) else {
             return;
         };
-        let ends = (config.node, id);
-        while let Some((feed_seq, key, entry)) = peer.state.next(ends, &self.map) {
+        // Only the writer of an entry tells a restored node that the entry has ended.
+        let writers = [config.node, id];
+        while let Some((feed_seq, key, entry)) = peer.state.next(id, &writers, &self.map) {
             // An earlier release would count a subscription as a session. A removal with the oldest stamp changes nothing there.
             let void =
                 LwwEntry { stamp: LwwStamp { hlc: OLDEST_STAMP, ..entry.stamp }, value: None };
@@ -447,6 +448,7 @@ impl Shard {
         let mut is_new = self.directory().defend_request(&key, &entry);
         // The stamp of a handover is older than other writes of its node.
         let is_handover = self.claims().defend_connection(&key, &entry);
+        self.directory().remove_again((id, feed_seq), &key, &entry);
         let writer = self.peers.get(node).filter(|_| node != id && !is_handover);
         let is_late = writer.is_some_and(|writer| {
             was_removed(&self.cluster_state.map, &key, &entry, writer.state.seen_own())

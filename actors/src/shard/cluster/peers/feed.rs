@@ -1,7 +1,7 @@
 //! Changes on their way between this node and one peer, of retained messages or of cluster state. Each side sends the changes of
 //! its own copy in order; the other side confirms the changes that are on its disk.
 //!
-//! Links pass on the changes of all nodes. A circuit carries only the sender's own values; otherwise each site would repeat each
+//! Links pass on the changes of all nodes. A circuit carries no values of third nodes; otherwise each site would repeat each
 //! value to every other site. Removals go to all peers, because only a peer's confirmation shows that none of its older values
 //! is still on the way.
 
@@ -98,17 +98,20 @@ impl Feed {
         self.window.confirm(seq, now_ms);
     }
 
-    /// The next own change to send, as far as it is durable and the window has room.
+    /// The next own change to send, as far as it is durable and the window has room. A circuit carries the values of
+    /// `writers` only.
     pub(crate) fn next<'a, K: Ord + Clone, V: Ord + Clone>(
         &mut self,
-        (me, peer): (NodeId, NodeId),
+        peer: NodeId,
+        writers: &[NodeId],
         map: &'a LwwMap<K, V>,
     ) -> Option<(u64, &'a K, &'a LwwEntry<V>)> {
         if !self.window.has_room() {
             return None;
         }
-        let is_needed =
-            |entry: &LwwEntry<V>| !self.relayed || entry.stamp.node == me || entry.value.is_none();
+        let is_needed = |entry: &LwwEntry<V>| {
+            !self.relayed || writers.contains(&entry.stamp.node) || entry.value.is_none()
+        };
         self.progress.next_where(peer, map, self.durable_seq, is_needed)
     }
 

@@ -8,6 +8,7 @@
 //! A *life* is the time between two starts of a node, with the numbers issued in it.
 
 mod lives;
+mod repeated_state;
 
 use std::collections::BTreeSet;
 
@@ -321,6 +322,7 @@ impl Peers {
         for peer in self.all.values_mut() {
             peer.retained.progress = LwwPeer::from_disk(0, peer.retained.seen_own());
             peer.state.progress = LwwPeer::from_disk(0, peer.state.seen_own());
+            peer.record.state_of_backup = None;
         }
         for id in self.all.keys().copied().collect::<Vec<_>>() {
             self.write_peer(id, journal);
@@ -389,11 +391,13 @@ impl Peers {
         let mut record =
             PeerRecord { store_id, acked, contact, withdrawn, met_after, ..PeerRecord::default() };
         let mut ancestor = peer.record.ancestor;
+        let mut state_seen = peer.record.state_of_backup.map(|(seen, _)| seen);
         if let Some((known, earlier)) = self.predecessor(peer) {
             record.events_seen = known.record.events_seen.min(earlier.events);
             record.met_after = if earlier.node == id { known.record.met_after } else { met_after };
             let seen = (earlier.store_id, known.retained.seen_own().0, known.state.seen_own().0);
             ancestor = (earlier.node == id).then_some(seen);
+            state_seen = Some(known.state.seen());
         }
         // Stamps of a clock that was ahead are about to be corrected, perhaps to times before those that were seen here.
         let latest_ms = clocks.wall_now(now).wall_ms.saturating_add(SKEW_LIMIT_MS);
@@ -407,6 +411,7 @@ impl Peers {
             let (retained, state) = (retained.min(upto), state.min(upto));
             (record.retained_own, record.state_own) = (Some(retained), Some(state));
             record.ancestor = Some((ancestor_id, retained, state));
+            record.state_of_backup = state_seen.map(|seen| (seen, upto));
         }
         record
     }

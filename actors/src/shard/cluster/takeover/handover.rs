@@ -135,7 +135,7 @@ impl ClusterState {
 }
 
 impl Directory<'_> {
-    fn write_above(&mut self, stamp: Hlc, key: &str, value: Option<Bytes>) -> bool {
+    pub(crate) fn write_above(&mut self, stamp: Hlc, key: &str, value: Option<Bytes>) -> bool {
         self.clocks.new_stamp(self.journal, self.now); // the next stamp of this node must be later than this write
         self.write_state_at(Hlc(stamp.0.saturating_add(1)), key, value)
     }
