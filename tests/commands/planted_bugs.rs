@@ -36,6 +36,8 @@ async fn each_planted_bug_is_found_by_its_check_and_the_same_run_passes_without(
     for bug in expected {
         assert!(found.iter().any(|it| fits(it, bug)), "{bug:?} is not among {found:#?}");
     }
+    // No node has seen the dropped message, so a run that takes a minute has a loss without a problem.
+    let expected = [&expected[..], &[("status", "cloud-subscriber waited for a message")]].concat();
     for violation in &found {
         assert!(expected.iter().any(|bug| fits(violation, *bug)), "no bug explains {violation:?}");
     }

@@ -53,6 +53,8 @@ pub struct Record {
     pub copies: Option<(String, Vec<(StreamIndex, u32)>)>,
     pub sensors: Vec<Sensor>,
     pub drops: Vec<Dropped>,
+    /// In the order of their answers.
+    pub statuses: Vec<Status>,
     /// One for each node that has answered at the end.
     pub finals: Vec<Final>,
 }
@@ -226,6 +228,27 @@ pub struct Dropped {
     pub node: NodeIndex,
     pub at: Micros,
     pub count: u64,
+}
+
+/// One answer of a node with the list that `outpost status` prints.
+#[derive(Debug, Clone)]
+pub struct Status {
+    pub node: NodeIndex,
+    pub asked: Micros,
+    pub answered: Micros,
+    /// The errors and the warnings.
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Problem {
+    /// The node that has found the problem.
+    pub node: NodeIndex,
+    pub subject: String,
+    pub part: String,
+    pub cause: String,
+    /// The entry is about something that has happened, such as a loss.
+    pub is_past: bool,
 }
 
 /// What a new client finds at a node after the run.

@@ -7,8 +7,17 @@ macro_rules! scenarios {
 }
 
 /// The name and the text of each scenario.
-pub const SCENARIOS: [(&str, &str); 8] =
-    scenarios!["partition", "cpu", "lossy-path", "sites", "maintenance", "leaves", "hubs", "turns"];
+pub const SCENARIOS: [(&str, &str); 9] = scenarios![
+    "partition",
+    "cpu",
+    "lossy-path",
+    "sites",
+    "maintenance",
+    "leaves",
+    "hubs",
+    "turns",
+    "outages"
+];
 
 /// The error lists the names.
 pub fn find(name: &str) -> Result<&'static str, String> {

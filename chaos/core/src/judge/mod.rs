@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  Record ────┐
-//!  Timeline ──┼─▶ Case ─▶ deliveries, sessions, values, windows, sink, health, service ─▶ Verdict
+//!  Timeline ──┼─▶ Case ─▶ deliveries, sessions, values, windows, sink, health, service, status ─▶ Verdict
 //!  Scenario ──┘
 //! ```
 //! A wrong result is a violation, unless the time line or the record shows the conditions of an [`Excuse`].
@@ -20,6 +20,7 @@ mod plants;
 mod service;
 mod sessions;
 mod sink;
+mod status;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -109,6 +110,7 @@ fn all_checks(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verd
     sink::check(&case, &mut verdict);
     health::check(&case, &mut verdict);
     service::check(&case, &mut verdict);
+    status::check(&case, &mut verdict);
     for crash in &timeline.crashes {
         let summary = format!("{} {}", scenario.name(crash.node), crash.what);
         let (nodes, messages) = (vec![crash.node], crash.log.clone());

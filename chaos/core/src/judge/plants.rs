@@ -1,5 +1,7 @@
 //! The bugs that `--plant` puts between clients and nodes, to show that each check can fail.
 
+use std::time::Duration;
+
 use super::Check;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,10 +18,14 @@ pub enum Plant {
     LeakMessage,
     RefuseClient,
     LyingDisk,
+    SwallowAcks,
+    GarbleTopics,
+    PadMessages,
+    MuteStatus,
 }
 
 impl Plant {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 16] = [
         Self::DropMessage,
         Self::RepeatMessage,
         Self::SwapMessages,
@@ -32,11 +38,18 @@ impl Plant {
         Self::LeakMessage,
         Self::RefuseClient,
         Self::LyingDisk,
+        Self::SwallowAcks,
+        Self::GarbleTopics,
+        Self::PadMessages,
+        Self::MuteStatus,
     ];
+    /// The shortest run for a bug that [lasts](Self::lasts).
+    pub const LASTING_RUN: Duration = Duration::from_secs(70);
 
-    /// The plants of one word. `all` leaves out the lying disk, which breaks several promises at once.
+    /// The plants of one word. `all` leaves out the lying disk and the bugs that last, which break several promises at once.
     pub fn named(word: &str) -> Result<Vec<Self>, String> {
-        let fits = |it: &Self| it.name() == word || (word == "all" && *it != Self::LyingDisk);
+        let is_in_all = |it: Self| it != Self::LyingDisk && !it.lasts();
+        let fits = |it: &Self| it.name() == word || (word == "all" && is_in_all(*it));
         let found: Vec<Self> = Self::ALL.into_iter().filter(fits).collect();
         if found.is_empty() {
             let names = Self::ALL.map(Self::name).join(", ");
@@ -45,8 +58,22 @@ impl Plant {
         Ok(found)
     }
 
+    /// Whether the bug is meant for the check `status`, which needs a minute.
+    pub fn lasts(self) -> bool {
+        matches!(
+            self,
+            Self::SwallowAcks | Self::GarbleTopics | Self::PadMessages | Self::MuteStatus
+        )
+    }
+
     /// The smallest run in which these bugs can strike.
     pub fn script(plants: &[Self]) -> &'static str {
+        if plants.contains(&Self::MuteStatus) {
+            return "nodes cloud\nleaves site of cloud\nisolate site for 70s\n";
+        }
+        if plants.iter().any(|it| it.lasts()) {
+            return "nodes cloud\nleaves site of cloud\nwait 70s\n";
+        }
         if plants.contains(&Self::LyingDisk) {
             // The messages between the two kills are only in the outbox of the isolated node.
             return "nodes cloud\nleaves site of cloud\nisolate site for 25s &\nkill site for 2s\nwait 3s\nkill site for 2s\n";
@@ -115,6 +142,20 @@ impl Plant {
             Self::LyingDisk => {
                 ("lying-disk", Check::Delivery, "after a kill, the store is an older copy")
             }
+            Self::SwallowAcks => (
+                "swallow-acks",
+                Check::Delivery,
+                "the acknowledgements of a subscriber do not reach its node",
+            ),
+            Self::GarbleTopics => {
+                ("garble-topics", Check::Service, "the messages of a device get a forbidden topic")
+            }
+            Self::PadMessages => (
+                "pad-messages",
+                Check::Delivery,
+                "the messages of a device grow beyond the packet size of a subscriber",
+            ),
+            Self::MuteStatus => ("mute-status", Check::Status, "the nodes list no problem"),
         }
     }
 }

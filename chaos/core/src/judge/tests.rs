@@ -2,6 +2,7 @@
 
 mod contract;
 mod run;
+mod status;
 mod steps;
 mod windows;
 
@@ -587,7 +588,7 @@ fn the_reference_lists_each_excuse_and_each_planted_bug() {
 fn each_check_of_the_clients_has_a_planted_bug() {
     let mut checks: Vec<Check> =
         Plant::named("all").unwrap().into_iter().map(Plant::check).collect();
-    checks.push(Check::Nodes);
+    checks.extend([Check::Nodes, Plant::MuteStatus.check()]);
     assert_eq!(checks, Check::ALL);
     assert!(
         Plant::named("drop")

@@ -26,6 +26,7 @@ pub enum Check {
     Share,
     Service,
     Nodes,
+    Status,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -64,6 +65,8 @@ pub struct Outcome {
     pub coverage: [Coverage; 2],
     /// Why the check does not apply to these nodes. A check that applies and has no evidence is a violation.
     pub not_checked: Option<&'static str>,
+    /// For `status`: the problems that have reported a loss or a stall, such as `cloud: site site-7`.
+    pub shown: Vec<String>,
 }
 
 /// How many cases a check could have found wrong. A check that would excuse most cases can hardly fail.
@@ -101,7 +104,7 @@ pub struct Violation {
 }
 
 impl Check {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Delivery,
         Self::Once,
         Self::Order,
@@ -114,6 +117,7 @@ impl Check {
         Self::Share,
         Self::Service,
         Self::Nodes,
+        Self::Status,
     ];
 
     pub fn name(self) -> &'static str {
@@ -179,6 +183,11 @@ impl Check {
             Self::Nodes => {
                 ("nodes", "nodes", "No node ends or panics by itself, and all nodes link again.")
             }
+            Self::Status => (
+                "status",
+                "long waits and calm answers",
+                "A loss or a stall of a minute has a problem that names its place, and a calm has no problem.",
+            ),
         }
     }
 }
@@ -193,6 +202,7 @@ impl Verdict {
             excused: Vec::new(),
             coverage: Default::default(),
             not_checked: None,
+            shown: Vec::new(),
         };
         Self {
             checks: Check::ALL.map(outcome).into(),
@@ -212,6 +222,13 @@ impl Verdict {
 
     pub(super) fn right(&mut self, check: Check, count: usize) {
         self.checks[check as usize].evidence += count as u64;
+    }
+
+    pub(super) fn show(&mut self, check: Check, line: String) {
+        let shown = &mut self.checks[check as usize].shown;
+        if !shown.contains(&line) && shown.len() < VIOLATIONS_LISTED_MAX {
+            shown.push(line);
+        }
     }
 
     pub(super) fn cover(&mut self, check: Check, roams: bool, excuse: Option<Excuse>) {

@@ -26,6 +26,8 @@ pub struct Check {
     pub staying: judge::Coverage,
     /// The same for clients that roam.
     pub moving: judge::Coverage,
+    /// For `status`, the problems that have reported a loss or a stall.
+    pub reported: Vec<String>,
     pub violations: Vec<Violation>,
     pub violations_left_out: u64,
 }
@@ -75,6 +77,7 @@ pub fn rows(scenario: &Scenario, verdict: &Verdict, is_final: bool) -> Vec<Check
             excuses: outcome.excused.iter().map(excuse).collect(),
             staying: outcome.coverage[0],
             moving: outcome.coverage[1],
+            reported: outcome.shown.iter().map(|it| shown(it)).collect(),
             violations: violations
                 .take(VIOLATIONS_SHOWN_MAX)
                 .map(|it| violation(scenario, it))

@@ -166,7 +166,11 @@ impl Report {
         for check in &self.checks {
             let (tone, result) = check.result();
             put!(out, "<tr><td><b>{}</b><small>{}</small>", Text(check.name), Text(check.promise));
-            put!(out, "<td class='result {tone}'>{result}<td>{}<td>", Text(&check.examined()));
+            put!(out, "<td class='result {tone}'>{result}<td>{}", Text(&check.examined()));
+            for problem in &check.reported {
+                put!(out, "<small>reported by {}</small>", Text(problem));
+            }
+            out.push_str("<td>");
             for excuse in &check.excuses {
                 put!(out, "<p><b>{}</b>: {}", count(excuse.count), Text(excuse.reason));
                 put!(out, "<small>{}</small></p>", Text(excuse.page));

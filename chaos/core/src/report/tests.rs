@@ -166,6 +166,7 @@ fn failed(listed: usize, left_out: u64, summary: &str, messages: Vec<String>) ->
         left_out,
         excused,
         not_checked: None,
+        shown: Vec::new(),
         coverage,
     };
     let violation = judge::Violation {

@@ -35,6 +35,9 @@ impl Report {
                 0 => out.push('\n'),
                 excused => put!(out, "; {} excused\n", count(excused)),
             }
+            for problem in &check.reported {
+                put!(out, "      reported by {problem}\n");
+            }
             for violation in check.violations.iter().take(VIOLATIONS_PRINTED_MAX) {
                 put!(out, "      at {:.1} s: {}\n", violation.at_s, violation.text);
             }

@@ -3,7 +3,7 @@
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
-use outpost_chaos::record::{Answer, Record};
+use outpost_chaos::record::{Answer, Problem, Record};
 use outpost_chaos::scenario::Scenario;
 use outpost_chaos::timeline::Micros;
 
@@ -93,6 +93,17 @@ pub fn write(scenario: &Scenario, record: &Record, path: &Path) -> std::io::Resu
         }
         for (at, id) in &sensor.alarms {
             line(*at, format_args!("sink stored the failure of {name} as {id}"))?;
+        }
+    }
+    for status in &record.statuses {
+        let name = scenario.name(status.node);
+        line(status.answered, format_args!("{name} lists {} problems", status.problems.len()))?;
+        for Problem { node, part, cause, .. } in &status.problems {
+            let finder = scenario.name(*node);
+            line(
+                status.answered,
+                format_args!("{name} lists a problem of {finder}: {part}: {cause}"),
+            )?;
         }
     }
     file.flush()

@@ -85,9 +85,16 @@ impl Clients {
     /// Refuses a bug that cannot strike in this scenario.
     pub fn check_plants(scenario: &Scenario, plants: &[Plant]) -> Result<(), String> {
         if plants.contains(&Plant::LeakMessage)
-            && tap::victim(scenario, Plant::LeakMessage).is_none()
+            && tap::victims(scenario, Plant::LeakMessage).is_empty()
         {
             return Err("the bug leak-message needs a leaf; add a line such as `leaves site of cloud` to the script".to_owned());
+        }
+        let lasting = plants.iter().find(|it| it.lasts());
+        if let Some(plant) = lasting.filter(|_| scenario.length < Plant::LASTING_RUN) {
+            let (name, seconds) = (plant.name(), Plant::LASTING_RUN.as_secs());
+            return Err(format!(
+                "the bug {name} needs a run of {seconds} s; add a line such as `wait {seconds}s` to the script"
+            ));
         }
         let mut kills = scenario.steps.iter().filter(|it| {
             matches!(it.fault, Fault::Kill { .. }) && it.lasts >= Duration::from_secs(1)
@@ -173,6 +180,11 @@ impl Clients {
             sleep(LOOK_EVERY / 2).await;
         }
         self.book.enter(Phase::Work);
+        for node in 0..self.scenario.nodes.len() {
+            // The first answer comes before any fault, so each run has a calm.
+            observers::note_status(&self.book, view, node).await;
+            self.tasks.spawn(observers::status(Arc::clone(&self.book), view.clone(), node));
+        }
         Ok(())
     }
 
@@ -216,7 +228,12 @@ impl Clients {
             let may_heal = |check| {
                 !matches!(
                     check,
-                    Check::Once | Check::Order | Check::Share | Check::Service | Check::Nodes
+                    Check::Once
+                        | Check::Order
+                        | Check::Share
+                        | Check::Service
+                        | Check::Nodes
+                        | Check::Status
                 )
             };
             let open = || verdict.checks.iter().filter(|it| it.wrong > 0 && may_heal(it.check));

@@ -1,9 +1,12 @@
-//! The clients that ask a node by HTTP all the time: for the health of its sensor, for its drops, and for the rules.
+//! The clients that ask a node by HTTP all the time: for the health of its sensor, for its drops and problems, and for the rules.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use outpost_chaos::record::{Dropped, Look, PATIENCE, SECOND, SILENT_AFTER, StreamIndex, WINDOW};
+use outpost_chaos::judge::Plant;
+use outpost_chaos::record::{
+    Dropped, Look, PATIENCE, Problem, SECOND, SILENT_AFTER, Status, StreamIndex, WINDOW,
+};
 use outpost_chaos::scenario::NodeIndex;
 use outpost_chaos::timeline::Micros;
 use serde_json::{Value, json};
@@ -16,6 +19,8 @@ use crate::view::View;
 
 const BEAT_EVERY: Duration = Duration::from_millis(500);
 const ASK_EVERY: Duration = Duration::from_secs(1);
+/// A member asks all other members for each answer.
+const ASK_FOR_PROBLEMS_EVERY: Duration = Duration::from_secs(4);
 /// The time for which a sensor sends after its node has seen it return.
 const TALKS: Micros = 5 * SECOND;
 /// A sensor is silent until its node has noticed, or until that is overdue.
@@ -76,6 +81,37 @@ pub async fn drops(book: Arc<Book>, view: View, node: NodeIndex) {
         }
         (before, accepted_before) = (now, accepted);
     }
+}
+
+pub async fn status(book: Arc<Book>, view: View, node: NodeIndex) {
+    loop {
+        sleep(ASK_FOR_PROBLEMS_EVERY).await;
+        note_status(&book, &view, node).await;
+    }
+}
+
+/// Notes the list that `outpost status` prints, if the node answers.
+pub async fn note_status(book: &Book, view: &View, node: NodeIndex) {
+    let asked = book.clock.now();
+    let Ok(list) = view.get(node, "/api/v1/problems").await else { return };
+    let problem = |entry: &Value| {
+        let text = |key: &str| entry[key].as_str().unwrap_or_default().to_owned();
+        let member = view.scenario.nodes.iter().position(|it| entry["member"] == it.name);
+        Problem {
+            node: member.unwrap_or(node),
+            subject: text("subject"),
+            part: text("part"),
+            cause: text("cause"),
+            is_past: entry["past"] == true,
+        }
+    };
+    let entries = list["problems"].as_array().into_iter().flatten();
+    let mut problems: Vec<_> = entries.filter(|it| it["level"] != "notice").map(problem).collect();
+    if book.is_planted(Plant::MuteStatus) {
+        book.fire(Plant::MuteStatus);
+        problems.clear();
+    }
+    book.record().statuses.push(Status { node, asked, answered: book.clock.now(), problems });
 }
 
 /// Adds the rules that the first member lacks: one for the members, and one for the sites.

@@ -9,32 +9,42 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use outpost_chaos::judge::Plant;
-use outpost_chaos::scenario::{Fault, Scenario};
+use outpost_chaos::scenario::{Fault, NodeSpec, Scenario};
 use rumqttc::{Packet, PubAck, PubAckReason, Publish, QoS};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::book::{Book, id, payload};
+use super::book::{Book, Phase, id, payload};
 use super::cast::members;
 use crate::view::View;
 
 const KILL_POLL: Duration = Duration::from_millis(20);
+/// The packet size that the clients of `pad-messages` accept. The messages of the lab are far smaller.
+const PACKET_BYTES_MAX: u32 = 1_024;
 
-/// The client whose connection has the bug. A run without a leaf has none for a leak.
-pub fn victim(scenario: &Scenario, plant: Plant) -> Option<String> {
-    let first = scenario.name(0);
-    Some(match plant {
-        Plant::DropMessage | Plant::RefuseClient => "device-1".to_owned(),
-        Plant::RepeatMessage | Plant::SwapMessages => format!("{first}-subscriber"),
-        Plant::SwallowWill => format!("{first}-lamp"),
-        Plant::ForgetRetain | Plant::DropShadowWrite | Plant::ChangeReading => {
-            format!("{first}-pump")
+/// The clients whose connections have the bug. A run without a leaf has none for a leak.
+pub fn victims(scenario: &Scenario, plant: Plant) -> Vec<String> {
+    let (first, last) = (scenario.name(0), scenario.nodes.len() - 1);
+    let subscriber = |node: &NodeSpec| format!("{}-subscriber", node.name);
+    match plant {
+        Plant::DropMessage | Plant::RefuseClient | Plant::GarbleTopics => vec!["device-1".into()],
+        Plant::RepeatMessage | Plant::SwapMessages | Plant::SwallowAcks => {
+            vec![subscriber(&scenario.nodes[0])]
         }
-        Plant::MuteSensor => format!("{first}-sensor"),
-        Plant::LeakMessage => format!("{}-subscriber", scenario.nodes.get(members(scenario))?.name),
-        Plant::DropRow | Plant::LyingDisk => return None,
-    })
+        Plant::SwallowWill => vec![format!("{first}-lamp")],
+        Plant::ForgetRetain | Plant::DropShadowWrite | Plant::ChangeReading => {
+            vec![format!("{first}-pump")]
+        }
+        Plant::MuteSensor => vec![format!("{first}-sensor")],
+        Plant::LeakMessage => {
+            scenario.nodes.get(members(scenario)).map(subscriber).into_iter().collect()
+        }
+        Plant::PadMessages => {
+            vec![format!("device-{}", last + 1), subscriber(&scenario.nodes[last])]
+        }
+        Plant::DropRow | Plant::LyingDisk | Plant::MuteStatus => Vec::new(),
+    }
 }
 
 /// Starts a proxy to `node` if a bug is planted for this client, and returns the proxy's address.
@@ -46,7 +56,7 @@ pub fn open(
     tasks: &mut JoinSet<()>,
 ) -> Result<Option<SocketAddr>, String> {
     let is_here = |plant: &Plant| {
-        book.is_planted(*plant) && victim(scenario, *plant).is_some_and(|it| it == client)
+        book.is_planted(*plant) && victims(scenario, *plant).iter().any(|it| it == client)
     };
     let plants: Vec<Plant> = Plant::ALL.into_iter().filter(is_here).collect();
     if plants.is_empty() {
@@ -118,6 +128,15 @@ impl Tap<'_> {
     fn handle_client(&mut self, mut packet: Packet) {
         match &mut packet {
             Packet::Connect(_, will, _) if self.has(Plant::SwallowWill) => *will = None,
+            Packet::Connect(connect, ..) if self.has(Plant::PadMessages) => {
+                let properties = connect.properties.get_or_insert_default();
+                properties.max_packet_size = Some(PACKET_BYTES_MAX);
+            }
+            Packet::PubAck(_) | Packet::PubRec(_) | Packet::PubComp(_)
+                if self.book.phase() != Phase::WarmUp && self.always(Plant::SwallowAcks) =>
+            {
+                return;
+            }
             Packet::Publish(publish) => {
                 let is_judged = self.is_judged(publish);
                 let is_on =
@@ -140,6 +159,11 @@ impl Tap<'_> {
                     publish.payload = replaced(&publish.payload, "\"k", "\"x");
                 } else if is_judged && is_meter && self.always(Plant::ChangeReading) {
                     publish.payload = replaced(&publish.payload, "\"v\":", "\"v\":9");
+                } else if is_judged && self.always(Plant::GarbleTopics) {
+                    publish.topic = [b"$SYS/", &publish.topic[..]].concat().into();
+                } else if is_judged && self.always(Plant::PadMessages) {
+                    let blanks = [b' '; PACKET_BYTES_MAX as usize];
+                    publish.payload = [&publish.payload[..], &blanks].concat().into();
                 }
                 if let Some(reason) = reason {
                     return write(
