@@ -140,6 +140,29 @@ async fn the_narrowest_push_gives_a_site_each_section_and_a_rejection_comes_back
 }
 
 #[e2e]
+async fn a_push_that_locks_a_device_out_is_named_with_the_command_that_takes_it_back() {
+    let files = "echo 'limits.sessions_max = 1' >closed.toml";
+    let (fleet, folder) = (Fleet::start().await, Scratch::with(files).await);
+    let (site, hub) = (fleet.leaf("site-1").await, fleet.hub.http());
+    reaches(hub, "site-1", "ok").await;
+    drop(Client::connect(site.mqtt(), Options::v5("pump")).await);
+    let _valve = Client::connect(site.mqtt(), Options::v5("valve")).await;
+    ok(&folder, hub, "outpost config push closed.toml --site site-1").await;
+    let problem = async || http::get(hub, "/api/v1/problems").await.1["problems"][0].clone();
+    let logs_in = async || Client::try_connect(site.mqtt(), Options::v5("pump")).await.is_ok();
+    let is_listed = async || problem().await["cause"].to_string().contains("logins of");
+    until("the hub lists the refused logins", async || !logs_in().await && is_listed().await).await;
+
+    let problem = problem().await;
+    let command = problem["remedy"].as_str().and_then(|remedy| remedy.split('`').nth(1));
+    assert_eq!(problem["part"], "site site-1");
+    assert_eq!(command, Some("outpost config push --withdraw --site site-1"), "{problem}");
+    ok(&folder, hub, command.expect("checked above")).await;
+    until("the device logs in again", logs_in).await;
+    reaches(hub, "site-1", "ok").await;
+}
+
+#[e2e]
 async fn any_member_lists_the_worst_site_first_and_the_hub_shows_the_devices_of_a_site() {
     let (fleet, folder) = (Fleet::start().await, Scratch::with("true").await);
     let other = fleet.member("cloud-2").await;

@@ -1,6 +1,6 @@
 //! Queues that stand still and senders that are mostly refused, against what the test has held back and sent.
 
-use outpost_mqtt::packet::Connect;
+use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::long_backlogs::{leave_subscribed, send};
 use crate::world::{World, publish, v4, v5};
@@ -77,6 +77,32 @@ fn a_client_is_named_while_most_of_its_messages_are_refused() {
     assert_eq!(refused(&mut world), [("pump".to_owned(), 3, 4)]);
     (5..=6).for_each(|number| world.publish(pump, publish("t", "", 1, number)));
     assert_eq!(refused(&mut world), []);
+}
+
+#[test]
+fn a_client_that_has_worked_is_named_while_its_logins_are_refused_and_a_stranger_is_not() {
+    let mut world = World::with(1, |config| config.sessions_max = 1);
+    let after_logins = |world: &mut World, id: &str, logins: usize| {
+        for _ in 0..logins {
+            assert_eq!(world.try_connect(0, clean(id)).1.reason, ReasonCode::QuotaExceeded);
+        }
+        let now = world.now();
+        world.shard_mut(0).sample_effects(now).locked_out
+    };
+    let pump = world.connect(clean("pump"));
+    world.disconnect(pump);
+    let valve = world.connect(clean("valve"));
+    assert_eq!(after_logins(&mut world, "stranger", 5), []);
+    assert_eq!(after_logins(&mut world, "pump", 2), []);
+    assert_eq!(after_logins(&mut world, "pump", 1), [("pump".to_owned(), 3)]);
+    world.disconnect(valve);
+    let pump = world.connect(clean("pump"));
+    world.disconnect(pump);
+    assert_eq!(after_logins(&mut world, "pump", 0), []);
+}
+
+fn clean(id: &str) -> Connect {
+    Connect { clean_start: true, session_expiry_s: None, ..v5(id) }
 }
 
 #[test]

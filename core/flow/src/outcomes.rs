@@ -43,6 +43,11 @@ impl Outcomes {
         self.counted.messages = self.counted.messages.max(sent.messages);
     }
 
+    /// A further attempt was refused, and none was accepted since the last call.
+    pub fn refuse_again(&mut self, now_ms: u64) {
+        self.refuse(Sent { messages: self.counted.messages + 1, ..self.counted }, now_ms);
+    }
+
     /// The messages since the last call were accepted.
     pub fn accept_until(&mut self, sent: Sent) {
         if self.counted.connection != sent.connection {

@@ -55,6 +55,18 @@ pub fn refused<'a>(senders: impl Iterator<Item = (Party<'a>, u32, u32)>) -> Vec<
     shortened(all, "further senders that are mostly refused", "outpost why CLIENT")
 }
 
+/// Takes each client that the node has served before, with the number of its refused logins.
+pub fn locked_out(clients: &[(String, u32)]) -> Vec<ListedProblem> {
+    let describe = |(id, refused): &(String, u32)| {
+        let cause =
+            format!("the client has worked before, and its last {refused} logins were refused");
+        let remedy = format!("outpost why {}", quoted(id));
+        problem(Level::Warning, "clients", format!("{LOCKED_OUT_CLIENT}{id:?}"), cause, remedy)
+    };
+    let all = clients.iter().map(describe).collect();
+    shortened(all, "further clients whose logins are refused", "outpost why CLIENT")
+}
+
 /// Takes each node that has come back with another store, and whether that store is a backup.
 pub fn lost_stores<'a>(nodes: impl Iterator<Item = (&'a str, bool)>) -> Vec<ListedProblem> {
     let remedy = "if that was not planned, check the disk of that node";
@@ -79,5 +91,10 @@ pub fn endless(shadows: impl Iterator<Item = String>) -> Vec<ListedProblem> {
     shortened(shadows.map(describe).collect(), "further shadows that peers keep sending", remedy)
 }
 
-/// The beginning of the part of a client that is mostly refused.
-pub(crate) const REFUSED_CLIENT: &str = "messages of ";
+/// Whether a part is that of a client whose messages or logins are refused. The report of a site has no subjects.
+pub(crate) fn is_refused_client(part: &str) -> bool {
+    part.starts_with(REFUSED_CLIENT) || part.starts_with(LOCKED_OUT_CLIENT)
+}
+
+const REFUSED_CLIENT: &str = "messages of ";
+const LOCKED_OUT_CLIENT: &str = "logins of ";

@@ -3,7 +3,7 @@
 use outpost_api::features::sites::{SiteItem, SiteReport, SiteState, SiteSummary};
 use outpost_api::features::things::{Thing, ThingPage};
 
-use crate::effects::REFUSED_CLIENT;
+use crate::effects::is_refused_client;
 use crate::words::quoted;
 use crate::{Level, ListedProblem, problem, shortened};
 
@@ -74,5 +74,5 @@ fn suspect_pushes(failure: &SiteItem, report: &SiteReport) -> Option<String> {
         )
     };
     let pushes: Vec<_> = report.items.iter().filter(applied).map(withdrawal).collect();
-    (failure.name.starts_with(REFUSED_CLIENT) && !pushes.is_empty()).then(|| pushes.join("; "))
+    (is_refused_client(&failure.name) && !pushes.is_empty()).then(|| pushes.join("; "))
 }

@@ -233,12 +233,10 @@ impl Shard {
                 } else {
                     IncidentKind::LoginRefused
                 };
-                self.diagnostics.report(
-                    self.sessions.incident(conn, kind, name(reason), text, &self.connections),
-                    &self.clocks,
-                    &mut self.events,
-                    self.now,
-                );
+                let incident =
+                    self.sessions.incident(conn, kind, name(reason), text, &self.connections);
+                self.notes().count_refused_login(&incident.client_id, reason);
+                self.diagnostics.report(incident, &self.clocks, &mut self.events, self.now);
                 self.refuse(conn, reason);
             }
             Phase::Opening | Phase::Fetching | Phase::Closing => {}

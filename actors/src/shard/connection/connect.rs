@@ -450,6 +450,7 @@ impl Shard {
         let assigned = std::mem::take(&mut connection.assigned);
         self.connections.deadlines.set(conn.index, now_ms + self.config.connect_timeout_ms);
         self.connections.count_connected();
+        self.diagnostics.note_login_accepted(&connect.client_id);
         self.diagnostics.send_connection_change(session, true, &self.sessions);
         self.signs.sign_opened(session, conn, &self.sessions, &self.connections, &mut self.events);
         self.raising().raise_connected((session, conn), &connect, kind, expiry_s);

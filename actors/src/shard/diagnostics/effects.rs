@@ -1,4 +1,4 @@
-//! Effects that show a fault whatever its cause: queues that stand still, senders of whose messages most are refused, and lost stores.
+//! Effects that show a fault whatever its cause: queues that stand still, refused senders and logins, and lost stores.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use bytestring::ByteString;
 use outpost_flow::outcomes::{Outcomes, Sent};
 use outpost_flow::standstill::Standstills;
 use outpost_model::{NodeId, Now};
+use outpost_mqtt::packet::ReasonCode;
 
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Connections, Notes, Peers, Scheduler, Sessions, Shard};
+use crate::shard::{Connections, Diagnostics, Events, Notes, Peers, Scheduler, Sessions, Shard};
 
 /// Senders with recent refusals whose outcomes are kept. A further sender replaces one of them. Lower: a storm of refusals hides
 /// more of its senders; higher: memory. `outpost_mqtt_limits_reached_total`
@@ -19,6 +20,8 @@ const SENDERS_MAX: usize = 1_024;
 pub struct Effects {
     pub standing: Vec<StandingQueue>,
     pub refused: Vec<RefusedSender>,
+    /// Clients that this node has served before, each with the number of its last CONNECTs, which were all refused.
+    pub locked_out: Vec<(String, u32)>,
     pub lost_stores: Vec<LostStore>,
 }
 
@@ -53,6 +56,8 @@ pub struct RefusedSender {
 pub(crate) struct EffectWatch {
     queues: Standstills<Queue>,
     senders: BTreeMap<Sender, Outcomes>,
+    /// The refused CONNECTs since a client's last connection, by client id.
+    logins: BTreeMap<ByteString, Outcomes>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,8 +86,15 @@ impl Shard {
                 now,
             ),
             refused: watch.refused(&self.sessions, &self.connections, &self.peers, now),
+            locked_out: watch.locked_out(now),
             lost_stores: self.peers.recently_lost(now),
         }
+    }
+}
+
+impl Diagnostics {
+    pub(crate) fn note_login_accepted(&mut self, client_id: &str) {
+        self.effects.logins.remove(client_id);
     }
 }
 
@@ -104,13 +116,39 @@ impl Notes<'_> {
 
     fn count_refusal(&mut self, sender: Sender, sent: Sent) {
         let senders = &mut self.diagnostics.effects.senders;
-        if senders.len() == SENDERS_MAX && !senders.contains_key(&sender) {
-            senders.pop_first();
-            let effect = "the list of problems may miss a sender whose messages are refused";
-            self.events.log_limit("SENDERS_MAX", None, effect, self.now);
-        }
-        senders.entry(sender).or_default().refuse(sent, self.now.mono_ms);
+        follow(senders, sender, self.events, self.now).refuse(sent, self.now.mono_ms);
     }
+
+    /// Only a client that this node has served counts, so that strangers raise no alarm. A request to come back later is no
+    /// refusal of the client, and its cause has a problem of its own.
+    pub(crate) fn count_refused_login(&mut self, client_id: &str, reason: ReasonCode) {
+        let slot = self.sessions.of_client(client_id).and_then(|at| self.sessions.get(at));
+        if matches!(reason, ReasonCode::ServerUnavailable | ReasonCode::ServerBusy)
+            || slot.is_some_and(|slot| slot.conn.is_some())
+        {
+            return;
+        }
+        if self.diagnostics.effects.logins.contains_key(client_id)
+            || self.diagnostics.login_of(client_id, self.sessions).is_some()
+        {
+            let (logins, id) = (&mut self.diagnostics.effects.logins, client_id.to_owned());
+            follow(logins, id.into(), self.events, self.now).refuse_again(self.now.mono_ms);
+        }
+    }
+}
+
+fn follow<'a, K: Ord>(
+    all: &'a mut BTreeMap<K, Outcomes>,
+    sender: K,
+    events: &mut Events,
+    now: Now,
+) -> &'a mut Outcomes {
+    if all.len() == SENDERS_MAX && !all.contains_key(&sender) {
+        all.pop_first();
+        let effect = "the list of problems may miss a client or a leaf that is refused";
+        events.log_limit("SENDERS_MAX", None, effect, now);
+    }
+    all.entry(sender).or_default()
 }
 
 impl EffectWatch {
@@ -172,6 +210,14 @@ impl EffectWatch {
             Some(RefusedSender { sender, is_node, refused, last })
         };
         self.senders.iter().filter_map(describe).collect()
+    }
+
+    fn locked_out(&mut self, now: Now) -> Vec<(String, u32)> {
+        self.logins.retain(|_, outcomes| !outcomes.is_over(now.mono_ms));
+        let describe = |(id, outcomes): (&ByteString, &Outcomes)| {
+            Some((cut(id).to_string(), outcomes.mostly_refused(now.mono_ms)?.0))
+        };
+        self.logins.iter().filter_map(describe).collect()
     }
 }
 
