@@ -1,7 +1,10 @@
 //! Sessions and disks that are newer than the backup which a node is restored from.
 
+use outpost_mqtt::packet::Connect;
+
 use crate::handover::stop;
 use crate::lost_nodes::{marked_as_restored, publish_at, read, subscriber};
+use crate::presence::{come_online, say, status};
 use crate::takeover::{cluster, numbers, rest, resume};
 use crate::world::{World, v5};
 
@@ -28,6 +31,65 @@ fn a_session_that_the_backup_lacks_gets_the_messages_of_the_outage_once() {
         assert_eq!(got, numbers(1, 16), "at node {node}, early: {is_early}, {old_filter}");
         assert_eq!(world.shard(2).stats().custody.held, 0);
         world.check_ledgers();
+    }
+}
+
+#[test]
+fn a_session_keeps_the_longer_expiry_that_its_client_has_chosen_since() {
+    let lasting =
+        |seconds, clean_start| Connect { session_expiry_s: Some(seconds), clean_start, ..v5("c") };
+    for (is_clean, alone_ms, restarts) in
+        [(false, 0, false), (true, 0, false), (false, 60_000, false), (false, 60_000, true)]
+    {
+        let mut world = cluster(3);
+        let client = world.connect_to(0, lasting(10, false));
+        world.subscribe(client, "t", 2);
+        rest(&mut world);
+        let backup = marked_as_restored(world.back_up(0));
+        world.disconnect(client);
+        let client = world.connect_to(0, lasting(86_400, is_clean));
+        world.subscribe(client, "t", 2);
+        world.disconnect(client);
+        rest(&mut world);
+        world.restart_alone(0, |world| world.restore(0, backup));
+        if restarts {
+            world.take_down(0);
+        }
+        publish_at(&mut world, 1, "t", (1, 3));
+        world.pass(alone_ms);
+        world.relink(0, &[1, 2]);
+        world.pass(60_000);
+        publish_at(&mut world, 1, "t", (4, 6));
+        let (client, _) = resume(&mut world, 0, "c");
+        assert_eq!(read(&mut world, client), numbers(1, 6), "{is_clean} {alone_ms} {restarts}");
+    }
+}
+
+#[test]
+fn the_will_of_a_backup_waits_for_a_peer_and_replaces_no_later_status() {
+    for (has_returned, restarts) in [(true, false), (true, true), (false, false)] {
+        let mut world = cluster(3);
+        let client = come_online(&mut world, 0, v5("c"));
+        rest(&mut world);
+        let backup = marked_as_restored(world.back_up(0));
+        if has_returned {
+            world.disconnect(client);
+            let client = come_online(&mut world, 0, v5("c"));
+            say(&mut world, client, "asleep");
+            world.disconnect(client);
+            rest(&mut world);
+        }
+        world.restart_alone(0, |world| world.restore(0, backup));
+        if restarts {
+            world.take_down(0);
+        }
+        world.pass(60_000);
+        world.relink(0, &[1, 2]);
+        world.pass(20_000);
+        for node in 0..3 {
+            let expected = if has_returned { "asleep" } else { "gone" };
+            assert_eq!(status(&mut world, node), expected, "at node {node}, restarts: {restarts}");
+        }
     }
 }
 

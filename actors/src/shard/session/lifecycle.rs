@@ -14,6 +14,10 @@ use crate::shard::scheduler::Cell;
 use crate::shard::session::slot::{Deadline, SessionSlot};
 use crate::shard::{ConnId, Peers, Scheduler, SessionRows, Sessions, Shard};
 
+/// An expired session of a backup waits for a peer in steps of this length. Lower: more work while no peer answers; higher: the session
+/// ends later once a peer has answered.
+const BACKUP_RECHECK_MS: u64 = 10_000;
+
 impl Sessions {
     pub(crate) fn new_session(
         &mut self,
@@ -244,7 +248,16 @@ impl Shard {
         if self.takeover.has_migrations() && self.takeover.is_leaving(session) {
             return self.retry_leaving(session);
         }
-        if slot.expires_ms.get().is_some_and(|due_ms| due_ms <= now_ms) {
+        let has_expired = slot.expires_ms.get().is_some_and(|due_ms| due_ms <= now_ms);
+        if has_expired
+            && slot.durable
+            && self.presence.doubts_backup(&self.peers)
+            && self.sessions.is_from_backup(session, &self.peers)
+        {
+            self.sessions[session].expires_ms = Deadline::at(now_ms + BACKUP_RECHECK_MS);
+            return self.session_timeout(session);
+        }
+        if has_expired {
             if slot.expiry_s == self.config.session.session_expiry_s_max {
                 self.events.log_limit(
                     "limits.session_expiry_s_max",

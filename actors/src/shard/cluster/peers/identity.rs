@@ -433,6 +433,7 @@ impl Shard {
             self.journal.delete(Space::Meta, RESTORED_KEY);
             self.renew_store(None);
         }
+        self.presence.is_backup_unchecked = self.peers.is_restored_alone();
         let last =
             self.peers.identity.earlier.last().filter(|_| self.peers.has_new_name(&self.config));
         if let Some(node) = last.map(|one| NodeId(one.node)) {

@@ -227,6 +227,9 @@ impl Announcer<'_> {
 
 impl Shard {
     pub(crate) fn release_wills(&mut self) {
+        if self.presence.doubts_backup(&self.peers) {
+            self.presence.held.due_ms = self.now.mono_ms + WILL_HOLD_MS_MAX;
+        }
         let held = &self.presence.held;
         let Some(due_ms) = held.due_ms() else { return };
         let has_all_state =

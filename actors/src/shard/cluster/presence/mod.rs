@@ -19,7 +19,7 @@ use outpost_model::{Hlc, NodeId, Now};
 
 use crate::shard::cluster::presence::late_wills::HeldWills;
 use crate::shard::cluster::presence::predecessor::WaitingConnack;
-use crate::shard::{Sessions, ShardConfig, ShardJournal};
+use crate::shard::{Peers, Sessions, ShardConfig, ShardJournal};
 
 #[derive(Debug, Default)]
 pub(crate) struct Presences {
@@ -31,6 +31,8 @@ pub(crate) struct Presences {
     waiting: BTreeMap<NodeId, VecDeque<WaitingConnack>>,
     /// Peers that have sent all their cluster state on the present link.
     complete: BTreeSet<NodeId>,
+    /// The store is from a backup, and no peer has sent all its cluster state since.
+    pub(crate) is_backup_unchecked: bool,
     held: HeldWills,
     rivals: Rivals,
     wills_skipped: u64,
@@ -72,10 +74,16 @@ impl Presences {
         self.complete.contains(&peer)
     }
 
+    /// Whether the wills and the expiries of a backup must wait. Only a peer knows what their clients have done since.
+    pub(crate) fn doubts_backup(&self, peers: &Peers) -> bool {
+        self.is_backup_unchecked && !peers.is_empty()
+    }
+
     /// A link to a peer begins, or the peer has sent all its cluster state on that link.
     pub(crate) fn set_complete(&mut self, peer: NodeId, is_complete: bool) {
         if is_complete {
             self.complete.insert(peer);
+            self.is_backup_unchecked = false;
         } else {
             self.complete.remove(&peer);
         }

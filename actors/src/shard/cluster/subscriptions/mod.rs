@@ -291,6 +291,8 @@ impl Shard {
             }
             return;
         };
+        self.follow_longer_expiry(session, entry.expiry_s);
+        let slot = &self.sessions[session];
         if let Some(record) = entry.subscription.filter(|it| Some(*it) != present.subscription) {
             let migration = self.cluster_state.migration(me, &slot.client_id);
             let discarded = claim.map(|(_, it)| it.discarded.unanswered(me, migration.as_ref()));

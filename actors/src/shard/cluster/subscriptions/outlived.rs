@@ -1,8 +1,9 @@
-//! A session from a backup that has ended since. The peers return what the lost life of this node has written about its client id.
+//! A session from a backup that has changed or ended since. The peers return what the lost life of this node has written about its client id.
 //!
 //! | the peers show | the session of the backup |
 //! |---|---|
 //! | a later clean start of its user | loses the older filters. It keeps its queue, which may have messages for the later session by now |
+//! | a longer session expiry | takes that expiry, from now on |
 //! | that this node has given the client id to another user | ends. The later session is built from its entries |
 
 use outpost_membership::takeover::may_take_over;
@@ -26,6 +27,18 @@ impl Shard {
         } else if self.peers.ids().any(|id| self.presence.is_complete(id)) {
             // Not sooner, because the client may have subscribed to the same filter again.
             self.end_filters_before_clean_start(session);
+        }
+    }
+
+    /// Takes the expiry of a subscription's entry, if the client has raised that expiry since the backup.
+    pub(super) fn follow_longer_expiry(&mut self, session: u32, expiry_s: u32) {
+        let expiry_s = expiry_s.min(self.config.session.session_expiry_s_max);
+        let slot = &self.sessions[session];
+        if expiry_s > slot.expiry_s
+            && slot.conn.is_none()
+            && self.sessions.is_from_backup(session, &self.peers)
+        {
+            self.expire_after(session, expiry_s);
         }
     }
 

@@ -146,14 +146,20 @@ impl Shard {
         let session = self.sessions.new_session(identity, &self.peers, &mut self.scheduler);
         self.sessions.set_tenure(session, entry.tenure);
         let expiry_s = entry.expiry_s.min(self.config.session.session_expiry_s_max).max(1);
-        let (slot, now) = (&mut self.sessions[session], self.now);
+        let slot = &mut self.sessions[session];
         slot.restore_rights(entry.rights);
         slot.set_from_other_backup(true);
         slot.next_seq = seq_below.clamp(1, SEQ_MAX);
-        slot.expires_ms = Deadline::at(now.mono_ms + u64::from(expiry_s) * 1_000);
+        self.expire_after(session, expiry_s);
+        session
+    }
+
+    /// The time at which the client has left is lost, so its expiry begins now.
+    pub(super) fn expire_after(&mut self, session: u32, expiry_s: u32) {
+        let now = self.now;
+        self.sessions[session].expires_ms = Deadline::at(now.mono_ms + u64::from(expiry_s) * 1_000);
         self.session_rows().set_expiry(session, expiry_s);
         self.session_rows().write_session(session, Some(now.wall_ms));
         self.sessions.arm_session(session);
-        session
     }
 }

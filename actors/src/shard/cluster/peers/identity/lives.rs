@@ -40,6 +40,13 @@ impl Peers {
         before.iter().map(|life| life.messages).chain([(now.messages.0, upto)]).collect()
     }
 
+    /// Whether `outpost restore` has put this store back, and none of its peers has sent cluster state since.
+    pub(crate) fn is_restored_alone(&self) -> bool {
+        self.identity.earlier.last().is_some_and(|it| it.ends_with_backup == Some(true))
+            && !self.is_empty()
+            && self.iter().all(|(_, peer)| peer.state.seen() == 0)
+    }
+
     /// The last start and this one, as the writers of summary rows. The store's id is the present one in both.
     pub(crate) fn last_two_starts(&self, config: &ShardConfig) -> [WrittenBy; 2] {
         let mut lives = self.identity.lives.iter().rev().map(|life| life.messages.0);
