@@ -146,7 +146,8 @@ fn expected(
 ) -> Option<bool> {
     let last = once.removed.unwrap_or(once.written);
     // Line 9: a removal that has not seen a write leaves a shadow, and the clocks decide for a retained message. A node
-    // that has crashed before it answered a removal may have lost the write, and so may a node with another disk.
+    // that has crashed before it answered a removal may have lost the write, and so may a node with another disk. A retained
+    // write that its client has repeated is a further write, which the removal may not have seen.
     let (written, node) = (
         &world.history.publishes[once.written],
         world.clients[world.history.publishes[last].client].profile.node,
@@ -157,6 +158,7 @@ fn expected(
         && (!written.retain
             || terms.clocks_decide(written.acked?, world.history.publishes[last].sent?))
         && (is_replaced
+            || (written.retain && written.transmissions.len() > 1)
             || is_lost_since(world, node, written.sent.unwrap_or(0))
             || world.history.publishes[last].transmissions.len() > 1);
     (!is_blind && is_kept(world, terms, last, holders, homes)).then_some(once.removed.is_none())
