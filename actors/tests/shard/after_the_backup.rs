@@ -67,8 +67,10 @@ fn a_session_keeps_the_longer_expiry_that_its_client_has_chosen_since() {
 
 #[test]
 fn the_will_of_a_backup_waits_for_a_peer_and_replaces_no_later_status() {
-    for (has_returned, restarts) in [(true, false), (true, true), (false, false)] {
-        let mut world = cluster(3);
+    for (nodes, has_returned, restarts) in
+        [(3, true, false), (3, true, true), (3, false, false), (2, true, false)]
+    {
+        let mut world = cluster(nodes);
         let client = come_online(&mut world, 0, v5("c"));
         rest(&mut world);
         let backup = marked_as_restored(world.back_up(0));
@@ -84,11 +86,11 @@ fn the_will_of_a_backup_waits_for_a_peer_and_replaces_no_later_status() {
             world.take_down(0);
         }
         world.pass(60_000);
-        world.relink(0, &[1, 2]);
+        world.relink(0, &[1, 2][..nodes - 1]);
         world.pass(20_000);
-        for node in 0..3 {
+        for node in 0..nodes {
             let expected = if has_returned { "asleep" } else { "gone" };
-            assert_eq!(status(&mut world, node), expected, "at node {node}, restarts: {restarts}");
+            assert_eq!(status(&mut world, node), expected, "at {node} of {nodes}, {restarts}");
         }
     }
 }
