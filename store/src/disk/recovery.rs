@@ -260,6 +260,8 @@ impl<'a> Recovery<'a> {
     pub(super) fn after(&mut self, cause: &fjall::Error) -> Result<(), String> {
         let full = is_full(cause) || self.lacks_room();
         if !self.broken || full {
+            // The engine prints an error of the operating system in Rust's debug form.
+            let cause = io_error(cause).map_or_else(|| cause.to_string(), ToString::to_string);
             let cause = format!(
                 "cannot write a batch and sync it: {cause}; it and all that follows wait in memory and are written \
                  when the disk takes them"
@@ -356,12 +358,15 @@ fn closed() -> String {
 
 /// Whether an error means no space, no quota, or the file size limit.
 fn is_full(error: &fjall::Error) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    io_error(error)
+        .is_some_and(|it| matches!(it.kind(), StorageFull | QuotaExceeded | FileTooLarge))
+}
+
+fn io_error(error: &fjall::Error) -> Option<&io::Error> {
     match error {
-        fjall::Error::Io(error) | fjall::Error::Storage(LsmError::Io(error)) => matches!(
-            error.kind(),
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
-        ),
-        _ => false,
+        fjall::Error::Io(error) | fjall::Error::Storage(LsmError::Io(error)) => Some(error),
+        _ => None,
     }
 }
 
