@@ -36,7 +36,7 @@ const SECOND_VERSION_MS: u64 = 250;
 const SETTLE: Duration = Duration::from_millis(50);
 /// Pause after an address of a seed turned out to be this node; the address may pass to another node later.
 const SELF_PAUSE: Duration = Duration::from_mins(10);
-/// First and longest pause of an evicted node between dials. A new certificate takes effect after the pause.
+/// First and longest pause of an evicted member between dials. A new certificate takes effect after the pause.
 const EVICTED_PAUSES_MS: (u64, u64) = (1_000, 60_000);
 /// Interval at which a task checks the address of its member.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
@@ -132,7 +132,10 @@ impl Dialler {
         if let Some(doublings) =
             doublings.filter(|_| self.context.is_evicted.load(Ordering::Relaxed))
         {
-            let (first_ms, longest_ms) = EVICTED_PAUSES_MS;
+            let (first_ms, of_member_ms) = EVICTED_PAUSES_MS;
+            // A leaf gets a new certificate only with a new line, which restarts the node.
+            let longest_ms =
+                self.context.config.hub.as_ref().map_or(of_member_ms, |_| LEAF_REFUSED_PAUSE_MS);
             sleep(Duration::from_millis(exponential_ms(first_ms, longest_ms, doublings))).await;
         }
         self.context.duplicates.until_may_link().await;
