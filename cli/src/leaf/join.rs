@@ -185,6 +185,12 @@ impl Join {
             let present = config::load(Some(file.to_owned()), Vec::new())?;
             let (name, shown) = (&present.node.name, file.display());
             match &present.cluster {
+                Some(_) if *name != self.name && present.hub().is_some() => Err(format!(
+                    "{shown} is the leaf {name}, and the line is for {}; to make this machine its spare, stop the node, move {} and {} away, run `outpost leaf rm {name}` at the hub, and paste the line again",
+                    self.name,
+                    file.with_file_name("").display(),
+                    present.node.data_dir.display()
+                )),
                 Some(_) if *name != self.name => Err(format!(
                     "{shown} is {name} of a cluster, and the line is for {}; run `outpost leaf add {name}` at the hub, or use --dir",
                     self.name
