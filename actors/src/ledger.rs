@@ -54,6 +54,15 @@ pub enum DropKind {
     Loss,
 }
 
+/// The way on which a delivery leaves the queue of a session. No delivery can leave without one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Exit {
+    Delivered,
+    Dropped(DropReason),
+    /// The delivery follows its session to a peer, and is counted for that peer from now on.
+    Moved,
+}
+
 impl DropReason {
     /// All reasons, in the order of the counters.
     pub const ALL: [Self; 20] = [
@@ -182,6 +191,15 @@ pub struct Ledger {
 }
 
 impl Ledger {
+    #[inline]
+    pub(crate) fn count_exit(&mut self, exit: Exit) {
+        match exit {
+            Exit::Delivered => self.delivered += 1,
+            Exit::Dropped(why) => self.drop(why, 1),
+            Exit::Moved => self.owed -= 1,
+        }
+    }
+
     pub fn drop(&mut self, why: DropReason, count: u64) {
         self.dropped[why as usize] += count;
     }

@@ -75,9 +75,9 @@ impl Shard {
     }
 
     fn drop_revoked(&mut self, session: u32, delivery: &Delivery) {
-        self.notes().drop_message(session, DropReason::Revoked, &delivery.message);
+        let exit = self.notes().explain_drop(session, DropReason::Revoked, &delivery.message);
         self.reroute(delivery, false);
         let cost_bytes = delivery.message.cost_bytes() as u64;
-        self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
+        self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use outpost_model::Now;
 use outpost_mqtt::window::{Delivery, Outbound};
 
-use crate::ledger::DropReason;
+use crate::ledger::{DropReason, Exit};
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::{Clocks, Events, LogLevel, Queues, ShardJournal, Why};
@@ -145,8 +145,8 @@ impl Queues<'_> {
                 match self.clocks.read_delivery(seq, &row, self.journal, self.events) {
                     Ok((delivery, _)) => gone.push(delivery),
                     Err(ReadFailure::Damaged(message, cost_bytes)) => {
-                        self.ledger.drop(DropReason::Damaged, 1);
-                        self.forget_delivery(session, seq, message, cost_bytes);
+                        let exit = Exit::Dropped(DropReason::Damaged);
+                        self.forget_delivery(session, seq, message, cost_bytes, exit);
                     }
                     Err(ReadFailure::Later) => {
                         next = seq; // the disk did not answer: it stays, and what is behind it
@@ -164,9 +164,9 @@ impl Queues<'_> {
             self.sessions.note_deletion(self.journal.mark());
         }
         for delivery in gone {
-            self.notes().drop_message(session, DropReason::Drained, &delivery.message);
+            let exit = self.notes().explain_drop(session, DropReason::Drained, &delivery.message);
             let cost_bytes = delivery.message.cost_bytes() as u64;
-            self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
+            self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
         }
 
         Some(Drained { drained, again_upto: again.then_some(upto) })

@@ -11,7 +11,7 @@ use outpost_mqtt::packet::{Publish, ReasonCode};
 use outpost_telemetry::{Step, Subject};
 use serde::Serialize;
 
-use crate::ledger::DropReason;
+use crate::ledger::{DropReason, Exit};
 use crate::ports::Action;
 use crate::reserved::refusal;
 use crate::shard::diagnostics::incident::{Incident, IncidentKind, canonical};
@@ -273,8 +273,20 @@ impl Notes<'_> {
         );
     }
 
-    /// Drops a delivery to a session that the ledger already counts as owed.
+    /// Drops a delivery that the ledger counts as owed, and that is in no queue.
     pub(crate) fn drop_message(&mut self, session: u32, why: DropReason, message: &Message) {
+        let exit = self.explain_drop(session, why, message);
+        self.ledger.count_exit(exit);
+    }
+
+    /// Notes a drop for `outpost why`, events and spans. The ledger counts the exit when the delivery leaves its queue.
+    #[must_use]
+    pub(crate) fn explain_drop(
+        &mut self,
+        session: u32,
+        why: DropReason,
+        message: &Message,
+    ) -> Exit {
         self.feeds.note_fate(
             Fate::Dropped(why),
             session,
@@ -283,19 +295,25 @@ impl Notes<'_> {
             self.sessions,
             self.connections,
         );
-        self.count_drop(session, why, Subject::of(message));
+        self.note_exit(session, why, Subject::of(message))
     }
 
-    /// Like [`Notes::drop_message`], for a message that may be on disk only.
-    pub(crate) fn drop_for(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
+    /// Like [`Notes::explain_drop`], for a message that may be on disk only.
+    #[must_use]
+    pub(crate) fn explain_stored_drop(
+        &mut self,
+        session: u32,
+        why: DropReason,
+        subject: Subject<'_>,
+    ) -> Exit {
         self.feeds.note_lost(session, why, &subject, self.sessions, self.connections);
-        self.count_drop(session, why, subject);
+        self.note_exit(session, why, subject)
     }
 
-    fn count_drop(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
-        self.ledger.drop(why, 1);
+    fn note_exit(&mut self, session: u32, why: DropReason, subject: Subject<'_>) -> Exit {
         self.note_drop(session, why, 1, subject.topic);
         self.spans().span_dropped(Step::Deliver(Some(session)), subject, why);
+        Exit::Dropped(why)
     }
 
     /// Notes dropped deliveries that the ledger already counts as dropped.

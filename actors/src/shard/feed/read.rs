@@ -7,7 +7,7 @@ use outpost_model::{MessageId, NodeId, Now};
 use outpost_telemetry::{Step, Subject};
 
 use super::{FeedEntry, FeedError};
-use crate::ledger::DropReason;
+use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::durability::journal::has_reached;
@@ -191,7 +191,8 @@ impl Queues<'_> {
         let at = feed.buffer.binary_search_by_key(&seq, |entry| entry.seq);
         if let Some(entry) = at.ok().and_then(|at| feed.buffer.remove(at)) {
             feed.buffer_bytes -= entry.message.cost_bytes();
-            self.entry_delivered(session, entry.message.id);
+            let exit = self.entry_delivered(session, entry.message.id);
+            self.ledger.count_exit(exit);
         } else if let Some(row) = self.feed_row(session, seq)?
             && self.feeds.of(session).ahead.insert(seq, self.journal.mark()).is_none()
         {
@@ -224,7 +225,8 @@ impl Queues<'_> {
         while let Some(entry) = self.feeds.of(session).buffer.pop_front_if(|entry| entry.seq < end)
         {
             self.feeds.of(session).buffer_bytes -= entry.message.cost_bytes();
-            self.entry_delivered(session, entry.message.id);
+            let exit = self.entry_delivered(session, entry.message.id);
+            self.ledger.count_exit(exit);
         }
     }
 
@@ -273,18 +275,19 @@ impl Queues<'_> {
     fn delete_entry(&mut self, session: u32, seq: u64, row: &[u8]) {
         let record = decode(row);
         let id = MessageId { node: NodeId(record.node), seq: record.seq };
-        if self.feeds.of(session).damaged.contains(&seq) {
-            self.notes().drop_for(session, DropReason::Damaged, Subject::stored(id));
+        let exit = if self.feeds.of(session).damaged.contains(&seq) {
+            self.notes().explain_stored_drop(session, DropReason::Damaged, Subject::stored(id))
         } else {
-            self.entry_delivered(session, id);
-        }
-        self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
+            self.entry_delivered(session, id)
+        };
+        self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into(), exit);
     }
 
-    fn entry_delivered(&mut self, session: u32, id: MessageId) {
-        self.ledger.delivered += 1;
+    #[must_use]
+    fn entry_delivered(&mut self, session: u32, id: MessageId) -> Exit {
         self.sessions.note_reading(session, self.connections, self.now);
         self.spans().span_end(Step::Deliver(Some(session)), id);
+        Exit::Delivered
     }
 }
 

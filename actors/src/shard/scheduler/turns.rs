@@ -11,7 +11,7 @@ use outpost_telemetry::Step;
 
 use crate::cell::{CellId, Turn};
 use crate::channel::Channel;
-use crate::ledger::DropReason;
+use crate::ledger::{DropReason, Exit};
 use crate::session::SessionMsg;
 use crate::shard::feed::Fate;
 use crate::shard::scheduler::Cell;
@@ -272,11 +272,10 @@ impl Shard {
         }
     }
 
-    pub(crate) fn delivery_ended(&mut self, session: u32, delivery: &Delivery, end: End) {
+    pub(crate) fn delivery_ended(&mut self, session: u32, delivery: &Delivery, end: End) -> Exit {
         let message = &delivery.message;
-        match end {
+        let exit = match end {
             End::Delivered => {
-                self.ledger.delivered += 1;
                 self.delivery_latency.record_delivery(message, delivery.retain, self.now);
                 if delivery.qos > QoS::AtMostOnce {
                     self.feeds.note_fate(
@@ -288,12 +287,14 @@ impl Shard {
                         &self.connections,
                     );
                 }
+                Exit::Delivered
             }
-            End::Expired => self.notes().drop_message(session, DropReason::Expired, message),
-            End::Refused => self.notes().drop_message(session, DropReason::Refused, message),
-            End::TooLarge => self.notes().drop_message(session, DropReason::TooLarge, message),
-        }
+            End::Expired => self.notes().explain_drop(session, DropReason::Expired, message),
+            End::Refused => self.notes().explain_drop(session, DropReason::Refused, message),
+            End::TooLarge => self.notes().explain_drop(session, DropReason::TooLarge, message),
+        };
         self.spans().span_end(Step::Deliver(Some(session)), message.id);
+        exit
     }
 
     pub(crate) fn send_to_client(&mut self, session: u32, packet: &Packet) {

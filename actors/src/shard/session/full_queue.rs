@@ -361,8 +361,8 @@ impl Queues<'_> {
             return self.evict_from_disk(session);
         };
         let (message, cost_bytes) = (&delivery.message, delivery.message.cost_bytes() as u64);
-        self.notes().drop_message(session, DropReason::QueueFull, message);
-        self.forget_delivery(session, delivery.seq, message.id, cost_bytes);
+        let exit = self.notes().explain_drop(session, DropReason::QueueFull, message);
+        self.forget_delivery(session, delivery.seq, message.id, cost_bytes, exit);
         Eviction::One
     }
 
@@ -397,12 +397,12 @@ impl Queues<'_> {
         if let Some(body) = self.scheduler.session_mut(cell) {
             body.outbound.skip_cold(seq + 1);
         }
-        self.notes().drop_for(
+        let exit = self.notes().explain_stored_drop(
             session,
             DropReason::QueueFull,
             Subject { topic: &topic, ..Subject::stored(message) },
         );
-        self.forget_delivery(session, seq, message, cost_bytes);
+        self.forget_delivery(session, seq, message, cost_bytes, exit);
         Eviction::One
     }
 

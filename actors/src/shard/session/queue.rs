@@ -12,7 +12,7 @@ use outpost_mqtt::window::{Delivery, HOT_MAX, SendProgress, SentMark};
 use outpost_store::Space;
 use outpost_telemetry::Subject;
 
-use crate::ledger::DropReason;
+use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord};
 use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AfterSync;
@@ -200,7 +200,9 @@ impl Queues<'_> {
         seq: u64,
         message: MessageId,
         cost_bytes: u64,
+        exit: Exit,
     ) {
+        self.ledger.count_exit(exit);
         let (messages_max, bytes_max) =
             (self.config.queue_messages_max, self.config.queue_bytes_max);
         let Some(slot) = self.sessions.slots.get_mut(session as usize) else { return };
@@ -396,11 +398,11 @@ impl Shard {
     /// Ends a delivery. Its row is deleted, and after the last receiver the message body. Nothing waits for that batch:
     /// a crash before it means a duplicate.
     pub(crate) fn delivery_done(&mut self, session: u32, delivery: &Delivery, end: End) {
-        self.delivery_ended(session, delivery, end);
+        let exit = self.delivery_ended(session, delivery, end);
         self.sessions.note_reading(session, &mut self.connections, self.now);
         self.sessions.overtaking.note_done(session, delivery.seq);
         let cost_bytes = delivery.message.cost_bytes() as u64;
-        self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
+        self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
     }
 
     /// Loads deliveries from disk, for which the session's cell has room.
@@ -493,8 +495,12 @@ impl Shard {
                     loaded.push((delivery, progress));
                 }
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
-                    self.notes().drop_for(session, DropReason::Damaged, Subject::stored(message));
-                    self.queues().forget_delivery(session, seq, message, cost_bytes);
+                    let exit = self.notes().explain_stored_drop(
+                        session,
+                        DropReason::Damaged,
+                        Subject::stored(message),
+                    );
+                    self.queues().forget_delivery(session, seq, message, cost_bytes, exit);
                 }
                 Err(ReadFailure::Later) => {
                     self.sessions.reread_later(session, self.now);

@@ -134,9 +134,13 @@ impl Queues<'_> {
                 && self.clocks.has_expired(seq, &value, self.journal, self.events, self.now)
             {
                 let id = MessageId { node: NodeId(record.node), seq: record.seq };
-                self.notes().drop_for(session, DropReason::Expired, Subject::stored(id));
+                let exit = self.notes().explain_stored_drop(
+                    session,
+                    DropReason::Expired,
+                    Subject::stored(id),
+                );
                 self.sessions.queue_expiry.gone = self.journal.mark();
-                self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
+                self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into(), exit);
             }
         }
         page.next

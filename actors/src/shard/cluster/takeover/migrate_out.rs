@@ -11,7 +11,7 @@ use outpost_mqtt::window::{HOT_BYTES_MAX, SendProgress};
 use outpost_store::Space;
 
 use crate::channel::Recipient;
-use crate::ledger::DropReason;
+use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord, PartKind, SubscriptionRecord};
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
 use crate::shard::cluster::takeover::given::given_to_send;
@@ -343,8 +343,8 @@ impl Shard {
                 Ok(found) => found,
                 Err(ReadFailure::Later) => return false,
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
-                    self.ledger.drop(DropReason::Damaged, 1);
-                    self.queues().forget_delivery(session, seq, message, cost_bytes);
+                    let exit = Exit::Dropped(DropReason::Damaged);
+                    self.queues().forget_delivery(session, seq, message, cost_bytes, exit);
                     return true;
                 }
             };
@@ -370,10 +370,15 @@ impl Shard {
         record.is_inherited = is_inherited.then_some(true);
         self.takeover.take_receipt_back(session, &record, &message.topic, &mut self.journal);
         let kind = PartKind::Delivery { seq, record };
-        self.ledger.owed -= 1; // counted for the peer from now on
         self.outboxes().send_part(to, &client_id, user.as_deref(), kind, Some(message));
         self.takeover.count_moved(to, message.cost_bytes() as u64, &self.message_ids);
-        self.queues().forget_delivery(session, seq, message.id, message.cost_bytes() as u64);
+        self.queues().forget_delivery(
+            session,
+            seq,
+            message.id,
+            message.cost_bytes() as u64,
+            Exit::Moved,
+        );
         true
     }
 
