@@ -145,6 +145,29 @@ async fn a_drain_names_the_sites_that_have_no_other_hub_or_no_way_to_it() {
 }
 
 #[e2e]
+async fn a_hub_does_not_leave_while_an_absent_site_has_the_address_of_no_other_hub() {
+    let fleet = Fleet::start().await;
+    let (site, api) = (fleet.leaf("site-7").await, fleet.hub.http());
+    let known = async || http::get(api, "/api/v1/sites/site-7").await.1["report"]["hubs"].clone();
+    until("the site reports its hub", async || known().await == json!(["cloud-1"])).await;
+    let site = site.stop().await;
+    let other = fleet.member("cloud-2").await;
+    until("only the absent site is in the way", async || {
+        let refused = api::run(api, "drain --leave --yes").await;
+        assert_eq!(refused.code, Some(1), "{refused:?}");
+        refused.stderr.contains("have the address of no other hub: site-7")
+    })
+    .await;
+    let site = site.start().await;
+    fleet.has_standby(&site, &other).await;
+    until("the site reports both", async || known().await == json!(["cloud-1", "cloud-2"])).await;
+    let site = site.stop().await;
+    let left = api::run(api, "drain --leave --yes").await;
+    assert_eq!(left.code, Some(0), "{left:?}");
+    links_to(&site.start().await, "cloud-2").await;
+}
+
+#[e2e]
 async fn a_site_leaves_a_hub_with_a_full_disk_and_loses_no_reading() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_holder, disk) = hold_disk(folder.path()).await;

@@ -17,6 +17,12 @@ pub const PENDING: &str = "pending";
 /// The kind of an item that is a failing part of the site, such as a sink.
 pub const PROBLEM: &str = "problem";
 
+/// Problems that the cause of a failing site quotes. `outpost leaf show` has all.
+const CAUSES_QUOTED: usize = 3;
+
+/// Twice as many as offer themselves at one time.
+const REPORTED_HUBS: usize = 16;
+
 const NAME_BYTES: usize = 512;
 const WORD_BYTES: usize = 64;
 const ERROR_BYTES: usize = 400;
@@ -30,8 +36,8 @@ pub fn encode(mut report: SiteReport) -> Vec<u8> {
     let (mut failing, working): (Vec<_>, Vec<_>) =
         std::mem::take(&mut report.items).into_iter().partition(|item| item.error.is_some());
     failing.extend(working);
-    // The rest of the report has two words and two numbers, and JSON may double the words.
-    let mut room = REPORT_BYTES_MAX - 8 * WORD_BYTES;
+    // The rest of the report has the hubs, two words and two numbers, and JSON may double the words.
+    let mut room = REPORT_BYTES_MAX - (8 + 3 * report.hubs.len()) * WORD_BYTES;
     for item in failing {
         let bytes = outpost_api::to_json(&item).to_string().len() + 1;
         match room.checked_sub(bytes) {
@@ -161,6 +167,8 @@ pub fn sort_key(site: &SiteSummary) -> String {
 fn clean(report: &mut SiteReport) {
     cut(&mut report.version, WORD_BYTES);
     cut(&mut report.config_sha256, WORD_BYTES);
+    report.hubs.truncate(REPORTED_HUBS);
+    report.hubs.iter_mut().for_each(|hub| cut(hub, WORD_BYTES));
     for item in &mut report.items {
         cut(&mut item.name, NAME_BYTES);
         for word in [&mut item.kind, &mut item.revision, &mut item.state] {

@@ -132,6 +132,9 @@ answers! {
         /// Its release reads a share with more than 64 entries in `things`.
         #[serde(default)]
         pub reads_large_share: bool,
+        /// The members whose addresses the site has. Empty in the report of an earlier release.
+        #[serde(default)]
+        pub hubs: Vec<String>,
     }
 
     pub struct SiteItem {

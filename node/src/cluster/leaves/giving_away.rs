@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outpost_membership::leaf::placement::Stall;
+use outpost_sites::report;
 use serde_json::Value;
 use tracing::warn;
 
@@ -43,10 +44,28 @@ impl LeafAdmin {
         self.own_leaves().1.iter().map(|leaf| leaf.name.clone()).collect()
     }
 
-    /// Those of [`Self::bound`] that have ever had a link.
-    pub fn stranded(&self) -> Vec<String> {
+    /// Those of [`Self::bound`] that have ever had a link, and those of [`Self::unaware`].
+    pub async fn stranded(&self) -> Vec<String> {
         let bound = self.own_leaves().1.into_iter().filter(|leaf| self.has_linked(leaf));
-        bound.map(|leaf| leaf.name.clone()).collect()
+        let mut names: BTreeSet<String> = bound.map(|leaf| leaf.name.clone()).collect();
+        names.extend(self.unaware().await);
+        names.into_iter().collect()
+    }
+
+    /// The names of the leaves that are away, and have the address of no other member that takes leaves.
+    pub async fn unaware(&self) -> Vec<String> {
+        let (me, all, rows) =
+            (self.leaves.node_name(), self.leaves.all(), hub_rows(&self.registry));
+        let is_other =
+            |hub: &String| hub != me && rows.iter().any(|(it, row)| it == hub && row.is_open);
+        let knows_only_me = |leaf: &&Arc<Leaf>| {
+            let row = self.registry.get(&report::key(&leaf.name));
+            let known = row.map(|row| report::decode(&row).hubs).unwrap_or_default();
+            known.iter().any(|hub| hub == me) && !known.iter().any(is_other)
+        };
+        let unaware: Vec<_> = all.values().filter(knows_only_me).collect();
+        let linked = self.linked_at(unaware.iter().map(|leaf| &*leaf.hub).collect()).await;
+        unaware.iter().map(|leaf| leaf.name.clone()).filter(|name| !linked.contains(name)).collect()
     }
 
     /// During a drain: the names of the leaves that this hub still has to give away, or that have no link to their new hub yet.

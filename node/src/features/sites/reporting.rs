@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use outpost_api::features::sites::{SiteItem, SiteReport};
 use outpost_membership::leaf::LEAF_PREFIX;
+use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_problems::ListedProblem;
 use outpost_sites::{ALARM_ROWS, Drops, REPORT_ROWS, report};
 use outpost_store::{Op, Space, Store as _};
@@ -29,7 +30,7 @@ impl Sites {
         let (key, mut wait) = (report::key(&self.node), FIRST_LOOK);
         let watch = |prefix| self.registry.watch(prefix);
         let (mut rules, mut releases) = (watch(outpost_sites::RULE_ROWS), watch("firmware/"));
-        let mut settings = watch("config/");
+        let (mut settings, mut hubs) = (watch("config/"), watch(HUB_PREFIX));
         let mut drops = Drops::new(self.stored_drops().as_deref(), clock::now().mono_ms);
         loop {
             sleep(FIRST_LOOK).await;
@@ -46,6 +47,7 @@ impl Sites {
                 _ = rules.changed() => FIRST_LOOK,
                 _ = releases.changed() => FIRST_LOOK,
                 _ = settings.changed() => FIRST_LOOK,
+                _ = hubs.changed() => FIRST_LOOK,
             };
         }
     }
@@ -114,6 +116,8 @@ impl Sites {
             }
         }
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        SiteReport { version, config_sha256, items, left_out: 0, reads_large_share: true }
+        let hubs = self.registry.scan(HUB_PREFIX, None, usize::MAX).into_iter();
+        let hubs = hubs.map(|(key, _)| key[HUB_PREFIX.len()..].to_owned()).collect();
+        SiteReport { version, config_sha256, items, left_out: 0, reads_large_share: true, hubs }
     }
 }

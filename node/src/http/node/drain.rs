@@ -46,7 +46,7 @@ pub struct DrainRequest {
 impl NodeBackend {
     pub(super) async fn drain(&self, request: DrainRequest) -> Result<DrainProgress, AdminError> {
         let DrainRequest { to, grace_s, rate, leave, heir, force } = request;
-        let heirs = if leave { Some(self.heirs(heir.as_deref())?) } else { None };
+        let heirs = if leave { Some(self.heirs(heir.as_deref()).await?) } else { None };
         let start = move |shard: &mut Shard, now| {
             let needs_grace = to.is_none() && shard.redirection().connected > 0;
             let grace_s = grace_s.unwrap_or(if needs_grace { GRACE_S } else { 0 });
@@ -134,7 +134,7 @@ impl NodeBackend {
         }
         let mut progress = remaining.into_api();
         if phase != DrainPhase::Serving {
-            progress.stranded = self.leaf_admin.stranded();
+            progress.stranded = self.leaf_admin.stranded().await;
         }
         if progress.leave {
             progress.left_behind = Some(left_behind(&self.figures().await).into_api());
@@ -150,7 +150,7 @@ impl NodeBackend {
     }
 
     /// The nodes that may take the sessions, the best first.
-    fn heirs(&self, name: Option<&str>) -> Result<Vec<NodeId>, AdminError> {
+    async fn heirs(&self, name: Option<&str>) -> Result<Vec<NodeId>, AdminError> {
         if !self.cluster.is_configured() {
             let text = "this node is not in a cluster, so no other node can take its sessions";
             return Err(AdminError::Refused(text.to_owned()));
@@ -166,6 +166,14 @@ impl NodeBackend {
             let (count, names) = (bound.len(), first_names(&bound));
             let text = format!(
                 "this node is the hub of {count} leaves that cannot move by themselves ({names}): they have never linked, run release 0.1, or no other member takes leaves; move them first (outpost leaf set --hub)"
+            );
+            return Err(AdminError::Refused(text));
+        }
+        let unaware = self.leaf_admin.unaware().await;
+        if !unaware.is_empty() {
+            let names = first_names(&unaware);
+            let text = format!(
+                "these sites are away, and have the address of no other hub: {names}; wait for their next link, or remove them (outpost leaf rm). If another member takes over this node's address, stop this node and run `outpost cluster forget` there"
             );
             return Err(AdminError::Refused(text));
         }
