@@ -12,7 +12,7 @@ use outpost_api::features::things::{
     ThingSelection, ThingWatch, ThingsQuery, WatchThings,
 };
 
-use crate::api::Api;
+use crate::api::{Api, SiteApi};
 use crate::failure::Failure;
 use crate::output::{self, Paint, one_line};
 pub use show::{tally, verdict};
@@ -51,7 +51,7 @@ struct List {
     #[arg(long, conflicts_with = "json")]
     csv: bool,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 #[derive(Debug, Subcommand)]
@@ -68,7 +68,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        api: Api,
+        asked: SiteApi,
     },
     /// Pause the alarms of devices, on all nodes
     #[command(after_help = "Example:\n  outpost fleet pause pump-07 --for 2h --reason 'new seal'")]
@@ -140,7 +140,8 @@ impl Fleet {
     pub fn run(self) -> Result<(), Failure> {
         let (done, changed) = match self.verb.unwrap_or(Verb::Ls(self.list)) {
             Verb::Ls(list) => return list.run(),
-            Verb::Show { name, json, api } => {
+            Verb::Show { name, json, asked } => {
+                let api = asked.api();
                 let reply = api.fetch(GetThing::call().query(&ThingQuery { name }))?;
                 if json {
                     return reply.print();
@@ -199,16 +200,18 @@ impl Fleet {
 
 impl List {
     fn run(self) -> Result<(), Failure> {
+        let api = self.asked.api();
         let fold = Some(!(self.all || self.json || self.csv));
         let mut query = ThingsQuery {
             condition: self.condition,
             fold,
-            limit: Some(1_000),
+            // The answer of a site must fit its link.
+            limit: Some(if api.site.is_some() { 200 } else { 1_000 }),
             ..ThingsQuery::default()
         };
         let (mut rows, mut lines) = (Vec::new(), String::new());
         let last = loop {
-            let reply = self.api.fetch(ListThings::call().query(&query))?;
+            let reply = api.fetch(ListThings::call().query(&query))?;
             let mut page = reply.read()?;
             if self.json {
                 lines.extend(

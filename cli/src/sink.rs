@@ -8,7 +8,7 @@ use outpost_api::features::sinks::{
 };
 use outpost_node::system::clock::utc;
 
-use super::api::Api;
+use super::api::{Api, SiteApi};
 use super::failure::Failure;
 use super::output::{self, Paint, one_line};
 
@@ -31,11 +31,11 @@ enum Verb {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        api: Api,
+        asked: SiteApi,
     },
     /// List the messages that a sink's server has rejected
     #[command(
-        after_help = "Example:\n  outpost sink dead history\n  outpost sink dead history --json > rejected.jsonl"
+        after_help = "Example:\n  outpost sink dead history\n  outpost sink dead history --site site-7\n  outpost sink dead history --json > rejected.jsonl"
     )]
     Dead {
         #[command(flatten)]
@@ -69,7 +69,7 @@ struct Named {
     /// The sink's name
     name: String,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 #[derive(Debug, Args)]
@@ -87,20 +87,23 @@ struct Letters {
 impl Sink {
     pub fn run(self) -> Result<(), Failure> {
         let done = match self.verb {
-            Verb::Ls { json, api } => ls(&api, json)?,
+            Verb::Ls { json, asked } => ls(&asked.api(), json)?,
             Verb::Dead { sink, json } => dead(&sink, json)?,
             Verb::Retry(Letters { sink, id, .. }) => {
                 let call =
                     RetryDeadLetters::call().at(&sink.name).query(&DeadLetterSelection { id });
-                format!("dead letters to be sent again: {}\n", sink.api.call(call)?.retrying)
+                format!(
+                    "dead letters to be sent again: {}\n",
+                    sink.asked.api().call(call)?.retrying
+                )
             }
             Verb::Drop(Letters { sink, id, .. }) => {
                 let call =
                     DropDeadLetters::call().at(&sink.name).query(&DeadLetterSelection { id });
-                format!("dead letters deleted: {}\n", sink.api.call(call)?.dropped)
+                format!("dead letters deleted: {}\n", sink.asked.api().call(call)?.dropped)
             }
             Verb::Skip(sink) => {
-                let id = sink.api.call(SkipSinkMessage::call().at(&sink.name))?.skipped;
+                let id = sink.asked.api().call(SkipSinkMessage::call().at(&sink.name))?.skipped;
                 format!("{} is a dead letter\n", one_line(&id))
             }
             Verb::Rm { sink, yes } => rm(&sink, yes)?,
@@ -159,7 +162,7 @@ fn dead(sink: &Named, json: bool) -> Result<String, Failure> {
     let mut rows = vec![["ID", "TIME", "TOPIC", "PAYLOAD", "CAUSE"].map(str::to_owned)];
     let mut query = DeadLetterPage::default();
     let failure = loop {
-        let reply = sink.api.fetch(ListDeadLetters::call().at(&sink.name).query(&query))?;
+        let reply = sink.asked.api().fetch(ListDeadLetters::call().at(&sink.name).query(&query))?;
         let page = reply.read()?;
         let Some(last) = page.dead_letters.last() else { break page.last_failure };
         query.after = Some(last.id.clone());
@@ -196,6 +199,6 @@ fn rm(sink: &Named, yes: bool) -> Result<String, Failure> {
     if !yes && !output::confirmed(&question, "--yes")? {
         return Err(Failure::new("nothing was deleted"));
     }
-    sink.api.fetch(RemoveSink::call().at(&sink.name))?;
+    sink.asked.api().fetch(RemoveSink::call().at(&sink.name))?;
     Ok(format!("sink {} is deleted\n", sink.name))
 }

@@ -228,3 +228,26 @@ async fn a_site_that_is_killed_without_a_link_still_reports_its_dropped_messages
     })
     .await;
 }
+
+#[e2e]
+async fn the_dead_letters_and_the_devices_of_a_site_are_handled_from_the_cloud() {
+    let (hook, fleet) = (Hook::new().await, Fleet::start().await);
+    let token = fleet.path("token");
+    fs::write(&token, "pass word").expect("written");
+    let keys = hook.sink_keys().replace("'secret'", &format!("'{}'", token.display()));
+    let sections = format!(
+        "[[watch]]\ntopic = 'local/{{name}}'\n[[sink]]\nname = 'out'\ntopics = ['local/#']\n{keys}"
+    );
+    let site = fleet.leaf_with("site-7", json!({}), |site| add_sections(site, &sections)).await;
+    let (api, radio) = (fleet.hub.http(), Client::connect(site.mqtt(), Options::v5("radio")).await);
+    for payload in ["1", "bad", "2"] {
+        radio.publish("local/tank", payload, 1).await;
+    }
+    let cause = async || reaches(api, "site-7", "failing").await["cause"].to_string();
+    until("the hub shows the letter", async || cause().await.contains("dead letters: 1")).await;
+    assert!(ok(api, "sink dead out --site site-7").await.contains("bad"));
+    assert_eq!(ok(api, "sink drop out --all --site site-7").await, "dead letters deleted: 1\n");
+    reaches(api, "site-7", "ok").await;
+    assert!(ok(api, "fleet --site site-7").await.contains("tank"));
+    assert!(!ok(api, "fleet").await.contains("tank"), "its name is outside the share");
+}

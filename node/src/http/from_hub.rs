@@ -22,8 +22,8 @@ use crate::cluster::queries::{ANSWER_BYTES_MAX, PEER_QUERIES_MAX, Responder};
 /// The subject of the query between nodes.
 pub(crate) const SUBJECT: &str = "request";
 
-/// The routes that a leaf serves for its hub. None of them changes keys, people, rules or data.
-const SERVED: [(&str, &str); 24] = [
+/// The routes that a leaf serves for its hub. None of them changes keys, people or rules, or publishes.
+const SERVED: [(&str, &str); 30] = [
     ("GET", "/healthz"),
     ("GET", "/api/v1/problems"),
     ("GET", "/api/v1/stats"),
@@ -45,6 +45,12 @@ const SERVED: [(&str, &str); 24] = [
     ("GET", "/api/v1/history/series"),
     ("GET", "/api/v1/history/fields"),
     ("GET", "/api/v1/history/last"),
+    ("GET", "/api/v1/sinks"),
+    ("DELETE", "/api/v1/sinks/{name}"),
+    ("POST", "/api/v1/sinks/{name}/skip"),
+    ("GET", "/api/v1/sinks/{name}/dead"),
+    ("DELETE", "/api/v1/sinks/{name}/dead"),
+    ("POST", "/api/v1/sinks/{name}/dead/retry"),
     ("GET", "/api/v1/log"),
     ("GET", "/api/v1/doctor"),
     ("POST", "/api/v1/restart"),

@@ -18,6 +18,9 @@ use crate::http::typed::answer;
 /// Dead letters in one answer. Lower: more requests for a list; higher: longer answers.
 const LETTERS_PAGE_MAX: usize = 200;
 
+/// A page ends after the letter with which its payloads pass this size, so that the page fits the link of a site.
+const PAGE_PAYLOAD_BYTES: usize = 64 << 10;
+
 type Reply = Result<HttpResponse, ApiError>;
 
 pub(super) fn all(api: &mut ServiceConfig) {
@@ -65,8 +68,13 @@ async fn letters(
     let after = seq(page.after.as_deref())?.unwrap_or(0);
     let sink = feature.sinks.named(&name)?;
     let letters = sink.dead_letters(after, LETTERS_PAGE_MAX)?;
-    let dead_letters =
-        letters.into_iter().map(|one| shown(one.record, one.cause, &feature.node)).collect();
+    let mut bytes = 0;
+    let fitting = letters.into_iter().take_while(|one| {
+        let before = bytes;
+        bytes += one.record.payload.len() + one.record.topic.len() + one.cause.len();
+        before < PAGE_PAYLOAD_BYTES
+    });
+    let dead_letters = fitting.map(|one| shown(one.record, one.cause, &feature.node)).collect();
     // `answer` would copy each payload.
     Ok(HttpResponse::Ok().json(DeadLetters { dead_letters, last_failure: sink.last_failure() }))
 }

@@ -90,7 +90,8 @@ fn remove_controls(value: &mut Value) {
         Value::Array(all) => all.iter_mut().for_each(remove_controls),
         Value::Object(all) => {
             all.retain(|key, _| !key.contains(is_control));
-            let others = all.iter_mut().filter(|(key, _)| *key != "payload");
+            let others =
+                all.iter_mut().filter(|(key, _)| !matches!(&***key, "payload" | "payload_text"));
             others.for_each(|(_, value)| remove_controls(value));
         }
         _ => {}
