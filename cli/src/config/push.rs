@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use outpost_api::Route;
 use outpost_api::config::{
-    ConfigStatus, GetConfig, PushConfig, PushQuery, PushReport, PushState, Pushed, WithdrawConfig,
+    ConfigStatus, GetConfig, PushConfig, PushQuery, PushReport, PushState, Pushed, UndoPush,
+    Undone, WithdrawConfig,
 };
 use outpost_node::config::Pushable;
 
@@ -27,15 +28,18 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 /// of a single node.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  outpost config push shared.toml\n  outpost config push --withdraw\n  outpost config push north.toml --site region=north"
+    after_help = "Example:\n  outpost config push shared.toml\n  outpost config push --withdraw\n  outpost config push north.toml --site region=north\n  outpost config push --undo 5f0c9a1be27d4436"
 )]
 pub struct Push {
     /// The file; sections that belong to one node are left out
-    #[arg(required_unless_present = "withdraw", conflicts_with = "withdraw")]
+    #[arg(required_unless_present_any = ["withdraw", "undo"], conflicts_with = "withdraw")]
     file: Option<PathBuf>,
     /// Return all nodes to their own files
     #[arg(long)]
     withdraw: bool,
+    /// Take this push to sites back, so that they run the push before it; `outpost leaf show` has the id
+    #[arg(long, value_name = "ID", conflicts_with_all = ["file", "withdraw", "sites"])]
+    undo: Option<String>,
     #[command(flatten)]
     selectors: Selectors,
     /// Accept that a pushed section, the last access rule or the last user goes away
@@ -61,6 +65,9 @@ pub struct Status {
 
 impl Push {
     pub fn run(&self) -> Result<(), Failure> {
+        if let Some(id) = &self.undo {
+            return self.undo(id);
+        }
         let pushed = self.send()?;
         if !self.selectors.sites.is_empty() {
             sites::warn(&pushed.warnings);
@@ -72,6 +79,16 @@ impl Push {
             return Ok(());
         }
         Err(Failure::new("the push is not in force on every node; see `outpost config status`"))
+    }
+
+    fn undo(&self, id: &str) -> Result<(), Failure> {
+        let Undone { selectors } = self.api.call(UndoPush::call().at(id))?;
+        for one in selectors {
+            let now = one.push.map_or("no push".to_owned(), |id| format!("the push {id} again"));
+            output::print(&output::one_line(&format!("{} has {now}", one.selector)))?;
+            output::print("\n")?;
+        }
+        output::print("sites that are away follow when they are back\n")
     }
 
     /// Waits for the linked sites, and prints those that do not follow the push.

@@ -30,6 +30,10 @@ routes! {
         query: PushQuery,
         answer: Pushed,
     }
+    /// Takes a push to sites back. Each of its selectors gets the push that it had before, or none.
+    UndoPush = POST "/api/v1/config/push/{id}/undo" for Admin {
+        answer: Undone,
+    }
 }
 
 queries! {
@@ -55,6 +59,16 @@ choices! {
 }
 
 answers! {
+    pub struct Undone {
+        pub selectors: Vec<UndoneSelector>,
+    }
+
+    pub struct UndoneSelector {
+        pub selector: String,
+        /// The id of the selector's push from now on. Null if it has none.
+        pub push: Option<String>,
+    }
+
     pub struct ConfigStatus {
         /// The digest of the configuration in force.
         pub config_sha256: String,

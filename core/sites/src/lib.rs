@@ -15,5 +15,7 @@ pub mod trial;
 
 pub use address::{ADDRESS_ROWS, Address, Change, Kind};
 pub use drops::Drops;
-pub use rows::{ALARM_ROWS, DOWN, PUSH_ROWS, REPORT_ROWS, REPORTS, RULE_ROWS, WATCH_ROWS};
+pub use rows::{
+    ALARM_ROWS, DOWN, EARLIER_PUSH_ROWS, PUSH_ROWS, REPORT_ROWS, REPORTS, RULE_ROWS, WATCH_ROWS,
+};
 pub use selector::{Labels, Selector};

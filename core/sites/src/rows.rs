@@ -15,6 +15,8 @@ use crate::{ADDRESS_ROWS, Kind};
 pub const RULE_ROWS: &str = "site/rule/";
 /// Followed by a selector.
 pub const PUSH_ROWS: &str = "site/push/";
+/// Followed by a selector. The value is the push that the selector had before its present one, and stays among the members.
+pub const EARLIER_PUSH_ROWS: &str = "site/earlier/";
 /// Followed by a site's name.
 pub const REPORT_ROWS: &str = "site/report/";
 /// Followed by a site's name. The value is the last event about that site, and stays among the members.
@@ -99,6 +101,7 @@ mod tests {
             "site/rule/cold",
             "site/address/rule/hot",
             "site/report/site-8",
+            "site/earlier/*",
             "modules/secret/a",
             "modules/fft2/a",
             "config/push",

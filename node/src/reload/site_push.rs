@@ -1,8 +1,8 @@
 //! Pushes that are addressed to sites. Each selector has a push of its own, and a site joins all that match it.
 
-use outpost_api::config::Pushed;
+use outpost_api::config::{Pushed, Undone, UndoneSelector};
 use outpost_api::features::sites::SiteItem;
-use outpost_sites::{Kind, PUSH_ROWS, Selector};
+use outpost_sites::{Change, EARLIER_PUSH_ROWS, Kind, PUSH_ROWS, Selector};
 use serde::{Deserialize, Serialize};
 
 use super::push::{self, PUSH_KEY, Push, Report};
@@ -17,6 +17,14 @@ struct SitePush {
     id: String,
     text: String,
     pushed_wall_ms: u64,
+}
+
+/// What an undo returns to. A member of an earlier release does not write this row, so the row names its push.
+#[derive(Serialize, Deserialize)]
+struct Earlier {
+    replaced_by: String,
+    /// `None`: the selector had no push.
+    push: Option<SitePush>,
 }
 
 impl Reloader {
@@ -36,17 +44,17 @@ impl Reloader {
             return Err(invalid(format!("a push needs one of {}", PUSHED_SECTIONS.join(", "))));
         }
         let id = format!("{:016x}", random::random_u64());
-        let row = text.map(|text| {
-            let push = SitePush { id: id.clone(), text, pushed_wall_ms: clock::now().wall_ms };
-            serde_json::to_vec(&push).expect("texts and a number")
-        });
+        let pushed_wall_ms = clock::now().wall_ms;
+        let row = text.map(|text| SitePush { id: id.clone(), text, pushed_wall_ms });
         let mut changes = Vec::new();
         for selector in &selectors {
-            let (name, key) = (selector.as_str(), format!("{PUSH_ROWS}{}", selector.as_str()));
-            self.check_successor(name, push::get(&self.registry, &key), sections.as_deref(), force)
+            let name = selector.as_str();
+            let previous: Option<SitePush> =
+                push::get(&self.registry, &format!("{PUSH_ROWS}{name}"));
+            self.check_successor(name, previous.as_ref(), sections.as_deref(), force)
                 .map_err(invalid)?;
-            let sites = if row.is_some() { std::slice::from_ref(selector) } else { &[] };
-            changes.extend([Kind::Settings.change(name, &id, sites, &[]), (key, row.clone())]);
+            let earlier = row.as_ref().map(|_| Earlier { replaced_by: id.clone(), push: previous });
+            changes.extend(rows(selector, row.as_ref(), earlier.as_ref()));
         }
         self.registry.replace(changes.into_iter().map(sites::change).collect()).await?;
         let mut warnings =
@@ -55,6 +63,35 @@ impl Reloader {
             warnings.push("[security] of this push replaces all users and access rules in the files of each site".to_owned());
         }
         Ok(Pushed { push: id, warnings })
+    }
+
+    /// Gives each selector of a push the push that it had before. That push keeps its id and its time, and so its rank among others.
+    pub(crate) async fn undo_site_push(&self, id: &str) -> Result<Undone, PushError> {
+        let invalid = |why| PushError::Invalid(vec![why]);
+        sites::selectors(&self.leaves, &["*".to_owned()]).map_err(invalid)?;
+        let (mut changes, mut undone) = (Vec::new(), Undone::default());
+        for (selector, _) in stored(&self.registry).into_iter().filter(|(_, push)| push.id == id) {
+            let name = selector.as_str();
+            let earlier: Option<Earlier> =
+                push::get(&self.registry, &format!("{EARLIER_PUSH_ROWS}{name}"));
+            let Some(Earlier { push, .. }) = earlier.filter(|it| it.replaced_by == id) else {
+                return Err(invalid(format!(
+                    "the push before {id} is not kept; push its file again, or return the sites to their own files with `outpost config push --withdraw --site {}`",
+                    outpost_problems::words::quoted(name)
+                )));
+            };
+            changes.extend(rows(&selector, push.as_ref(), None));
+            undone
+                .selectors
+                .push(UndoneSelector { selector: name.to_owned(), push: push.map(|it| it.id) });
+        }
+        if changes.is_empty() {
+            return Err(invalid(format!(
+                "no selector of sites has the push {id:?} now; `outpost leaf show SITE` lists the pushes of a site"
+            )));
+        }
+        self.registry.replace(changes.into_iter().map(sites::change).collect()).await?;
+        Ok(undone)
     }
 
     /// The selectors that have a push.
@@ -66,7 +103,7 @@ impl Reloader {
     fn check_successor(
         &self,
         selector: &str,
-        previous: Option<SitePush>,
+        previous: Option<&SitePush>,
         sections: Option<&[String]>,
         force: bool,
     ) -> Result<(), String> {
@@ -131,6 +168,20 @@ pub(crate) fn site_report(registry: &Registry, node: &str) -> (String, Vec<SiteI
     let problem = |why: &String| outpost_sites::report::problem("configuration", why);
     items.extend(report.files_error.iter().chain(withdrawal).map(problem));
     (report.sha256, items)
+}
+
+/// The address, the push and the earlier push of a selector.
+fn rows(selector: &Selector, push: Option<&SitePush>, earlier: Option<&Earlier>) -> [Change; 3] {
+    fn json(row: impl Serialize) -> Vec<u8> {
+        serde_json::to_vec(&row).expect("texts and a number")
+    }
+    let (name, id) = (selector.as_str(), push.map_or("", |push| &push.id));
+    let sites = if push.is_some() { std::slice::from_ref(selector) } else { &[] };
+    [
+        Kind::Settings.change(name, id, sites, &[]),
+        (format!("{PUSH_ROWS}{name}"), push.map(json)),
+        (format!("{EARLIER_PUSH_ROWS}{name}"), earlier.map(json)),
+    ]
 }
 
 /// The weakest first.

@@ -1,8 +1,8 @@
 //! `/api/v1/config`: the state of the configuration, and pushes to the cluster.
 
 use actix_web::HttpResponse;
-use actix_web::web::{self, Data, Query, ServiceConfig};
-use outpost_api::config::{PushConfig, PushQuery, Pushed};
+use actix_web::web::{self, Data, Path, Query, ServiceConfig};
+use outpost_api::config::{PushConfig, PushQuery, Pushed, UndoPush};
 
 use crate::config::FILE_BYTES_MAX;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
@@ -20,6 +20,11 @@ pub(in crate::http) fn routes(api: &mut ServiceConfig, reloader: &Reloader) {
                 .post(push)
                 .delete(withdraw)
                 .default_service(method_not_allowed("POST, DELETE")),
+        )
+        .service(
+            web::resource("/api/v1/config/push/{id}/undo")
+                .post(undo)
+                .default_service(method_not_allowed("POST")),
         );
 }
 
@@ -53,6 +58,11 @@ async fn withdraw(
     answer(&reloader, None, &query).await
 }
 
+async fn undo(reloader: Data<Reloader>, id: Path<String>) -> Result<HttpResponse, ApiError> {
+    let undone = within(reloader.undo_site_push(&id)).await?.map_err(refusal)?;
+    Ok(typed::answer::<UndoPush>(&undone))
+}
+
 async fn answer(
     reloader: &Reloader,
     text: Option<String>,
@@ -65,8 +75,11 @@ async fn answer(
         let push = within(reloader.push(text, query.force)).await?;
         push.map(|push| Pushed { push, warnings: Vec::new() })
     };
-    result.map(|pushed| typed::answer::<PushConfig>(&pushed)).map_err(|why| {
-        let code = if matches!(why, PushError::Invalid(_)) { 400 } else { 503 };
-        ApiError::new(code, why.to_string())
-    })
+    result.map(|pushed| typed::answer::<PushConfig>(&pushed)).map_err(refusal)
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn refusal(why: PushError) -> ApiError {
+    let code = if matches!(why, PushError::Invalid(_)) { 400 } else { 503 };
+    ApiError::new(code, why.to_string())
 }
