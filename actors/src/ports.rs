@@ -252,6 +252,11 @@ pub trait Gate: Send + Sync + fmt::Debug {
     /// Whether a client may do this. The answer is remembered while the [`Gate::version`] is the same.
     fn allows(&self, identity: &Identity, action: Action, topic: &str) -> bool;
 
+    /// Whether a client is refused only because no rule allows this. A rule that denies it shows the operator's intent.
+    fn lacks_rule(&self, identity: &Identity, action: Action, topic: &str) -> bool {
+        !self.allows(identity, action, topic)
+    }
+
     /// The roles of a device. The shard keeps them with the session, so that a message costs no search in a large fleet.
     fn device_roles(&self, _identity: &Identity) -> Option<Roles> {
         None

@@ -213,6 +213,9 @@ pub trait Feature: Send + Sync + 'static {
         Box::pin(ready(Vec::new()))
     }
 
+    /// Takes the node's own list of problems, every few seconds. The call must not wait.
+    fn handle_problems(&self, _all: &[ListedProblem]) {}
+
     /// Takes the optional work that the node sheds now, each second. The call must not wait.
     fn shed(&self, _steps: Steps) {}
 

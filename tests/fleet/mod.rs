@@ -3,7 +3,7 @@
 mod described;
 mod house;
 mod queries;
-mod sites;
+pub mod sites;
 mod supervision;
 
 use std::net::SocketAddr;

@@ -17,14 +17,14 @@ fn impatient(config: &mut Config) {
     (config.fleet.lost_after_s, config.fleet.site_alarm_after_s) = (1, Some(2));
 }
 
-async fn on_call(at: &Station) -> Client {
+pub async fn on_call(at: &Station) -> Client {
     let client = Client::connect(at.mqtt(), Options::v5("on-call").kept(3_600)).await;
     client.subscribe(ALARM, 1).await;
     client
 }
 
 /// Such as `site-7 down lost`.
-async fn next(client: &mut Client) -> String {
+pub async fn next(client: &mut Client) -> String {
     let event: Value = serde_json::from_str(&client.next().await.payload).expect("JSON");
     let words = ["device", "state", "cause"].map(|key| event[key].as_str().unwrap_or_default());
     words.join(" ").trim().to_owned()

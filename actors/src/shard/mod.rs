@@ -94,7 +94,7 @@ pub use diagnostics::clients::{
     REFUSALS_SHOWN_MAX, SUBSCRIPTIONS_SHOWN_MAX, SubscriptionInfo,
 };
 pub use diagnostics::connection_watch::{ConnectionChange, Present};
-pub use diagnostics::effects::{Effects, LostStore, RefusedSender, StandingQueue};
+pub use diagnostics::effects::{Effects, LostStore, StandingQueue};
 pub use diagnostics::incident::{Incident, IncidentKind};
 pub use diagnostics::interest::InterestStats;
 pub use diagnostics::logins::{ENDED_LOGINS_MAX, Login};
@@ -318,6 +318,7 @@ impl Shard {
 
     fn publish_local(&mut self, local: LocalPublish, audience: Audience, job: u64, now: Now) {
         self.set_now(now);
+        self.notes().count_shadow_answer(&local.topic, &local.payload);
         // The job gets the reason.
         _ = self.route_local(local, audience, job);
         self.settle();

@@ -1,9 +1,9 @@
-//! Queues that stand still and senders that are mostly refused, against what the test has held back and sent.
+//! Queues that stand still and lost stores, against what the test has held back and wiped.
 
-use outpost_mqtt::packet::{Connect, ReasonCode};
+use outpost_mqtt::packet::Connect;
 
 use crate::long_backlogs::{leave_subscribed, send};
-use crate::world::{World, publish, v4, v5};
+use crate::world::{World, v5};
 
 /// Lets the time pass, and returns each queue that stands still as receiver and messages.
 fn standing_after(world: &mut World, seconds: u64) -> Vec<(String, u64)> {
@@ -16,12 +16,6 @@ fn standing_after(world: &mut World, seconds: u64) -> Vec<(String, u64)> {
         world.skip(1_000);
     }
     sample(world).into_iter().map(|queue| (queue.receiver, queue.messages)).collect()
-}
-
-fn refused(world: &mut World) -> Vec<(String, u32, u32)> {
-    let now = world.now();
-    let senders = world.shard_mut(0).sample_effects(now).refused.into_iter();
-    senders.map(|one| (one.sender, one.refused, one.last)).collect()
 }
 
 #[test]
@@ -62,58 +56,6 @@ fn the_outbox_of_a_linked_peer_stands_still_and_that_of_an_absent_peer_does_not(
     assert_eq!(standing.iter().map(|(_, messages)| *messages).collect::<Vec<_>>(), [4]);
     world.cut_link();
     assert_eq!(standing_after(&mut world, 70), []);
-}
-
-#[test]
-fn a_client_is_named_while_most_of_its_messages_are_refused() {
-    let mut world = World::new();
-    let (pump, valve) = (world.connect(v4("pump")), world.connect(v5("valve")));
-    for (number, topic) in (1..).zip(["t", "$SYS/x", "$SYS/x", "$SYS/x"]) {
-        world.publish(pump, publish(topic, "", 1, number));
-    }
-    for (number, topic) in (1..).zip(["t", "$SYS/x"].repeat(4)) {
-        world.publish(valve, publish(topic, "", 0, number));
-    }
-    assert_eq!(refused(&mut world), [("pump".to_owned(), 3, 4)]);
-    (5..=6).for_each(|number| world.publish(pump, publish("t", "", 1, number)));
-    assert_eq!(refused(&mut world), []);
-}
-
-#[test]
-fn a_client_that_has_worked_is_named_while_its_logins_are_refused_and_a_stranger_is_not() {
-    let mut world = World::with(1, |config| config.sessions_max = 1);
-    let after_logins = |world: &mut World, id: &str, logins: usize| {
-        for _ in 0..logins {
-            assert_eq!(world.try_connect(0, clean(id)).1.reason, ReasonCode::QuotaExceeded);
-        }
-        let now = world.now();
-        world.shard_mut(0).sample_effects(now).locked_out
-    };
-    let pump = world.connect(clean("pump"));
-    world.disconnect(pump);
-    let valve = world.connect(clean("valve"));
-    assert_eq!(after_logins(&mut world, "stranger", 5), []);
-    assert_eq!(after_logins(&mut world, "pump", 2), []);
-    assert_eq!(after_logins(&mut world, "pump", 1), [("pump".to_owned(), 3)]);
-    world.disconnect(valve);
-    let pump = world.connect(clean("pump"));
-    world.disconnect(pump);
-    assert_eq!(after_logins(&mut world, "pump", 0), []);
-}
-
-fn clean(id: &str) -> Connect {
-    Connect { clean_start: true, session_expiry_s: None, ..v5(id) }
-}
-
-#[test]
-fn senders_beyond_the_limit_are_counted_and_logged_once() {
-    let mut world = World::new();
-    for number in 0..1_027 {
-        let pump = world.connect(v5(&format!("pump-{number}")));
-        world.publish(pump, publish("$SYS/x", "", 0, 1));
-    }
-    assert_eq!(world.shard(0).stats().limits_reached, [("SENDERS_MAX", 3)]);
-    assert_eq!(world.logs.iter().filter(|it| it.starts_with("SENDERS_MAX is reached")).count(), 1);
 }
 
 #[test]

@@ -56,6 +56,7 @@ mod quotas;
 mod random;
 mod redirect;
 mod refused_messages;
+mod refused_senders;
 mod relayed_peers;
 mod removed_devices;
 mod restored_store;

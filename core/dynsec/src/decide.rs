@@ -36,6 +36,13 @@ enum Cause<'a> {
     Default,
 }
 
+impl Decision<'_> {
+    /// Whether access is refused although no role denies it.
+    pub fn lacks_rule(&self) -> bool {
+        !self.allow && matches!(self.cause, Cause::Missing(_) | Cause::Default)
+    }
+}
+
 impl fmt::Display for Decision<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.allow { "allowed" } else { "refused" })?;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::checks::Turn;
 use crate::entry::{DIRTY, HAS_ROW, HUSHED};
-use crate::table::NONE;
+use crate::table::{NONE, OWN};
 use crate::words::with_subject;
 use crate::{Cause, Health, Id, Kind, Ms, Second, State, Verdict};
 
@@ -97,6 +97,19 @@ impl Health {
         }
     }
 
+    pub(crate) fn schedule_further_event(&mut self, id: Id) {
+        match self.further_event_at(id) {
+            Some(at) if at <= self.now => self.mark_dirty(id),
+            Some(at) => self.wake_by(id, at),
+            None => {}
+        }
+    }
+
+    /// The time of the event for a further problem of a node whose alarm is open.
+    pub(crate) fn further_event_at(&self, id: Id) -> Option<Ms> {
+        if id == OWN { self.own_further_event_at() } else { self.leaf_further_event_at(id) }
+    }
+
     /// The time of the next repeat of a lasting failure.
     pub(crate) fn repeat_at(&self, id: Id) -> Option<Ms> {
         let (entry, settings) = (self.at(id), &self.settings);
@@ -120,6 +133,9 @@ impl Health {
                 None
             }
             _ if self.leaves.contains_key(&id) => self.leaf_to_announce(id),
+            _ if entry.verdict.cause == Some(Cause::Failing) && entry.sources != 0 => {
+                self.failing_member_to_announce(id)
+            }
             // This node no longer raises the alarms of this entry.
             _ if entry.sources == 0 || (!entry.is_own() && entry.kind != Kind::Node) => {
                 Some(Verdict::OK)
@@ -135,7 +151,8 @@ impl Health {
 
     fn take_alarm(&mut self, id: Id) -> Option<Alarm> {
         let (verdict, now) = (self.to_announce(id)?, self.now);
-        let is_repeat = self.repeat_at(id).is_some_and(|at| at <= now);
+        let is_further = self.further_event_at(id).is_some_and(|at| at <= now);
+        let is_repeat = !is_further && self.repeat_at(id).is_some_and(|at| at <= now);
         let (repeats, reset_ms) = (self.settings.repeats, self.settings.give_up_after_ms);
         let news = self.take_check_news(id);
         let entry = self.at_mut(id);
@@ -152,11 +169,12 @@ impl Health {
             return None;
         }
         let is_repeat = is_repeat && news.is_none();
-        if was == verdict && !is_repeat && news.is_none() {
+        if was == verdict && !is_repeat && !is_further && news.is_none() {
             return None;
         }
-        // A further failing check is a new alarm, with repeats of its own.
-        if was.is_failure() && news.as_ref().is_some_and(|(_, turn)| *turn == Turn::Began) {
+        // A further failing check or problem is a new alarm, with repeats of its own.
+        let has_begun = news.as_ref().is_some_and(|(_, turn)| *turn == Turn::Began);
+        if was.is_failure() && (is_further || has_begun) {
             entry.attempt = 0;
         }
         if was == Verdict::OK && now - entry.announced_at.ms() >= reset_ms {
@@ -169,6 +187,7 @@ impl Health {
             self.publish(id);
         } else {
             self.count_leaf_event(id);
+            self.announce_failures(id);
         }
         self.schedule_repeat(id);
         let thing = self.view(id);

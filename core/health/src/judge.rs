@@ -168,8 +168,9 @@ impl Health {
             if entry.kind == Kind::Node {
                 // The gateway of one of its devices may have moved to another node.
                 let has_more = self.entries.iter().any(|it| it.site == id && it.kind != Kind::Node);
-                if has_more || self.is_watched_hub(&entry.name) || self.is_watched_leaf(&entry.name)
-                {
+                let is_watched =
+                    self.is_watched_hub(&entry.name) || self.is_watched_leaf(&entry.name);
+                if has_more || is_watched || self.is_taken_over(id) {
                     return self.wake_by(id, self.now + TOGETHER_MS);
                 }
                 self.release(id); // a member without devices needs no entry
@@ -241,12 +242,13 @@ impl Health {
             _ => entry.known,
         };
         let (is_site_lost, is_deserted) = (self.is_lost_site(id), self.is_deserted_site(id));
+        let is_failing = self.at(id).kind == Kind::Node && self.is_failing(id);
         let verdict = match self.pause(id) {
             Some(cause) => Verdict::new(State::Paused, cause),
             None if is_site_lost => Verdict::new(State::Down, Cause::Lost),
             None if is_deserted => Verdict::new(State::Down, Cause::ManyDown),
             None if is_hidden => Verdict::BEHIND_PARENT,
-            None if !known.is_failure() && self.leaf_failure(id).is_some() => {
+            None if !known.is_failure() && is_failing => {
                 Verdict::new(State::Degraded, Cause::Failing)
             }
             None => known,
@@ -280,6 +282,7 @@ impl Health {
         }
         self.watch_leaf(id, was != verdict);
         self.schedule_repeat(id);
+        self.schedule_further_event(id);
         let hides = self.is_out(id);
         self.at_mut(id).set(HIDES, hides);
         self.at(id).children > 0 && hides != hid_children

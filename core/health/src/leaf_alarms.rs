@@ -8,6 +8,7 @@
 
 use minicbor::{Decode, Encode};
 
+use crate::failures::{Failure, WORKS_MS};
 use crate::rows::encoded;
 use crate::table::OWN;
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Verdict};
@@ -19,16 +20,20 @@ const TURN_MS: Ms = 30_000;
 const REPORT_MS: Ms = 20_000;
 
 /// The last event about a leaf, as the members share it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 struct Notice {
     /// Counts the events, so that a member which returns with an old notice changes nothing.
     #[n(0)]
     number: u64,
     #[n(1)]
     verdict: Verdict,
+    /// See [`crate::failures::Failures::announced`].
+    #[n(2)]
+    #[cbor(default)]
+    failures: Vec<u32>,
 }
 
-const NO_NOTICE: Notice = Notice { number: 0, verdict: Verdict::OK };
+const NO_NOTICE: Notice = Notice { number: 0, verdict: Verdict::OK, failures: Vec::new() };
 
 /// The state of a leaf beside its entry.
 #[derive(Debug)]
@@ -36,8 +41,6 @@ pub(crate) struct Leaf {
     /// The number of the last event, and whether this node has raised that event. The entry's row keeps both.
     pub last_event: (u64, bool),
     shared: Notice,
-    /// The cause by the site's last report.
-    failure: Option<String>,
     /// `None` while the site works. A gap of the link does not end this time.
     failing_since: Option<Ms>,
     /// The last change of the verdict or of the notice.
@@ -50,7 +53,6 @@ impl Default for Leaf {
         Self {
             last_event: (0, true),
             shared: NO_NOTICE,
-            failure: None,
             failing_since: None,
             news_at: NEVER,
             has_lost_link: false,
@@ -72,19 +74,21 @@ impl Health {
         }
     }
 
-    /// Takes what the members share about a leaf that has reported: the cause of a failure, and the last notice of [`crate::Batch`].
-    pub fn handle_leaf(&mut self, name: &str, failure: Option<String>, notice: Option<&[u8]>) {
+    /// Takes what the members share about a leaf that has reported: its problems, and the last notice of [`crate::Batch`].
+    pub fn handle_leaf(&mut self, name: &str, failures: Vec<Failure>, notice: Option<&[u8]>) {
         let Some(id) = self.is_watched_leaf(name).then(|| self.add_site(name)).flatten() else {
             return;
         };
         let notice: Option<Notice> = notice.and_then(|bytes| minicbor::decode(bytes).ok());
         let (own, now) = (self.notice(id), self.now);
+        self.set_failures(id, failures);
         let leaf = self.leaves.entry(id).or_default();
-        (leaf.failure, leaf.shared) = (failure, notice.unwrap_or(NO_NOTICE));
+        leaf.shared = notice.clone().unwrap_or(NO_NOTICE);
         if leaf.shared != own {
             if let Some(notice) = notice.filter(|notice| notice.number >= own.number) {
                 (leaf.last_event, leaf.news_at) = ((notice.number, false), now);
                 self.at_mut(id).announced = notice.verdict;
+                self.failures.entry(id).or_default().announced = notice.failures;
             }
             self.mark_dirty(id);
         }
@@ -98,11 +102,6 @@ impl Health {
 
     pub(crate) fn is_watched_leaf(&self, name: &str) -> bool {
         self.has_overview() && self.hub_of(name).is_some()
-    }
-
-    /// The cause, if the entry is a leaf that reports a failure.
-    pub(crate) fn leaf_failure(&self, id: Id) -> Option<&str> {
-        self.leaves.get(&id)?.failure.as_deref()
     }
 
     pub(crate) fn note_leaf_link(&mut self, id: Id, is_linked: bool) {
@@ -121,7 +120,7 @@ impl Health {
         if entry.kind != Kind::Node || self.hub_of(&entry.name).is_none() {
             return;
         }
-        let is_failing = entry.known.is_failure() || self.leaf_failure(id).is_some();
+        let is_failing = entry.known.is_failure() || self.has_failures(id);
         let leaf = self.leaves.entry(id).or_default();
         leaf.failing_since = is_failing.then(|| leaf.failing_since.unwrap_or(now));
         if has_changed {
@@ -141,7 +140,15 @@ impl Health {
             return is_own.then_some(Verdict::OK);
         }
         let is_due = || self.event_due_at(id).is_some_and(|at| at <= self.now);
-        (if entry.verdict == entry.announced { is_own } else { is_due() }).then_some(entry.verdict)
+        let is_mine = || is_own || self.further_event_at(id).is_some_and(|at| at <= self.now);
+        (if entry.verdict == entry.announced { is_mine() } else { is_due() })
+            .then_some(entry.verdict)
+    }
+
+    pub(crate) fn leaf_further_event_at(&self, id: Id) -> Option<Ms> {
+        let (since, leaf) = (self.further_failure_since(id)?, self.leaves.get(&id)?);
+        let turn = self.turn(&self.at(id).name).filter(|_| self.is_linked(&self.at(id).name))?;
+        Some((since + self.site_limit_ms(id)?).max(leaf.news_at) + turn * TURN_MS)
     }
 
     /// This node has raised an event that is no repeat.
@@ -160,21 +167,19 @@ impl Health {
 
     fn notice(&self, id: Id) -> Notice {
         let number = self.leaves.get(&id).map_or(0, |leaf| leaf.last_event.0);
-        Notice { number, verdict: self.at(id).announced }
+        Notice { number, verdict: self.at(id).announced, failures: self.announced_failures(id) }
     }
 
     /// The time at which this node announces the present verdict. `None`: never, as things stand.
     fn event_due_at(&self, id: Id) -> Option<Ms> {
         let (entry, leaf) = (self.at(id), self.leaves.get(&id)?);
-        let limit_ms = match entry.profile.silent_after_s {
-            Some(0) => None,
-            Some(limit_s) => Some(Ms::from(limit_s) * 1_000),
-            None => Some(self.settings.site_alarm_after_ms),
-        };
+        let limit_ms = self.site_limit_ms(id);
         let has_lasted_at = if entry.verdict.cause == Some(Cause::Lost) {
             (entry.changed + limit_ms?).max(entry.hold_until.ms())
         } else if !self.is_linked(&entry.name) || self.is_returning_site(id) {
             return None;
+        } else if entry.verdict == Verdict::OK && entry.announced.cause == Some(Cause::Failing) {
+            leaf.news_at + limit_ms.unwrap_or(0).min(WORKS_MS)
         } else if entry.verdict == Verdict::OK || self.is_deserted_site(id) {
             entry.changed
         } else if entry.verdict.is_failure() {
@@ -185,6 +190,15 @@ impl Health {
             return None;
         };
         Some(has_lasted_at.max(leaf.news_at) + self.turn(&entry.name)? * TURN_MS)
+    }
+
+    /// `None`: the site raises no alarm.
+    fn site_limit_ms(&self, id: Id) -> Option<Ms> {
+        match self.at(id).profile.silent_after_s {
+            Some(0) => None,
+            Some(limit_s) => Some(Ms::from(limit_s) * 1_000),
+            None => Some(self.settings.site_alarm_after_ms),
+        }
     }
 
     /// 0 for the hub of the leaf, and 1, 2, … for the standbys.

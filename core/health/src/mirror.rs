@@ -18,7 +18,7 @@ use crate::relay::Part;
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
 use crate::words::REPORTED_BLIND_SPOTS;
-use crate::{Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
+use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
 
 /// Reports in one frame, and devices in one notice.
 pub(crate) const FRAME_REPORTS: usize = 250;
@@ -106,6 +106,9 @@ pub(crate) struct Report {
     has_failed_lately: Option<bool>,
     #[n(13)]
     firmware: Option<String>,
+    /// See [`crate::member_alarms`].
+    #[n(14)]
+    handed_over: Option<String>,
 }
 
 #[derive(Debug)]
@@ -339,6 +342,10 @@ impl Health {
         self.mirror.peers.get(node).is_some_and(|peer| peer.is_linked)
     }
 
+    pub(crate) fn has_linked_member(&self) -> bool {
+        self.mirror.peers.iter().any(|(name, peer)| peer.is_linked && self.hub_of(name).is_none())
+    }
+
     fn next_seq(&mut self) -> u32 {
         if self.mirror.head.seq == u32::MAX {
             self.mirror.withdrawn.clear();
@@ -378,9 +385,10 @@ impl Health {
 
     fn report(&self, id: Id) -> Report {
         let entry = self.at(id);
-        // Each node applies pauses by itself.
-        let verdict =
-            if entry.verdict.state == State::Paused { entry.known } else { entry.verdict };
+        // Each node applies pauses by itself, and earlier releases cannot read the cause `failing`.
+        let is_local =
+            entry.verdict.state == State::Paused || entry.verdict.cause == Some(Cause::Failing);
+        let verdict = if is_local { entry.known } else { entry.verdict };
         let parent =
             Some(entry.parent).filter(|id| *id != OWN && *id != NONE).map(|id| self.at(id));
         Report {
@@ -399,6 +407,7 @@ impl Health {
             title: self.view(id).title().map(str::to_owned),
             has_failed_lately: self.view(id).has_failed_lately().then_some(true),
             firmware: self.view(id).firmware().map(str::to_owned),
+            handed_over: self.handed_over().filter(|_| id == OWN),
         }
     }
 
@@ -414,6 +423,7 @@ impl Health {
             let theirs = self.entries.iter_mut().filter(|it| it.site == site && !it.is(FOLDED));
             theirs.for_each(|entry| entry.set(UNCONFIRMED, entry.kind != Kind::Node));
             self.at_mut(site).known = Verdict::OK;
+            self.take_over(site, None);
             self.touch(site);
         }
         for name in withdrawn {
@@ -480,7 +490,9 @@ impl Health {
             REPORTED_BLIND_SPOTS,
             report.unread_values.as_deref().unwrap_or_default(),
         );
-        if let Some(checks) = report.failing_checks.filter(|_| id != site) {
+        if id == site {
+            self.take_over(site, report.handed_over);
+        } else if let Some(checks) = report.failing_checks {
             self.take_reported_checks(id, &checks);
         }
         self.touch(id);

@@ -91,6 +91,9 @@ struct Row {
     /// See [`crate::leaf_alarms::Leaf::last_event`].
     #[n(17)]
     leaf_event: Option<(u64, bool)>,
+    /// See [`crate::failures::Failures::announced`].
+    #[n(18)]
+    announced_failures: Option<Vec<u32>>,
 }
 
 /// What the messages of a device have shown.
@@ -191,6 +194,9 @@ impl Health {
         if let Some(last_event) = row.leaf_event {
             self.leaves.entry(id).or_default().last_event = last_event;
         }
+        if let Some(announced) = &row.announced_failures {
+            self.failures.entry(id).or_default().announced.clone_from(announced);
+        }
         if let Some(messages) = &row.messages {
             self.restore_messages(id, messages);
         } else {
@@ -273,10 +279,14 @@ impl Health {
     }
 
     pub(crate) fn write_rows(&mut self, id: Id, alarm: Option<&Alarm>, batch: &mut Batch) {
-        // The event of a repeat, or of a further check, leaves the verdict as it is.
+        // The event of a repeat, or of a further check or problem, leaves the verdict as it is.
         let is_unchanged = self.at(id).verdict == self.at(id).logged;
-        let is_of_check = |alarm: &Alarm| is_unchanged && alarm.verdict.cause == Some(Cause::Check);
-        self.write_change(id, alarm.filter(|it| it.attempt > 0 || is_of_check(it)), batch);
+        let is_further = |alarm: &Alarm| match alarm.verdict.cause {
+            Some(Cause::Check) => is_unchanged,
+            Some(Cause::Failing) => is_unchanged && alarm.was == alarm.verdict.state,
+            _ => false,
+        };
+        self.write_change(id, alarm.filter(|it| it.attempt > 0 || is_further(it)), batch);
         let entry = self.at(id);
         let name_of = |id: Id| self.at(id).name.to_string();
         let is_unheard = entry.is_own() && entry.is(UNHEARD) && entry.heard > NEVER;
@@ -312,6 +322,7 @@ impl Health {
             messages: Some(self.messages_of(id)),
             store: self.stores.get(&id).copied(),
             leaf_event: self.leaves.get(&id).map(|leaf| leaf.last_event),
+            announced_failures: Some(self.announced_failures(id)).filter(|all| !all.is_empty()),
         };
         batch.rows.push((key(STATE_ROWS, &entry.name, entry.kind), Some(encoded(&row))));
         let entry = self.at_mut(id);

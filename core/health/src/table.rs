@@ -73,6 +73,8 @@ pub struct Health {
     pub(crate) mirror: Mirror,
     pub(crate) relay: crate::relay::Relay,
     pub(crate) leaves: BTreeMap<Id, crate::leaf_alarms::Leaf>,
+    pub(crate) failures: BTreeMap<Id, crate::failures::Failures>,
+    pub(crate) own: crate::member_alarms::OwnProblems,
     pub(crate) standbys: Vec<String>,
     pub(crate) short_gaps: u64,
     /// The store of this node and of each site, as in [`Health::set_store`].
@@ -127,6 +129,8 @@ impl Health {
             mirror: Mirror::new(seed),
             relay: crate::relay::Relay::new(seed),
             leaves: BTreeMap::new(),
+            failures: BTreeMap::new(),
+            own: crate::member_alarms::OwnProblems::default(),
             standbys: Vec::new(),
             short_gaps: 0,
             stores: BTreeMap::new(),
@@ -527,6 +531,7 @@ impl Health {
             self.failed_elsewhere.remove(&id);
             self.stores.remove(&id);
             self.leaves.remove(&id);
+            self.failures.remove(&id);
             self.wishes.remove(&id);
             self.buses.remove(&id);
             self.forget_sensor(id);

@@ -45,7 +45,7 @@ words! {
         9 Parent "parent",
         10 Disabled "disabled",
         11 Paused "paused",
-        // A leaf reports a problem of its own.
+        // A node reports a problem of its own.
         12 Failing "failing",
     }
 

@@ -111,6 +111,7 @@ impl Thing<'_> {
                 "Wait for its next message. Its values are those of the backup."
             }
             Cause::Parent => "Look at its parent first.",
+            Cause::Failing if self.health.hub_of(self.name()).is_none() => "Run `outpost status`.",
             Cause::Failing => "Look at the site with `outpost status --site`.",
             Cause::Disabled => "Enable the device to let it log in again.",
             Cause::Paused => "Resume the device to get its alarms again.",
@@ -144,9 +145,7 @@ impl Thing<'_> {
                 }
                 _ => format!("Is unreachable{behind}"),
             },
-            Cause::Failing => {
-                with_note("Reports a problem", health.leaf_failure(self.id).unwrap_or_default())
-            }
+            Cause::Failing => with_note("Reports a problem", &health.failures_text(self.id)),
             Cause::Lost => {
                 let text = match entry.protocol {
                     Some(Protocol::Hardware) => "Has lost its port",

@@ -1,5 +1,8 @@
 //! The problems that follow from effects. They show a fault for which no part has a detector.
 
+use std::collections::BTreeSet;
+
+use outpost_flow::outcomes::{Attempt, RefusedSender};
 use outpost_model::{Now, counted};
 
 use crate::parts::CLUSTER;
@@ -36,35 +39,60 @@ pub fn standing<'a>(
     shortened(all, "further queues that do not move", "outpost client ls --queued")
 }
 
-/// Takes each sender with its refused messages, out of how many.
-pub fn refused<'a>(senders: impl Iterator<Item = (Party<'a>, u32, u32)>) -> Vec<ListedProblem> {
-    let describe = |(sender, refused, last): (Party<'_>, u32, u32)| {
-        let cause = format!("{refused} of its last {last} messages were refused");
-        match sender {
-            Party::Client(id) => {
-                let remedy = format!("outpost why {}", quoted(id));
-                problem(Level::Warning, "clients", format!("{REFUSED_CLIENT}{id:?}"), cause, remedy)
-            }
-            Party::Node(name) => {
-                let remedy = format!("compare `outpost audit` with `outpost leaf show {name}`");
-                problem(Level::Warning, "leaves", format!("share of {name}"), cause, remedy)
-            }
-        }
-    };
-    let all = senders.map(describe).collect();
-    shortened(all, "further senders that are mostly refused", "outpost why CLIENT")
+/// The subject of the problems of clients that are refused.
+pub const CLIENTS: &str = "clients";
+
+/// Takes the senders in the order of their attempts. A client whose messages are mostly refused needs no entry for one topic.
+pub fn refused(senders: &[RefusedSender]) -> Vec<ListedProblem> {
+    let mut parts = BTreeSet::new();
+    let all = senders.iter().map(refused_sender).filter(|one| parts.insert(one.part.clone()));
+    shortened(all.collect(), "further senders that are refused", "outpost why CLIENT")
 }
 
-/// Takes each client that the node has served before, with the number of its refused logins.
-pub fn locked_out(clients: &[(String, u32)]) -> Vec<ListedProblem> {
-    let describe = |(id, refused): &(String, u32)| {
-        let cause =
-            format!("the client has worked before, and its last {refused} logins were refused");
-        let remedy = format!("outpost why {}", quoted(id));
-        problem(Level::Warning, "clients", format!("{LOCKED_OUT_CLIENT}{id:?}"), cause, remedy)
+fn refused_sender(sender: &RefusedSender) -> ListedProblem {
+    let RefusedSender { attempt, name, object, refused, last } = sender;
+    let why = || format!("outpost why {}", quoted(name));
+    let why_or_deny =
+        || format!("{}; if it is meant to be denied, add a rule that denies it", why());
+    let (part, cause, remedy) = match attempt {
+        Attempt::Message => (
+            format!("messages of {name:?}"),
+            format!("{refused} of its last {last} messages were refused"),
+            why(),
+        ),
+        Attempt::FutileMessage => (
+            format!("messages of {name:?}"),
+            format!("its messages on {object:?} are refused and dropped"),
+            why_or_deny(),
+        ),
+        Attempt::Subscription => (
+            format!("subscription of {name:?}"),
+            format!("it is refused {object:?}, and gets none of those messages"),
+            why_or_deny(),
+        ),
+        Attempt::Login => (
+            format!("logins of {name:?}"),
+            format!("its last {refused} logins were refused"),
+            why(),
+        ),
+        Attempt::Connection => (
+            "new connections".to_owned(),
+            format!("{refused} of the last {last} were refused at a limit"),
+            format!("raise {}", object.replace(',', " or ")),
+        ),
+        Attempt::ShadowUpdate => (
+            format!("updates of shadow {name:?}"),
+            format!("the last {refused} were rejected: {object:?}"),
+            "correct the updates, or the limit or the policy that rejects them".to_owned(),
+        ),
+        Attempt::LeafMessage => (
+            format!("share of {name}"),
+            format!("{refused} of its last {last} messages were refused"),
+            format!("compare `outpost audit` with `outpost leaf show {name}`"),
+        ),
     };
-    let all = clients.iter().map(describe).collect();
-    shortened(all, "further clients whose logins are refused", "outpost why CLIENT")
+    let subject = if *attempt == Attempt::LeafMessage { "leaves" } else { CLIENTS };
+    problem(Level::Warning, subject, part, cause, remedy)
 }
 
 /// Takes each node that has come back with another store, and whether that store is a backup.
@@ -90,11 +118,3 @@ pub fn endless(shadows: impl Iterator<Item = String>) -> Vec<ListedProblem> {
     };
     shortened(shadows.map(describe).collect(), "further shadows that peers keep sending", remedy)
 }
-
-/// Whether a part is that of a client whose messages or logins are refused. The report of a site has no subjects.
-pub(crate) fn is_refused_client(part: &str) -> bool {
-    part.starts_with(REFUSED_CLIENT) || part.starts_with(LOCKED_OUT_CLIENT)
-}
-
-const REFUSED_CLIENT: &str = "messages of ";
-const LOCKED_OUT_CLIENT: &str = "logins of ";

@@ -3,15 +3,17 @@
 use outpost_api::features::sites::{SiteItem, SiteReport, SiteState, SiteSummary};
 use outpost_api::features::things::{Thing, ThingPage};
 
-use crate::effects::is_refused_client;
+use crate::effects::CLIENTS;
 use crate::words::quoted;
 use crate::{Level, ListedProblem, problem, shortened};
 
-/// `worst` is the first page of the folded list of devices. A site has a problem of its own, so it is left out here.
+/// `worst` is the first page of the folded list of devices. Sites and failing members have problems of their own, so they are left out
+/// here.
 pub fn devices(worst: &ThingPage, is_site: impl Fn(&str) -> bool) -> Vec<ListedProblem> {
     let is_listed = |thing: &&Thing| {
         matches!(&*thing.health, "down" | "degraded")
             && !(thing.kind == "node" && is_site(&thing.name))
+            && thing.cause.as_deref() != Some("failing")
     };
     let describe = |thing: &Thing| {
         let Thing { name, health, text, .. } = thing;
@@ -31,11 +33,11 @@ pub fn devices(worst: &ThingPage, is_site: impl Fn(&str) -> bool) -> Vec<ListedP
     all
 }
 
-/// `None` for a site that is `ok`. `failure` is the item of the report that makes the site `failing`.
+/// `None` for a site that is `ok`. `failures` are the items of the report that make the site `failing`.
 pub fn site(
     summary: &SiteSummary,
     report: &SiteReport,
-    failure: Option<&SiteItem>,
+    failures: &[&SiteItem],
 ) -> Option<ListedProblem> {
     let SiteSummary { name, state, cause, .. } = summary;
     let show = format!("outpost leaf show {name}");
@@ -45,9 +47,8 @@ pub fn site(
         SiteState::Unknown => (Level::Warning, None, "outpost cluster status".to_owned()),
         SiteState::Failing => {
             let status = || format!("outpost status --site {name}");
-            let remedy =
-                failure.and_then(|item| suspect_pushes(item, report)).unwrap_or_else(status);
-            (Level::Warning, failure.and_then(|item| item.since_wall_ms), remedy)
+            let remedy = suspect_pushes(failures, report).unwrap_or_else(status);
+            (Level::Warning, failures.iter().filter_map(|item| item.since_wall_ms).min(), remedy)
         }
         SiteState::Behind | SiteState::New => (Level::Notice, None, show),
     };
@@ -65,14 +66,16 @@ pub fn sites(all: Vec<ListedProblem>) -> Vec<ListedProblem> {
 }
 
 /// A site that refuses its devices may owe that to pushed settings.
-fn suspect_pushes(failure: &SiteItem, report: &SiteReport) -> Option<String> {
+fn suspect_pushes(failures: &[&SiteItem], report: &SiteReport) -> Option<String> {
     let applied = |item: &&SiteItem| item.kind == "settings" && item.state.starts_with("applied");
-    let withdrawal = |push: &SiteItem| {
+    let undoing = |push: &SiteItem| {
         let (id, selector) = (&push.revision, quoted(&push.name));
         format!(
-            "the site runs the push {id}, which `outpost config push --withdraw --site {selector}` takes back"
+            "the site runs the push {id} for {selector}, which `outpost config push --undo {}` takes back",
+            quoted(id)
         )
     };
-    let pushes: Vec<_> = report.items.iter().filter(applied).map(withdrawal).collect();
-    (is_refused_client(&failure.name) && !pushes.is_empty()).then(|| pushes.join("; "))
+    let pushes: Vec<_> = report.items.iter().filter(applied).map(undoing).collect();
+    let refuses_clients = failures.iter().any(|item| item.subject.as_deref() == Some(CLIENTS));
+    (refuses_clients && !pushes.is_empty()).then(|| pushes.join("; "))
 }

@@ -27,6 +27,11 @@ pub fn of_health(health: &Health, docs: &str) -> Vec<ListedProblem> {
     failed.chain(health.modes.iter().filter_map(mode)).chain(store(health)).collect()
 }
 
+/// Whether the node stores nothing because of this problem.
+pub fn stops_writes(problem: &ListedProblem) -> bool {
+    problem.subject == "disk" && problem.level == Level::Error
+}
+
 /// Whether anything stops working when this certificate ends. Nodes do not check the dates of the cluster's CA.
 pub fn end_matters(name: &str) -> bool {
     name != CLUSTER_CA && !name.ends_with("(cluster.ca)")

@@ -77,7 +77,8 @@ pub fn listed(one: &ListedProblem) -> Option<SiteItem> {
     // The members see the state of the link themselves.
     let is_of_link = one.subject == "peers"
         && (one.level < ProblemLevel::Error || one.part.starts_with("seed "));
-    let item = SiteItem { since_wall_ms: one.since_wall_ms, ..problem(&one.part, &one.cause) };
+    let (subject, since_wall_ms) = (Some(one.subject.clone()), one.since_wall_ms);
+    let item = SiteItem { subject, since_wall_ms, ..problem(&one.part, &one.cause) };
     match one.level {
         _ if is_of_link => None,
         // A busy minute is shown as the cause, and is no failure. Other notices count things, and each count would cost a report.
@@ -133,14 +134,23 @@ pub fn judge(
     }
 }
 
-/// The cause, if the report makes its site `failing`.
-pub fn failure(report: &SiteReport) -> Option<String> {
-    failing_item(report).map(|item| cause(item, item.error.as_deref().unwrap_or_default()))
+/// The items that make a site `failing`.
+pub fn failing(items: &[SiteItem]) -> impl Iterator<Item = &SiteItem> + Clone {
+    // A running rule keeps its last error, even if a single bad message has caused the error long ago.
+    items.iter().filter(|item| item.state != "running" && item.error.is_some())
 }
 
-pub fn failing_item(report: &SiteReport) -> Option<&SiteItem> {
-    // A running rule keeps its last error, even if a single bad message has caused the error long ago.
-    report.items.iter().find(|item| item.state != "running" && item.error.is_some())
+/// The part of each of those items, and a line with the part and the cause.
+pub fn failures(items: &[SiteItem]) -> Vec<(String, String)> {
+    let line = |item: &SiteItem| cause(item, item.error.as_deref().unwrap_or_default());
+    failing(items).map(|item| (format!("{} {}", item.kind, item.name), line(item))).collect()
+}
+
+fn failure(report: &SiteReport) -> Option<String> {
+    let mut lines: Vec<_> = failures(&report.items).into_iter().map(|(_, line)| line).collect();
+    let rest = lines.split_off(lines.len().min(CAUSES_QUOTED)).len();
+    lines.extend((rest > 0).then(|| format!("and {rest} more")));
+    (!lines.is_empty()).then(|| lines.join("; "))
 }
 
 fn cause(item: &SiteItem, why: &str) -> String {
@@ -175,6 +185,7 @@ fn clean(report: &mut SiteReport) {
             cut(word, WORD_BYTES);
         }
         item.error.iter_mut().for_each(|error| cut(error, ERROR_BYTES));
+        item.subject.iter_mut().for_each(|subject| cut(subject, WORD_BYTES));
         item.wanted = None;
     }
 }

@@ -71,6 +71,16 @@ impl Engine {
         self.rules.values().filter_map(failing).collect()
     }
 
+    /// The rules that have failed on most of their last messages, each with the numbers of failures and messages, and its last error.
+    pub fn mostly_failed(&self, now_ms: u64) -> Vec<(String, (u32, u32), String)> {
+        let failed = |rule: &Rule| {
+            let counts =
+                rule.outcomes.mostly_refused().filter(|_| !rule.outcomes.has_given_up(now_ms))?;
+            Some((rule.name().to_owned(), counts, rule.last_error.clone()?))
+        };
+        self.rules.values().filter_map(failed).collect()
+    }
+
     /// Whether a rule runs once in the cluster, and is between two runners.
     pub fn is_choosing(&self, name: &str) -> bool {
         self.rule(name).is_some_and(|rule| matches!(self.condition(rule), Condition::Choosing(_)))

@@ -87,6 +87,7 @@ impl Subscribing<'_> {
             let new = moved_filter(&filter, from.as_ref(), to);
             let new = TopicFilter::new(new).ok().filter(|new| new.as_str().len() <= NAME_BYTES_MAX);
             if new.is_none() {
+                self.notes().count_lost_subscription(session, &filter, false);
                 self.notes().note_revoked(
                     session,
                     &filter,

@@ -91,6 +91,9 @@ impl Subscribing<'_> {
             self.events,
         );
         self.notes().note_revoked(session, filter, detail);
+        if self.gate.lacks_rule(&identity, Action::Subscribe, TopicFilter::pattern_of(filter)) {
+            self.notes().count_lost_subscription(session, filter, true);
+        }
     }
 
     /// Moves stored sessions to their mount points. Their subscriptions were checked as they were read.

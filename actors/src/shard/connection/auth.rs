@@ -235,7 +235,7 @@ impl Shard {
                 };
                 let incident =
                     self.sessions.incident(conn, kind, name(reason), text, &self.connections);
-                self.notes().count_refused_login(&incident.client_id, reason);
+                self.refusing().count_refused_login(&incident.client_id, reason);
                 self.diagnostics.report(incident, &self.clocks, &mut self.events, self.now);
                 self.refuse(conn, reason);
             }

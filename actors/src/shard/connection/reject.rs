@@ -95,7 +95,7 @@ impl Shard {
             &mut self.events,
             self.now,
         );
-        self.notes().count_refused_login(&connect.client_id, cause.explained().0);
+        self.refusing().count_refused_login(&connect.client_id, cause.explained().0);
         self.raising().raise_rejected(conn, connect, cause.explained().0);
         self.refuse(conn, cause.explained().0);
     }

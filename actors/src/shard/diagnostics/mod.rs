@@ -16,6 +16,7 @@ pub(crate) mod protocol_log;
 mod queries;
 pub(crate) mod queues;
 pub(crate) mod refusals;
+mod refused_senders;
 pub(crate) mod retained;
 pub(crate) mod single_copies;
 pub(crate) mod spans;
@@ -47,6 +48,7 @@ pub(crate) struct Diagnostics {
     sys: Sys,
     refusals: Refusals,
     effects: effects::EffectWatch,
+    refused_senders: refused_senders::RefusedSenders,
     ended_logins: logins::EndedLogins,
     incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
     traces: Traces,
@@ -64,6 +66,7 @@ impl Diagnostics {
             sys: Sys::new(now_ms, sys_interval_ms),
             refusals: Refusals::default(),
             effects: effects::EffectWatch::default(),
+            refused_senders: refused_senders::RefusedSenders::default(),
             ended_logins: logins::EndedLogins::default(),
             incident_lines: BTreeMap::new(),
             traces: Traces::default(),

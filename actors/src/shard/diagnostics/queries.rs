@@ -131,6 +131,7 @@ impl Shard {
     /// A listener has refused a connection before its first MQTT byte.
     pub fn listener_refused(&mut self, incident: Incident, now: Now) {
         self.set_now(now);
+        self.notes().count_refused_connection(&incident);
         self.diagnostics.report(incident, &self.clocks, &mut self.events, self.now);
     }
 

@@ -369,7 +369,7 @@ impl Refusing<'_> {
         reason: ReasonCode,
     ) {
         self.span_refused(Some(session), publish, reason);
-        self.notes().count_refused_publish(session);
+        self.count_refused_publish(session, publish, reason);
         let topic = &*publish.topic;
         let subject = (self.sessions.client_id_of(session), topic);
         let detail = self.refusal_detail(session, Action::Publish, topic, reason);
@@ -384,6 +384,7 @@ impl Refusing<'_> {
         reason: ReasonCode,
     ) {
         self.ledger.refused_subscriptions += 1;
+        self.count_refused_subscription(session, filter, reason);
         let subject = (self.sessions.client_id_of(session), filter);
         let pattern = TopicFilter::pattern_of(filter);
         // A shared subscription needs the right to receive its whole filter.

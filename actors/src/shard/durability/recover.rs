@@ -84,6 +84,7 @@ impl Shard {
                 );
             }
         })?;
+        self.diagnostics.recover_refused_senders(&self.journal, self.now)?;
         self.peers.recover_peer_names(&self.journal)?;
         self.peers.recover_nodes(&self.journal, self.now)?;
         self.peers.reset_cursors_if_renamed(

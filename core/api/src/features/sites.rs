@@ -151,6 +151,9 @@ answers! {
         /// The revision that is addressed to the site, while the item is `pending`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub wanted: Option<String>,
+        /// The subject of a problem, as in the site's own list.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub subject: Option<String>,
         /// The start of a problem, by the site's clock.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub since_wall_ms: Option<u64>,

@@ -1,5 +1,7 @@
 //! Three members and the leaf `mill`, which has no devices. The tests count the events of all members together, as a webhook does.
 
+use outpost_health::Failure;
+
 use crate::node::{NONE, Node, STEP_MS, limit};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -12,14 +14,18 @@ struct Cloud {
     is_up: [bool; 3],
     hub: usize,
     /// The two rows of the registry.
-    failure: Option<&'static str>,
+    failure: &'static [&'static str],
     notice: Option<Vec<u8>>,
+}
+
+pub fn failures(parts: &[&str]) -> Vec<Failure> {
+    parts.iter().map(|part| ((*part).to_owned(), format!("{part}: fails"))).collect()
 }
 
 impl Cloud {
     fn new() -> Self {
         let members = NAMES.map(Node::new);
-        let mut cloud = Self { members, is_up: [false; 3], hub: 0, failure: None, notice: None };
+        let mut cloud = Self { members, is_up: [false; 3], hub: 0, failure: &[], notice: None };
         (0..3).for_each(|member| cloud.start(member));
         cloud.link(true);
         assert_eq!(cloud.events_in(60), NONE);
@@ -64,11 +70,7 @@ impl Cloud {
         for _ in 0..seconds * 1_000 / STEP_MS {
             for member in self.running() {
                 let node = &mut self.members[member];
-                node.health.handle_leaf(
-                    "mill",
-                    self.failure.map(str::to_owned),
-                    self.notice.as_deref(),
-                );
+                node.health.handle_leaf("mill", failures(self.failure), self.notice.as_deref());
                 node.step();
                 node.alarms.retain(|alarm| alarm.is_of_leaf && alarm.attempt == 0);
                 events.extend(node.events());
@@ -112,18 +114,18 @@ fn short_gaps_are_counted_and_a_long_one_raises_one_alarm() {
 #[test]
 fn a_failing_site_on_a_bad_line_raises_one_alarm_and_a_second_one_when_it_dies() {
     let mut cloud = Cloud::new();
-    cloud.failure = Some("store: the disk is full");
+    cloud.failure = &["store"];
     assert_eq!(cloud.events_in(280), NONE);
-    cloud.failure = None;
+    cloud.failure = &[];
     assert_eq!(cloud.events_in(400), NONE);
-    cloud.failure = Some("store: the disk is full");
+    cloud.failure = &["store"];
     assert_eq!(cloud.flap(), [FAILING]);
-    assert_eq!(cloud.members[2].text("mill"), "Reports a problem: store: the disk is full");
+    assert_eq!(cloud.members[2].text("mill"), "Reports a problem: store: fails");
     cloud.link(false);
     assert_eq!(cloud.events_in(400), [LOST]);
     cloud.link(true);
     assert_eq!(cloud.events_in(15), NONE, "the report is from before the repair");
-    cloud.failure = None;
+    cloud.failure = &[];
     assert_eq!(cloud.events_in(400), [OK]);
 }
 
@@ -189,4 +191,28 @@ fn a_site_has_a_limit_of_its_own_and_its_removal_ends_the_alarm_once() {
     }
     assert_eq!(cloud.events_in(100), [OK]);
     assert!(cloud.members.iter().all(|member| member.health.named("mill").is_none()));
+}
+
+#[test]
+fn a_further_problem_raises_one_event_also_after_a_change_of_hub_and_a_short_calm_ends_nothing() {
+    let mut cloud = Cloud::new();
+    cloud.failure = &["sink"];
+    assert_eq!(cloud.events_in(1_000), [FAILING]);
+    cloud.failure = &[];
+    assert_eq!(cloud.events_in(50), NONE, "the gateway has restarted, and looks well");
+    cloud.failure = &["sink", "logins"];
+    assert_eq!(cloud.events_in(299), NONE);
+    assert_eq!(cloud.events_in(1_000), [FAILING]);
+    cloud.set_up(0, false);
+    cloud.move_to(2);
+    cloud.link(true);
+    assert_eq!(cloud.events_in(1_000), NONE);
+    cloud.failure = &["sink", "logins", "store"];
+    assert_eq!(cloud.events_in(1_000), [FAILING]);
+    assert!(cloud.members[2].text("mill").starts_with("Reports a problem: store: fails; "));
+    cloud.start(0);
+    cloud.failure = &["sink"];
+    assert_eq!(cloud.events_in(1_000), NONE);
+    cloud.failure = &[];
+    assert_eq!(cloud.events_in(1_000), [OK]);
 }

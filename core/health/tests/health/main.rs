@@ -6,6 +6,7 @@ mod habits;
 mod hostile;
 mod leaf_alarms;
 mod leaves;
+mod member_alarms;
 mod node;
 mod nodes;
 mod restarts;

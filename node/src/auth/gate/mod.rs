@@ -326,6 +326,11 @@ impl Gate for NodeGate {
         policy.decide(self.authority(&policy, who), action, topic).allows()
     }
 
+    fn lacks_rule(&self, who: &Identity, action: Action, topic: &str) -> bool {
+        let policy = self.policy.read();
+        policy.decide(self.authority(&policy, who), action, topic).lacks_rule()
+    }
+
     fn allows_device(&self, who: &Identity, roles: &Roles, action: Action, topic: &str) -> bool {
         let authority = rules::Authority::Rules(rules::subject(who, Arc::clone(roles)));
         self.policy.read().decide(authority, action, topic).allows()

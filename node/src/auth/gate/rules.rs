@@ -190,6 +190,14 @@ impl Verdict<'_> {
             Self::OfValue(_) => false,
         }
     }
+
+    pub(super) fn lacks_rule(&self) -> bool {
+        match self {
+            Self::Rule(_, decision) => !decision.allow && decision.rule.is_none(),
+            Self::Dynsec(decision) => decision.lacks_rule(),
+            Self::Fixed(..) | Self::OfValue(_) => false,
+        }
+    }
 }
 
 impl fmt::Display for Verdict<'_> {

@@ -13,7 +13,7 @@ section! {
     pub struct Fleet {
         /// Seconds after which a steady device with a broken connection is lost. Lower: a reboot raises an alarm.
         pub lost_after_s: u32 = LOST_AFTER_S, if Range(1, 604_800);
-        /// Seconds for which a leaf is away or failing before its alarm. Lower: a gap of a mobile line raises an alarm. Left out: 300, or
+        /// Seconds for which a leaf is away, or any node has a problem, before its alarm. Lower: a gap of a mobile line raises an alarm. Left out: 300, or
         /// `fleet.lost_after_s` if that is below 60 or above 300.
         pub site_alarm_after_s: Option<u32> = None, if Range(1, 604_800);
         /// A device that has once held a connection for so many seconds is steady. Lower: devices that sleep without a

@@ -69,7 +69,11 @@ impl Supervisor {
             // A site that has never reported is not set up yet.
             let Some(row) = self.registry.get(&report::key(&name)) else { continue };
             let notice = self.registry.get(&format!("{ALARM_ROWS}{name}"));
-            health.handle_leaf(&name, report::failure(&report::decode(&row)), notice.as_deref());
+            health.handle_leaf(
+                &name,
+                report::failures(&report::decode(&row).items),
+                notice.as_deref(),
+            );
         }
     }
 

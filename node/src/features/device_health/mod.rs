@@ -49,6 +49,7 @@ use outpost_health::{Health, State};
 use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_model::{Meter, NodeId, Observe, TopicTable};
 use outpost_problems::{ListedProblem, fleet};
+use outpost_sites::report;
 use outpost_store::disk::DiskStore;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
@@ -224,6 +225,16 @@ impl Feature for DeviceHealthFeature {
             };
             fleet::devices(&worst, |name| self.supervisor.leaves.get(name).is_some())
         })
+    }
+
+    fn handle_problems(&self, all: &[ListedProblem]) {
+        // The hub raises the alarm of a leaf, by the leaf's report.
+        let own = all.iter().filter(|_| !self.supervisor.leaves.is_leaf());
+        let failures = report::failures(&own.filter_map(report::listed).collect::<Vec<_>>());
+        let cannot_store = all.iter().any(outpost_problems::parts::stops_writes);
+        if self.supervisor.health().handle_own_failures(failures, cannot_store) {
+            self.supervisor.things.wake();
+        }
     }
 
     fn link_part(&self) -> Option<Arc<dyn LinkPart>> {

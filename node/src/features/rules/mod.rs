@@ -143,8 +143,15 @@ impl Feature for RuleFeature {
 
     fn problems(&self) -> BoxFuture<'_, Vec<ListedProblem>> {
         Box::pin(async {
-            let rules = self.briefly(|running| running.engine.status(None, &[])).await;
-            outpost_problems::features::rules(&rules)
+            let now_ms = crate::system::clock::now().mono_ms;
+            let (rules, failed) = self
+                .briefly(move |it| (it.engine.status(None, &[]), it.engine.mostly_failed(now_ms)))
+                .await;
+            [
+                outpost_problems::features::rules(&rules),
+                outpost_problems::features::failed_rules(failed),
+            ]
+            .concat()
         })
     }
 

@@ -73,7 +73,11 @@ impl Sites {
         let figures = self.figures(&leaves).await;
         let of_leaf = |leaf: &&Leaf| {
             let (summary, report) = self.describe(leaf, figures.get(&leaf.id().0));
-            let found = fleet::site(&summary, &report, report::failing_item(&report))?;
+            let found = fleet::site(
+                &summary,
+                &report,
+                &report::failing(&report.items).collect::<Vec<_>>(),
+            )?;
             Some((report::sort_key(&summary), found))
         };
         let sorted: BTreeMap<_, _> = leaves.iter().filter_map(of_leaf).collect();

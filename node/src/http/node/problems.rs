@@ -91,7 +91,9 @@ impl NodeBackend {
         };
         let changes = self.listing.list.lock().update(facts, now);
         changes.iter().for_each(log);
-        self.listing.last()
+        let all = self.listing.last();
+        self.features.iter().for_each(|feature| feature.handle_problems(&all));
+        all
     }
 
     fn unasked_drops(&self) -> Vec<(&'static str, Level)> {
@@ -113,7 +115,7 @@ async fn answer_of<T>(part: &str, asked: impl Future<Output = T>) -> Result<T, B
 }
 
 fn of_effects(
-    Effects { standing, refused, locked_out, lost_stores }: &Effects,
+    Effects { standing, refused, lost_stores }: &Effects,
     now: Now,
 ) -> Vec<ListedProblem> {
     fn party(name: &str, is_node: bool) -> Party<'_> {
@@ -121,15 +123,9 @@ fn of_effects(
     }
     let standing =
         standing.iter().map(|it| (party(&it.receiver, it.is_node), it.messages, it.for_ms));
-    let refused = refused.iter().map(|it| (party(&it.sender, it.is_node), it.refused, it.last));
     let lost = lost_stores.iter().map(|it| (&*it.node, it.is_backup));
-    [
-        effects::standing(standing, now),
-        effects::refused(refused),
-        effects::locked_out(locked_out),
-        effects::lost_stores(lost),
-    ]
-    .concat()
+    [effects::standing(standing, now), effects::refused(refused), effects::lost_stores(lost)]
+        .concat()
 }
 
 fn name_of(ShadowKey { thing, name }: ShadowKey) -> String {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outpost_actors::shard::{FeedEntry, FeedSpec};
+use outpost_flow::outcomes::Outcomes;
 use outpost_model::NodeId;
 use outpost_rule_sql::State;
 use outpost_wasm::Catalog;
@@ -51,6 +52,8 @@ pub(crate) struct Rule {
     pub obstacle: Option<String>,
     pub aside: Aside,
     pub counts: Counts,
+    /// Of the messages that the rule has not filtered out.
+    pub outcomes: Outcomes,
     pub trace: Trace,
     pub last_miss: Option<FeedEntry>,
     pub last_error: Option<String>,
@@ -94,6 +97,7 @@ impl Rule {
             obstacle: None,
             aside,
             counts: Counts::default(),
+            outcomes: Outcomes::default(),
             trace: Trace::default(),
             last_miss: None,
             last_error: None,
@@ -120,7 +124,7 @@ impl Rule {
         }
         (self.version, self.enabled) = (history.version(), history.enabled);
         self.program = history.definition().and_then(Program::compile).map(Arc::new);
-        (self.strikes, self.congestion, self.obstacle) = Default::default();
+        (self.strikes, self.congestion, self.obstacle, self.outcomes) = Default::default();
         self.stop_timers();
         let is_once = self.enabled && self.program.as_ref().is_ok_and(|one| one.definition().once);
         match &mut self.placement {

@@ -276,6 +276,9 @@ impl Turn<'_, '_> {
         self.rule.trace.record(event, &judgement, self.rule.version);
         if let Some(cause) = judgement.error() {
             self.rule.report(cause, self.round.now.mono_ms);
+            self.rule.outcomes.refuse(self.round.now.mono_ms);
+        } else if !matches!(judgement.verdict, Ok(Verdict::Filtered | Verdict::NotJson)) {
+            self.rule.outcomes.accept();
         }
         self.count_strike(event, &judgement);
         if judgement.outputs.is_empty() {

@@ -40,6 +40,7 @@ impl Subscribing<'_> {
             return true;
         }
         if slot.subscriptions.len() >= self.config.subscriptions_max {
+            self.notes().count_lost_subscription(session, filter, false);
             self.notes().note_revoked(
                 session,
                 filter,

@@ -1,0 +1,85 @@
+//! Members with problems of their own. The tests count the events of all members together, as a webhook does.
+
+use crate::leaf_alarms::failures;
+use crate::node::{NONE, Node, STEP_MS};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// The first member has the problems. Its store fails if one of them is `store`.
+struct Cluster {
+    members: Vec<Node>,
+    texts: Vec<String>,
+}
+
+impl Cluster {
+    fn of(count: usize) -> Self {
+        let mut members: Vec<Node> = NAMES[..count].iter().copied().map(Node::new).collect();
+        for member in &mut members {
+            member.health.set_overview(true);
+            member.health.set_standbys(NAMES[..count].iter().copied().map(str::to_owned).collect());
+            for other in NAMES[..count].iter().filter(|other| **other != member.name) {
+                member.health.handle_link(other, true);
+            }
+        }
+        Self { members, texts: Vec::new() }
+    }
+
+    /// Each event with the member that has raised it, such as `b: a ok`.
+    fn events_in(&mut self, seconds: u64, parts: &[&str]) -> Vec<String> {
+        let (mut events, count) = (Vec::new(), self.members.len());
+        for _ in 0..seconds * 1_000 / STEP_MS {
+            self.members[0].health.handle_own_failures(failures(parts), parts.contains(&"store"));
+            for (member, name) in NAMES[..count].iter().enumerate() {
+                let node = &mut self.members[member];
+                node.step();
+                node.alarms.retain(|alarm| alarm.attempt == 0);
+                self.texts.extend(node.alarms.iter().map(|alarm| alarm.text.clone()));
+                events.extend(node.events().iter().map(|it| format!("{name}: {it}")));
+                for (other, other_name) in NAMES[..count].iter().enumerate() {
+                    while let Some(frame) = self.members[member].health.poll_frame(other_name) {
+                        self.members[other].health.handle_frame(name, &frame).unwrap();
+                    }
+                }
+            }
+        }
+        events
+    }
+}
+
+#[test]
+fn a_lasting_problem_raises_one_alarm_and_a_short_one_raises_none() {
+    for count in [1, 3] {
+        let mut cluster = Cluster::of(count);
+        assert_eq!(cluster.events_in(299, &["sink"]), NONE);
+        assert_eq!(cluster.events_in(10, &[]), NONE);
+        assert_eq!(cluster.events_in(299, &["sink"]), NONE);
+        assert_eq!(cluster.events_in(1_000, &["sink"]), ["a: a degraded failing"]);
+        assert_eq!(cluster.texts, ["Reports a problem: sink: fails"]);
+        assert_eq!(cluster.events_in(59, &[]), NONE);
+        assert_eq!(cluster.events_in(1_000, &[]), ["a: a ok"]);
+    }
+}
+
+#[test]
+fn a_restart_neither_ends_nor_repeats_the_alarm_and_a_further_problem_has_its_event() {
+    let mut cluster = Cluster::of(1);
+    assert_eq!(cluster.events_in(400, &["sink"]), ["a: a degraded failing"]);
+    cluster.members[0].crash(30);
+    assert_eq!(cluster.events_in(45, &[]), NONE, "the node has not found the problem again");
+    assert_eq!(cluster.events_in(1_000, &["sink"]), NONE);
+    assert_eq!(cluster.events_in(299, &["sink", "bridge"]), NONE);
+    assert_eq!(cluster.events_in(1_000, &["sink", "bridge"]), ["a: a degraded failing"]);
+    assert_eq!(cluster.texts[1], "Reports a problem: bridge: fails; sink: fails");
+    assert_eq!(cluster.events_in(1_000, &["bridge"]), NONE);
+    assert_eq!(cluster.events_in(100, &[]), ["a: a ok"]);
+}
+
+#[test]
+fn one_other_member_raises_and_ends_the_alarm_of_a_member_that_cannot_store() {
+    let mut cluster = Cluster::of(3);
+    assert_eq!(cluster.events_in(1_000, &["store"]), ["b: a degraded failing"]);
+    assert_eq!(cluster.texts, ["Reports a problem: store: fails"]);
+    assert_eq!(cluster.events_in(1_000, &["messages"]), NONE);
+    assert_eq!(cluster.events_in(1_000, &[]), ["b: a ok"]);
+    assert_eq!(cluster.events_in(1_000, &["sink"]), ["a: a degraded failing"]);
+}
