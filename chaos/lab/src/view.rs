@@ -1,5 +1,6 @@
 //! What clients and observers know of a run: its clock, the addresses of its nodes, and the faults so far.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,6 +45,8 @@ pub struct View {
     pub nodes: Arc<[Address]>,
     /// Grows while the run goes on.
     pub timeline: Arc<Mutex<Timeline>>,
+    /// The parts in the last list of problems that each node has given to the judge.
+    pub listed: Arc<Mutex<BTreeMap<NodeIndex, Vec<String>>>>,
     /// The configuration that each node has from `--config` and from the script.
     pub user_config: Arc<toml::Table>,
 }

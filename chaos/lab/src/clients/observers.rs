@@ -107,6 +107,7 @@ pub async fn note_status(book: &Book, view: &View, node: NodeIndex) {
     };
     let entries = list["problems"].as_array().into_iter().flatten();
     let mut problems: Vec<_> = entries.filter(|it| it["level"] != "notice").map(problem).collect();
+    view.listed.lock().insert(node, problems.iter().map(|it| it.part.clone()).collect());
     if book.is_planted(Plant::MuteStatus) {
         book.fire(Plant::MuteStatus);
         problems.clear();

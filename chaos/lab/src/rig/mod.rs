@@ -126,6 +126,7 @@ impl Rig {
             scenario: Arc::new(scenario),
             nodes: nodes.iter().map(|node| node.site.address.clone()).collect(),
             timeline: Arc::default(),
+            listed: Arc::default(),
             user_config: Arc::new(user_config),
         };
         Ok(Self { view, nodes, cable, holding: Cell::new(0), _ports: claim })

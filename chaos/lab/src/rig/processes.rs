@@ -141,13 +141,19 @@ impl Rig {
         Some(format!("process {pid} ended with {}", how(status)))
     }
 
-    /// Another member refuses this until it has noticed the loss. A node that is down only briefly is thus not forgotten.
+    /// Like an operator, the lab forgets a member only after `outpost status` has shown that member. Otherwise the problem could begin
+    /// and end between two looks. A node that is down only briefly is thus not forgotten.
     fn forget(&self, lost: NodeIndex) -> Look<'_> {
         let is_member = |it: &NodeIndex| self.view.scenario.nodes[*it].role == Role::Member;
         let other =
             (0..self.nodes.len()).filter(is_member).find(|it| self.nodes[*it].should_run.get());
         let Some(other) = other else { return known(false) };
-        let path = format!("/api/v1/cluster/member?node={}", self.nodes[lost].site.name);
+        let name = &self.nodes[lost].site.name;
+        // A node of an earlier release has no list of problems.
+        if self.view.listed.lock().get(&other).is_some_and(|parts| !parts.contains(name)) {
+            return known(false);
+        }
+        let path = format!("/api/v1/cluster/member?node={name}");
         Box::pin(async move {
             matches!(self.view.ask(other, "DELETE", &path, None).await, Ok((200, _)))
         })
