@@ -1,14 +1,16 @@
 //! A node leaves the cluster, and its disk is not needed any more.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use outpost_actors::shard::{Drain, DrainPhase, FeedSpec, INHERITED_AT_ONCE_MAX, Leave, Wait};
+use outpost_membership::{Lane, PeerFrame};
 use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::packet::{Connect, Publish, ReasonCode};
 
 use crate::rng::Rng;
 use crate::takeover::{cluster, has_session, numbers, rest, resume, send};
-use crate::world::{World, fleeting, publish, v5, will};
+use crate::world::{World, fleeting, node_id, publish, v5, will};
 
 /// The first node of each world, which leaves.
 const LEAVER: NodeId = NodeId(1);
@@ -31,6 +33,30 @@ fn sleeping_sessions_move_with_their_queues_and_all_nodes_forget_the_node() {
         let (client, present) = resume(&mut world, 1 + index % 2, name);
         assert_eq!((present, world.drain(client)), (true, numbers(1, 3)), "{name}");
     }
+}
+
+#[test]
+fn a_client_that_connects_at_the_heir_while_a_member_forgets_the_node_is_not_awaited() {
+    let mut world = with_sleeper(3);
+    leave(&mut world, 0, Leave { heirs: vec![node_id(1)], ..Leave::default() });
+    assert_eq!(run(&mut world, 3), DrainPhase::Left);
+    world.unlink(0, 1);
+    world.hold_lane(1, 2, Lane::Sync);
+    let (client, _) = resume(&mut world, 1, "c");
+    // The CONNECT changes two entries, and only the first of them reaches the other member before the node is gone there.
+    let is_first = Cell::new(true);
+    world.release_some(|frame| {
+        let PeerFrame::State { entry, .. } = frame else { return false };
+        let is_of_move = entry.key.starts_with("arrival/") || entry.key.starts_with("session/");
+        is_first.replace(is_first.get() && !is_of_move)
+    });
+    assert!(!is_first.get(), "the CONNECT has changed the directory");
+    world.unlink(0, 2);
+    world.release_events();
+    rest(&mut world);
+    fill(&mut world, 2, (4, 5));
+    assert_eq!(world.drain(client), numbers(1, 5));
+    assert_eq!(world.shard(2).stats().custody.held_awaited, 0, "a leave would wait for a day");
 }
 
 #[test]

@@ -80,10 +80,17 @@ impl Directory<'_> {
         {
             return false;
         }
-        self.remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
+        // A peer gets the two entries one after the other. The record of the last arrival could make a new move seem finished, and
+        // the last claim without that record would make its move seem open. So the record goes first only if a new move begins.
+        if claim.discards || !claim.from.is_empty() {
+            self.remove_arrival(client_id);
+        }
         let user = identity.user.as_deref().map(ToOwned::to_owned);
         let connected_ms = Some(self.now.wall_ms);
-        self.write_session_claim(client_id, &SessionClaim { user, connected_ms, ..claim })
+        let is_claimed =
+            self.write_session_claim(client_id, &SessionClaim { user, connected_ms, ..claim });
+        self.remove_arrival(client_id);
+        is_claimed
     }
 
     /// The linked nodes that may have parts of a session which this node has just claimed.
