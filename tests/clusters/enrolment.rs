@@ -157,6 +157,27 @@ async fn a_spare_gateway_has_the_ca_and_the_host_that_the_devices_know() {
     fleet.hub.stop().await;
 }
 
+#[e2e]
+async fn a_gateway_that_is_another_leaf_says_how_it_becomes_the_spare() {
+    let fleet = Fleet::start().await;
+    let folder = fleet.path("gateway");
+    let paste = async |command: &str| {
+        let line = api::run(fleet.hub.http(), command).await.stdout.replacen("outpost ", "", 1);
+        fs::create_dir_all(&folder).expect("a folder");
+        outpost_in(&folder, format!("{} --dir . --no-start", line.trim()).as_str()).await
+    };
+    assert_eq!(paste("leaf add shop-1").await.code, Some(0));
+    let refused = paste("leaf add site-7").await;
+    assert_eq!(refused.code, Some(1), "{refused:?}");
+    for part in ["is the leaf shop-1, and the line is for site-7", "`outpost leaf rm shop-1`"] {
+        assert!(refused.stderr.contains(part), "{refused:?}");
+    }
+    fs::rename(&folder, fleet.path("moved-away")).expect("moved");
+    let spare = paste("leaf line site-7").await;
+    assert_eq!(spare.code, Some(0), "{spare:?}");
+    fleet.hub.stop().await;
+}
+
 /// Runs the line twice, as two boots do. Returns the name of the site, its node, and a client with the role `site`.
 async fn boot(gateway: &Path, line: &str) -> (String, Running, Client) {
     let mqtt = free_port();
