@@ -157,7 +157,9 @@ async fn a_push_that_locks_a_device_out_is_named_with_the_command_that_takes_it_
     let command = problem["remedy"].as_str().and_then(|remedy| remedy.split('`').nth(1));
     assert_eq!(problem["part"], "site site-1");
     let shown = http::get(hub, "/api/v1/sites/site-1").await.1;
-    let push = shown["report"]["items"][0]["revision"].as_str().expect("the id of the push");
+    let mut items = shown["report"]["items"].as_array().expect("the site's items").iter();
+    let settings = items.find(|item| item["kind"] == "settings").expect("the push");
+    let push = settings["revision"].as_str().expect("the id of the push");
     assert_eq!(command, Some(&*format!("outpost config push --undo {push}")), "{problem}");
     ok(&folder, hub, command.expect("checked above")).await;
     until("the device logs in again", logs_in).await;
