@@ -6,7 +6,7 @@ use outpost_mqtt::packet::Connect;
 use crate::handover::stop;
 use crate::lost_nodes::{publish_at, read, subscriber};
 use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
-use crate::world::{World, v4, v5};
+use crate::world::{Way, World, v4, v5};
 
 #[test]
 fn a_clean_start_behind_a_cut_gets_only_later_messages_of_its_new_filters() {
@@ -90,6 +90,35 @@ fn a_clean_start_ends_a_queue_that_has_just_left_its_node() {
     let client = world.connect_to(0, Connect { clean_start: true, ..v5("c") });
     world.subscribe(client, "new", 2);
     world.release_events();
+    publish_at(&mut world, 1, "new", (1, 1));
+    assert_eq!(read(&mut world, client), ["1"]);
+}
+
+#[test]
+fn a_clean_start_holds_against_a_connect_that_was_waiting_for_the_session() {
+    let (mut world, client) = cluster_with_client(3, "t", 2);
+    world.cut(client);
+    publish_at(&mut world, 0, "t", (91, 91));
+    let pass_all = |world: &mut World, may_pass: fn(Way) -> bool| {
+        world.sync();
+        while let Some(way) = world.next_way(may_pass) {
+            world.pass_way(way, |_| {});
+            world.sync();
+        }
+    };
+    world.hold_all_frames();
+    let given_up = world.start_connect(1, v5("c"));
+    pass_all(&mut world, |way| way != (0, 1, Lane::Events));
+    world.skip(100);
+    let client = world.start_connect(2, Connect { clean_start: true, ..v5("c") });
+    world.skip(100);
+    pass_all(&mut world, |(from, ..)| from != 2);
+    assert!(world.connack(given_up).is_some(), "the wait ends before the clean start is known");
+    world.release_all_frames();
+    rest(&mut world);
+    assert_eq!([given_up, client].map(|client| world.is_open(client)), [false, true]);
+    assert!(world.connack(client).is_some_and(|connack| !connack.session_present));
+    world.subscribe(client, "new", 2);
     publish_at(&mut world, 1, "new", (1, 1));
     assert_eq!(read(&mut world, client), ["1"]);
 }

@@ -20,16 +20,13 @@ use crate::shard::Claims;
 const LATE_MS: u64 = 2_000;
 
 impl Claims<'_> {
-    /// A CONNECT that has waited for a node in vain counts from the start of that wait, because its client may have connected elsewhere
-    /// since. Returns the age of such a CONNECT.
+    /// A CONNECT that has waited for its session counts from the start of that wait, because its client may have connected elsewhere
+    /// since. Returns the age of the CONNECT.
     pub(crate) fn date_connect_back(&mut self, session: u32) -> Option<u64> {
         let slot = &self.sessions[session];
         let (_, claim) = self.cluster_state.session_claim(&slot.client_id, self.config)?;
-        let is_silent =
-            |node: &NodeId| self.cluster_state.awaits_queue(&slot.client_id, *node, self.config);
-        let conn = slot.conn.filter(|_| claim.from.iter().any(is_silent))?;
         let began_ms =
-            self.connections.get(conn)?.opened_wall_ms(self.now).max(claim.connected_ms?);
+            self.connections.get(slot.conn?)?.opened_wall_ms(self.now).max(claim.connected_ms?);
         let age_ms = self.now.wall_ms.checked_sub(began_ms)?;
         self.takeover.last_connects.set(session, began_ms);
         Some(age_ms)
