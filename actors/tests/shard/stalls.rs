@@ -4,6 +4,7 @@ use outpost_actors::shard::{CONNECT_DOUBT_MS, CONNECT_STALL_MS_MAX, WAKE_WAIT_MS
 use outpost_membership::Lane;
 use outpost_mqtt::packet::{Connect, Packet, Unsubscribe, Will};
 
+use crate::handover::stop;
 use crate::lost_nodes::publish_at;
 use crate::presence::{BOTH, come_online, say, status, watch};
 use crate::retained::retained;
@@ -139,6 +140,29 @@ fn a_connect_from_the_last_second_of_a_stall_is_refused_and_one_from_its_end_is_
         rest(&mut world);
         assert_eq!([waiting, later.unwrap()].map(|it| world.is_open(it)), [is_taken, !is_taken]);
     }
+}
+
+#[test]
+fn a_clean_start_that_was_waiting_for_links_when_the_stall_began_ends_no_later_session() {
+    let mut world = cluster(2);
+    let clean = || Connect { clean_start: true, ..v5("c") };
+    stop(&mut world, 1);
+    let given_up = world.start_connect(1, clean());
+    world.pass(100);
+    assert!(world.connack(given_up).is_none(), "it waits");
+    let mut later = None;
+    world.stall(1, |world| {
+        world.pass(1_000);
+        later = Some(world.connect_to(0, clean()));
+        world.subscribe(later.unwrap(), "t", 2);
+        world.pass(3_000);
+    });
+    world.pass(1);
+    world.relink(1, &[0]);
+    rest(&mut world);
+    assert_eq!([given_up, later.unwrap()].map(|it| world.is_open(it)), [false, true]);
+    publish_at(&mut world, 1, "t", (1, 1));
+    assert_eq!(world.drain(later.unwrap()), ["1"]);
 }
 
 #[test]

@@ -73,9 +73,10 @@ impl Connections {
         }
     }
 
-    /// The shard has stood still. The CONNECT of a connection that was accepted before may have waited all that time.
-    pub(crate) fn doubt_unread(&mut self) {
-        let opening = self.slots.iter_mut().filter(|(_, it)| it.phase == Phase::Opening);
+    /// The shard has stood still. Each CONNECT without an answer may have waited all that time, whether it was read before or not.
+    pub(crate) fn doubt_unanswered(&mut self) {
+        let all = self.slots.iter_mut();
+        let opening = all.filter(|(_, it)| !matches!(it.phase, Phase::Open(_) | Phase::Closing));
         opening.for_each(|(_, connection)| connection.extras.add_doubt(Doubt::Stall));
     }
 

@@ -81,7 +81,7 @@ impl Shard {
         if !self.connections.note_wake(self.now.mono_ms, now.mono_ms, has_beat) || !has_beat {
             return;
         }
-        self.connections.doubt_unread();
+        self.connections.doubt_unanswered();
         let linked = self.peers.iter().filter(|(_, peer)| peer.shares_state());
         let peers: BTreeSet<NodeId> = linked.map(|(id, _)| id).collect();
         if let Some(waking) = &mut self.presence.waking {
