@@ -8,7 +8,7 @@ use outpost_api::clients::{
 };
 use outpost_node::system::clock::utc;
 
-use super::api::Api;
+use super::api::{Api, SiteApi};
 use super::failure::Failure;
 use super::output::{self, Paint};
 use super::prune::Prune;
@@ -64,7 +64,7 @@ struct Ls {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 /// Show one client: connection, counts, subscriptions, recent refusals and drops
@@ -110,10 +110,12 @@ impl Client {
 
 impl Ls {
     fn run(self) -> Result<(), Failure> {
-        let (mut found, mut next) = (Vec::new(), Some(0));
+        let (api, mut found, mut next) = (self.asked.api(), Vec::new(), Some(0));
+        // The answer of a site must fit its link.
+        let page_max = if api.site.is_some() { 200 } else { PAGE };
         while let Some(after) = next.filter(|_| found.len() < self.limit) {
-            let query = self.query(after, (self.limit - found.len()).min(PAGE));
-            let reply = self.api.fetch(ListClients::call().query(&query))?;
+            let query = self.query(after, (self.limit - found.len()).min(page_max));
+            let reply = api.fetch(ListClients::call().query(&query))?;
             let page = reply.read()?;
             found.extend(page.clients.into_iter().zip(reply.entries("clients").to_vec()));
             // A loop in the node's answers ends here.

@@ -6,7 +6,7 @@ use clap::Args;
 use outpost_api::Route;
 use outpost_api::node::{self, GetLedger};
 
-use super::api::Api;
+use super::api::SiteApi;
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -20,13 +20,13 @@ pub struct Ledger {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    api: Api,
+    asked: SiteApi,
 }
 
 impl Ledger {
     /// Also fails when the sums disagree.
     pub fn run(self) -> Result<(), Failure> {
-        let reply = self.api.fetch(GetLedger::call())?;
+        let reply = self.asked.api().fetch(GetLedger::call())?;
         let page = reply.read()?;
         if self.json {
             reply.print()?;

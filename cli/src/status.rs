@@ -38,8 +38,8 @@ pub struct Status {
 
 impl Status {
     pub fn run(self) -> Result<(), Failure> {
-        let node = Snapshot::fetch(&self.node.api())
-            .map_err(|why| why.and("see also `outpost doctor`"))?;
+        let api = self.node.api();
+        let node = Snapshot::fetch(&api).map_err(|why| why.and("see also `outpost doctor`"))?;
         let findings = node.findings();
         output::print(&if self.json {
             let Snapshot { stats, as_sent: [health, cluster], .. } = node;
@@ -49,7 +49,12 @@ impl Status {
             });
             format!("{all:#}\n")
         } else {
-            format!("{}\n{}", node.summary(), finding::table(&findings, Paint::for_stdout()))
+            let table = finding::table(&findings, Paint::for_stdout());
+            let site = api.site.filter(|_| !findings.is_empty());
+            let hint = site.map(|site| {
+                format!("These remedies are for the site: add `--site {site}` to each command that takes it, and run the others there.\n")
+            });
+            format!("{}\n{table}{}", node.summary(), hint.unwrap_or_default())
         })?;
         finding::outcome(&findings)
     }

@@ -213,8 +213,14 @@ pub trait Feature: Send + Sync + 'static {
         Box::pin(ready(Vec::new()))
     }
 
-    /// Takes the node's own list of problems, every few seconds. The call must not wait.
-    fn handle_problems(&self, _all: &[ListedProblem]) {}
+    /// Takes the node's own list of problems, every few seconds. `stop_alarms`: one of them keeps this node's alarms from their
+    /// receivers. The call must not wait.
+    fn handle_problems(&self, _all: &[ListedProblem], _stop_alarms: bool) {}
+
+    /// Whether a part from [`Feature::failing`] delivers the alarms of this node.
+    fn carries_alarms(&self, _part: &str) -> bool {
+        false
+    }
 
     /// Takes the optional work that the node sheds now, each second. The call must not wait.
     fn shed(&self, _steps: Steps) {}

@@ -245,6 +245,10 @@ async fn the_dead_letters_and_the_devices_of_a_site_are_handled_from_the_cloud()
     }
     let cause = async || reaches(api, "site-7", "failing").await["cause"].to_string();
     until("the hub shows the letter", async || cause().await.contains("dead letters: 1")).await;
+    assert!(ok(api, "status --site site-7").await.contains("add `--site site-7` to each command"));
+    assert!(ok(api, "client ls --site site-7").await.contains("radio"));
+    let ledger = async |line| ok(api, line).await;
+    assert_ne!(ledger("ledger --site site-7").await, ledger("ledger").await);
     assert!(ok(api, "sink dead out --site site-7").await.contains("bad"));
     assert_eq!(ok(api, "sink drop out --all --site site-7").await, "dead letters deleted: 1\n");
     reaches(api, "site-7", "ok").await;

@@ -9,6 +9,7 @@ use crate::clusters::sites::reaches;
 use crate::support::api::run;
 use crate::support::client::{Client, Options};
 use crate::support::leaves::{Fleet, Station, Stopped};
+use crate::support::port::free_port;
 use crate::support::{http, until};
 
 const ALARM: &str = "$events/device_alarm";
@@ -45,6 +46,7 @@ async fn a_site_without_devices_raises_one_alarm_while_it_is_away_and_one_while_
 
     let mut site = site.stop().await;
     assert_eq!(next(&mut on_call).await, "site-7 down lost");
+    assert!(run(fleet.hub.http(), "fleet").await.stdout.contains("Is unreachable"));
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     site.0.listen.mqtt.bind = taken.local_addr().expect("bound");
     let site = site.start().await;
@@ -66,6 +68,60 @@ async fn a_site_without_devices_raises_one_alarm_while_it_is_away_and_one_while_
         http::get(at.http(), "/api/v1/stats").await.1["fleet"]["events_total"].clone()
     };
     assert_eq!([events(&fleet.hub).await, events(&other).await], [3, 0]);
+}
+
+#[e2e]
+async fn a_member_whose_sink_of_alarms_fails_gets_its_alarm_from_another_member() {
+    let closed = free_port();
+    let sink = format!(
+        "[[sink]]\nname = 'chat'\nkind = 'webhook'\ntopics = ['{ALARM}']\nurl = 'http://{closed}/'"
+    );
+    let fleet = Fleet::start_with(|hub| {
+        impatient(hub);
+        add_sections(hub, &sink);
+    })
+    .await;
+    let (other, site) = (fleet.member("cloud-2").await, fleet.leaf("site-7").await);
+    let mut on_call = on_call(&other).await;
+    fleet.has_standby(&site, &other).await;
+    becomes(fleet.hub.http(), "site-7", "ok").await;
+    let _site = site.stop().await;
+    assert_eq!(next(&mut on_call).await, "site-7 down lost");
+    assert_eq!(next(&mut on_call).await, "cloud-1 degraded failing");
+    assert_eq!(other.figure("fleet", "events_total").await, 1, "only that member can post it");
+}
+
+#[e2e]
+async fn a_spare_without_its_devices_is_in_the_status_until_any_member_forgets_them() {
+    let watch = "[[watch]]\ntopic = '+/{name}/data'\nchecks.pressure = 'reported.bar >= 1'";
+    let fleet = Fleet::start_with(impatient).await;
+    let mut other = fleet.member_config("cloud-2");
+    impatient(&mut other);
+    let other = Stopped(other).start().await;
+    let site = fleet.leaf_with("site-7", json!({}), |site| add_sections(site, watch)).await;
+    let mut on_call = on_call(&other).await;
+    let radio = Client::connect(site.mqtt(), Options::v5("radio")).await;
+    radio.publish("site-7/site-7-pump/data", r#"{"bar":0.2}"#, 1).await;
+    assert_eq!(next(&mut on_call).await, "site-7-pump degraded check");
+    becomes(other.http(), "site-7-pump", "degraded check").await;
+
+    let site = site.stop().await;
+    assert_eq!(next(&mut on_call).await, "site-7 down lost");
+    std::fs::remove_dir_all(&site.0.node.data_dir).expect("it is there");
+    let _site = site.start().await;
+    assert_eq!(next(&mut on_call).await, "site-7 down many_down");
+    for api in [fleet.hub.http(), other.http()] {
+        let is_listed =
+            async || run(api, "status").await.stdout.contains("Was replaced or restored");
+        until("the status has the site", is_listed).await;
+    }
+    let listed = http::get(other.http(), "/api/v1/things").await.1;
+    let things = listed["things"].as_array().expect("a list").iter();
+    let names: Vec<_> = things.filter(|it| it["kind"] == "device").map(|it| &it["name"]).collect();
+    assert_eq!(act(other.http(), "forget", &json!({ "names": names })).await.0, 200);
+    let mut ends = [next(&mut on_call).await, next(&mut on_call).await];
+    ends.sort();
+    assert_eq!(ends, ["site-7 ok", "site-7-pump ok"]);
 }
 
 #[e2e]

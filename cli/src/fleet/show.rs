@@ -64,7 +64,7 @@ pub fn verdict(device: &ThingDetail, paint: Paint) -> String {
 pub(super) fn table(things: &[Thing], page: &ThingPage, paint: Paint) -> String {
     let notes =
         page.notes.iter().fold(String::new(), |all, note| all + "note: " + &one_line(note) + "\n");
-    if page.total == 0 {
+    if page.total == 0 && things.is_empty() {
         return "no devices; `outpost device add NAME` adds one, and `outpost fleet watch CLIENT` makes a client one\n".to_owned() + &notes;
     }
     let heading =

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::checks::Turn;
-use crate::entry::{DIRTY, HAS_ROW, HUSHED};
+use crate::entry::{DIRTY, HAS_ROW, HUSHED, ORPHANED};
 use crate::table::{NONE, OWN};
 use crate::words::with_subject;
 use crate::{Cause, Health, Id, Kind, Ms, Second, State, Verdict};
@@ -71,6 +71,9 @@ impl Health {
         for _ in 0..entries_max {
             let Some(id) = self.dirty.pop_front() else { break };
             let alarm = self.take_alarm(id);
+            if alarm.is_some() {
+                self.at_mut(id).set(ORPHANED, false);
+            }
             self.at_mut(id).set(DIRTY, false);
             if self.at(id).sources == 0 {
                 self.delete_rows(id, &mut batch);

@@ -84,6 +84,10 @@ pub(crate) const RESTORED: u32 = 1 << 26;
 pub(crate) const WAS_FAILING: u32 = 1 << 27;
 /// Has failed at this node. A leaf then reports it to the hub even if it is outside the share.
 pub(crate) const HAS_FAILED: u32 = 1 << 28;
+/// See [`crate::orphans`].
+pub(crate) const ORPHANED: u32 = 1 << 29;
+/// Another node has reported its last failure, and has raised no event for that failure.
+pub(crate) const QUIET: u32 = 1 << 30;
 /// The flags that a row keeps in a field that earlier releases skip.
 pub(crate) const YOUNGER_FLAGS: u32 = ONLINE
     | OFFLINE
@@ -95,7 +99,9 @@ pub(crate) const YOUNGER_FLAGS: u32 = ONLINE
     | MIGRATED
     | RESTORED
     | WAS_FAILING
-    | HAS_FAILED;
+    | HAS_FAILED
+    | ORPHANED
+    | QUIET;
 
 #[derive(Debug)]
 pub(crate) struct Entry {

@@ -169,7 +169,7 @@ impl Health {
                 // The gateway of one of its devices may have moved to another node.
                 let has_more = self.entries.iter().any(|it| it.site == id && it.kind != Kind::Node);
                 let is_watched =
-                    self.is_watched_hub(&entry.name) || self.is_watched_leaf(&entry.name);
+                    self.is_watched_standby(&entry.name) || self.is_watched_leaf(&entry.name);
                 if has_more || is_watched || self.is_taken_over(id) {
                     return self.wake_by(id, self.now + TOGETHER_MS);
                 }

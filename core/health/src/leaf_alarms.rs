@@ -64,13 +64,17 @@ impl Health {
     /// Names the members that take leaves, in the same order on each member.
     pub fn set_standbys(&mut self, standbys: Vec<String>) {
         if self.standbys != standbys {
-            self.standbys = standbys;
-            self.leaves
-                .keys()
-                .copied()
-                .collect::<Vec<_>>()
+            self.standbys.clone_from(&standbys);
+            self.touch_all();
+        }
+        for member in standbys {
+            let is_new = self.find_as(&member, true).is_none();
+            self.watch_standby(&member);
+            // This node may have started a moment ago.
+            self.find_as(&member, true)
+                .filter(|_| is_new)
                 .into_iter()
-                .for_each(|id| self.touch(id));
+                .for_each(|id| self.excuse(id));
         }
     }
 

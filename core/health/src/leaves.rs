@@ -103,7 +103,7 @@ impl Health {
     pub fn handle_new_share(&mut self, share: LeafShare<'_>) {
         self.start_over(share.leaf);
         if let Some(site) = self.find_as(share.leaf, true).filter(|site| *site != OWN) {
-            self.drop_reports(|entry| entry.site == site && !share.has(&entry.name, entry.kind));
+            self.abandon_reports(|entry| entry.site == site && !share.has(&entry.name, entry.kind));
         }
     }
 }

@@ -22,6 +22,7 @@ mod leaf_alarms;
 mod leaves;
 mod member_alarms;
 mod mirror;
+mod orphans;
 mod pace;
 mod publishers;
 pub mod readings;

@@ -1,7 +1,7 @@
 //! The alarm of a member, or of a single node, that has had a problem for longer than its limit.
 //!
-//! The node raises that alarm itself. A node that cannot store cannot raise an event, so it hands the alarm over in its report, and
-//! the first standby raises it. The alarm then stays with that standby until the node works again.
+//! The node raises that alarm itself. A node whose store or whose sink of alarms fails would raise it in vain. Such a node hands the
+//! alarm over in its report, and the first standby raises it. The alarm then stays with that standby until the node works again.
 
 use crate::failures::{Failure, WORKS_MS};
 use crate::table::OWN;
@@ -11,18 +11,18 @@ use crate::{Cause, Health, Id, Ms, Verdict};
 pub(crate) struct OwnProblems {
     /// The time at which the first problem has begun, or the last one has ended. `None` before the first list.
     changed: Option<Ms>,
-    cannot_store: bool,
+    cannot_raise: bool,
     is_handed_over: bool,
 }
 
 impl Health {
     /// Takes the errors and warnings of this node. A leaf gives none, because its hub raises its alarm. Returns whether there is news.
-    pub fn handle_own_failures(&mut self, failures: Vec<Failure>, cannot_store: bool) -> bool {
+    pub fn handle_own_failures(&mut self, failures: Vec<Failure>, cannot_raise: bool) -> bool {
         if self.own.changed.is_none() || self.has_failures(OWN) == failures.is_empty() {
             self.own.changed = Some(self.now);
         }
         let has_news = self.set_failures(OWN, failures)
-            | (std::mem::replace(&mut self.own.cannot_store, cannot_store) != cannot_store)
+            | (std::mem::replace(&mut self.own.cannot_raise, cannot_raise) != cannot_raise)
             | (self.own.changed == Some(self.now));
         if has_news {
             self.touch(OWN);
@@ -45,7 +45,7 @@ impl Health {
                 self.wake_by(OWN, due);
             }
         }
-        let needs_peer = self.own.cannot_store && self.has_linked_member();
+        let needs_peer = self.own.cannot_raise && self.is_in_overview_of_member();
         let is_handed_over = is_failing && (self.own.is_handed_over || needs_peer);
         if std::mem::replace(&mut self.own.is_handed_over, is_handed_over) != is_handed_over {
             self.report_again(OWN);
@@ -86,7 +86,7 @@ impl Health {
         }
         let can_raise = |name: &&String| {
             let is_failing = self.find_as(name, true).is_some_and(|it| self.has_failures(it));
-            if *name == me { !self.own.cannot_store } else { self.is_linked(name) && !is_failing }
+            if *name == me { !self.own.cannot_raise } else { self.is_linked(name) && !is_failing }
         };
         let is_first = self.standbys.iter().find(can_raise).is_none_or(|first| first == me);
         Some(if is_first || entry.announced == entry.verdict { entry.verdict } else { Verdict::OK })

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use minicbor::{Decode, Encode};
 
 use crate::checks::Check;
-use crate::entry::{CONTESTED, FOLDED, UNCONFIRMED, UNSUPERVISED, WAS_FAILING};
+use crate::entry::{CONTESTED, FOLDED, QUIET, UNCONFIRMED, UNSUPERVISED, WAS_FAILING};
 use crate::relay::Part;
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
@@ -109,6 +109,8 @@ pub(crate) struct Report {
     /// See [`crate::member_alarms`].
     #[n(14)]
     handed_over: Option<String>,
+    #[n(15)]
+    is_quiet: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -124,6 +126,8 @@ pub(crate) struct Mirror {
 #[derive(Debug, Default)]
 struct Peer {
     is_linked: bool,
+    /// The peer has asked for reports on this link.
+    has_overview: bool,
     /// What this node has of the peer's changes.
     has: Cursor,
     /// The peer has this node's `Want`, and owes an answer.
@@ -181,6 +185,7 @@ impl Health {
         }
         *peer =
             Peer { is_linked, has: peer.has, is_resending: peer.is_resending, ..Peer::default() };
+        self.watch_standby(node);
         if let Some(id) = self.find_as(node, true).filter(|id| *id != OWN) {
             let now = self.now;
             let entry = self.at_mut(id);
@@ -191,13 +196,13 @@ impl Health {
         self.relay_link(node, is_linked);
     }
 
-    /// The nodes for which `is_gone` holds have left the cluster for good.
+    /// The nodes for which `is_gone` holds have left the cluster for good. For a leaf, call this before [`Health::set_hubs`].
     pub fn forget_nodes(&mut self, is_gone: &dyn Fn(&str) -> bool) {
         self.mirror.peers.retain(|name, peer| peer.is_linked || !is_gone(name));
         self.forget_members(is_gone);
         let sites = (1..self.slots()).filter(|id| self.at(*id).kind == Kind::Node);
         let gone: Vec<Id> = sites.filter(|id| is_gone(&self.at(*id).name)).collect();
-        self.drop_reports(|entry| gone.contains(&entry.site));
+        self.abandon_reports(|entry| gone.contains(&entry.site));
         gone.into_iter().for_each(|id| self.touch(id));
     }
 
@@ -238,14 +243,21 @@ impl Health {
         let is_other = *self.at(OWN).name != *node;
         let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked && is_other)?;
         match frame {
-            Frame::Want(cursor) => peer.wants = Some(cursor),
+            Frame::Want(cursor) => (peer.wants, peer.has_overview) = (Some(cursor), true),
             Frame::Moved(moved) => {
                 moved.iter().for_each(|(name, age_ms)| self.handle_moved(name, *age_ms));
             }
             Frame::WantLeaves(after) => self.handle_want_leaves(node, after),
             Frame::MovedAt(leaf, moved) => {
+                let site = self.find_as(&leaf, true);
                 for (name, age_ms) in moved {
-                    self.queue_moved(&leaf, name, age_ms.map(|_| time_of(age_ms, self.now)));
+                    match self.find(&name).filter(|id| Some(self.at(*id).site) == site) {
+                        // The leaf does not know a device of its former machine.
+                        Some(id) if age_ms.is_none() => self.forget(id),
+                        _ => {
+                            self.queue_moved(&leaf, name, age_ms.map(|_| time_of(age_ms, self.now)))
+                        }
+                    }
                 }
             }
             Frame::Leaves(..) if !self.mirror.has_overview => self.relay.start_over(),
@@ -265,6 +277,10 @@ impl Health {
         let peer = self.mirror.peers.entry(node.into()).or_default();
         let is_resent = begins_again || peer.is_resending;
         (peer.has, peer.is_asked, peer.is_resending) = (upto, false, is_resent && !is_last);
+        let site = self.find_as(node, true);
+        if let Some(site) = site.filter(|site| begins_again && self.is_replaced(*site, store)) {
+            self.orphan_alarms(|entry| entry.site == site);
+        }
         self.handle_reports(node, reports, &withdrawn, begins_again);
         if is_last && let Some(site) = self.find_as(node, true) {
             self.handle_last_report(site, store, is_resent);
@@ -318,6 +334,7 @@ impl Health {
 
     pub(crate) fn ask_to_forget(&mut self, id: Id) {
         self.tell_site(id, None);
+        self.withdraw_former_device(id);
     }
 
     /// A contested device has shown up here again.
@@ -342,8 +359,8 @@ impl Health {
         self.mirror.peers.get(node).is_some_and(|peer| peer.is_linked)
     }
 
-    pub(crate) fn has_linked_member(&self) -> bool {
-        self.mirror.peers.iter().any(|(name, peer)| peer.is_linked && self.hub_of(name).is_none())
+    pub(crate) fn is_in_overview_of_member(&self) -> bool {
+        self.mirror.peers.iter().any(|(name, it)| it.has_overview && self.hub_of(name).is_none())
     }
 
     fn next_seq(&mut self) -> u32 {
@@ -408,6 +425,7 @@ impl Health {
             has_failed_lately: self.view(id).has_failed_lately().then_some(true),
             firmware: self.view(id).firmware().map(str::to_owned),
             handed_over: self.handed_over().filter(|_| id == OWN),
+            is_quiet: (verdict.is_failure() && self.is_quiet(id)).then_some(true),
         }
     }
 
@@ -467,7 +485,11 @@ impl Health {
             self.unfold(id);
             self.set_parent(id, parent.filter(|parent| *parent != id).unwrap_or(site));
         }
+        self.review_orphan(id, report.verdict);
         let entry = self.at_mut(id);
+        if report.verdict.is_failure() {
+            entry.set(QUIET, report.is_quiet == Some(true));
+        }
         let was_failing = entry.known.is_failure() || entry.is(WAS_FAILING);
         entry.set(WAS_FAILING, was_failing && report.verdict == Verdict::BEHIND_PARENT);
         (entry.known, entry.known_since) = (report.verdict, Second::of(since.max(NEVER / 2)));

@@ -7,14 +7,15 @@
 //! ```
 //! The other member then treats the leaf like a linked peer. One `WantLeaves` covers all leaves of a hub, and is answered once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
+use crate::entry::FOLDED;
 use crate::mirror::{Cursor, FRAME_REPORTS, Frame, Report, WITHDRAWN_KEPT};
 use crate::rows::encoded;
 use crate::table::{NONE, OWN};
-use crate::{Cause, Health, Kind, Ms};
+use crate::{Cause, Health, Id, Kind, Ms};
 
 /// News of one leaf in [`Frame::Leaves`].
 #[derive(Debug, Clone, Encode, Decode)]
@@ -47,8 +48,6 @@ pub(crate) struct Relay {
     members: BTreeMap<Box<str>, Member>,
     /// At another member: the life of each leaf's reports, and whether the leaf has a link to its hub.
     followed: BTreeMap<String, (u64, bool)>,
-    /// The members that have passed on the reports of leaves.
-    heard: BTreeSet<Box<str>>,
 }
 
 /// The change, the arrival, and the encoded report of a device. A withdrawn device has no bytes.
@@ -77,8 +76,8 @@ struct Member {
 
 impl Relay {
     pub fn new(seed: u64) -> Self {
-        let (hubs, changes, kept, members, followed, heard) = Default::default();
-        Self { hubs, head: (seed | 1, 0), changes, kept, members, followed, heard }
+        let (hubs, changes, kept, members, followed) = Default::default();
+        Self { hubs, head: (seed | 1, 0), changes, kept, members, followed }
     }
 
     /// Asks all members for all reports again.
@@ -102,14 +101,19 @@ impl Relay {
     }
 
     fn keep(&mut self, leaf: &str, device: &str, came: Ms, report: Box<[u8]>) {
-        let Some(kept) = self.kept.get(leaf) else { return };
-        let before = kept.reports.get(device).map(|(seq, ..)| *seq);
-        if before.is_some() || !report.is_empty() {
-            let seq = self.number(leaf, Some(device), before.unwrap_or(0));
-            let kept = self.kept.entry(leaf.into()).or_default();
-            kept.withdrawals += usize::from(report.is_empty());
-            kept.reports.insert(device.into(), (seq, came, report));
+        let is_known = self.kept.get(leaf).is_some_and(|kept| kept.reports.contains_key(device));
+        if is_known || !report.is_empty() {
+            self.note_report(leaf, device, came, report);
         }
+    }
+
+    fn note_report(&mut self, leaf: &str, device: &str, came: Ms, report: Box<[u8]>) {
+        let Some(kept) = self.kept.get(leaf) else { return };
+        let before = kept.reports.get(device).map_or(0, |(seq, ..)| *seq);
+        let seq = self.number(leaf, Some(device), before);
+        let kept = self.kept.entry(leaf.into()).or_default();
+        kept.withdrawals += usize::from(report.is_empty());
+        kept.reports.insert(device.into(), (seq, came, report));
     }
 
     fn remove(&mut self, leaf: &str) -> Kept {
@@ -212,13 +216,20 @@ impl Health {
 
     pub(crate) fn forget_members(&mut self, is_gone: &dyn Fn(&str) -> bool) {
         self.relay.members.retain(|name, _| !is_gone(name));
-        self.relay.heard.retain(|name| !is_gone(name));
     }
 
-    /// Whether a member needs an entry without devices of its own. The alarm of a dead hub lasts when its leaves have moved.
-    pub(crate) fn is_watched_hub(&self, member: &str) -> bool {
-        self.relay.heard.contains(member)
-            && (!self.is_linked(member) || self.relay.hubs.values().any(|hub| hub == member))
+    pub(crate) fn is_hub(&self, member: &str) -> bool {
+        self.relay.hubs.values().any(|hub| hub == member)
+    }
+
+    /// At a hub: an operator forgets a device that the leaf's new machine has never reported, and so does not withdraw.
+    pub(crate) fn withdraw_former_device(&mut self, id: Id) {
+        let entry = self.at(id);
+        if entry.is_remote() && entry.is(FOLDED) {
+            let (leaf, device) = (self.at(entry.site).name.clone(), entry.name.clone());
+            self.relay.note_report(&leaf, &device, self.now, Box::default());
+            self.relay.note_state(&leaf);
+        }
     }
 
     /// The next frame about leaves for a linked member.
@@ -253,9 +264,7 @@ impl Health {
             if self.hub_of(&leaf) != Some(hub) {
                 continue;
             }
-            // The loss of a hub is one alarm for all its leaves, also if the hub has no devices of its own.
-            self.add_site(hub);
-            self.relay.heard.insert(hub.into());
+            self.watch_standby(hub);
             let before = self.relay.followed.insert(leaf.clone(), (life, is_linked));
             if before.is_none_or(|(_, was_linked)| was_linked != is_linked) {
                 self.handle_link(&leaf, is_linked);

@@ -47,10 +47,30 @@ impl Health {
             && !self.is_deserted_site(id)
     }
 
+    pub(crate) fn is_replaced(&self, site: Id, store: Option<u64>) -> bool {
+        self.stores.get(&site).zip(store).is_some_and(|(former, store)| *former != store)
+    }
+
+    /// A member that takes leaves is missed, also while it has no leaf and no device.
+    pub(crate) fn watch_standby(&mut self, member: &str) {
+        let is_new = self.find_as(member, true).is_none_or(|id| self.at(id).site == NONE);
+        if is_new && self.is_watched_standby(member) {
+            self.add_site(member);
+        }
+    }
+
+    /// The entry of a member that takes leaves lasts while the member is away or has a leaf.
+    pub(crate) fn is_watched_standby(&self, member: &str) -> bool {
+        self.has_overview()
+            && self.standbys.iter().any(|standby| standby == member)
+            && (!self.is_linked(member) || self.is_hub(member))
+    }
+
     /// The site has no further reports. `is_resent`: the site has sent all reports again. A device that was not among them is
     /// forgotten there, unless the site has another store, which has never known the device.
     pub(crate) fn handle_last_report(&mut self, site: Id, store: Option<u64>, is_resent: bool) {
-        let former = self.stores.get(&site).copied();
+        let (former, is_replaced) =
+            (self.stores.get(&site).copied(), self.is_replaced(site, store));
         if let Some(store) = store.filter(|_| store != former) {
             self.stores.insert(site, store);
             self.mark_dirty(site);
@@ -58,7 +78,6 @@ impl Health {
         if !is_resent {
             return;
         }
-        let is_replaced = former.is_some() && store.is_some() && former != store;
         for id in 1..self.slots() {
             let entry = self.at(id);
             if is_replaced

@@ -356,6 +356,7 @@ impl Health {
         if self.at(id).is_own() {
             return;
         }
+        self.adopt_alarm(id);
         self.tell_former_site(id, self.now);
         self.notes.remove(&(id, None));
         if self.at(id).is_remote() && self.at(id).profile.checks.is_empty() {
@@ -379,6 +380,7 @@ impl Health {
         if self.at(id).is_own() {
             self.withdraw(id);
         }
+        self.adopt_alarm(id);
         self.unfold(id);
         self.set_wire(id, None);
         self.set_parent(id, NONE);

@@ -1,6 +1,6 @@
 //! The sentences about a device: its cause, and the remedy.
 
-use crate::entry::{NO_KEEP_ALIVE, OFFLINE, RESTORED, SIGNED_OFF, UNREADABLE};
+use crate::entry::{NO_KEEP_ALIVE, OFFLINE, ORPHANED, RESTORED, SIGNED_OFF, UNREADABLE};
 use crate::table::OWN;
 use crate::{BATTERY, Cause, Kind, Limit, NEVER, Protocol, State, Thing, Verdict};
 
@@ -199,7 +199,9 @@ impl Thing<'_> {
         match self.node() {
             _ if self.entry.sources == 0 => "Is no longer watched".to_owned(),
             None => "Is no longer at this node".to_owned(),
-            Some(node) if self.entry.is_remote() && node.id != self.id => {
+            Some(node)
+                if self.entry.is_remote() && node.id != self.id && !self.entry.is(ORPHANED) =>
+            {
                 format!("Has moved to node {}", node.name())
             }
             Some(_) => "Is ok again".to_owned(),

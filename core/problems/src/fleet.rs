@@ -7,13 +7,13 @@ use crate::effects::CLIENTS;
 use crate::words::quoted;
 use crate::{Level, ListedProblem, problem, shortened};
 
-/// `worst` is the first page of the folded list of devices. Sites and failing members have problems of their own, so they are left out
-/// here.
+/// `worst` is the first page of the folded list of devices. A site that is away, and a failing site or member, have problems of their
+/// own, so they are left out here.
 pub fn devices(worst: &ThingPage, is_site: impl Fn(&str) -> bool) -> Vec<ListedProblem> {
     let is_listed = |thing: &&Thing| {
-        matches!(&*thing.health, "down" | "degraded")
-            && !(thing.kind == "node" && is_site(&thing.name))
-            && thing.cause.as_deref() != Some("failing")
+        let cause = thing.cause.as_deref();
+        let is_away = cause == Some("lost") && thing.kind == "node" && is_site(&thing.name);
+        matches!(&*thing.health, "down" | "degraded") && !is_away && cause != Some("failing")
     };
     let describe = |thing: &Thing| {
         let Thing { name, health, text, .. } = thing;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost_health::{LEAF_DEVICES_MAX, LeafShare};
+use outpost_health::{Ending, LEAF_DEVICES_MAX, LeafShare};
 
 use crate::node::{NONE, Node};
 
@@ -99,6 +99,7 @@ fn one_leaf_cannot_fill_the_table_of_its_hub() {
 fn with_member() -> (Node, Node, Node) {
     let ((mut hub, leaf), mut office) = (linked(), Node::new("office"));
     office.health.set_overview(true);
+    office.health.set_standbys(vec!["cloud".to_owned()]);
     set_hub([&mut hub, &mut office], "cloud");
     hub.health.handle_link("office", true);
     office.health.handle_link("cloud", true);
@@ -131,7 +132,7 @@ fn another_member_shows_the_devices_of_a_leaf_and_only_the_hub_raises_its_alarm(
     assert_eq!([office.verdict("mill-0"), office.verdict("mill-599")], ["ok", "ok"]);
     assert_eq!(office.health.named("mill-7").unwrap().node().unwrap().name(), "mill");
 
-    leaf.close("mill-7", outpost_health::Ending::Clean);
+    leaf.close("mill-7", Ending::Clean);
     let id = office.health.find("mill-7").unwrap();
     office.health.forget(id);
     relay(&mut hub, &mut office);
@@ -170,13 +171,92 @@ fn a_leaf_that_outlives_its_hub_causes_no_alarm_about_itself() {
     assert!(office.events_in(301).contains(&"mill down lost".to_owned()));
 }
 
+/// The leaf has raised the alarm of `mill-1`, and both members know of the failure.
+fn with_open_alarm() -> (Node, Node, Node) {
+    let (mut hub, mut leaf, mut office) = with_member();
+    leaf.connect("mill-1");
+    leaf.wait(601);
+    leaf.close("mill-1", Ending::Broken);
+    assert_eq!(leaf.events_in(70), ["mill-1 down lost"]);
+    assert_eq!(news(&mut hub, &mut leaf, &mut office), NONE);
+    (hub, leaf, office)
+}
+
+/// The events of both members that concern devices, with their texts.
+fn news(hub: &mut Node, leaf: &mut Node, office: &mut Node) -> Vec<String> {
+    relay(hub, office);
+    exchange(hub, leaf, Some(SHARE), SHARE);
+    relay(hub, office);
+    let all = hub.alarms.drain(..).chain(office.alarms.drain(..));
+    all.filter(|alarm| !alarm.is_of_leaf).map(|alarm| alarm.message()).collect()
+}
+
+fn replace(hub: &mut Node, leaf: &mut Node) {
+    leaf.replace();
+    link(hub, leaf, true);
+}
+
+#[test]
+fn the_hub_ends_the_alarm_of_a_device_that_is_well_at_a_spare() {
+    let (mut hub, mut leaf, mut office) = with_open_alarm();
+    replace(&mut hub, &mut leaf);
+    assert_eq!(news(&mut hub, &mut leaf, &mut office), NONE, "nobody has heard the device");
+    hub.crash(1);
+    hub.health.set_overview(true);
+    set_hub([&mut hub, &mut office], "cloud");
+    link(&mut hub, &mut leaf, true);
+    leaf.connect("mill-1");
+    assert_eq!(news(&mut hub, &mut leaf, &mut office), ["mill-1 is ok again"]);
+
+    leaf.wait(601);
+    leaf.close("mill-1", Ending::Broken);
+    leaf.wait(70);
+    assert_eq!(news(&mut hub, &mut leaf, &mut office), NONE);
+    leaf.connect("mill-1");
+    assert_eq!(news(&mut hub, &mut leaf, &mut office), NONE, "the spare ends its own alarms");
+    assert_eq!(leaf.events(), ["mill-1 down lost", "mill-1 ok"]);
+}
+
+#[test]
+fn the_hub_ends_the_alarm_of_a_device_whose_site_or_share_is_gone() {
+    let other_share = LeafShare { leaf: "mill", has_thing: &|_| false };
+    for is_removed in [true, false] {
+        let (mut hub, _, mut office) = with_open_alarm();
+        for member in [&mut hub, &mut office] {
+            if is_removed {
+                member.health.forget_nodes(&|name| name == "mill");
+                member.health.set_hubs([].into());
+            } else {
+                member.health.handle_new_share(other_share);
+            }
+        }
+        assert_eq!(hub.events_in(5), ["mill-1 ok"]);
+        assert_eq!(office.events_in(5), NONE);
+    }
+}
+
+#[test]
+fn any_member_forgets_a_device_of_a_former_machine_for_all_members() {
+    for is_at_hub in [true, false] {
+        let (mut hub, mut leaf, mut office) = with_open_alarm();
+        replace(&mut hub, &mut leaf);
+        news(&mut hub, &mut leaf, &mut office);
+        [&mut hub, &mut office].into_iter().for_each(|member| member.wait(70));
+        assert_eq!([hub.verdict("mill"), office.verdict("mill")], ["down many_down"; 2]);
+        let health = if is_at_hub { &mut hub.health } else { &mut office.health };
+        health.forget(health.find("mill-1").unwrap());
+        assert_eq!(news(&mut hub, &mut leaf, &mut office), ["mill-1 is no longer watched"]);
+        assert_eq!([hub.verdict("mill"), office.verdict("mill")], ["ok"; 2]);
+    }
+}
+
 #[test]
 fn a_device_outside_the_share_shows_under_the_name_of_its_site_from_its_first_failure_on() {
     let share = LeafShare { leaf: "mill", has_thing: &|name| name.starts_with("mill:") };
     let (mut hub, mut leaf) = linked();
     ["plc", "kettle", "lamp", "mill:lamp"].iter().for_each(|name| leaf.connect(name));
     leaf.wait(601);
-    ["plc", "lamp"].iter().for_each(|name| leaf.close(name, outpost_health::Ending::Broken));
+    ["plc", "lamp"].iter().for_each(|name| leaf.close(name, Ending::Broken));
     leaf.wait(70);
     assert!(!exchange(&mut hub, &mut leaf, Some(share), share));
     let listed = |hub: &Node| -> Vec<String> {

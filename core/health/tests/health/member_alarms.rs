@@ -83,3 +83,29 @@ fn one_other_member_raises_and_ends_the_alarm_of_a_member_that_cannot_store() {
     assert_eq!(cluster.events_in(1_000, &[]), ["b: a ok"]);
     assert_eq!(cluster.events_in(1_000, &["sink"]), ["a: a degraded failing"]);
 }
+
+#[test]
+fn a_standby_without_leaves_has_an_alarm_until_it_returns_or_is_forgotten() {
+    let mut node = Node::new("a");
+    let start = |node: &mut Node, standbys: &[&str]| {
+        node.health.set_overview(true);
+        node.health.set_standbys(standbys.iter().copied().map(str::to_owned).collect());
+    };
+    start(&mut node, &["a", "b"]);
+    assert_eq!(node.events_in(60), NONE, "the link may take a while");
+    node.health.handle_link("b", true);
+    assert_eq!(node.events_in(600), NONE);
+    node.health.handle_link("b", false);
+    assert_eq!(node.events_in(15), ["b down lost"]);
+    node.crash(5);
+    start(&mut node, &["a", "b"]);
+    assert_eq!(node.events_in(200), NONE);
+    node.health.handle_link("b", true);
+    assert_eq!(node.events_in(15), ["b ok"]);
+
+    node.crash(5);
+    start(&mut node, &["a", "b"]);
+    assert_eq!(node.events_in(200), ["b down lost"], "it has died during the restart");
+    start(&mut node, &["a"]);
+    assert_eq!(node.events_in(1), ["b ok"]);
+}

@@ -208,7 +208,7 @@ fn devices_that_do_not_return_to_a_replaced_machine_stay_listed_and_raise_one_al
     let id = cluster.cloud.health.find("dead").unwrap();
     cluster.cloud.health.forget(id);
     cluster.wait(2);
-    assert_eq!(cluster.cloud.events(), ["quarry ok"]);
+    assert_eq!(cluster.cloud.events(), ["dead ok", "quarry ok"]);
     assert!(cluster.cloud.health.named("dead").is_none());
 }
 

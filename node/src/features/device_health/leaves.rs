@@ -45,7 +45,6 @@ impl Supervisor {
         while leaves.changed().await.is_ok() {
             let after = leaves.borrow_and_update().clone();
             let health = &mut *self.health();
-            set_hubs(health, &after);
             for (id, old) in &*before {
                 match after.get(id) {
                     Some(new) if new.share == old.share => {}
@@ -53,6 +52,7 @@ impl Supervisor {
                     None => health.forget_nodes(&|name| name == old.name),
                 }
             }
+            set_hubs(health, &after);
             // The report of a leaf may have reached this member before its row.
             let new = after.iter().filter(|(id, _)| !before.contains_key(id));
             self.unread_leaves.0.lock().extend(new.map(|(_, leaf)| leaf.name.clone()));

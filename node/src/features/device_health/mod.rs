@@ -227,12 +227,11 @@ impl Feature for DeviceHealthFeature {
         })
     }
 
-    fn handle_problems(&self, all: &[ListedProblem]) {
+    fn handle_problems(&self, all: &[ListedProblem], stop_alarms: bool) {
         // The hub raises the alarm of a leaf, by the leaf's report.
         let own = all.iter().filter(|_| !self.supervisor.leaves.is_leaf());
         let failures = report::failures(&own.filter_map(report::listed).collect::<Vec<_>>());
-        let cannot_store = all.iter().any(outpost_problems::parts::stops_writes);
-        if self.supervisor.health().handle_own_failures(failures, cannot_store) {
+        if self.supervisor.health().handle_own_failures(failures, stop_alarms) {
             self.supervisor.things.wake();
         }
     }

@@ -11,8 +11,10 @@ use std::sync::Arc;
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::broker::Answer;
+use outpost_actors::shard::ALARM_EVENTS;
 use outpost_actors::tree::{ChildSpec, TreeMsg};
 use outpost_api::features::sinks::SinkStatus;
+use outpost_model::topic::pattern_matches;
 use outpost_model::{Meter, Now};
 use outpost_sinks::{Host, Settings, ShardWork, Sink, Sinks};
 use parking_lot::Mutex;
@@ -170,6 +172,12 @@ impl Feature for SinkFeature {
         Box::pin(async move {
             self.sinks.views().await.unwrap_or_default().iter().filter_map(problem).collect()
         })
+    }
+
+    fn carries_alarms(&self, part: &str) -> bool {
+        let sinks = self.config.lock();
+        let sink = sinks.iter().find(|sink| part.split_once(' ') == Some((ROLE, &sink.name)));
+        sink.is_some_and(|sink| sink.topics.iter().any(|it| pattern_matches(it, ALARM_EVENTS)))
     }
 
     fn validities(&self) -> Vec<Validity> {

@@ -9,6 +9,7 @@ use outpost_actors::shard::Effects;
 use outpost_api::problems::ProblemList;
 use outpost_model::Now;
 use outpost_problems::effects::{self, Party};
+use outpost_problems::parts::stops_writes;
 use outpost_problems::{Change, Facts, Level, ListedProblem, OwnList};
 use outpost_shadow::ShadowKey;
 use parking_lot::Mutex;
@@ -92,7 +93,10 @@ impl NodeBackend {
         let changes = self.listing.list.lock().update(facts, now);
         changes.iter().for_each(log);
         let all = self.listing.last();
-        self.features.iter().for_each(|feature| feature.handle_problems(&all));
+        let stop_alarms = all.iter().any(|one| {
+            stops_writes(one) || self.features.iter().any(|it| it.carries_alarms(&one.part))
+        });
+        self.features.iter().for_each(|feature| feature.handle_problems(&all, stop_alarms));
         all
     }
 
