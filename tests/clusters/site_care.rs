@@ -245,7 +245,8 @@ async fn the_dead_letters_and_the_devices_of_a_site_are_handled_from_the_cloud()
     }
     let cause = async || reaches(api, "site-7", "failing").await["cause"].to_string();
     until("the hub shows the letter", async || cause().await.contains("dead letters: 1")).await;
-    assert!(ok(api, "status --site site-7").await.contains("add `--site site-7` to each command"));
+    let status = run(api, "status --site site-7").await.stdout;
+    assert!(status.contains("add `--site site-7` to each command"), "{status}");
     assert!(ok(api, "client ls --site site-7").await.contains("radio"));
     let ledger = async |line| ok(api, line).await;
     assert_ne!(ledger("ledger --site site-7").await, ledger("ledger").await);
