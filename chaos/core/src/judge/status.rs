@@ -172,7 +172,7 @@ fn check_calm(case: &Case, verdict: &mut Verdict, waits: &[Wait], listings: &[Li
     let troubles: Vec<Span> = waits.iter().map(|it| ended(it.during)).chain(refusals).collect();
     let everywhere = (0..case.scenario.nodes.len()).map(only).sum();
     let mut reported = BTreeSet::new();
-    for status in record.statuses.iter().filter(|it| it.asked >= record.began) {
+    for status in &record.statuses {
         let since = |time: Micros| span(status.asked.saturating_sub(time), status.answered);
         if case.faults.disturb(everywhere, since(MINUTE - AFTERMATH))
             || case.faults.clock_error(since(0)) > 0

@@ -179,12 +179,12 @@ impl Clients {
             }
             sleep(LOOK_EVERY / 2).await;
         }
-        self.book.enter(Phase::Work);
         for node in 0..self.scenario.nodes.len() {
-            // The first answer comes before any fault, so each run has a calm.
+            // The first answer comes before any fault and any planted bug, so each run has a calm.
             observers::note_status(&self.book, view, node).await;
             self.tasks.spawn(observers::status(Arc::clone(&self.book), view.clone(), node));
         }
+        self.book.enter(Phase::Work);
         Ok(())
     }
 
