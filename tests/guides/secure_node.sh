@@ -32,7 +32,7 @@ done
 ssh lamp "$tls -u lamp-1 -P $key -t '\$aws/things/lamp-1/shadow/update' -s" <<<'{"state": {"reported": {"level": 4711}}}'
 eventually prints 4711 outpost shadow get lamp-1
 
-prints 'Subscribed (mid: 1): 0' mosquitto_sub -u admin -P "$PASSWORD" -t '$events/device_alarm' -d -E
+prints 'Subscribed .mid: 1.: 0' mosquitto_sub -u admin -P "$PASSWORD" -t '$events/device_alarm' -d -E
 mosquitto_ctrl -u admin -P "$PASSWORD" dynsec createRole tried
 prints tried mosquitto_ctrl -u admin -P "$PASSWORD" dynsec listRoles
 
