@@ -144,7 +144,9 @@ fn a_connect_from_the_last_second_of_a_stall_is_refused_and_one_from_its_end_is_
 
 #[test]
 fn a_clean_start_that_was_waiting_for_links_when_the_stall_began_ends_no_later_session() {
-    let mut world = cluster(2);
+    let mut world = World::with(2, |config| config.expects_peers = true);
+    world.link(0, 1);
+    rest(&mut world);
     let clean = || Connect { clean_start: true, ..v5("c") };
     stop(&mut world, 1);
     let given_up = world.start_connect(1, clean());
