@@ -219,18 +219,21 @@ impl Listener {
         }
         let is_login = |name: &str| is_login(name, health, host);
         let is_free = |name: &str| self.names.get(name).is_none_or(|holder| holder == key);
-        // A login that describes one device, with or without children, is that device.
+        let own = format!("{}{}@{owner}", self.options.prefix, id.replace('@', "_"));
+        let listed = health.named(&own).filter(|it| it.about().is_described && is_free(&own));
+        // A login that describes one device, with or without children, is that device. The first sensor that a receiver
+        // describes is not: it has no will, and another name than the login.
+        let names = [Some(&**id), device.fact(|description| &description.title)];
+        let is_namesake = names.into_iter().flatten().any(|it| it.eq_ignore_ascii_case(owner));
         if is_login(owner)
             && children.of("").eq([id])
-            && (is_parent || device.has_presence())
+            && (is_parent || device.has_presence() || (is_namesake && listed.is_none()))
             && is_free(owner)
         {
             return Some((owner.clone(), true));
         }
-        let own = format!("{}{}@{owner}", self.options.prefix, id.replace('@', "_"));
         // A watch that comes later than a device renames nothing. The next description of a new device may still bring the
         // topic of an earlier watch.
-        let listed = health.named(&own).filter(|it| it.about().is_described && is_free(&own));
         let is_new = |topic: &String| device.name.is_some() && new.contains(topic);
         let may_rename = |topic: &String| {
             listed

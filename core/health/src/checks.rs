@@ -27,6 +27,8 @@ pub enum Outcome {
     Gone(String),
     /// The values are there, but decide nothing, as a text in place of a number does. The last result stands.
     Unusable(String),
+    /// The check passes, and would fail with these values, which may be out of date or those of another device.
+    Doubtful(String),
     /// The check only turns off the device's own checks of that name.
     Off,
 }
@@ -107,6 +109,12 @@ impl Check {
             (result, self.failure.is_some());
         match outcome {
             Outcome::Passes | Outcome::Off => self.pass(),
+            Outcome::Doubtful(values) => {
+                self.pass();
+                self.blind_spot = Some(cut(&format!(
+                    "The check {name} passes, but would fail with another source: {values}"
+                )));
+            }
             Outcome::Fails(values) => {
                 let since_ms = self.held.take().map_or(wall_ms, |held| held.since_ms.min(wall_ms));
                 (self.name, self.blind_spot) = (cut(&name), None);

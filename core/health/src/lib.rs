@@ -9,6 +9,7 @@
 
 mod about;
 mod alarms;
+mod by_topic;
 mod channels;
 mod checks;
 mod columns;
@@ -49,6 +50,7 @@ mod words;
 
 pub use about::{ANCESTORS_MAX, About, TITLE_BYTES_MAX};
 pub use alarms::{Alarm, Batch};
+pub use by_topic::SHARING_TOPICS_MAX;
 pub use channels::DEVICE_TOPICS_MAX;
 pub use checks::{CheckResult, Outcome};
 pub use columns::{COLUMN_VALUE_BYTES_MAX, COLUMNS_MAX, Column};

@@ -130,6 +130,9 @@ pub(crate) struct Mark {
     pub expect: Expect,
     #[n(8)]
     pub trouble: Option<Trouble>,
+    /// The topic of the newest reading, or 0.
+    #[cbor(skip)]
+    pub topic: u16,
 }
 
 /// The newest reading of a value.
@@ -152,6 +155,12 @@ pub fn value_key(path: &[String]) -> u32 {
 /// Never 0, which no check has as its key.
 pub(crate) fn key_below(above: u32, name: &str) -> u32 {
     (xxh3_64_with_seed(name.as_bytes(), above.into()) as u32).max(1)
+}
+
+/// Some devices send their numbers as texts.
+pub(crate) fn is_number(value: &Value) -> bool {
+    value.is_number()
+        || value.as_str().is_some_and(|it| it.trim().parse().is_ok_and(f64::is_finite))
 }
 
 impl Sample {
@@ -182,6 +191,7 @@ impl Mark {
             state: Last::Good,
             expect: Expect::Habit,
             trouble: None,
+            topic: 0,
         }
     }
 
@@ -216,8 +226,7 @@ impl Mark {
             self.misses = 0;
         }
         self.state = Last::Good;
-        let is_number = |text: &str| text.trim().parse().is_ok_and(f64::is_finite);
-        self.set(NUMBER, value.is_number() || value.as_str().is_some_and(is_number));
+        self.set(NUMBER, is_number(value));
         self.set(RESTORED, false);
         !was_regular && self.is(REGULAR)
     }
@@ -262,6 +271,15 @@ impl Mark {
 
     pub fn has_number(&self) -> bool {
         self.is(NUMBER)
+    }
+
+    pub fn is_regular(&self) -> bool {
+        self.is(REGULAR)
+    }
+
+    /// Whether the value has come twice.
+    pub fn has_period(&self) -> bool {
+        self.period_s > 0
     }
 
     /// A word in place of such a value is a failed reading.
@@ -390,6 +408,6 @@ mod tests {
 
     #[test]
     fn a_mark_has_the_size_that_the_manual_states() {
-        assert_eq!(size_of::<Mark>(), 24);
+        assert_eq!(size_of::<Mark>(), 28);
     }
 }

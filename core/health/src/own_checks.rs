@@ -110,17 +110,15 @@ impl Health {
         Some(CheckResult { key: BATTERY_KEY, name: BATTERY.into(), outcome, hold_ms: 0 })
     }
 
-    fn is_checked(&self, id: Id, mark: &Mark) -> bool {
+    pub(crate) fn is_checked(&self, id: Id, key: u32) -> bool {
         let watches = self.at(id).profile.checks.iter();
-        watches
-            .filter_map(|at| self.settings.checked_values.get(*at))
-            .any(|it| it.contains(&mark.key))
+        watches.filter_map(|at| self.settings.checked_values.get(*at)).any(|it| it.contains(&key))
     }
 
     pub(crate) fn matters(&self, id: Id, mark: &Mark) -> bool {
         // A check such as `reported.error IS NULL` expects its value to end.
         let is_fleeting = |name: &String| key_below(0, name) == mark.key;
-        mark.matters(self.is_checked(id, mark))
+        mark.matters(self.is_checked(id, mark.key))
             && !self.settings.fleeting_keys.iter().any(is_fleeting)
     }
 }
@@ -130,7 +128,7 @@ impl Thing<'_> {
     pub(crate) fn failed_values(self) -> Option<String> {
         let Self { health, id, .. } = self;
         let is_named = |mark: &Mark| {
-            let is_checked = health.is_checked(id, mark);
+            let is_checked = health.is_checked(id, mark.key);
             let counts = health.matters(id, mark)
                 || mark.trouble.is_some()
                 || is_checked

@@ -33,6 +33,8 @@ pub struct Named {
 pub(crate) struct Arrival<'a> {
     /// `None` for a copy of an earlier message.
     pub at: Option<Second>,
+    /// 0 for a poll.
+    pub topic: u16,
     pub is_retained: bool,
     pub samples: &'a [Sample],
     /// For the values without a sample.
@@ -44,9 +46,7 @@ impl Health {
     pub(crate) fn mark_values(&mut self, id: Id, news: &mut Map<String, Value>, it: &Arrival<'_>) {
         let samples: BTreeMap<u32, &Sample> =
             it.samples.iter().map(|sample| (value_key(&sample.path), sample)).collect();
-        // Where a topic names its single value, `value` is only a copy.
-        let copy = (news.len() > 1 && news.values().all(|value| Some(value) == news.get(SINGLE)))
-            .then(|| key_below(0, SINGLE));
+        let copy = has_copy_of_single(news).then(|| key_below(0, SINGLE));
         let mut marks = self.take_marks(id);
         let (known, mut has_learned) = (marks.len(), false);
         let needs_number: Vec<u32> =
@@ -90,7 +90,7 @@ impl Health {
             if quality != Quality::Good && read_at.is_none() {
                 *value = Value::Null;
             }
-            mark.at = read_at.unwrap_or(mark.at);
+            (mark.at, mark.topic) = (read_at.unwrap_or(mark.at), it.topic);
             mark.set(RETAINED, it.is_retained);
             self.set_cause(id, key, cause);
             match found {
@@ -364,6 +364,11 @@ impl Named {
             (self.reading.quality, self.reading.cause) = (Quality::Stale, Some(cause.to_owned()));
         }
     }
+}
+
+/// Where a topic names its single value, `value` is only a copy.
+pub(crate) fn has_copy_of_single(news: &Map<String, Value>) -> bool {
+    news.len() > 1 && news.values().all(|value| Some(value) == news.get(SINGLE))
 }
 
 fn cause_bytes(cause: &str) -> usize {

@@ -133,7 +133,7 @@ impl Health {
         self.mark_values(
             id,
             &mut news,
-            &Arrival { at, is_retained, samples, expect: Expect::Nothing },
+            &Arrival { at, topic: 0, is_retained, samples, expect: Expect::Nothing },
         );
         overlay(&mut values, &news);
         self.end_keys(id, &mut values, samples);
@@ -199,7 +199,8 @@ impl Health {
             self.units.extend(unit);
         }
         let at = Some(Second::of(self.now));
-        let arrival = Arrival { at, is_retained: false, samples, expect: Expect::Nothing };
+        let arrival =
+            Arrival { at, topic: 0, is_retained: false, samples, expect: Expect::Nothing };
         self.mark_values(id, &mut news, &arrival);
         values.retain(|name, _| {
             news.contains_key(name) || self.mark_of(id, key_below(0, name)).is_none()
@@ -216,15 +217,13 @@ impl Health {
         message: Published<'_>,
         origin: Origin,
     ) -> Option<Map<String, Value>> {
-        let at = message.at_ms as Ms;
+        let (at, mut decided) = (message.at_ms as Ms, Map::new());
         if !self.at(id).has_source(Source::Shadow) {
             // Whatever a later shadow reports is newer.
             self.keep_reported(id, b"{}".to_vec());
         } else if !message.is_watched {
             // A client may publish about other things than itself, so its shadow decides the keys that the shadow has.
-            let reported: Map<String, Value> =
-                serde_json::from_slice(&self.sensors.get(&id)?.reported).ok()?;
-            news.retain(|key, _| !reported.contains_key(key));
+            decided = serde_json::from_slice(&self.sensors.get(&id)?.reported).ok()?;
         } else if self.reported_at.get(&id).is_some_and(|written| *written >= at) {
             // The shadow has overtaken this message, and needs another look.
             self.keep_reported(id, Vec::new());
@@ -232,31 +231,16 @@ impl Health {
         let mut values = self.values_of(id).unwrap_or_default();
         // The polls of a wired device have the qualities of its values.
         let is_wired = self.at(id).has_source(Source::Hardware);
+        let mut of_topic = Map::new();
         if !is_wired {
-            self.keep_parts(id, &values, &mut news, 0);
-            if origin != Origin::News {
-                self.each_mark(id, &values, &mut |mark, path, old| {
-                    if differs(&news, path, old) {
-                        mark.at = Second::NEVER;
-                    }
-                });
-            }
-            let read = message.values.read();
-            let has_changes = read.is_some_and(|read| read.has_changes);
-            let arrival = Arrival {
-                at: (origin == Origin::News).then(|| Second::of(at)),
-                is_retained: message.is_retained,
-                samples: read.map_or(&[], |read| &read.samples),
-                expect: if has_changes { Expect::Nothing } else { Expect::Habit },
-            };
-            self.mark_values(id, &mut news, &arrival);
-            if let Origin::Earlier(at) = origin {
-                self.each_mark(id, &news, &mut |mark, _, _| {
-                    mark.at = Second::of(at);
-                    mark.set(RESTORED, true);
-                });
-            }
+            of_topic = self.kept_by_topic(id, &mut values, (&news, &decided), message);
         }
+        news.retain(|key, _| !decided.contains_key(key));
+        for news in [&mut news, &mut of_topic].into_iter().filter(|it| !is_wired && !it.is_empty())
+        {
+            self.mark_message(id, &values, news, message, origin);
+        }
+        overlay(&mut news, &of_topic);
         let sensor = self.sensors.entry(id).or_default();
         sensor.values_at = at;
         for key in &self.settings.fleeting_keys {
@@ -281,6 +265,40 @@ impl Health {
         self.prune_marks(id, &values);
         self.set_unreadable(id, false);
         Some(values)
+    }
+
+    fn mark_message(
+        &mut self,
+        id: Id,
+        values: &Map<String, Value>,
+        news: &mut Map<String, Value>,
+        message: Published<'_>,
+        origin: Origin,
+    ) {
+        self.keep_parts(id, values, news, 0);
+        if origin != Origin::News {
+            self.each_mark(id, values, &mut |mark, path, old| {
+                if differs(news, path, old) {
+                    mark.at = Second::NEVER;
+                }
+            });
+        }
+        let read = message.values.read();
+        let has_changes = read.is_some_and(|read| read.has_changes);
+        let arrival = Arrival {
+            at: (origin == Origin::News).then(|| Second::of(message.at_ms as Ms)),
+            topic: short(message.topic_id),
+            is_retained: message.is_retained,
+            samples: read.map_or(&[], |read| &read.samples),
+            expect: if has_changes { Expect::Nothing } else { Expect::Habit },
+        };
+        self.mark_values(id, news, &arrival);
+        if let Origin::Earlier(at) = origin {
+            self.each_mark(id, news, &mut |mark, _, _| {
+                mark.at = Second::of(at);
+                mark.set(RESTORED, true);
+            });
+        }
     }
 
     /// A device with a shadow keeps its results, because the shadow stays.

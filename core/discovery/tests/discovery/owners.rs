@@ -210,3 +210,21 @@ fn at_an_alike_site_a_login_does_not_hide_the_watched_device_of_its_name() {
     assert_eq!(node.events_in(2), ["door: check"]);
     assert_eq!(node.names(), ["site-7:door@watch"]);
 }
+
+#[test]
+fn a_login_without_a_will_is_the_one_device_that_has_its_name() {
+    let mut node = Node::new(Mode::Alarm);
+    for (login, id) in [("cellar", "Cellar"), ("receiver", "rain")] {
+        node.rules.credentials.insert(login.to_owned());
+        node.health.add(login, Source::Profile);
+        let client = format!("{login}/1");
+        node.connect(&client, None);
+        node.retain(&client, &format!("homeassistant/sensor/{id}/config"), sensor(id, id));
+        node.publish(&client, id, "7");
+    }
+    node.step(1);
+    assert_eq!(node.names(), ["cellar", "rain@receiver", "receiver"]);
+    node.restart();
+    assert_eq!(node.names().iter().filter(|it| it.contains('@')).count(), 1);
+    assert!(node.values("cellar").to_string().contains('7'), "{}", node.values("cellar"));
+}

@@ -191,7 +191,8 @@ fn a_shadow_wins_over_an_earlier_message_and_over_other_topics_of_its_client() {
     assert_eq!(node.health.with_values(id, &shadow, None), Some(shadow));
     node.wait(5);
     let state = node.publish("gateway", "pump/other", r#"{"battery": 99, "t": 1}"#).unwrap();
-    assert_eq!(state["reported"], json!({ "battery": 4, "t": 1 }));
+    let by_topic = json!({ "home/pump/other": { "battery": 99 } });
+    assert_eq!(state["reported"], json!({ "battery": 4, "t": 1, "by_topic": by_topic }));
 }
 
 #[test]

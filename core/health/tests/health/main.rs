@@ -1,5 +1,6 @@
 //! Stories of devices under a virtual clock.
 
+mod by_topic;
 mod checks;
 mod devices;
 mod habits;

@@ -155,3 +155,18 @@ fn the_alarm_of_a_failed_register_outlasts_a_restart_and_ends_with_a_value() {
     );
     assert_eq!(poll(&mut node, Quality::Good, 1), ["hall:meter ok"]);
 }
+
+#[test]
+fn a_checked_probe_that_has_vanished_before_an_upgrade_is_named() {
+    let mut node = Node::new("hall");
+    // The marks find no room, so the row has the form of an earlier release.
+    node.health.set_settings(Settings { values_bytes_max: 30, ..Settings::default() });
+    node.publish("gateway", "freezer", r#"{"a":1,"b":1,"t":5}"#);
+    node.restart(5);
+    let checked_values = vec![vec![value_key(&["t".to_owned()])]];
+    node.health.set_settings(Settings { checked_values, ..Settings::default() });
+    node.set_profile("freezer", Profile { checks: vec![0], ..limit(600) });
+    minutes(&mut node, 8, &|_| false);
+    let spots = node.health.named("freezer").unwrap().blind_spots();
+    assert_eq!(spots, ["Has sent no usable value for t"]);
+}

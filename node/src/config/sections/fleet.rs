@@ -36,7 +36,7 @@ section! {
         pub watched_max: usize = 250_000, if Range(0, 10_000_000);
         /// Memory for the newest values of all devices, and for the paces of their topics. Above it, checks read only the
         /// newest message, and a device has one pace for all topics (`outpost_fleet_values_left_out_total`). The times and
-        /// qualities of the values may take twice as much again, at 24 bytes a value.
+        /// qualities of the values may take twice as much again, at 28 bytes a value.
         pub values_bytes_max: usize = 33_554_432, if Range(0, 4_000_000_000);
         /// What becomes of devices that describe themselves for Home Assistant, or by Tasmota's discovery or Sparkplug.
         /// `list`: they are listed and raise no events. `alarm`: they raise events like any other device.

@@ -174,7 +174,8 @@ impl Watches {
             // An LwM2M device has two shadows, and a look at one of them is no look at all values.
             let is_whole =
                 matches!(occasion, Occasion::Shadow) && thing.protocol() != Some(Protocol::Lwm2m);
-            match if paths.iter().any(is_blind) { query.unread() } else { query.outcome(state) } {
+            let judge = || health.judge(id, state, &|state| query.outcome(state));
+            match if paths.iter().any(is_blind) { query.unread() } else { judge() } {
                 Outcome::Unread(paths) if is_whole => Outcome::Gone(paths),
                 outcome => outcome,
             }
