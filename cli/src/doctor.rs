@@ -3,7 +3,7 @@
 mod files;
 #[cfg(feature = "hardware")]
 mod hardware;
-mod machine;
+pub mod machine;
 mod ports;
 
 use std::path::{Path, PathBuf};

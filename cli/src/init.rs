@@ -16,7 +16,7 @@ pub(super) use self::hosts::{first_host, node_name, of_this_machine as hosts_of_
 use self::files::{Folder, PASSWORD_FILE};
 use super::failure::Failure;
 use super::local::{self, CONFIG_FILE, SYSTEM_DATA, SYSTEM_FOLDER, shell_word};
-use super::{output, service_user};
+use super::{card, config, output, service_user};
 
 /// The sections that show a node in use.
 const SET_UP: [&str; 5] = ["node", "listen", "listener", "security", "cluster"];
@@ -54,7 +54,12 @@ impl Init {
         if !is_node_name(&name) {
             return Err(Failure::usage(format!("--name {name:?}: use 1 to 63 of a-z, 0-9 and -")));
         }
-        create(&dir, &name, self.host, true)
+        create(&dir, &name, self.host, true)?;
+        // A configuration that was there before may be broken, which `outpost config check` explains.
+        if let Ok(written) = config::load(Some(dir.join(CONFIG_FILE)), Vec::new()) {
+            card::warn_of_wear(&written);
+        }
+        Ok(())
     }
 }
 

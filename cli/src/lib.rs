@@ -21,6 +21,7 @@ mod backup;
 mod bridge;
 mod ca;
 mod call;
+mod card;
 mod cert;
 mod client;
 mod cluster;

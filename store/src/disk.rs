@@ -106,9 +106,9 @@ pub struct Options {
     /// Bytes that share one sync (a single batch may be larger). Lower: bursts need more syncs; higher: the first
     /// batch waits longer for its acknowledgement, and memtables exceed their limit by as much.
     pub group_bytes_max: usize,
-    /// Wait before each sync for more batches. Zero, the default, still groups batches that arrive during a sync;
-    /// higher: fewer writes to a flash card, more latency.
-    pub gather: Duration,
+    /// Shortest time from the start of one sync to the next, unless a whole group waits. Zero, the default, still groups
+    /// batches that arrive during a sync; higher: fewer writes to a flash card, more latency.
+    pub sync_interval: Duration,
     /// Cache for table blocks. Lower: old rows are read from disk; higher: more resident memory.
     pub cache_bytes: u64,
     /// Size of a memtable, per space; the engine may hold up to five when flushes are slow. Lower: many small tables
@@ -141,7 +141,7 @@ impl Default for Options {
         Self {
             backlog_bytes_max: BACKLOG_BYTES_DEFAULT,
             group_bytes_max: 1024 * 1024,
-            gather: Duration::ZERO,
+            sync_interval: Duration::ZERO,
             cache_bytes: 1024 * 1024,
             memtable_bytes: 1024 * 1024,
             files_max: 64,

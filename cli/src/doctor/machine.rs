@@ -10,6 +10,7 @@ use outpost_node::system::clock::{now, utc};
 use outpost_store::disk::RESERVE_SHARE_MAX;
 
 use super::Installation;
+use crate::card;
 use crate::finding::{Finding, duration, size};
 
 /// The store writes this file at each start, and holds a lock on it.
@@ -84,6 +85,7 @@ pub fn disk(installation: &Installation) -> Vec<Finding> {
         let message = format!("{shown} is in memory: a reboot loses acknowledged messages");
         findings.push(Finding::warning("disk", message, elsewhere));
     }
+    findings.extend(card::wear(config).map(|it| Finding::warning("disk", it, card::REMEDY)));
     findings
 }
 

@@ -134,6 +134,7 @@ impl Join {
             "{} is a leaf of {}, in cluster {}.\n\n  up      {up}\n  down    {down}\n  things  {things}\n\n",
             leaf.name, leaf.hub, joined.cluster
         ))?;
+        crate::card::warn_of_wear(&written);
         self.start(&file, is_fresh)
     }
 

@@ -52,10 +52,10 @@ impl Waiting {
         is_raised
     }
 
-    /// How long the first batch may wait. `gather` is the time for an urgent one.
-    pub(super) fn wait(&self, gather: Duration) -> Duration {
+    /// How long the first batch may wait.
+    pub(super) fn wait(&self) -> Duration {
         match self.urgency {
-            Urgency::Now => gather,
+            Urgency::Now => Duration::ZERO,
             Urgency::Soon => SOON,
             Urgency::Lazy => LAZY,
         }
@@ -124,11 +124,11 @@ mod tests {
     fn the_most_urgent_batch_decides_how_long_all_wait() {
         let mut waiting = Waiting::default();
         let waits = [Urgency::Lazy, Urgency::Soon, Urgency::Lazy, Urgency::Now].map(|urgency| {
-            (push(&mut waiting, put("a", "1"), urgency), waiting.wait(Duration::ZERO))
+            (push(&mut waiting, put("a", "1"), urgency), waiting.wait())
         });
         assert_eq!(waits, [(true, LAZY), (true, SOON), (false, SOON), (true, Duration::ZERO)]);
         assert_eq!(waiting.take(usize::MAX).count, 4);
-        assert_eq!(waiting.wait(Duration::ZERO), LAZY);
+        assert_eq!(waiting.wait(), LAZY);
     }
 
     #[test]
@@ -140,7 +140,7 @@ mod tests {
         }
         assert_eq!(waiting.merge(1_000), 0, "too little has been added");
         assert_eq!(waiting.merge(1), batch_bytes(&vec![put("a", "1"), put("c", "1")]));
-        assert_eq!(waiting.wait(Duration::ZERO), Duration::ZERO);
+        assert_eq!(waiting.wait(), Duration::ZERO);
         let group = waiting.take(1);
         assert_eq!(
             (group.count, group.batches),

@@ -237,7 +237,7 @@ impl Writer {
             }
             self.sync_times.lock().record(began.elapsed().as_micros() as u64, 1);
             self.publish(&group);
-            earliest = began + spacing(group.changes);
+            earliest = began + spacing(group.changes).max(self.options.sync_interval);
             recovery.written(group.bytes);
         }
         #[cfg(test)]
@@ -302,7 +302,7 @@ impl Writer {
         loop {
             let (mut until, now) = (look_at, Instant::now());
             if !backlog.waiting.is_empty() {
-                let wait = backlog.waiting.wait(self.options.gather);
+                let wait = backlog.waiting.wait();
                 let due = earliest.max(*first_seen.get_or_insert(now) + wait);
                 if backlog.closing || backlog.bytes >= self.options.group_bytes_max || due <= now {
                     *first_seen = None;
