@@ -27,6 +27,22 @@ async fn told(socket: &UnixDatagram, words: &str) -> String {
 }
 
 #[e2e]
+async fn a_service_reports_to_an_abstract_socket() {
+    use std::os::{linux::net::SocketAddrExt as _, unix::net};
+    let folder = tempfile::tempdir().expect("a folder");
+    let name = folder.path().display().to_string();
+    let address = net::SocketAddr::from_abstract_name(&name).expect("a short name");
+    let socket = net::UnixDatagram::bind_addr(&address).expect("a name of its own");
+    socket.set_nonblocking(true).expect("set");
+    let mut command = tool(&binary().display().to_string());
+    command.args(["dev", "--mqtt-port", "0", "--http-port", "0", "--data-dir"]);
+    command.arg(folder.path().join("data")).env("NOTIFY_SOCKET", format!("@{name}"));
+    let _node = Running::start(command);
+    let ready = told(&UnixDatagram::from_std(socket).expect("registered"), "READY=1").await;
+    assert!(ready.contains("STATUS=serving clients"), "{ready}");
+}
+
+#[e2e]
 async fn a_service_says_when_it_serves_reloads_lives_and_stops() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("notify");

@@ -35,7 +35,7 @@ pub(crate) fn alive() {
 
 /// Gives systemd a copy of a descriptor, which the next process of the service gets (`FileDescriptorStoreMax=`).
 pub fn store_descriptor(name: &str, descriptor: BorrowedFd<'_>) {
-    if let Err(error) = send_with(&format!("FDSTORE=1\nFDNAME={name}\n"), descriptor) {
+    if let Err(error) = send(&format!("FDSTORE=1\nFDNAME={name}\n"), &[descriptor]) {
         tracing::warn!(
             "cannot store the socket {name} in systemd: {error}; its clients are refused during a restart"
         );
@@ -69,20 +69,28 @@ pub fn take_passed_descriptors() -> Vec<(String, OwnedFd)> {
 }
 
 fn notify(states: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(states) {
+    let message: String = states.iter().flat_map(|it| [it.to_string(), "\n".to_owned()]).collect();
+    if let Err(error) = send(&message, &[]) {
         tracing::warn!("cannot report the node's state to systemd: {error}");
     }
 }
 
-fn send_with(message: &str, descriptor: BorrowedFd<'_>) -> io::Result<()> {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+/// Takes at most one descriptor. The crate `sd_notify` knows no abstract sockets.
+fn send(message: &str, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let socket = UnixDatagram::unbound()?;
-    socket.connect(path)?;
-    let descriptors = [descriptor];
+    match name.as_encoded_bytes() {
+        #[cfg(target_os = "linux")]
+        [b'@', name @ ..] => {
+            use std::os::{linux::net::SocketAddrExt as _, unix::net::SocketAddr};
+            socket.connect_addr(&SocketAddr::from_abstract_name(name)?)?;
+        }
+        _ => socket.connect(name)?,
+    }
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
-    let has_room = control.push(SendAncillaryMessage::ScmRights(&descriptors));
-    assert!(has_room, "the buffer is made for one descriptor");
+    let fits = descriptors.is_empty() || control.push(SendAncillaryMessage::ScmRights(descriptors));
+    assert!(fits, "the buffer is made for one descriptor");
     sendmsg(&socket, &[IoSlice::new(message.as_bytes())], &mut control, SendFlags::empty())?;
     Ok(())
 }
