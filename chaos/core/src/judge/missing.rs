@@ -73,13 +73,16 @@ fn by_loss(case: &Case, message: &Message, nodes: Nodes) -> Option<Excuse> {
         (at <= Case::gone(it) || message.precedes(case, it))
             && case.faults.calm_for(everywhere, message.answered, PATIENCE) > it.began
     });
-    // A new disk gets its rules from the other nodes.
-    let is_new = |it: &&Episode| {
+    let on_new_disk = || precedes_contact(case, message, nodes).then_some(Excuse::NoContact);
+    exposing.map(|it| Case::excuse_of(it)).or_else(on_new_disk)
+}
+
+/// Whether one of these nodes had a new disk without contact when the message was acknowledged. A new disk gets its rules and
+/// the subscriptions of others from the other nodes.
+pub(super) fn precedes_contact(case: &Case, message: &Message, nodes: Nodes) -> bool {
+    case.emptied.iter().filter(|it| nodes & only(it.fault.node()) != 0).any(|it| {
         (if it.lost_data { it.began } else { it.began + CONTACT }
-            ..case.faults.contact(everywhere, end(it)))
+            ..case.faults.contact(nodes | case.faults.members, end(it)))
             .contains(&message.answered)
-    };
-    exposing
-        .map(|it| Case::excuse_of(it))
-        .or_else(|| case.emptied.iter().filter(is_on_way).any(is_new).then_some(Excuse::NoContact))
+    })
 }

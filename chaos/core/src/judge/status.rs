@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::case::{Case, time};
 use super::faults::{AFTERMATH, Span, end, span};
+use super::missing::precedes_contact;
 use super::{Check, Excuse, Verdict, Violation};
 use crate::record::{Answer, ClientIndex, Nodes, PATIENCE, Problem, SECOND, Sent, Status, only};
 use crate::timeline::Micros;
@@ -21,6 +22,8 @@ struct Wait {
     nodes: Nodes,
     is_publisher: bool,
     during: Span,
+    /// A new disk has accepted the message before it could know the subscription, so no node knows of the wait.
+    is_unknown: bool,
 }
 
 /// A problem, and the answer that has listed it.
@@ -45,16 +48,16 @@ fn waits(case: &Case) -> Vec<Wait> {
     let (mut all, stop) = (Vec::new(), record.quiet.unwrap_or(Micros::MAX));
     for (index, stream) in record.streams.iter().enumerate().filter(|it| it.1.is_plain()) {
         let Some(first) = stream.sent.first() else { continue };
-        let mut note = |client, is_publisher, origins: Nodes, during: Span| {
+        let mut note = |client, is_publisher, origins: Nodes, during: Span, is_unknown| {
             if during.until.saturating_sub(during.from) > PATIENCE {
                 let minute = span(during.from, during.from + MINUTE);
                 let nodes = case.faults.route(origins | case.way(client, 0).places(minute));
-                all.push(Wait { client, nodes, is_publisher, during });
+                all.push(Wait { client, nodes, is_publisher, during, is_unknown });
             }
         };
         let mut last = record.began;
         for at in stream.sent.iter().filter_map(Sent::acknowledged).chain([stop]) {
-            note(first.client as usize, true, 0, span(last, at.min(stop)));
+            note(first.client as usize, true, 0, span(last, at.min(stop)), false);
             last = last.max(at);
         }
         for (client, _) in record.clients.iter().enumerate().filter(|(_, it)| {
@@ -66,7 +69,9 @@ fn waits(case: &Case) -> Vec<Wait> {
             }
             for (message, arrived) in case.messages[index].iter().zip(arrived) {
                 if let Some(since) = message.owed_since(case) {
-                    note(client, false, message.origins, span(since, arrived));
+                    let is_unknown =
+                        arrived == Micros::MAX && precedes_contact(case, message, message.origins);
+                    note(client, false, message.origins, span(since, arrived), is_unknown);
                 }
             }
         }
@@ -92,6 +97,10 @@ fn check_waits(case: &Case, verdict: &mut Verdict, waits: &[Wait], listings: &[L
     let last_answer = statuses.last().map_or(0, |it| it.answered);
     let mut judged_until = BTreeMap::new();
     for wait in waits {
+        if wait.is_unknown {
+            verdict.excuse(Check::Status, Excuse::NoContact);
+            continue;
+        }
         let (from, due) = (wait.during.from, wait.during.from + MINUTE);
         let judged = judged_until.entry((wait.client, wait.nodes, wait.is_publisher)).or_default();
         if due > wait.during.until.min(last_answer) || from < *judged {

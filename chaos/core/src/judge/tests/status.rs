@@ -75,6 +75,12 @@ fn only_what_no_node_can_know_is_excused() {
     run.fault(Fault::LoseDisk { node: B }, 101, 105);
     run.expect(Check::Status, 1, &[]);
 
+    for (healed, wrong, excused) in [(99, 0, &[(Excuse::NoContact, 1)][..]), (70, 1, &[])] {
+        let mut run = late(None);
+        run.fault(Fault::LoseDisk { node: A }, 60, healed);
+        run.expect(Check::Status, wrong, excused);
+    }
+
     let mut run = late(None);
     run.record.acknowledges_from_memory = true;
     run.fault(Fault::Kill { node: B }, 101, 105);
