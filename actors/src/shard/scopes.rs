@@ -193,7 +193,7 @@ scope! {
     /// Counts, logs and explains refused packets and closed connections.
     Refusing = refusing() of [Shard] {
         changes diagnostics, sessions, feeds, signs, ledger, events;
-        reads peers, connections, access, gate, clocks, config;
+        reads peers, connections, access, gate, clocks, config, journal;
         copies now;
     }
 }

@@ -28,6 +28,20 @@ fn a_client_is_named_while_most_of_its_messages_are_refused() {
 }
 
 #[test]
+fn a_client_that_a_full_disk_has_refused_is_no_longer_named_when_the_store_writes_again() {
+    let mut world = World::new();
+    let logger = world.connect(v5("logger"));
+    world.subscribe(logger, "t", 1);
+    let (lamp, now) = (world.connect(fleeting("lamp")), world.now());
+    world.shard_mut(0).store_stalled("the disk is full", now);
+    (1..=3).for_each(|number| world.publish(lamp, publish("t", "", 1, number)));
+    assert_eq!(refused(&mut world), ["Message lamp t 3/3"]);
+    let now = world.now();
+    world.shard_mut(0).store_resumed(now);
+    assert_eq!(refused(&mut world), NONE);
+}
+
+#[test]
 fn one_denied_topic_among_others_is_named_until_a_rule_allows_it() {
     let (mut world, rules) = guarded();
     let (old, new) = (world.connect(awake(v4("old"))), world.connect(awake(v5("new"))));

@@ -1,7 +1,7 @@
 //! The senders whose attempts keep being refused, for the list of problems. [`Outcomes`] decides.
 //!
-//! An entry ends by a fact where there is one: an attempt is accepted, or the access rules allow the topic now. A restart is no such
-//! fact, so the entries that are shown have a row.
+//! An entry ends by a fact where there is one: an attempt is accepted, the access rules allow the topic now, or the store writes
+//! again. A restart is no such fact, so the entries that are shown have a row.
 
 use std::collections::BTreeMap;
 
@@ -49,6 +49,8 @@ struct Followed {
     object: ByteString,
     /// The access rules have refused the `object`, so they can show when the problem is solved.
     is_denied: bool,
+    /// The last refusal was that of a stalled store. No row is written in a stall, so a restart ends such an entry too.
+    is_of_stall: bool,
     /// The connection of the last refusal, if a repeat would be refused too.
     connection: Option<u64>,
 }
@@ -92,8 +94,10 @@ impl Refusing<'_> {
             }
             _ => is_acknowledged,
         };
+        let is_of_stall = reason == ReasonCode::QuotaExceeded && self.journal.stalled().is_some();
         let (mut notes, connection) = (self.notes(), is_lasting.then_some(sent.connection));
         let all = notes.follow(Attempt::Message, &who.client_id);
+        all.is_of_stall = is_of_stall;
         all.describe(topic, is_denied, connection).refuse_last(sent, now_ms);
         if is_futile {
             let futile = notes.follow(Attempt::FutileMessage, &who.client_id);
@@ -223,7 +227,7 @@ impl Diagnostics {
             let (object, is_denied) = (cut(&one.object), one.is_denied);
             Some((
                 (attempt, cut(&one.name)),
-                Followed { outcomes, object, is_denied, connection: None },
+                Followed { outcomes, object, is_denied, ..Followed::default() },
             ))
         };
         let all = stored.iter().take(STORED_SENDERS).filter_map(recalled).collect();
@@ -286,6 +290,9 @@ impl Shard {
         one: &Followed,
         is_connected: bool,
     ) -> Option<bool> {
+        if one.is_of_stall && self.journal.stalled().is_none() {
+            return Some(false);
+        }
         let slot = self.sessions.get(self.sessions.of_client(client_id)?)?;
         let lacks_rule = |action, topic| self.gate.lacks_rule(&slot.identity(), action, topic);
         let allows = |action, topic| self.gate.allows(&slot.identity(), action, topic);
