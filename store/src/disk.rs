@@ -43,6 +43,7 @@ mod dead_tables;
 mod disk_usage;
 mod filler_block;
 mod flushes;
+mod footprint;
 pub mod journal;
 mod journals;
 mod manifest;
@@ -78,8 +79,8 @@ pub use self::recovery::{RETRY_PAUSE_MAX, SPACE_POLL};
 pub use self::report::{Cut, OpenReport, Quarantine, Repaired};
 use self::{manifest::Lists, recent::Recent, writer::Writer};
 use crate::{
-    BACKLOG_BYTES_DEFAULT, Batch, Listener, Lsn, ReadError, Row, Space, Stall, Store, SubmitError,
-    Urgency, after_prefix,
+    BACKLOG_BYTES_DEFAULT, Batch, Footprint, Listener, Lsn, ReadError, Row, Space, Stall, Store,
+    SubmitError, Urgency, after_prefix,
 };
 
 /// A value of this size has a block of its own in the engine.
@@ -352,6 +353,10 @@ impl Store for DiskStore {
 
     fn synced(&self) -> Lsn {
         self.writer.synced()
+    }
+
+    fn footprint(&self) -> Option<Footprint> {
+        self.engine.read().as_ref().map(Engine::footprint)
     }
 
     fn listen(&self, listener: Listener) {

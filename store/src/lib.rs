@@ -198,6 +198,17 @@ pub struct ReadError {
 
 pub type Row = (Bytes, Bytes);
 
+/// The disk space of a store's rows, without its journal.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Footprint {
+    /// The files of messages, queues and outboxes, with the deleted rows that are still in them.
+    pub backlog_bytes: u64,
+    /// The files of all other spaces.
+    pub other_bytes: u64,
+    /// The average of a message body with its rows in queues and outboxes. `None`: there is no body to measure.
+    pub bytes_per_message: Option<u64>,
+}
+
 /// Keyed, ordered, durable storage with group commit.
 pub trait Store: Send + Sync + 'static {
     /// Accepts a batch without waiting. It is durable when [`Store::synced`] reaches the returned number.
@@ -215,6 +226,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// Every batch up to this number is durable.
     fn synced(&self) -> Lsn;
+
+    /// `None`: the store has no files, or cannot be measured now.
+    fn footprint(&self) -> Option<Footprint> {
+        None
+    }
 
     /// Adds a listener for all further events. `Synced` numbers may be skipped, but never repeat.
     fn listen(&self, listener: Listener);

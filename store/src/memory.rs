@@ -29,6 +29,8 @@ pub struct FaultPlan {
     pub fail_at_sync: Option<u64>,
     /// Spaces whose rows cannot be read.
     pub unreadable: BTreeSet<Space>,
+    /// The answer of [`Store::footprint`].
+    pub footprint: Option<crate::Footprint>,
 }
 
 impl Default for FaultPlan {
@@ -38,6 +40,7 @@ impl Default for FaultPlan {
             busy_submits: BTreeSet::new(),
             fail_at_sync: None,
             unreadable: BTreeSet::new(),
+            footprint: None,
         }
     }
 }
@@ -166,6 +169,10 @@ impl MemoryStore {
 }
 
 impl Store for MemoryStore {
+    fn footprint(&self) -> Option<crate::Footprint> {
+        self.state.lock().faults.footprint
+    }
+
     fn submit(&self, batch: Batch) -> Result<Lsn, SubmitError> {
         self.state.lock().submit(batch)
     }

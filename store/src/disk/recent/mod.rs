@@ -138,6 +138,12 @@ impl Engine {
         merge(recent, stored).take(limit)
     }
 
+    /// The first `limit` recent rows of a space, and the number of all its recent rows.
+    pub(super) fn sample_recent(&self, space: Space, limit: usize) -> (Vec<KvPair>, u64) {
+        let rows = self.recent.rows.read();
+        (rows.copy(space, &[], None, limit), rows.count(space))
+    }
+
     /// There must be no commit meanwhile.
     pub(super) fn freeze(&self) -> Frozen {
         let rows = self.recent.rows.read();

@@ -99,6 +99,10 @@ impl Rows {
             .collect()
     }
 
+    pub(super) fn count(&self, space: Space) -> u64 {
+        self.places.keys().filter(|key| key.bytes().space() == space).count() as u64
+    }
+
     /// Takes a pack in. Its number must be above all earlier ones.
     pub(super) fn apply(&mut self, number: u64, Unpacked { changes, values }: Unpacked) {
         let live = changes.iter().filter(|(_, value)| value.is_some()).count();
