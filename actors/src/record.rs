@@ -312,6 +312,9 @@ pub struct OutboxRecord {
     /// A receiver has got the message, which is held for a lost store. The key of a held message has one byte more.
     #[n(5)]
     pub taken: Option<bool>,
+    /// The message has QoS 0, and makes room before others.
+    #[n(6)]
+    pub qos0: Option<bool>,
 }
 
 /// The clock that messages are stamped with; see [`outpost_model::age_clock`].

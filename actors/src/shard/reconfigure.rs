@@ -5,7 +5,6 @@ use outpost_flow::Class;
 use outpost_model::Now;
 
 use super::{Shard, ShardConfig};
-use crate::shard::disk_share::LIMIT_BYTES_MIN;
 
 impl Shard {
     /// Replaces the settings. The caller keeps `durable` and the limits that CONNACK has announced to open connections.
@@ -32,8 +31,11 @@ impl Shard {
 
     /// Compares queues and outboxes with limits that may have changed.
     pub(super) fn review_limits(&mut self) {
-        self.config.share_disk(&self.sessions, &self.peers);
+        self.config.share_disk(&self.sessions, &self.peers, &mut self.journal);
         self.sessions.raise_limits(&self.peers, &self.config);
+        if let Some(share) = self.config.disk_share {
+            self.sessions.lower_raised_limits(share, |bytes| self.journal.disk_use.kept_of(bytes));
+        }
         self.sessions.review_queues(
             &mut self.retained,
             &mut self.connections,
@@ -53,11 +55,15 @@ impl Shard {
         self.settle();
     }
 
-    /// Recomputes the limits after a sixteenth of it was written. Otherwise two backlogs that grow in a burst would each take all.
+    /// Lets the limits follow the files of the backlogs. The driver calls this, or [`Shard::set_disk_room`], every few seconds.
+    pub fn measure_backlogs(&mut self, now: Now) {
+        if let Some(share) = self.config.disk_share.filter(|_| self.journal.bodies() > 0) {
+            self.set_disk_room(share.room_bytes, now);
+        }
+    }
+
     pub(super) fn follow_disk_share(&mut self) {
-        let Some(share) = self.config.disk_share else { return };
-        if self.journal.added_bytes > (share.room_bytes / 16).max(LIMIT_BYTES_MIN / 4) {
-            self.journal.added_bytes = 0;
+        if self.config.disk_share.is_some_and(|share| self.journal.disk_use.is_due(share)) {
             self.review_limits();
         }
     }

@@ -1,10 +1,12 @@
 //! A leaf keeps QoS 0 readings during a cut, and counts those that it cannot keep.
 
+use outpost_actors::ledger::DropReason;
+use outpost_actors::shard::LINK_WAIT_MS_MAX;
 use outpost_store::{Op, Space, Store as _};
 
-use crate::hub_change::{LEAF, OLD, THIRD, fleet, send_all, settle, share};
+use crate::hub_change::{LEAF, NEW, OLD, THIRD, fleet, send_all, settle, share};
 use crate::leaves::subscriber;
-use crate::world::{fleeting, publish};
+use crate::world::{Client, World, fleeting, publish};
 
 #[test]
 fn qos_0_readings_outlast_a_cut_that_is_noticed_late() {
@@ -33,8 +35,78 @@ fn qos_0_readings_push_no_acknowledged_message_out() {
     send_all(&mut world, LEAF, "a/t", 1, &["kept"]);
     send_all(&mut world, LEAF, "a/t", 0, &["1", "2", "3", "4", "5"]);
     world.relink(LEAF, &[OLD]);
-    assert_eq!(world.drain(reader), ["kept", "1"]);
+    assert_eq!(world.drain(reader), ["kept", "5"]);
     assert_eq!(world.shard(LEAF).dropped_for_hub(), 4);
+}
+
+#[test]
+fn a_full_outbox_gives_up_qos_0_readings_first() {
+    let mut world = fleet();
+    world.restart_alone(LEAF, |world| world.limit(LEAF, |config| config.outbox_messages_max = 6));
+    world.attach(LEAF, &share(), OLD);
+    let reader = subscriber(&mut world, OLD, "a/#", 1);
+    world.unlink(OLD, LEAF);
+    send_all(&mut world, LEAF, "a/t", 1, &["A"]);
+    send_all(&mut world, LEAF, "a/t", 0, &["1", "2"]);
+    send_all(&mut world, LEAF, "a/t", 1, &["B", "C", "D"]);
+    world.restart_alone(LEAF, |world| world.crash(LEAF));
+    send_all(&mut world, LEAF, "a/t", 1, &["E"]);
+    world.attach(LEAF, &share(), OLD);
+    let mut got = world.drain(reader);
+    got.sort();
+    assert_eq!(got, ["2", "A", "B", "C", "D", "E"]);
+}
+
+#[test]
+fn a_live_reading_stays_behind_a_full_backlog_of_its_topic() {
+    let mut world = small_buffers();
+    world.restart_alone(LEAF, |world| world.limit(LEAF, |config| config.outbox_messages_max = 400));
+    world.attach(LEAF, &share(), OLD);
+    let reader = subscriber(&mut world, OLD, "a/#", 0);
+    world.stop_reading(reader);
+    let kept = keep_readings(&mut world, 0);
+    send_all(&mut world, LEAF, "a/t", 0, &["live"; 10]);
+    let got = read_slowly(&mut world, reader, 1);
+    let (old, live) = got.split_at(got.len() - 10);
+    assert!(live == ["live"; 10] && old.is_sorted() && old.last() == kept.last(), "{got:?}");
+    assert_eq!((old.len() as u64) + world.shard(LEAF).dropped_for_hub(), 200);
+}
+
+#[test]
+fn a_backlog_waits_for_a_subscriber_that_is_reading() {
+    for (node, filter, sent_qos, subscribed_qos) in [
+        (OLD, "a/#", 0, 1),
+        (THIRD, "a/#", 0, 1),
+        (OLD, "a/#", 1, 0),
+        (THIRD, "a/#", 1, 0),
+        (OLD, "$share/g/a/#", 0, 0),
+        (THIRD, "$share/g/a/#", 0, 0),
+    ] {
+        let mut world = small_buffers();
+        let reader = subscriber(&mut world, node, filter, subscribed_qos);
+        world.stop_reading(reader);
+        let mut kept = keep_readings(&mut world, sent_qos);
+        send_all(&mut world, LEAF, "a/t", sent_qos, &["live"]);
+        kept.push("live".to_owned());
+        let got = read_slowly(&mut world, reader, LINK_WAIT_MS_MAX / 2);
+        assert!(got == kept, "{} at {node}, {filter}, QoS {sent_qos}", got.len());
+    }
+}
+
+#[test]
+fn a_subscriber_that_has_stopped_reading_loses_only_its_own_readings() {
+    for node in [OLD, THIRD] {
+        let mut world = small_buffers();
+        let [stopped, reader] = ["a/#", "a/t"].map(|it| subscriber(&mut world, node, it, 0));
+        world.stop_reading(stopped);
+        let kept = keep_readings(&mut world, 0);
+        world.pass(LINK_WAIT_MS_MAX);
+        assert!(read_slowly(&mut world, reader, 1) == kept);
+        let dropped = world.shard(node).ledger().dropped[DropReason::SlowClient as usize];
+        world.read_on(stopped);
+        assert!(dropped > 100);
+        assert_eq!(world.drain(stopped).len() as u64 + dropped, 200);
+    }
 }
 
 #[test]
@@ -65,4 +137,42 @@ fn a_damaged_count_of_drops_is_logged() {
     world.sync();
     world.restart_alone(LEAF, |world| world.crash(LEAF));
     assert!(world.logs.iter().any(|line| line.contains("for the hub cannot be read")));
+}
+
+/// A write buffer takes at most 60 of the readings of [`keep_readings`].
+fn small_buffers() -> World {
+    let mut world = World::with(4, |config| {
+        (config.keeps_qos0, config.out_bytes_max) = (true, 60_000);
+    });
+    world.relink(OLD, &[NEW, THIRD]);
+    world.relink(NEW, &[THIRD]);
+    world.place(LEAF, &share(), OLD, &[OLD, NEW, THIRD]);
+    world.attach(LEAF, &share(), OLD);
+    world
+}
+
+/// The leaf keeps 200 readings through a cut.
+fn keep_readings(world: &mut World, qos: u8) -> Vec<String> {
+    world.unlink(OLD, LEAF);
+    let readings: Vec<String> = (0..200).map(|number| format!("{number:01000}")).collect();
+    send_all(world, LEAF, "a/t", qos, &readings.iter().map(|it| &**it).collect::<Vec<_>>());
+    world.pass(2_000);
+    world.relink(LEAF, &[OLD]);
+    readings
+}
+
+/// The client empties its buffer after each pause, until nothing more comes.
+fn read_slowly(world: &mut World, client: Client, pause_ms: u64) -> Vec<String> {
+    let mut got = Vec::new();
+    loop {
+        world.pass(pause_ms);
+        world.sync();
+        world.read_on(client);
+        world.stop_reading(client);
+        let more = world.read_once(client);
+        if more.is_empty() {
+            return got;
+        }
+        got.extend(more);
+    }
 }

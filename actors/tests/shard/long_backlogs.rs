@@ -4,7 +4,7 @@ use outpost_actors::ledger::DropReason;
 use outpost_actors::shard::{DiskShare, LINK_WAIT_MS_MAX, Paging, SHARE_WAIT_MS, ShardConfig};
 use outpost_flow::{Class, Pressure};
 use outpost_mqtt::packet::{Connect, Publish};
-use outpost_store::{MemoryStore, Op, Space, Store};
+use outpost_store::{FaultPlan, Footprint, MemoryStore, Op, Space, Store};
 
 use crate::leaves::{A, HUB, MEMBER, shares};
 use crate::takeover::numbers;
@@ -360,6 +360,37 @@ fn the_outlook_follows_a_raised_limit_at_once_but_not_beyond_the_disk() {
         world.shard_mut(0).reconfigure(config, now);
         assert_eq!(sample(&mut world), Some(("queue", seconds)));
     }
+}
+
+/// The store's files take `each` bytes for each of its messages.
+fn measure(world: &mut World, each: u64) {
+    let backlog_bytes = each * world.shard(0).stats().outbox as u64;
+    let footprint = Footprint { backlog_bytes, other_bytes: 0, bytes_per_message: Some(each) };
+    world.store(0).set_faults(FaultPlan { footprint: Some(footprint), ..FaultPlan::default() });
+    let now = world.now();
+    world.shard_mut(0).measure_backlogs(now);
+}
+
+#[test]
+fn an_outbox_follows_its_files_and_shrinks_when_they_outgrow_the_disk() {
+    const SPACE: u64 = 10_000_000;
+    let mut world = paged(2, |config| config.disk_share = Some(all_follow(SPACE / 2)));
+    leave_subscribed(&mut world, 1, "remote", "there");
+    world.cut_link();
+    let (sender, picture) = (world.connect(fleeting("camera")), "x".repeat(100_000));
+    let mut fill = |count: u16, each: u64| {
+        for id in 1..=count {
+            world.publish(sender, publish("there", &picture, 1, id));
+            world.sync();
+            measure(&mut world, each);
+        }
+        let stats = world.shard(0).stats();
+        (stats.outbox, stats.ledger.dropped_all())
+    };
+    assert_eq!(fill(250, 32_000), (250, 0), "four fifths of the disk");
+    assert_eq!(fill(10, 32_000), (250, 10));
+    let (left, _) = fill(50, 40_000);
+    assert!((221..=225).contains(&left), "nine tenths of the disk: {left}");
 }
 
 fn all_follow(room_bytes: u64) -> DiskShare {

@@ -34,7 +34,8 @@ section! {
         /// Name of the first hub. It makes this node a leaf, which links to one member at a time and holds only its share.
         /// `outpost leaf join` sets it.
         pub hub: Option<String> = None;
-        /// At a leaf: QoS 0 messages for the hub wait on disk while the link is down, in up to half of the outbox.
+        /// At a leaf: QoS 0 messages for the hub wait on disk while the link is down. They may fill fifteen sixteenths of
+        /// the outbox, or half of a configured limit.
         /// `outpost leaf join` turns it on.
         pub keep_qos0: bool = false;
         /// At a leaf: the node uses the time of its hub when the machine's clock differs by more than 10 s, unless

@@ -50,24 +50,24 @@ section! {
         /// messages. Metrics: `outpost_mqtt_queued`, `outpost_mqtt_node_queue_full`,
         /// `outpost_mqtt_node_queue_marks_total`.
         pub node_queue_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
-        /// Bytes that wait for all sessions together, in addition to the limit in messages. Left out: half of the disk
-        /// space for the node as it is now, less the bytes in outboxes. Higher: queues can fill the disk. Metric:
+        /// Bytes that wait for all sessions together, in addition to the limit in messages. Left out: what fits into four
+        /// fifths of the disk space for the node, less the bytes in outboxes. Higher: queues can fill the disk. Metric:
         /// `outpost_mqtt_queued_bytes`.
         pub node_queue_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Messages that wait for one peer of the cluster; `queue_full` applies above the limit. Left out: only
         /// `outbox_bytes_max` applies. Lower: a cut link loses messages; higher: a backlog takes more of the disk. Metrics:
         /// `outpost_peers_outbox`, `outpost_peers_outboxes_full`, `outpost_peers_outbox_marks_total`.
         pub outbox_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
-        /// Bytes that wait for one peer, in addition to the limit in messages. Left out: half of the disk space for the
-        /// node as it is now, less the bytes in queues and shorter outboxes. Higher: a peer that never returns can fill
+        /// Bytes that wait for one peer, in addition to the limit in messages. Left out: what fits into four fifths of the
+        /// disk space for the node, less the bytes in queues and shorter outboxes. Higher: a peer that never returns can fill
         /// the disk. Metric: `outpost_peers_outbox_bytes`.
         pub outbox_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Messages that wait for all leaves of this hub together. Above the limit, the longest outbox drops its oldest
         /// messages. Left out: only `leaf_outboxes_bytes_max` applies. Lower: sites that are away miss messages. Metrics:
         /// `outpost_peers_leaf_outboxes`, `outpost_peers_leaf_outboxes_yielded_total`.
         pub leaf_outboxes_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
-        /// Bytes that wait for all leaves together, in addition to the limit in messages. Left out: half of the disk
-        /// space for the node as it is now, less the bytes in queues and other outboxes. Metric:
+        /// Bytes that wait for all leaves together, in addition to the limit in messages. Left out: what fits into four
+        /// fifths of the disk space for the node, less the bytes in queues and other outboxes. Metric:
         /// `outpost_peers_leaf_outboxes_bytes`.
         pub leaf_outboxes_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Policies for QoS 1 and 2 messages when a client's or peer's queue is full.

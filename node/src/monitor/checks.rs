@@ -75,8 +75,9 @@ impl Checks {
             if looks_at_disk {
                 shard.retire_unused_channels(now);
             }
-            if let Some(room_bytes) = room_bytes {
-                shard.set_disk_room(room_bytes, now);
+            match room_bytes {
+                Some(room_bytes) => shard.set_disk_room(room_bytes, now),
+                None => shard.measure_backlogs(now),
             }
             shard.sample_backlogs(now);
         });

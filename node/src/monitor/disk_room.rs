@@ -9,17 +9,20 @@ use outpost_store::disk::own_bytes;
 
 use crate::config::Config;
 
+/// The folder of the store's engine, in the data directory.
+const STORE_FOLDER: &str = "data";
+
 /// The unit of `st_blocks` on every file system.
 const BLOCK_BYTES: u64 = 512;
 
-/// The room for waiting messages: a share of the free space and the data directory's size, without the store's reserve and
-/// journal. Blocks.
+/// The room for waiting messages: a share of the free space and the store's files, without its reserve and journal.
+/// The history, firmware images and other files of the node give no room. Blocks.
 pub(crate) fn room_bytes(config: &Config) -> Option<u64> {
     let data_dir = &config.node.data_dir;
     let existing = data_dir.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     let found = rustix::fs::statvfs(existing).ok()?;
     let free = found.f_bavail.saturating_mul(found.f_frsize);
-    let all = free.saturating_add(size_of_folder(data_dir));
+    let all = free.saturating_add(size_of_folder(&data_dir.join(STORE_FOLDER)));
     Some(
         all.saturating_sub(own_bytes(existing, config.limits.disk_reserve_bytes))
             / DiskShare::PARTS,

@@ -330,9 +330,10 @@ impl Shard {
             connection.note_lag(false, now_ms);
             let written = connection.take_written();
             self.connections.totals.bytes_sent += written;
-            if !self.retained.has_replays() {
-                return;
+            if self.retained.has_replays() || self.sessions.has_link_waits() {
+                self.handle_room(conn, written, false);
             }
+            return;
         }
         self.written_in_part(conn);
     }
@@ -351,6 +352,12 @@ impl Shard {
             self.settle();
         }
         self.drain_qos0_buffer(conn);
+        if written > 0
+            && self.sessions.has_link_waits()
+            && let Some(session) = self.connections.get(conn).and_then(Connection::session)
+        {
+            self.note_buffer_read(session, self.connections.out_len(conn));
+        }
         self.sessions.charge_buffers(conn, &mut self.connections, &mut self.budget);
         let now_ms = self.now.mono_ms;
         if let Some(connection) = self.connections.get_mut(conn) {
@@ -537,7 +544,8 @@ impl Shard {
         let Some(connection) = self.connections.get_mut(conn) else { return false };
         let has_only_transit = connection.charged == connection.in_transit;
         connection.in_transit -= count;
-        if has_only_transit && !connection.paused && !self.retained.has_replays() {
+        let is_awaited = self.retained.has_replays() || self.sessions.has_link_waits();
+        if has_only_transit && !connection.paused && !is_awaited {
             connection.charged = connection.in_transit;
             connection.note_lag(is_full, now.mono_ms);
             self.budget.recharge(Class::Buffers, count.into(), 0);

@@ -49,16 +49,19 @@ impl Diagnostics {
             messages: config.leaf_outboxes_messages_max,
             bytes: config.leaf_outboxes_bytes_max,
         };
+        // QoS 0 messages are the first to be dropped.
+        let has_qos0 = peers.has_kept_qos0_lately(now);
+        let outbox_limits = if has_qos0 { config.qos0_limits() } else { config.outbox_limits() };
         let parts = [
             Load::largest(queues, config.queue_limits()),
             Load::largest([(all.messages(), all.bytes())], config.node_queue_limits()),
-            Load::largest(outboxes, config.outbox_limits()),
+            Load::largest(outboxes, outbox_limits),
             Load::largest([(leaves.messages, leaves.bytes)], leaf_limits),
         ];
         // At its limit a queue may shrink as well, because it drops messages, or because the limit follows the disk. Neither
         // that queue nor the sum of its kind is draining then.
         let are_full = parts.each_ref().map(Load::is_full);
-        let disk_left = config.disk_left(sessions, peers);
+        let disk_left = config.disk_left(sessions, peers, journal);
         let largest = sessions.iter().map(|(_, it)| it).max_by_key(|it| it.queued_bytes);
         let largest = largest.filter(|it| it.queued > 0);
         let largest_queue = largest.map(|it| (it.client_id.to_string(), it.queued_bytes));

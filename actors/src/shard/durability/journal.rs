@@ -9,6 +9,7 @@ use outpost_model::{Message, MessageId};
 use outpost_store::{Batch, Lsn, Op, ReadError, Space, Store, SubmitError, Urgency};
 
 use crate::record::{self, DeliveryRecord, WrittenBy};
+use crate::shard::disk_share::DiskUse;
 use crate::shard::durability::bodies::Bodies;
 use crate::shard::durability::body_sweep::BodySweep;
 use crate::shard::durability::row_buffer::{RowBuffer, SMALL_BYTES};
@@ -46,8 +47,7 @@ pub struct Journal<H> {
     /// Rows of this turn that no acknowledgement depends on.
     lazy_rows: usize,
     bodies: Bodies,
-    /// Bytes of the messages of all durable deliveries since the limits last followed the disk.
-    pub(crate) added_bytes: u64,
+    pub(crate) disk_use: DiskUse,
     pub(super) body_sweep: Option<BodySweep>,
 }
 
@@ -81,7 +81,7 @@ impl<H> Journal<H> {
             busy: false,
             lazy_rows: 0,
             bodies: Bodies::new(backlog_from),
-            added_bytes: 0,
+            disk_use: DiskUse::default(),
             body_sweep: None,
         }
     }
@@ -157,7 +157,7 @@ impl<H> Journal<H> {
 
     /// Counts a durable delivery of this message. The first one writes the message body.
     pub fn need_body(&mut self, message: &Message) {
-        self.added_bytes += message.cost_bytes() as u64;
+        self.disk_use.added_bytes += message.cost_bytes() as u64;
         if self.bodies.need(message.id, &*self.store.0) {
             let body = if message.cost_bytes() < SMALL_BYTES {
                 self.buffer.encode(|out| record::encode_message_into(message, out))

@@ -93,8 +93,7 @@ impl Shard {
             &mut self.journal,
             &self.config,
         );
-        // The limits of `ShardConfig::new` would report a long backlog as full.
-        self.config.share_disk(&self.sessions, &self.peers);
+        self.config.lift_shares();
         self.outboxes().recover_outboxes(trust, before)?;
         self.peers.recover_interest(&mut self.journal, &mut self.events, &self.config)?;
         self.peers.assign_packet_ids(&mut self.takeover, &self.config);
@@ -120,7 +119,8 @@ impl Shard {
         )?;
         let is_anything_owed = self.sessions.iter().any(|(_, slot)| slot.queued > 0);
         self.clocks.set_ages_settled(!is_anything_owed);
-        self.config.share_disk(&self.sessions, &self.peers);
+        self.config.share_disk(&self.sessions, &self.peers, &mut self.journal);
+        self.outboxes().mark_outboxes();
         let queues = self.sessions.iter().filter(|(_, slot)| slot.queued > 0);
         for session in queues.map(|(session, _)| session).collect::<Vec<_>>() {
             self.sessions.mark_full(session, &mut self.events, &self.config);

@@ -19,8 +19,8 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
-    Clocks, Connections, Events, LogLevel, Peers, Queues, Retained, Sessions, ShardConfig,
-    ShardJournal,
+    Clocks, Connections, DiskShare, Events, LogLevel, Peers, Queues, Retained, Sessions,
+    ShardConfig, ShardJournal,
 };
 
 /// Rows of a full queue read from disk at once. Fewer: more reads for a queue that stays full; more: memory for each of them.
@@ -139,6 +139,15 @@ impl Sessions {
         let all =
             Some(used(&self.watermarks.all)).filter(|is| exceeds(*is, config.node_queue_limits()));
         self.full_queues.raised = RaisedLimits { sessions, outboxes, all };
+    }
+
+    /// Lowers the raised limits in bytes that follow the disk.
+    pub(crate) fn lower_raised_limits(&mut self, share: DiskShare, kept_of: impl Fn(u64) -> u64) {
+        let RaisedLimits { sessions, outboxes, all } = &mut self.full_queues.raised;
+        let sessions = sessions.values_mut().filter(|_| share.sets_queue);
+        let outboxes = outboxes.values_mut().filter(|_| share.sets_outbox);
+        let all = all.iter_mut().filter(|_| share.sets_node_queue);
+        sessions.chain(outboxes).chain(all).for_each(|raised| raised.bytes = kept_of(raised.bytes));
     }
 
     /// Compares the queues with changed limits.

@@ -1,20 +1,22 @@
 //! A link waits for a receiver that has no room but keeps reading. Otherwise the receiver would lose part of a backlog that the
-//! peer has kept through a cut. The events stay on the peer's disk meanwhile.
+//! peer has kept through a cut. The events stay on the peer's disk meanwhile. The room is the receiver's queue, or its write buffer
+//! for QoS 0.
 
 use std::collections::BTreeMap;
 
 use outpost_flow::{Budget, Class};
 use outpost_model::Now;
 
-use crate::shard::memory::BEHIND_MESSAGES;
+use crate::shard::memory::{BEHIND_MESSAGES, SHED_DIVISOR};
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Connections, Events, LogLevel, Sessions, ShardConfig};
+use crate::shard::{Connections, Events, LogLevel, Sessions, Shard, ShardConfig};
 
-/// Longest time that a link waits for a receiver that acknowledges nothing. Shorter: a consumer that pauses loses messages; longer:
+/// Longest time that a link waits for a receiver that takes nothing. Shorter: a consumer that pauses loses messages; longer:
 /// a stuck consumer holds up the other receivers of the link for longer. `outpost_peers_link_waits_total`
 pub const LINK_WAIT_MS_MAX: u64 = 30_000;
 
 const LIMIT: &str = "limits.queue_messages_max, queue_bytes_max or memory_bytes_max";
+const BUFFER_LIMIT: &str = "a sixteenth of limits.write_buffer_bytes_max";
 
 /// The receivers for which a link has waited since they last had room.
 #[derive(Debug, Default)]
@@ -29,6 +31,53 @@ pub(crate) struct LinkWaits {
 /// Whether queues in memory have a quarter of the budget. At half of it, the longest one drops messages.
 pub(crate) fn is_memory_crowded(budget: &Budget) -> bool {
     budget.limit_bytes() > 0 && budget.used(Class::Queues) > budget.limit_bytes() / 4
+}
+
+impl LinkWaits {
+    /// Begins a wait, or goes on with one. False when the receiver is silent.
+    fn begin(&mut self, session: u32, now: Now) -> bool {
+        let until_ms = *self.until_ms.entry(session).or_insert_with(|| {
+            self.count += 1;
+            Some(now.mono_ms + LINK_WAIT_MS_MAX)
+        });
+        self.due_ms = self.due_ms.into_iter().chain(until_ms).min();
+        until_ms.is_some()
+    }
+}
+
+impl Shard {
+    /// Whether a link should wait before it passes a QoS 0 message to this session. Below a sixteenth of its limit, a write buffer
+    /// drops nothing, however short memory is. The rest of the buffer stays free for live messages.
+    pub(crate) fn buffer_makes_link_wait(&mut self, session: u32) -> bool {
+        let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) else {
+            return false;
+        };
+        let waits = self.connections.out_len(conn) > self.config.out_bytes_max / SHED_DIVISOR
+            && self.sessions.link_waits.begin(session, self.now);
+        if waits {
+            let effect = "backlogs of other nodes wait there until the client has read on";
+            self.events.log_limit(BUFFER_LIMIT, self.sessions.client_id(session), effect, self.now);
+        }
+        waits
+    }
+
+    /// A client has taken bytes of its write buffer, which has `left` bytes now.
+    pub(crate) fn note_buffer_read(&mut self, session: u32, left: usize) {
+        let (sessions, now_ms) = (&mut self.sessions, self.now.mono_ms);
+        if !sessions.link_waits.until_ms.contains_key(&session) {
+            return;
+        }
+        // Sockets are written after the end of a turn, so the events need the next tick.
+        sessions.link_waits.due_ms = Some(now_ms);
+        if sessions.is_crowded(&sessions[session], &self.budget, &self.config) {
+            return; // only acknowledgements make room in a queue
+        }
+        if left == 0 && sessions[session].queued <= 1 {
+            sessions.link_waits.until_ms.remove(&session);
+        } else {
+            sessions.link_waits.until_ms.insert(session, Some(now_ms + LINK_WAIT_MS_MAX));
+        }
+    }
 }
 
 impl Sessions {
@@ -47,17 +96,18 @@ impl Sessions {
 
     /// Whether a link should wait for a crowded session, whose client or feed is connected.
     pub(crate) fn makes_link_wait(&mut self, session: u32, events: &mut Events, now: Now) -> bool {
-        let waits = &mut self.link_waits;
-        let until_ms = *waits.until_ms.entry(session).or_insert_with(|| {
-            waits.count += 1;
-            Some(now.mono_ms + LINK_WAIT_MS_MAX)
-        });
-        waits.due_ms = waits.due_ms.into_iter().chain(until_ms).min();
-        if until_ms.is_some() {
+        let waits = self.link_waits.begin(session, now);
+        if waits {
             let effect = "messages from other nodes wait there until its queue has room";
             events.log_limit(LIMIT, self.client_id(session), effect, now);
         }
-        until_ms.is_some()
+        waits
+    }
+
+    /// Whether a link has waited for a receiver that has not caught up since.
+    #[inline]
+    pub(crate) fn has_link_waits(&self) -> bool {
+        !self.link_waits.until_ms.is_empty()
     }
 
     /// A receiver has acknowledged a delivery.
@@ -98,7 +148,7 @@ impl Sessions {
         self.link_waits.due_ms
     }
 
-    /// Stops waiting for receivers that have acknowledged nothing in time.
+    /// Stops waiting for receivers that have taken nothing in time, and tries the waiting events again.
     pub(crate) fn end_silent_waits(
         &mut self,
         connections: &mut Connections,
@@ -114,8 +164,8 @@ impl Sessions {
                 && let Some(slot) = self.slots.get(*session as usize)
             {
                 let text = format!(
-                    "queue.silent: client {:?} has acknowledged nothing for {} s; messages from other nodes no longer wait for \
-                     room in its queue",
+                    "queue.silent: client {:?} has taken nothing for {} s; messages from other nodes no longer wait for \
+                     room in its queue or write buffer",
                     slot.client_id,
                     LINK_WAIT_MS_MAX / 1_000
                 );

@@ -280,12 +280,14 @@ impl Shard {
         if !is_leaf && event.target.as_ref().is_some_and(|target| !target.groups.is_empty()) {
             self.takeover.note_single(event.message.id);
         }
+        self.peers.is_routing_backlog = self.is_of_backlog(&event.message);
         match event.target.as_deref().and_then(|target| target.session.as_deref()) {
             _ if is_leaf => self.route_from_leaf(id, &event.message, event.target.as_deref(), true),
             Some(part) => self.receive_part(id, part, &event.message),
             None if self.queues().receive_entry(&event.message) => {}
             None => self.route_once(id, &event.message, event.target.as_deref(), true),
         }
+        self.peers.is_routing_backlog = false;
         if event.is_ahead {
             self.peers.advance_topic_cursor(&mut self.journal, id, &event.message.topic, event.seq);
         }
@@ -296,18 +298,22 @@ impl Shard {
         if self.departures.holds_events() || self.awaits_checks(message) {
             return false;
         }
+        let has_full = self.sessions.has_full_receiver(&self.peers, &self.config);
         if message.qos == QoS::AtMostOnce {
-            return true;
+            return !(self.waits_for_buffer(id, event)
+                || (has_full && self.waits_for_reader(id, event)));
         }
         if self.journal.stalled().is_some() && !self.is_live(id, event) {
             return false; // not acknowledged, so the peer keeps the message
         }
-        let has_full = self.sessions.has_full_receiver(&self.peers, &self.config);
         if let Some(part) = event.target.as_ref().and_then(|target| target.session.as_deref()) {
             // A session that arrives may exceed the limit: two full queues become one.
             return !has_full || self.peers.is_leaf(id) || !self.waits_for_heir(part);
         }
         if (has_full || is_memory_crowded(&self.budget)) && self.waits_for_reader(id, event) {
+            return false;
+        }
+        if self.is_of_backlog(message) && self.waits_for_buffer(id, event) {
             return false;
         }
         if !has_full {
@@ -332,6 +338,12 @@ impl Shard {
             || away.iter().any(|share| self.room().is_passing_full(share, message));
         let Self { takeover, sessions, events, now, .. } = self;
         !lacks_room || takeover.admit_overfill((id, message.cost_bytes()), sessions, events, *now)
+    }
+
+    /// For a numbered event. QoS 0 has a number only when the peer has kept it.
+    fn is_of_backlog(&self, message: &Message) -> bool {
+        let age_ms = self.now.wall_ms.saturating_sub(message.accepted_wall_ms);
+        message.qos == QoS::AtMostOnce || age_ms >= self.config.backlog_after_ms
     }
 
     /// Whether an event writes only its cursor, for which a full disk has its reserve.
@@ -374,13 +386,10 @@ impl Shard {
         let mut waits = false;
         for recipient in self.recipients_of(id, event).iter().flatten() {
             let mut sessions: Vec<u32> = match recipient {
-                Recipient::Session { session, qos, .. } if *qos > QoS::AtMostOnce => vec![*session],
                 Recipient::Feed(session) => vec![*session],
-                Recipient::Group(group) => self.router.members_of(*group).collect(),
-                Recipient::ClusterGroup(shared) => {
-                    shared.here.into_iter().flat_map(|it| self.router.members_of(it)).collect()
-                }
-                _ => continue,
+                _ if event.message.qos == QoS::AtMostOnce => continue,
+                Recipient::Session { session, qos, .. } if *qos > QoS::AtMostOnce => vec![*session],
+                other => self.group_members(other),
             };
             let is_reading =
                 |it: &u32| self.feeds.contains(*it) || self.sessions[*it].conn.is_some();
@@ -395,6 +404,41 @@ impl Shard {
             }
         }
         waits
+    }
+
+    /// Whether an event of a backlog waits for a client that gets it at QoS 0, and has not read the earlier ones yet. A rule in
+    /// `limits.overload` decides instead.
+    fn waits_for_buffer(&mut self, id: NodeId, event: &Arrived) -> bool {
+        let (message, mut waits) = (&event.message, false);
+        if self.config.overload.iter().any(|(filter, _)| filter.matches(&message.topic)) {
+            return false;
+        }
+        for recipient in self.recipients_of(id, event).iter().flatten() {
+            match recipient {
+                Recipient::Session { session, qos, .. } => {
+                    waits |= message.qos.min(*qos) == QoS::AtMostOnce
+                        && self.buffer_makes_link_wait(*session);
+                }
+                // It may be the turn of any member.
+                other if message.qos == QoS::AtMostOnce => {
+                    for member in self.group_members(other) {
+                        waits |= self.buffer_makes_link_wait(member);
+                    }
+                }
+                _ => {}
+            }
+        }
+        waits
+    }
+
+    /// The sessions of this node in a share group. Other recipients have none.
+    fn group_members(&self, recipient: &Recipient) -> Vec<u32> {
+        let group = match recipient {
+            Recipient::Group(group) => Some(*group),
+            Recipient::ClusterGroup(shared) => shared.here,
+            _ => None,
+        };
+        group.into_iter().flat_map(|it| self.router.members_of(it)).collect()
     }
 }
 

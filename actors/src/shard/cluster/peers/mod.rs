@@ -69,6 +69,8 @@ pub(crate) struct Peers {
     identity: Identity,
     custody: custody::Custody,
     tails: paging::Tails,
+    /// The event that is being routed belongs to a backlog. It goes on through outboxes, because only their events can wait.
+    is_routing_backlog: bool,
 }
 
 impl Peers {

@@ -50,6 +50,8 @@ pub(crate) struct Owed {
     pub(crate) is_part: bool,
     /// A held message that a receiver has got. It stays for other receivers, and the ledger has it as delivered.
     pub(crate) is_taken: bool,
+    /// No publisher has an acknowledgement for it. False in rows of earlier releases.
+    pub(crate) is_qos0: bool,
 }
 
 /// A message and its target, as read from disk.
@@ -74,6 +76,7 @@ impl Owed {
             durable: false,
             is_part: target.as_ref().is_some_and(|target| target.session.is_some()),
             is_taken: false,
+            is_qos0: false,
             target,
         }
     }
@@ -87,6 +90,7 @@ impl Owed {
         Self {
             durable: true,
             is_taken,
+            is_qos0: record.as_ref().is_some_and(|record| record.qos0 == Some(true)),
             ..Self::on_disk(seq, bytes, topic, record.and_then(target_of))
         }
     }
@@ -102,6 +106,7 @@ impl Owed {
             session: session.map(|part| part.to_vec().into()),
             topic: Some(self.topic.0),
             taken: self.is_taken.then_some(true),
+            qos0: self.is_qos0.then_some(true),
         })
     }
 }
@@ -257,17 +262,20 @@ impl Outboxes<'_> {
         if !is_part {
             self.spans().span_begin(Step::Forward(id), &message);
         }
-        let keeps_qos0 = message.qos == QoS::AtMostOnce && self.keeps_qos0_for(id, &message);
+        let keeps_qos0 = message.qos == QoS::AtMostOnce
+            && !is_part
+            && self.keeps_qos0_for(id, durable, &message);
+        let is_backlog = self.peers.is_routing_backlog && self.journal.stalled().is_none();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         // A message that need not be kept may not overtake one that is.
-        let behind_kept = peer.is_up() && peer.owed() > 0;
+        let behind_kept = peer.is_up() && (peer.owed() > 0 || is_backlog);
         let may_move = self.now.mono_ms < peer.relayed_until_ms.max(peer.moving_until_ms);
         let may_move = may_move && !peer.quota.is_full();
         // A peer without members of the share group passes the message on, so it must not get lost on the way.
         let kept = durable || behind_kept || may_move || target.is_some();
         // A stop waits for acknowledgements, so the last wills need one.
         let kept = kept || (self.stopping.is_some() && peer.is_up());
-        if (message.qos == QoS::AtMostOnce && !keeps_qos0) || !kept {
+        if !(if message.qos == QoS::AtMostOnce { keeps_qos0 } else { kept }) {
             if waits && peer.is_up() {
                 self.journal.hold(AfterSync::Transient { peer: id, message });
             } else {
@@ -278,11 +286,15 @@ impl Outboxes<'_> {
         self.ledger.owed += 1;
         let seq = message.id.seq;
         let is_leaf = peer.leaf.as_ref().is_some_and(|link| !link.is_hub);
-        let is_unhurried = keeps_qos0 && !peer.is_up();
+        let is_unhurried = keeps_qos0 && !peer.is_up() && peer.leaf.is_some();
         let is_cold = is_unhurried || (is_leaf && !(peer.is_up() && self.has_memory_for_leaves()));
-        if (!is_part && !self.make_outbox_room(id, &message.topic))
-            || (is_leaf && !self.make_room_among_leaves(id, &message.topic))
-        {
+        let has_room = if keeps_qos0 {
+            self.make_qos0_room(id, &message)
+        } else {
+            (is_part || self.make_outbox_room(id, &message.topic))
+                && (!is_leaf || self.make_room_among_leaves(id, &message.topic))
+        };
+        if !has_room {
             self.peers.count_leaf_drop(id, self.journal);
             self.spans().span_dropped(
                 Step::Forward(id),
@@ -305,10 +317,14 @@ impl Outboxes<'_> {
         let owed = Owed {
             message: hot.then(|| Arc::clone(&message)),
             late_ms: self.now.mono_ms + self.config.backlog_after_ms,
+            is_qos0: keeps_qos0,
             ..Owed::on_disk(seq, bytes, TopicId::of(&message.topic), target)
         };
         let rows_before = self.journal.batch_len();
         peer.insert_owed(id, owed, self.journal);
+        if keeps_qos0 {
+            peer.last_qos0 = seq;
+        }
         self.add_outbox_quota(id, 1, bytes.into());
         self.journal.need_body(&message);
         if is_stranded {
@@ -362,6 +378,13 @@ impl Outboxes<'_> {
         }
     }
 
+    /// Reports the outboxes that are long at a start.
+    pub(crate) fn mark_outboxes(&mut self) {
+        for id in self.peers.every().map(|(id, _)| id).collect::<Vec<_>>() {
+            self.add_outbox_quota(id, 0, 0);
+        }
+    }
+
     /// Counts messages that were added to the outbox.
     pub(super) fn add_outbox_quota(&mut self, id: NodeId, messages: u64, bytes: u64) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
@@ -411,7 +434,9 @@ impl Outboxes<'_> {
                 QueueFull::Refuse => return true, // the publisher was refused before, or is at another node
                 QueueFull::DropNew | QueueFull::EndSession => return false,
             }
-            let Some(seq) = self.peers.oldest_droppable(id, self.config) else { return false };
+            let oldest = self.peers.oldest_qos0(id).map(|owed| owed.seq);
+            let oldest = oldest.or_else(|| self.peers.oldest_droppable(id, self.config));
+            let Some(seq) = oldest else { return false };
             self.drop_owed(id, seq, DropReason::OutboxFull);
         }
     }

@@ -91,6 +91,8 @@ pub(crate) struct Peer {
     pub(super) reported_cursors: Option<Vec<(TopicId, u64)>>,
     /// A QoS 1 or 2 message that bypassed the outbox may be in flight, and must not be overtaken.
     pub(super) has_transient_in_flight: bool,
+    /// No QoS 0 message in the outbox has a higher number, of those since the start.
+    pub(super) last_qos0: u64,
     /// Use of the outbox's quota.
     pub(super) quota: Quota,
     /// Ids that the peer's store had before, as the peer sent them on this link.
