@@ -20,9 +20,15 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Token};
 use slab::Slab;
 
+use crate::system::clock;
+
 /// Socket events taken from the system at once. The rest comes with the next call. Lower: more system calls under load;
 /// higher: longer turns.
 const EVENTS_MAX: usize = 1_024;
+
+/// Pause before a full socket is tried again. The system reports room only when a third of its buffer is free, which can be more
+/// than a megabyte. A slow reader would look like one that has stopped.
+const RETRY_FULL_MS: u64 = 3_000;
 
 /// Token of a wake-up by another thread. No socket has this number.
 const WOKEN: Token = Token(usize::MAX);
@@ -38,6 +44,8 @@ pub struct Reactor {
     events: RefCell<Events>,
     registrations: RefCell<Slab<Registration>>,
     next_generation: Cell<u32>,
+    /// When the full sockets are tried again.
+    retry_ms: Cell<Option<u64>>,
 }
 
 /// The state of one socket. The system reports each change once.
@@ -48,6 +56,8 @@ struct Registration {
     generation: u32,
     is_readable: bool,
     is_writable: bool,
+    /// The socket was written full since the last retry.
+    was_full: bool,
     /// The other side has closed. The socket stays readable, and no further event comes.
     has_end: bool,
     /// The task that waits to read or write. One task does both.
@@ -65,6 +75,7 @@ impl Reactor {
             events: RefCell::new(Events::with_capacity(EVENTS_MAX)),
             registrations: RefCell::default(),
             next_generation: Cell::new(0),
+            retry_ms: Cell::new(None),
         }))
     }
 
@@ -91,6 +102,9 @@ impl Reactor {
     /// # Errors
     /// The system's error when it cannot report events any more.
     pub fn wait(&self, at_most: Option<Duration>, thread_waker: &ThreadWaker) -> io::Result<()> {
+        let at_most = self.retry_ms.get().map_or(at_most, |due_ms| {
+            Some(self.retry_full(due_ms).min(at_most.unwrap_or(Duration::MAX)))
+        });
         let mut events = self.events.borrow_mut();
         let polled = self.poll.borrow_mut().poll(&mut events, at_most);
         thread_waker.works();
@@ -109,6 +123,21 @@ impl Reactor {
             }
         }
         Ok(())
+    }
+
+    /// Wakes the tasks of full sockets, if that is due. Returns the time until then.
+    fn retry_full(&self, due_ms: u64) -> Duration {
+        let left_ms = due_ms.saturating_sub(clock::now_us() / 1_000);
+        if left_ms == 0 {
+            self.retry_ms.set(None);
+            for (_, registration) in &mut *self.registrations.borrow_mut() {
+                if std::mem::take(&mut registration.was_full) {
+                    registration.is_writable = true;
+                    registration.waker.take().into_iter().for_each(Waker::wake);
+                }
+            }
+        }
+        Duration::from_millis(left_ms)
     }
 }
 
@@ -193,9 +222,12 @@ impl Watch {
     /// The system's error when it cannot watch one more socket.
     pub fn filled(&mut self, socket: &impl AsRawFd, has_write_interest: bool) -> io::Result<()> {
         if !has_write_interest {
-            return self.register(socket, Interest::READABLE | Interest::WRITABLE);
+            self.register(socket, Interest::READABLE | Interest::WRITABLE)?;
         }
-        self.registration(|registration| registration.is_writable = false);
+        self.registration(|it| (it.is_writable, it.was_full) = (false, true));
+        if self.reactor.retry_ms.get().is_none() {
+            self.reactor.retry_ms.set(Some(clock::now_us() / 1_000 + RETRY_FULL_MS));
+        }
         Ok(())
     }
 
@@ -376,5 +408,21 @@ pub mod tests {
         old_client.shutdown(std::net::Shutdown::Both).expect("open");
         reactor.wait(None, &thread_waker).expect("it reports the old socket");
         assert!(watch.poll_readable(&cx).is_pending(), "a read would spin until bytes arrive");
+    }
+
+    #[test]
+    fn a_full_socket_is_tried_again_without_a_report_of_the_system() {
+        let reactor = Reactor::new().expect("the system has one");
+        let (thread_waker, cx) = (thread_waker(&reactor), Context::from_waker(Waker::noop()));
+        let (_client, mut socket) = UnixStream::pair().expect("two descriptors");
+        socket.set_nonblocking(true).expect("a socket");
+        while socket.write(&[0; 4_096]).is_ok() {}
+        let mut watch = Watch::new(&reactor);
+        watch.filled(&socket, false).expect("it can be watched");
+        assert!(watch.poll_writable(&cx).is_pending());
+        reactor.retry_ms.set(reactor.retry_ms.get().map(|_| 0));
+        reactor.wait(Some(Duration::ZERO), &thread_waker).expect("it tells of sockets");
+        assert!(watch.poll_writable(&cx).is_ready());
+        assert_eq!(reactor.retry_ms.get(), None, "an idle thread does not wake for it");
     }
 }
