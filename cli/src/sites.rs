@@ -178,7 +178,7 @@ fn table(sites: &[SiteSummary]) -> String {
             Some(site.name.clone()),
             Some(site.state.word().to_owned()),
             since,
-            site.backlog.map(|backlog| backlog.to_string()),
+            site.whole_backlog().map(|backlog| backlog.to_string()),
             site.version.clone(),
             site.bytes_today.map(size),
             site.bytes_yesterday.map(size),

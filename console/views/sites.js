@@ -59,7 +59,7 @@ function list(sites) {
     Site: ({ name }) => ui.link(name, "sites", { name }),
     State: ({ state }) => ui.badge(state, TONES[state]),
     Since: (site) => brief(site.since_wall_ms),
-    Backlog: ui.numeric((site) => number(site.backlog)),
+    Backlog: ui.numeric((site) => number(backlog(site))),
     Version: (site) => site.version,
     Today: ui.numeric((site) => bytes(site.bytes_today)),
     Yesterday: ui.numeric((site) => bytes(site.bytes_yesterday)),
@@ -67,6 +67,11 @@ function list(sites) {
     Labels: labels,
     Cause: (site) => site.cause,
   });
+}
+
+/** The messages that wait at both ends of the link. */
+function backlog(site) {
+  return site.at_site ? site.backlog + site.at_site.messages : site.backlog;
 }
 
 function labels(site) {
@@ -82,7 +87,7 @@ function one(site) {
     Since: brief(site.since_wall_ms),
     Hub: site.hub,
     Version: site.version,
-    Backlog: number(site.backlog),
+    Backlog: number(backlog(site)),
     Today: bytes(site.bytes_today),
     Yesterday: bytes(site.bytes_yesterday),
     "Sent outside its share": number(site.outside_share),

@@ -1,10 +1,10 @@
 //! The problems of devices and sites. Each member finds them in the state that all members share.
 
-use outpost_api::features::sites::{SiteItem, SiteReport, SiteState, SiteSummary};
+use outpost_api::features::sites::{SiteBacklog, SiteItem, SiteReport, SiteState, SiteSummary};
 use outpost_api::features::things::{Thing, ThingPage};
 
 use crate::effects::CLIENTS;
-use crate::words::quoted;
+use crate::words::{duration, quoted};
 use crate::{Level, ListedProblem, problem, shortened};
 
 /// `worst` is the first page of the folded list of devices. A site that is away, and a failing site or member, have problems of their
@@ -58,6 +58,17 @@ pub fn site(
     };
     let found = problem(level, "leaves", format!("site {name}"), cause, remedy);
     Some(ListedProblem { since_wall_ms, ..found })
+}
+
+/// For example `41774 messages wait at the site, drained in 5 min`.
+pub fn backlog_at_site(backlog: &SiteBacklog) -> String {
+    let forecast = match (backlog.drained_in_s, backlog.full_in_s) {
+        (Some(seconds), _) => format!(", drained in {}", duration(seconds)),
+        (None, Some(0)) => ", outbox full".to_owned(),
+        (None, Some(seconds)) => format!(", outbox full in {}", duration(seconds)),
+        (None, None) => String::new(),
+    };
+    format!("{} messages wait at the site{forecast}", backlog.messages)
 }
 
 /// Takes the problems of all sites, the worst first.

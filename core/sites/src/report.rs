@@ -2,7 +2,7 @@
 //!
 //! A stolen site can write any bytes. So a report is cut to its limits again when it is read, and it is only ever shown.
 
-use outpost_api::features::sites::{SiteItem, SiteReport, SiteState, SiteSummary};
+use outpost_api::features::sites::{SiteBacklog, SiteItem, SiteReport, SiteState, SiteSummary};
 use outpost_api::problems::{ListedProblem, ProblemLevel};
 use outpost_registry::Table;
 
@@ -36,8 +36,8 @@ pub fn encode(mut report: SiteReport) -> Vec<u8> {
     let (mut failing, working): (Vec<_>, Vec<_>) =
         std::mem::take(&mut report.items).into_iter().partition(|item| item.error.is_some());
     failing.extend(working);
-    // The rest of the report has the hubs, two words and two numbers, and JSON may double the words.
-    let mut room = REPORT_BYTES_MAX - (8 + 3 * report.hubs.len()) * WORD_BYTES;
+    // The rest of the report has the hubs, two words and five numbers, and JSON may double the words.
+    let mut room = REPORT_BYTES_MAX - (10 + 3 * report.hubs.len()) * WORD_BYTES;
     for item in failing {
         let bytes = outpost_api::to_json(&item).to_string().len() + 1;
         match room.checked_sub(bytes) {
@@ -89,6 +89,21 @@ pub fn listed(one: &ListedProblem) -> Option<SiteItem> {
     }
 }
 
+/// The backlog for the next report. Each report is written on all members, so the last one stays while it is nearly right.
+pub fn next_backlog(
+    reported: Option<SiteBacklog>,
+    present: Option<SiteBacklog>,
+) -> Option<SiteBacklog> {
+    let present = present?;
+    let figures = |it: &SiteBacklog| [Some(it.messages), it.full_in_s, it.drained_in_s];
+    let is_near = |pair: (Option<u64>, Option<u64>)| match pair {
+        (Some(one), Some(other)) => one.abs_diff(other) <= other / 10,
+        (one, other) => one == other,
+    };
+    let stays = |it: &SiteBacklog| figures(it).into_iter().zip(figures(&present)).all(is_near);
+    Some(reported.filter(stays).unwrap_or(present))
+}
+
 /// The site's last report, with each item that the site still lacks. `false`: the site has never reported.
 pub fn compared(table: &Table, site: &str, labels: &Labels) -> (SiteReport, bool) {
     let stored = table.get(&key(site));
@@ -130,6 +145,7 @@ pub fn judge(
         _ if !has_reported => (SiteState::Behind, Some("it has not reported yet".to_owned())),
         (_, Some(cause), _) => (SiteState::Failing, Some(cause)),
         (_, _, Some(item)) => (SiteState::Behind, Some(cause(item, &item.state))),
+        _ if report.backlog.is_some() => (SiteState::Behind, None),
         _ => (SiteState::Ok, errors.next().map(|(item, why)| cause(item, why))),
     }
 }
@@ -171,7 +187,7 @@ pub fn settings_fault(report: &SiteReport) -> Option<String> {
 
 /// Sorts the worst site first: by state, then by the longer backlog, then by name. It also marks a place between pages.
 pub fn sort_key(site: &SiteSummary) -> String {
-    format!("{}{:016x}{}", site.state as u8, !site.backlog.unwrap_or(0), site.name)
+    format!("{}{:016x}{}", site.state as u8, !site.whole_backlog().unwrap_or(0), site.name)
 }
 
 fn clean(report: &mut SiteReport) {
@@ -240,6 +256,19 @@ mod tests {
         assert_eq!(state(None, Some(false)).0, SiteState::New);
         let silent = judge(&SiteReport::default(), false, Some(true));
         assert_eq!(silent, (SiteState::Behind, Some("it has not reported yet".to_owned())));
+    }
+
+    #[test]
+    fn a_backlog_is_reported_again_when_a_figure_has_changed_by_a_tenth() {
+        let of =
+            |messages, drained_in_s| Some(SiteBacklog { messages, full_in_s: None, drained_in_s });
+        let reported = of(1_000, Some(600));
+        assert_eq!(next_backlog(reported.clone(), of(950, Some(570))), reported);
+        for present in [of(890, Some(570)), of(950, Some(500)), of(1_000, None), None] {
+            assert_eq!(next_backlog(reported.clone(), present.clone()), present);
+        }
+        let report = SiteReport { backlog: reported, ..SiteReport::default() };
+        assert_eq!(judge(&decode(&encode(report)), true, Some(true)).0, SiteState::Behind);
     }
 
     #[test]

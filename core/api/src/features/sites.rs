@@ -59,7 +59,7 @@ choices! {
         Unknown,
         /// The site reports an error.
         Failing,
-        /// The site does not run all that is addressed to it yet.
+        /// The site does not run all that is addressed to it yet, or still sends a backlog.
         Behind,
         /// The site has never reported.
         New,
@@ -94,6 +94,8 @@ answers! {
         pub since_wall_ms: Option<u64>,
         /// Messages that wait at the hub for the site.
         pub backlog: Option<u64>,
+        /// The backlog that waits at the site for the hub. Null without a backlog or a link, and for a site of an earlier release.
+        pub at_site: Option<SiteBacklog>,
         /// The version of Outpost in the site's last report.
         pub version: Option<String>,
         /// `pending`, or `rejected: ` with the reason. Null while the site follows all its pushes.
@@ -135,6 +137,17 @@ answers! {
         /// The members whose addresses the site has. Empty in the report of an earlier release.
         #[serde(default)]
         pub hubs: Vec<String>,
+        /// Null without a backlog, and in the report of an earlier release.
+        pub backlog: Option<SiteBacklog>,
+    }
+
+    /// The outbox of a site. The site reports again when a figure has changed by a tenth.
+    pub struct SiteBacklog {
+        pub messages: u64,
+        /// Seconds until the outbox drops messages, at the present rate. Null unless the backlog grows.
+        pub full_in_s: Option<u64>,
+        /// Seconds until the backlog is delivered, at the present rate. Null unless the backlog shrinks.
+        pub drained_in_s: Option<u64>,
     }
 
     pub struct SiteItem {
@@ -167,5 +180,12 @@ impl SiteState {
 
     pub fn word(self) -> &'static str {
         Self::WORDS[self as usize]
+    }
+}
+
+impl SiteSummary {
+    /// The messages that wait at both ends of the site's link.
+    pub fn whole_backlog(&self) -> Option<u64> {
+        Some(self.backlog?.saturating_add(self.at_site.as_ref().map_or(0, |it| it.messages)))
     }
 }

@@ -49,6 +49,10 @@ impl Sites {
             self.registry.read(|table| report::compared(table, &leaf.name, &leaf.labels));
         let figure = |at: usize| figures.map(|figures| figures[at]);
         let (state, cause) = report::judge(&report, has_reported, figure(0).map(|up| up == 1));
+        // The backlog of a site without a link has grown since its report.
+        let at_site = report.backlog.clone().filter(|_| figure(0) == Some(1));
+        let causes = cause.into_iter().chain(at_site.as_ref().map(fleet::backlog_at_site));
+        let cause = causes.reduce(|one, other| format!("{one}; {other}"));
         let summary = SiteSummary {
             name: leaf.name.clone(),
             hub: leaf.hub.clone(),
@@ -57,6 +61,7 @@ impl Sites {
             cause,
             since_wall_ms: figure(1).filter(|ms| *ms > 0),
             backlog: figure(2),
+            at_site,
             version: Some(report.version.clone()).filter(|version| !version.is_empty()),
             settings: report::settings_fault(&report),
             bytes_today: figure(3),

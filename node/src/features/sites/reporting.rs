@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use outpost_api::features::sites::{SiteItem, SiteReport};
+use outpost_actors::shard::Shard;
+use outpost_api::features::sites::{SiteBacklog, SiteItem, SiteReport};
 use outpost_membership::leaf::LEAF_PREFIX;
 use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_problems::ListedProblem;
@@ -22,6 +23,12 @@ const FIRST_LOOK: Duration = Duration::from_millis(250);
 /// The longest wait between two looks. An error whose text keeps changing costs one report in this time.
 const LAST_LOOK: Duration = Duration::from_secs(15);
 
+/// The wait between two looks at the outbox alone.
+const BACKLOG_LOOK: Duration = Duration::from_secs(4);
+
+/// An outbox is a backlog from so many messages on, if the oldest has waited for so many milliseconds.
+const BACKLOG_FROM: (u64, u64) = (100, 3_000);
+
 /// The key of a leaf's [`Drops`] in `Space::Meta`.
 const DROPS_ROW: &str = "leaf-drops";
 
@@ -36,7 +43,10 @@ impl Sites {
             sleep(FIRST_LOOK).await;
             self.count_drops(&mut drops).await;
             let Some(problems) = self.leaves.own_problems().await else { continue };
-            let own = self.own_report(features, &problems).await;
+            let mut own = self.own_report(features, &problems).await;
+            let reported = self.registry.get(&key).and_then(|row| report::decode(&row).backlog);
+            let backlog = self.next_backlog(reported).await;
+            own.backlog.clone_from(&backlog);
             let row = Some(report::encode(own).into());
             if self.registry.get(&key) != row {
                 // The registry logs a failure, and the next look tries again.
@@ -44,6 +54,7 @@ impl Sites {
             }
             wait = tokio::select! {
                 () = sleep(wait) => LAST_LOOK.min(2 * wait),
+                () = self.backlog_changed(backlog) => wait,
                 _ = rules.changed() => FIRST_LOOK,
                 _ = releases.changed() => FIRST_LOOK,
                 _ = settings.changed() => FIRST_LOOK,
@@ -72,6 +83,22 @@ impl Sites {
             }
             if leaves.changed().await.is_err() {
                 return std::future::pending().await;
+            }
+        }
+    }
+
+    async fn next_backlog(&self, reported: Option<SiteBacklog>) -> Option<SiteBacklog> {
+        match self.data_thread.with(|shard, _| own_backlog(shard)).await {
+            Ok(present) => report::next_backlog(reported, present),
+            Err(_) => reported,
+        }
+    }
+
+    async fn backlog_changed(&self, reported: Option<SiteBacklog>) {
+        loop {
+            sleep(BACKLOG_LOOK).await;
+            if self.next_backlog(reported.clone()).await != reported {
+                return;
             }
         }
     }
@@ -118,6 +145,22 @@ impl Sites {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let hubs = self.registry.scan(HUB_PREFIX, None, usize::MAX).into_iter();
         let hubs = hubs.map(|(key, _)| key[HUB_PREFIX.len()..].to_owned()).collect();
-        SiteReport { version, config_sha256, items, left_out: 0, reads_large_share: true, hubs }
+        let rest = SiteReport { reads_large_share: true, ..SiteReport::default() };
+        SiteReport { version, config_sha256, items, hubs, ..rest }
     }
+}
+
+fn own_backlog(shard: &Shard) -> Option<SiteBacklog> {
+    let outbox = shard.backlogs().into_iter().max_by_key(|outbox| outbox.messages)?;
+    let age_ms = outbox.oldest_wall_ms.map(|ms| clock::now().wall_ms.abs_diff(ms));
+    let of_outbox = |parts: &[(&str, u64)]| {
+        parts.iter().find(|(part, _)| *part == "outbox").map(|(_, seconds)| *seconds)
+    };
+    let is_backlog =
+        outbox.messages >= BACKLOG_FROM.0 && age_ms.is_none_or(|ms| ms >= BACKLOG_FROM.1);
+    is_backlog.then(|| SiteBacklog {
+        messages: outbox.messages,
+        full_in_s: of_outbox(&shard.outlook().full_in_s),
+        drained_in_s: of_outbox(&shard.outlook().drained_in_s),
+    })
 }
