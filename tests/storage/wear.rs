@@ -1,10 +1,12 @@
-//! Retained readings at QoS 0 cost a gateway few syncs.
+//! Readings cost a gateway few syncs.
 
 use std::time::{Duration, Instant};
 
-use crate::support::client::{Client, Options};
-use crate::support::http;
+use outpost_node::config::Config;
+
+use crate::support::client::{Client, Options, Properties};
 use crate::support::leaves::{Fleet, Station, cluster};
+use crate::support::{http, within};
 
 async fn syncs(at: &Station) -> u64 {
     let (_, stats) = http::get(at.http(), "/api/v1/stats").await;
@@ -56,4 +58,35 @@ async fn readings_that_wait_for_the_hub_share_their_syncs() {
     let synced = syncs(&gateway).await - before;
     assert!(synced <= 15 + began.elapsed().as_secs(), "{synced} syncs");
     assert_eq!(gateway.figure("peers", "outbox").await, 1_200);
+}
+
+#[e2e]
+async fn acknowledged_readings_share_a_sync_for_the_stated_time_and_wait_for_it() {
+    let fleet = Fleet::start().await;
+    let spares = |config: &mut Config| config.limits.sync_interval_ms = 500;
+    let gateway = fleet.leaf_with("barn", serde_json::json!({}), spares).await.stop().await;
+    let _away = fleet.hub.stop().await;
+    let gateway = gateway.start().await;
+    let sensors = Client::connect(gateway.mqtt(), Options::v5("sensors")).await;
+    for number in 0..3 {
+        let before = syncs(&gateway).await;
+        sensors.publish("barn/single", &number.to_string(), 1).await;
+        assert!(syncs(&gateway).await > before, "an acknowledgement without a sync");
+    }
+
+    let (began, before) = (Instant::now(), syncs(&gateway).await);
+    let mut acknowledgements = Vec::new();
+    for number in 0..50 {
+        let none = Properties::default();
+        acknowledgements
+            .push(sensors.publish_with("barn/t", number.to_string(), 1, false, none).await);
+        // Without the setting, each reading would find the disk idle.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    for outcome in acknowledgements {
+        within("an acknowledgement", outcome).await.expect("it is accepted");
+    }
+    let synced = syncs(&gateway).await - before;
+    assert!(u128::from(synced) <= 2 + began.elapsed().as_millis() / 500, "{synced} syncs");
+    assert_eq!(gateway.figure("peers", "outbox").await, 53);
 }
