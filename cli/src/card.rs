@@ -8,7 +8,7 @@ use outpost_node::config::Config;
 
 use crate::doctor::machine::nearest_existing;
 
-pub const REMEDY: &str = "set limits.sync_interval_ms = 1000: the messages of a second then share one sync, and an acknowledgement takes up to a second";
+pub const REMEDY: &str = "set limits.sync_interval_ms = 2000: the messages of two seconds then share one sync, and their acknowledgements wait for it";
 
 /// The problem, if the node syncs each message to a card.
 pub fn wear(config: &Config) -> Option<String> {

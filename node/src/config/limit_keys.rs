@@ -142,7 +142,7 @@ section! {
         /// Shortest time in milliseconds between two syncs of the store. The messages of that time share one sync, and their
         /// acknowledgements wait for it. Lower: more wear of a flash card; higher: a client that waits for each
         /// acknowledgement sends only one message in this time. Metric: `outpost_store_sync_seconds`.
-        pub sync_interval_ms: u64 = 0, if Range(0, 1_000), applies Restart;
+        pub sync_interval_ms: u64 = 0, if Range(0, 2_000), applies Restart;
         /// Bytes of memory for sessions, queues, buffers, retained messages, shadows and the store's backlog together.
         /// Left out: a quarter of the memory available to the process (the limit of its control group, else the
         /// machine's memory). Lower: publishers are slowed down and messages refused that would fit; higher: the system
@@ -160,7 +160,7 @@ section! {
         /// Bytes of packets a second read from each client; 0 is no limit. Metric: `outpost_pacing_waits_total`.
         pub publish_bytes_rate_max: usize = 0, if Range(0, 1 << 40);
         /// Free disk space in bytes below which QoS 1 and 2 messages that need the disk are refused (0x97) or wait
-        /// (MQTT 3.1.1). Lower: a full disk stops deliveries, because acknowledgements are written too; higher: more
+        /// (MQTT 3.1.1). Half of it is kept in a file. Lower: a full disk has no room to delete delivered messages; higher: more
         /// disk space stays unused. The limit is at most a quarter of the disk. 0: messages are refused only after a
         /// write has failed.
         pub disk_reserve_bytes: u64 = 16 << 20, if Range(0, 1 << 40), applies Restart;
