@@ -14,6 +14,7 @@ mod feed;
 mod peer;
 mod retained_mark;
 mod session_part;
+mod span;
 mod summary;
 
 pub use custody::{AbsenceRecord, FormerRecord, HeirRecord, LostFilters, WantedRecord};
@@ -22,6 +23,7 @@ pub use feed::{EntryRecord, FeedRecord};
 pub use peer::{EarlierRecord, IdentityRecord, LifeRecord, PeerRecord};
 pub use retained_mark::decode_retained_mark;
 pub use session_part::{ParkedRecord, PartKind, SessionPart};
+pub use span::SpanRecord;
 pub use summary::{OutboxHead, QueueHead, TotalsRecord, WrittenBy};
 
 /// From this size on, a payload is worth the effort of avoiding its copies.
@@ -330,17 +332,20 @@ pub struct AgesRecord {
     /// The latest time known before the last start, and when that was.
     #[n(3)]
     start: Option<(u64, u64)>,
+    /// Absent in rows of earlier releases.
+    #[n(4)]
+    pub spans: Option<Vec<SpanRecord>>,
 }
 
 impl From<SavedAges> for AgesRecord {
     fn from(SavedAges { known_ms, shift_ms, corrections, start }: SavedAges) -> Self {
         let gaps = corrections.into_iter().map(|gap| (gap.before_ms, gap.older_ms)).collect();
-        Self { known_ms, shift_ms, gaps, start }
+        Self { known_ms, shift_ms, gaps, start, spans: None }
     }
 }
 
 impl From<AgesRecord> for SavedAges {
-    fn from(AgesRecord { known_ms, shift_ms, gaps, start }: AgesRecord) -> Self {
+    fn from(AgesRecord { known_ms, shift_ms, gaps, start, .. }: AgesRecord) -> Self {
         let correction = |(before_ms, older_ms)| AgeCorrection { before_ms, older_ms };
         let corrections = gaps.into_iter().map(correction).collect();
         Self { known_ms, shift_ms, corrections, start }

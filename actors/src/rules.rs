@@ -34,6 +34,7 @@ pub struct ResultOrigin {
     pub lineage: Bytes,
     /// The result has this time in all feeds.
     pub wall_ms: u64,
+    pub is_time_uncertain: bool,
     /// The other node that has sent the message.
     pub source: Option<NodeId>,
 }

@@ -256,7 +256,8 @@ fn line(message: &RecordedMessage, is_json: bool) -> String {
         return format!("{}\n", json!(message));
     }
     let payload = shown(message.payload.as_deref(), message.payload_hex.as_deref());
-    format!("{}  {}  {payload}\n", utc(message.timestamp), one_line(&message.topic))
+    let mark = if message.time_uncertain == Some(true) { " (uncertain)" } else { "" };
+    format!("{}{mark}  {}  {payload}\n", utc(message.timestamp), one_line(&message.topic))
 }
 
 fn shown(text: Option<&str>, hex: Option<&str>) -> String {

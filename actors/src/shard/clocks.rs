@@ -2,9 +2,10 @@
 //!
 //! Messages, sessions and wills age by [`outpost_model::age_clock`], which no setting moves.
 //! `Shard::now` and stamps in queues use it. Retained messages and displayed times use the wall
-//! clock.
+//! clock. `clocks/times.rs` corrects the times of readings.
 
 mod leaps;
+pub(super) mod times;
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::record::{self, AgesRecord};
 use crate::shard::clocks::leaps::Leaps;
+use crate::shard::clocks::times::Times;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{CONNECT_STALL_MS_MAX, LogLevel, Peers, Shard, ShardJournal};
 
@@ -38,6 +40,7 @@ pub(crate) struct Clocks {
     ages: AgeClock,
     /// The first minutes after the start are over, or nothing waited then; see [`outpost_model::age_clock`].
     has_settled_ages: bool,
+    times: Times,
 }
 
 impl Clocks {
@@ -47,6 +50,7 @@ impl Clocks {
             leaps: Leaps::new(now),
             ages: AgeClock::begin(None, 0, now),
             has_settled_ages: false,
+            times: Times::new(),
         }
     }
 
@@ -119,8 +123,11 @@ impl Clocks {
 
     /// Stores the time when due, only together with other rows.
     pub(crate) fn keep_ages(&mut self, is_due: bool, journal: &mut ShardJournal, now: Now) {
+        self.times.keep_end(journal, now);
         if let Some(kept) = self.ages.save_due(is_due, self.wall_now(now)) {
-            let row = record::encode(&AgesRecord::from(kept));
+            let mut record = AgesRecord::from(kept);
+            record.spans = Some(self.times.records(now));
+            let row = record::encode(&record);
             if is_due {
                 journal.put(Space::Meta, AGES_KEY, row);
             } else {
@@ -158,6 +165,7 @@ impl Clocks {
     fn has_unknown_age(&self, message: &Message, now: Now) -> bool {
         let lasting = || Message { expiry_s: Some(u32::MAX), ..message.clone() };
         message.accepted_wall_ms > now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX)
+            || self.times.has_unknown_wait(message)
             || (!self.ages.is_wall_right()
                 && self.ages.is_expiry_uncertain(&lasting(), self.wall_now(now)))
     }
@@ -186,6 +194,9 @@ impl Clocks {
         {
             let Message { topic, properties, .. } = Arc::make_mut(&mut message);
             age::add(topic, properties, age::UNKNOWN);
+        }
+        if peers.hub() == Some(id) {
+            self.state_time_for_hub(&mut message);
         }
         let has_age_offset = peers.all.get(&id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
         if has_age_offset { message } else { self.in_wall_time(&message) }
@@ -273,15 +284,17 @@ impl Shard {
     pub(crate) fn recover_ages(&mut self, floor_ms: u64) -> Result<(), ReadError> {
         let now = self.now;
         let row = self.journal.store().get(Space::Meta, AGES_KEY)?;
-        let kept = row.and_then(|row| match record::decode::<AgesRecord>("age", &row) {
-            Ok(record) => Some(SavedAges::from(record)),
+        let mut kept = row.and_then(|row| match record::decode::<AgesRecord>("age", &row) {
+            Ok(record) => Some(record),
             Err(error) => {
                 self.events.log(LogLevel::Warn, error.to_string());
                 None
             }
         });
-        self.clocks.ages = AgeClock::begin(kept, floor_ms, now);
+        let spans = kept.as_mut().and_then(|record| record.spans.take()).unwrap_or_default();
+        self.clocks.ages = AgeClock::begin(kept.map(SavedAges::from), floor_ms, now);
         self.now = self.clocks.ages.time(now);
+        self.recover_times(&spans)?;
         if self.clocks.ages.settled_at_ms().is_none() {
             let text = "the clock is behind the time that the store knows: until it is right, queued messages that expire wait";
             self.events.log(LogLevel::Warn, text.to_owned());
@@ -296,6 +309,7 @@ impl Shard {
             set.by_ms / 1_000
         );
         self.events.log(LogLevel::Info, text);
+        self.begin_span();
         self.clocks.keep_ages(true, &mut self.journal, self.now);
         for id in self.peers.ids() {
             self.clocks.offer_wall_clock(id, &self.peers, &mut self.journal, self.now);

@@ -21,6 +21,8 @@ pub struct ShardConfig {
     /// Random for each start, so that two starts from one disk or its copies never issue the same
     /// numbers.
     pub life: u64,
+    /// Read once, at the start.
+    pub machine_clock: super::MachineClock,
     /// Acknowledge only what is on disk. `false` trades that for latency, for all clients of the shard.
     pub durable: bool,
     pub session: SessionLimits,
@@ -174,6 +176,7 @@ impl ShardConfig {
             node,
             store_id,
             life: 0,
+            machine_clock: super::MachineClock::default(),
             durable: true,
             session: SessionLimits::default(),
             connections_max: 16_000,

@@ -49,6 +49,7 @@ pub use access::control::{ControlRequest, ControlTicket};
 pub use access::mount::{Mount, mounted_name};
 pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
+pub use clocks::times::MachineClock;
 pub use cluster::leave::{
     Drain, DrainPhase, FORCED_PAUSE_MS_MAX, HANDOVER_BYTES_MAX, HANDOVER_MS_MAX,
     HANDOVER_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave, Remaining, Wait,

@@ -201,7 +201,7 @@ fn results_pass_a_full_queue_that_refuses_publishers() {
         let origin = outpost_actors::rules::ResultOrigin {
             lineage: Bytes::from("rule"),
             wall_ms: now.wall_ms,
-            source: None,
+            ..Default::default()
         };
         world.shard_mut(0).publish_result(message, origin, now).unwrap();
     }

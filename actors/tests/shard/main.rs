@@ -54,6 +54,7 @@ mod qos2_maintenance;
 mod queues;
 mod quotas;
 mod random;
+mod reading_times;
 mod redirect;
 mod refused_messages;
 mod refused_senders;

@@ -202,6 +202,7 @@ impl Scan<'_> {
             let (payload, payload_hex) = shown(entry.payload);
             let message = RecordedMessage {
                 timestamp,
+                time_uncertain: source.is_time_uncertain.then_some(true),
                 topic: source.topic.clone(),
                 clientid: source.client_id.clone(),
                 username: Some(source.user.clone()).filter(|user| !user.is_empty()),

@@ -12,6 +12,7 @@ pub(crate) const OVERHEAD_BYTES: usize = 48;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Incoming<'a> {
     pub wall_ms: u64,
+    pub is_time_uncertain: bool,
     pub topic: &'a str,
     /// Empty for a message of the node itself.
     pub client_id: &'a str,
@@ -29,6 +30,7 @@ pub(crate) struct Source {
     pub user: String,
     pub qos: u8,
     pub retain: bool,
+    pub is_time_uncertain: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,8 +47,15 @@ pub(crate) trait Visitor {
 
 impl Incoming<'_> {
     pub(crate) fn source(&self) -> Source {
-        let Self { topic, client_id, user, qos, retain, .. } = *self;
-        Source { topic: topic.into(), client_id: client_id.into(), user: user.into(), qos, retain }
+        let Self { topic, client_id, user, qos, retain, is_time_uncertain, .. } = *self;
+        Source {
+            topic: topic.into(),
+            client_id: client_id.into(),
+            user: user.into(),
+            qos,
+            retain,
+            is_time_uncertain,
+        }
     }
 }
 
@@ -54,6 +63,7 @@ impl Source {
     #[inline]
     pub fn is_of(&self, message: &Incoming<'_>) -> bool {
         (self.qos, self.retain) == (message.qos, message.retain)
+            && self.is_time_uncertain == message.is_time_uncertain
             && self.topic == message.topic
             && self.client_id == message.client_id
             && self.user == message.user
@@ -63,7 +73,7 @@ impl Source {
         for text in [&self.topic, &self.client_id, &self.user] {
             out.put_bytes(text.as_bytes());
         }
-        out.push(self.qos & 3 | u8::from(self.retain) << 2);
+        out.push(self.qos & 3 | u8::from(self.retain) << 2 | u8::from(self.is_time_uncertain) << 3);
     }
 
     pub fn read(from: &mut Reader<'_>) -> Option<Self> {
@@ -75,6 +85,7 @@ impl Source {
             user: user.to_owned(),
             qos: flags & 3,
             retain: flags & 4 != 0,
+            is_time_uncertain: flags & 8 != 0,
         })
     }
 

@@ -17,6 +17,7 @@ pub mod retained;
 pub mod subscriptions;
 pub mod swim;
 pub mod takeover;
+pub mod timeline;
 pub mod topic_cursors;
 pub mod wire;
 

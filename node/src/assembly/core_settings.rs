@@ -51,6 +51,9 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
             .filter(|cluster| cluster.hub.is_none())
             .map(crate::config::Cluster::fixed_interest)
             .unwrap_or_default(),
+        machine_clock: crate::system::clock::machine_clock(
+            cluster.is_some_and(|it| it.hub.is_some()),
+        ),
         keeps_qos0: cluster.is_some_and(|cluster| cluster.keep_qos0),
         relays: cluster.is_some_and(|cluster| cluster.relay),
         local_clients: cluster.map(|it| it.local_clients.clone()).unwrap_or_default(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use outpost_actors::shard::Shard;
 use tracing::warn;
 
 use super::disk_room;
@@ -18,7 +19,7 @@ use crate::mqtt::listen::listeners::Listeners;
 use crate::reload::LiveConfig;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::system::blocking::spawn_blocking;
-use crate::system::clock::CertificateClock;
+use crate::system::clock::{self, CertificateClock};
 
 /// Interval of the checks. Shorter: needless work; longer: problems are noticed later.
 pub const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -59,8 +60,14 @@ pub(crate) async fn known_ms(data_thread: &DataThreadHandle, shadows: &ShadowHan
 
 impl Checks {
     pub async fn run(mut self) {
+        let mut reported = None;
         for round in 1_u64.. {
             tokio::time::sleep(CHECK_EVERY).await;
+            let synchronized = clock::synchronized_at();
+            if synchronized.is_some() && synchronized != reported {
+                let report = self.data_thread.with(Shard::handle_clock_synchronized).await;
+                reported = report.ok().and(synchronized);
+            }
             self.run_once().await;
             self.watch_backlogs(round.is_multiple_of(DISK_EVERY_CHECKS)).await;
         }

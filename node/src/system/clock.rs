@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use outpost_actors::shard::MachineClock;
 use outpost_model::Now;
 pub use outpost_model::utc;
 use rustls::pki_types::UnixTime;
@@ -82,7 +83,32 @@ pub fn follow_hub(hub_ms: u64) {
 /// Whether systemd-timesyncd has set the clock. The kernel knows of every such service, but the filter of the systemd unit ends a
 /// process that calls `adjtimex`.
 pub(crate) fn is_synchronized() -> bool {
-    std::path::Path::new("/run/systemd/timesync/synchronized").exists()
+    synchronized_at().is_some()
+}
+
+/// systemd-timesyncd touches this file each time that it reaches its server.
+pub(crate) fn synchronized_at() -> Option<SystemTime> {
+    std::fs::metadata("/run/systemd/timesync/synchronized").ok()?.modified().ok()
+}
+
+/// Without Linux's `/proc`, each start counts as a boot.
+pub(crate) fn machine_clock(is_leaf: bool) -> MachineClock {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let boot = parse_boot(&read("/proc/sys/kernel/random/boot_id"), &read("/proc/uptime"));
+    let (boot, uptime_ms) = boot.unwrap_or_default();
+    MachineClock {
+        boot,
+        uptime_less_mono_ms: uptime_ms.saturating_sub_unsigned(now().mono_ms),
+        is_synchronized: is_synchronized(),
+        needs_comparison: is_leaf,
+    }
+}
+
+/// The low half of the boot's UUID, and the milliseconds since the boot.
+fn parse_boot(id: &str, uptime: &str) -> Option<(u64, i64)> {
+    let id = u128::from_str_radix(&id.trim().replace('-', ""), 16).ok()?;
+    let uptime_s: f64 = uptime.split(' ').next()?.parse().ok()?;
+    Some((id as u64, (uptime_s * 1_000.0) as i64))
 }
 
 fn machine_us() -> u64 {
@@ -125,6 +151,13 @@ impl TimeProvider for CertificateClock {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_boot_needs_its_id_and_its_uptime() {
+        let id = "6f1c2a4e-93b1-4d0a-8000-00000000002a\n";
+        assert_eq!(parse_boot(id, "24456.50 5283.31\n"), Some((1 << 63 | 42, 24_456_500)));
+        assert_eq!((parse_boot(id, ""), parse_boot("", "1.00 1.00")), (None, None));
+    }
 
     #[test]
     fn certificates_are_judged_by_the_later_of_clock_and_store() {

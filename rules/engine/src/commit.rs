@@ -97,6 +97,7 @@ impl Receipt {
             Some(feed) => {
                 let mark = |entry: &mut FeedEntry| {
                     (entry.client_id, entry.wall_ms) = (Some((&*rule).into()), origin.wall_ms);
+                    entry.is_time_uncertain = origin.is_time_uncertain;
                     // A sink for Kafka finds there the topics from which the message has come.
                     if feed.starts_with(SINK_FEEDS) {
                         entry.lineage = origin.lineage.clone();

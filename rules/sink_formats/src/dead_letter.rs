@@ -30,6 +30,8 @@ struct Head {
     user: Vec<(String, String)>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_wired: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_time_uncertain: bool,
 }
 
 impl DeadLetter {
@@ -47,6 +49,7 @@ impl DeadLetter {
                     via,
                     user,
                     is_wired,
+                    is_time_uncertain,
                     ..
                 },
             cause,
@@ -62,6 +65,7 @@ impl DeadLetter {
             via: via.to_string(),
             user,
             is_wired,
+            is_time_uncertain,
         });
         [&head.expect("texts and numbers are JSON")[..], b"\n", &payload].concat().into()
     }
@@ -80,6 +84,7 @@ impl DeadLetter {
             via,
             user,
             is_wired,
+            is_time_uncertain,
         } = serde_json::from_slice(&row[..end]).ok()?;
         let (payload, via) = (row.slice(end + 1..), Via::parse(&via));
         let record = Record {
@@ -94,6 +99,7 @@ impl DeadLetter {
             via,
             user,
             is_wired,
+            is_time_uncertain,
         };
         Some(Self { record, cause })
     }

@@ -14,6 +14,7 @@ pub(crate) const MISSING: &str = "undefined";
 pub(crate) enum Part {
     Time,
     TimeMs,
+    TimeUncertain,
     Node,
     Seq,
     Id,
@@ -50,6 +51,7 @@ impl Part {
         let part = match name.strip_suffix("()").unwrap_or(name) {
             "time" => Some(Self::Time),
             "time_ms" | "timestamp" => Some(Self::TimeMs),
+            "time_uncertain" => Some(Self::TimeUncertain),
             "node" => Some(Self::Node),
             "seq" => Some(Self::Seq),
             "id" => Some(Self::Id),
@@ -64,8 +66,8 @@ impl Part {
         };
         part.ok_or_else(|| {
             format!(
-                "{name:?} is no part of a message; use time, time_ms, node, seq, id, client_id, leaf, topic, \
-                 topic(1), payload, payload.key or payload.list.0"
+                "{name:?} is no part of a message; use time, time_ms, time_uncertain, node, seq, id, client_id, \
+                 leaf, topic, topic(1), payload, payload.key or payload.list.0"
             )
         })
     }
@@ -87,6 +89,7 @@ impl<'a> Parts<'a> {
                 device_time::date(us.checked_mul(1_000)?).into()
             }
             Part::TimeMs => record.wall_ms.to_string().into(),
+            Part::TimeUncertain => record.is_time_uncertain.to_string().into(),
             Part::Node => self.node.into(),
             Part::Seq => record.seq.to_string().into(),
             Part::Id => record.id(self.node).into(),

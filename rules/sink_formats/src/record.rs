@@ -32,6 +32,8 @@ pub struct Record {
     pub user: Vec<(String, String)>,
     /// The message is a value or a status of a wired device.
     pub is_wired: bool,
+    /// No trusted clock has confirmed `wall_ms`.
+    pub is_time_uncertain: bool,
 }
 
 impl Record {
@@ -55,8 +57,9 @@ impl Record {
     pub fn write_line(&self, node: &str, out: &mut Vec<u8>) {
         let leaf = self.leaf.as_deref().map(|name| format!(r#""leaf":{},"#, Value::from(name)));
         let leaf = leaf.unwrap_or_default();
+        let mark = if self.is_time_uncertain { r#""time_uncertain":true,"# } else { "" };
         let head = format!(
-            r#"{{"id":{},"time_ms":{},"topic":{},"client_id":{},{leaf}"#,
+            r#"{{"id":{},"time_ms":{},{mark}"topic":{},"client_id":{},{leaf}"#,
             Value::from(self.id(node)),
             self.wall_ms,
             Value::from(&*self.topic),

@@ -334,6 +334,25 @@ proptest! {
 }
 
 #[test]
+fn an_uncertain_time_is_marked_in_the_line_the_headers_the_parts_and_the_dead_letter() {
+    for is_time_uncertain in [false, true] {
+        let record = Record { is_time_uncertain, ..record("t", b"1") };
+        let mut line = Vec::new();
+        record.write_line("n", &mut line);
+        let line: Value = serde_json::from_slice(&line).expect("JSON");
+        assert_eq!(line.get("time_uncertain"), is_time_uncertain.then_some(&json!(true)));
+        let request = crate::webhook::Body::Payload.request("n", std::slice::from_ref(&record));
+        let header = ("outpost-time-uncertain", "true".to_owned());
+        assert_eq!(request.headers.contains(&header), is_time_uncertain);
+        let part = crate::part::Part::parse("time_uncertain").expect("a part");
+        let found = crate::part::Parts::of("n", &record).get(&part).expect("it is there");
+        assert_eq!(found.as_str(), is_time_uncertain.to_string());
+        let letter = crate::DeadLetter { record, cause: String::new() };
+        assert_eq!(crate::DeadLetter::decode(7, &letter.clone().encode()), Some(letter));
+    }
+}
+
+#[test]
 fn the_leaf_of_a_message_is_in_its_line_its_parts_and_its_dead_letter() {
     let record = Record { leaf: Some("site-7".into()), leaf_seq: Some(9), ..record("t", b"1") };
     assert_eq!([record.id("cloud-1"), record.id("cloud-2")], ["site-7:9", "site-7:9"]);

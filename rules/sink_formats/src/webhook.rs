@@ -208,6 +208,7 @@ fn payload(record: &Record) -> Request {
     ];
     headers
         .extend(record.client_id.iter().map(|id| ("outpost-client-id", percent_encoded(id, b""))));
+    headers.extend(record.is_time_uncertain.then(|| ("outpost-time-uncertain", "true".into())));
     headers.retain(|(_, value)| value.len() <= HEADER_BYTES_MAX);
     Request { url: None, headers, body: record.payload.slice_ref(body) }
 }

@@ -270,6 +270,7 @@ fn record(entry: &FeedEntry, leaf: Option<String>) -> Record {
     Record {
         seq: entry.seq,
         wall_ms: entry.wall_ms,
+        is_time_uncertain: entry.is_time_uncertain,
         shift_ms: entry.shift_ms,
         topic: entry.message.topic.to_string(),
         client_id: entry.client_id.as_deref().map(str::to_owned),

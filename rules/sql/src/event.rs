@@ -18,6 +18,8 @@ pub struct Event<'a> {
     pub retain: bool,
     /// The time of arrival at the first node. All functions of time read it, so a replay gives the same result.
     pub wall_ms: u64,
+    /// No trusted clock has confirmed that time.
+    pub is_time_uncertain: bool,
     /// The node that has passed the message on. Such a message can come after newer ones.
     pub source: Option<u64>,
     /// The address of the publisher.
@@ -106,6 +108,7 @@ impl<'a> Event<'a> {
             qos: message.qos as u8,
             retain: message.retain,
             wall_ms: message.accepted_wall_ms,
+            is_time_uncertain: false,
             source: None,
             remote: None,
             id: Some(message.id),

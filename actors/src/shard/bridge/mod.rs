@@ -11,6 +11,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_bridge::age::{self, Flush};
 use outpost_bridge::path::{self, Arrival, BRIDGE_PROPERTY, PathCheck, SeenEvents};
+use outpost_membership::timeline::property as time_property;
 use outpost_model::{Message, MessageProperties, Now, QoS};
 use outpost_mqtt::packet::{Connect, PacketId, Publish, ReasonCode, SubscribeOptions, Version};
 
@@ -129,6 +130,7 @@ impl Bridges {
             return Taken::Plain;
         }
         publish.properties.as_deref_mut().map(MessageProperties::remove_via);
+        publish.properties.as_deref_mut().map(time_property::remove);
         match path::check_path(publish.properties.as_deref(), &config.broker_name()) {
             PathCheck::Loop => Taken::Not,
             // A client that publishes a received message again, with its properties, has sent a new message.
@@ -235,6 +237,7 @@ impl Connections {
         connect.bridge |= kind == Kind::Foreign;
         if let Some(will) = &mut connect.will {
             will.properties.remove_via();
+            time_property::remove(&mut will.properties);
             if kind == Kind::Client {
                 path::strip(&mut will.properties);
             }

@@ -20,6 +20,7 @@ impl Observe for ShardStats {
         self.observe_listeners(meter);
         meter.set("messages.held_back", self.held_back);
         meter.set("messages.missing", self.missing());
+        meter.set("messages.uncertain_times_total", self.uncertain_times);
         meter.set_by("mqtt.limits_reached_total", "limit", self.limits_reached.iter().copied());
         meter.set("actors.channels", self.channels);
         meter.set("store.bodies", self.bodies);

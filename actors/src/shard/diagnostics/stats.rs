@@ -57,6 +57,8 @@ pub struct ShardStats {
     pub retained_forgotten: u64,
     /// Deliveries of a retained message whose event was missing, or was followed by an older one.
     pub retained_healed: u64,
+    /// Times of readings that were marked as uncertain.
+    pub uncertain_times: u64,
     /// Times that there was no room to remember a topic or its subscribers for such a delivery.
     pub retained_healing_overflows: u64,
     /// Retained wills that subscribers did not get, because the topic has a later write.
@@ -250,6 +252,7 @@ impl Shard {
             retained_tombstones: self.retained.tombstones(),
             retained_forgotten: self.retained.forgotten(),
             retained_healed: self.retained.counts().healed,
+            uncertain_times: self.clocks.uncertain_times(),
             retained_healing_overflows: self.retained.counts().overflows,
             retained_late_wills: self.retained.counts().late_wills,
             retained_left_out: self.retained.counts().left_out,

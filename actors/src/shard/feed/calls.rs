@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_bridge::age;
+use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{NodeId, Now};
 use outpost_store::Space;
 use serde_json::{Value, json};
@@ -276,6 +277,8 @@ impl Shard {
             let age_ms = self.clocks.wall_ms(self.now).saturating_sub(origin.wall_ms);
             age::add(&local.topic, &mut local.properties, age_ms);
         }
+        let cause = StatedTime { wall_ms: origin.wall_ms, is_uncertain: origin.is_time_uncertain };
+        self.clocks.date_result(&mut local.properties, cause);
         self.feeds.result = Some(origin);
         let routed = self.route_local(local, Audience::All, 0);
         self.feeds.result = None;
@@ -304,7 +307,11 @@ impl Shard {
         age::set(local.properties.get_or_insert_default(), age_ms, "");
         self.publish_result(
             local,
-            ResultOrigin { lineage, wall_ms: self.clocks.wall_ms(self.now), source: None },
+            ResultOrigin {
+                lineage,
+                wall_ms: self.clocks.wall_ms(self.now),
+                ..ResultOrigin::default()
+            },
             now,
         )
     }

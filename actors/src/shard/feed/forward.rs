@@ -61,7 +61,8 @@ impl Clocks {
         (message.id, message.accepted_wall_ms) = (parcel.id, parcel.accepted_wall_ms);
         Some(FeedEntry {
             seq: parcel.id.seq,
-            wall_ms: self.to_wall(parcel.accepted_wall_ms),
+            wall_ms: self.accepted_ms(&message),
+            is_time_uncertain: false,
             shift_ms: 0,
             arrived_ms: None,
             source: Some(parcel.id.node),

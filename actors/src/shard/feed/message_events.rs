@@ -181,7 +181,7 @@ impl Feeds {
             "qos": message.map(|message| message.qos as u8),
             "flags": { "dup": false, "retain": message.is_some_and(|message| message.retain) },
             "pub_props": { "User-Property": pairs.collect::<Map<_, _>>() },
-            "publish_received_at": message.map(|message| clocks.to_wall(message.accepted_wall_ms)),
+            "publish_received_at": message.map(|message| clocks.accepted_ms(message)),
             "timestamp": clocks.wall_ms(now),
         });
         if *fate != Fate::Unwanted {

@@ -58,8 +58,10 @@ pub struct FeedSpec {
 pub struct FeedEntry {
     /// Rises with gaps, stays the same after a crash, and is never reused.
     pub seq: u64,
-    /// Arrival at the accepting node, milliseconds since 1970. A later setting of the clock does not change it.
+    /// Arrival at the accepting node, milliseconds since 1970. It changes only when a trusted clock shows it to be wrong.
     pub wall_ms: u64,
+    /// No trusted clock has confirmed `wall_ms`.
+    pub is_time_uncertain: bool,
     /// For a sink: `wall_ms` plus this, with the last three digits of `seq` as microseconds, is the time of no other entry.
     pub shift_ms: u16,
     /// Arrival in this feed, if `wall_ms` is an earlier time: the entry is from another node, or the result of a rule.

@@ -44,6 +44,7 @@ impl Feeds {
         Ok(Some(FeedEntry {
             seq,
             wall_ms: entry.as_ref().map_or(message.accepted_wall_ms, |entry| entry.wall_ms),
+            is_time_uncertain: false,
             shift_ms: entry.as_ref().and_then(|entry| entry.shift_ms).unwrap_or(0),
             arrived_ms: entry.as_ref().and_then(|entry| entry.arrived_ms),
             source: entry.as_ref().and_then(|entry| entry.source).map(NodeId),
@@ -124,7 +125,13 @@ impl Queues<'_> {
             bytes += entry.message.cost_bytes();
             fits
         });
-        Ok(entries)
+        Ok(self.dated(session, entries))
+    }
+
+    fn dated(&self, session: u32, mut entries: Vec<FeedEntry>) -> Vec<FeedEntry> {
+        let is_of_rule = self.feeds.is_of_rule(session);
+        entries.iter_mut().for_each(|entry| self.clocks.date_entry(entry, is_of_rule));
+        entries
     }
 
     pub(crate) fn ack_feeds(&mut self, cursors: &[(Arc<str>, u64)]) -> Result<(), FeedError> {
@@ -178,7 +185,7 @@ impl Queues<'_> {
                 break;
             }
         }
-        Ok(entries)
+        Ok(self.dated(session, entries))
     }
 
     pub(crate) fn ack_feed_ahead(

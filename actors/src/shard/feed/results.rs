@@ -3,8 +3,11 @@
 //! Results are never refused for lack of room, since half a batch cannot be taken back. The reader asks for room before it
 //! reads on, so a queue exceeds its limit by one batch at most.
 
+use std::sync::Arc;
+
 use outpost_bridge::age;
 use outpost_flow::Pressure;
+use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{Message, Now};
 use outpost_mqtt::packet::Publish;
 
@@ -112,6 +115,9 @@ impl Queues<'_> {
         let mut entry = self.new_entry(session, &message, None);
         (entry.arrived_ms, entry.source) = (Some(entry.wall_ms), Some(self.config.node));
         origin(&mut entry);
+        let cause = StatedTime { wall_ms: entry.wall_ms, is_uncertain: entry.is_time_uncertain };
+        drop(message); // the entry has the only reference now
+        self.clocks.date_result(&mut Arc::make_mut(&mut entry.message).properties, cause);
         self.add_entry(session, entry, true);
         true
     }

@@ -105,10 +105,11 @@ impl Queues<'_> {
         let from = from.and_then(|from| self.sessions.get(from));
         let result = self.feeds.result.as_ref();
         let is_passed_on = result.is_some() || message.origin().node != self.config.node;
-        let accepted_ms = self.clocks.to_wall(message.accepted_wall_ms);
+        let accepted_ms = self.clocks.accepted_ms(message);
         FeedEntry {
             seq,
             wall_ms: result.map_or(accepted_ms, |result| result.wall_ms),
+            is_time_uncertain: false,
             shift_ms: 0,
             arrived_ms: is_passed_on.then(|| self.clocks.wall_ms(self.now)),
             source: result

@@ -158,6 +158,7 @@ impl Shard {
             &mut self.events,
         );
         message.accepted_wall_ms = message.accepted_wall_ms.min(self.now.wall_ms);
+        self.clocks.count_time_of_leaf(&message);
         message.retain = message.retain && self.replica().may_retain_for(leaf, &message);
         let retains = message.retain && is_new;
         let message = Arc::new(message);

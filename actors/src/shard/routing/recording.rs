@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use outpost_flow::Pressure;
 use outpost_flow::shedding::Step;
+use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{Message, QoS};
 use outpost_mqtt::packet::Version;
 use outpost_mqtt::plain::PlainRun;
@@ -39,7 +40,7 @@ pub struct Recording {
 
 #[derive(Debug, Clone, Copy)]
 struct Head {
-    wall_ms: u64,
+    time: StatedTime,
     /// Of topic, client id, user and payload.
     lengths: [u32; 4],
     qos: QoS,
@@ -50,6 +51,7 @@ struct Head {
 #[derive(Debug, Clone, Copy)]
 pub struct Recorded<'a> {
     pub wall_ms: u64,
+    pub is_time_uncertain: bool,
     /// The message has come from a leaf. Its time is that of its arrival there, and may be long ago.
     pub is_of_leaf: bool,
     pub topic: &'a str,
@@ -78,8 +80,18 @@ impl Recording {
             (client_id, texts) = texts.split_at(head.lengths[1] as usize);
             (user, texts) = texts.split_at(head.lengths[2] as usize);
             (payload, payloads) = payloads.split_at(head.lengths[3] as usize);
-            let Head { wall_ms, qos, retain, is_of_leaf, .. } = *head;
-            Recorded { wall_ms, is_of_leaf, topic, client_id, user, qos, retain, payload }
+            let Head { time, qos, retain, is_of_leaf, .. } = *head;
+            Recorded {
+                wall_ms: time.wall_ms,
+                is_time_uncertain: time.is_uncertain,
+                is_of_leaf,
+                topic,
+                client_id,
+                user,
+                qos,
+                retain,
+                payload,
+            }
         })
     }
 
@@ -112,13 +124,9 @@ impl History<'_> {
     /// `from` is the publishing session.
     pub(super) fn record(&mut self, message: &Message, from: Option<u32>) {
         let is_of_leaf = message.origin() != message.id;
-        let wall_ms = if is_of_leaf {
-            self.clocks.to_wall(message.accepted_wall_ms)
-        } else {
-            self.clocks.wall_now(self.now).wall_ms
-        };
+        let time = self.clocks.time_to_record(is_of_leaf.then_some(message), self.now);
         let Message { qos, retain, .. } = *message;
-        let head = Head { wall_ms, lengths: [0; 4], qos, retain, is_of_leaf };
+        let head = Head { time, lengths: [0; 4], qos, retain, is_of_leaf };
         self.record_parts(head, &message.topic, &message.payload, from);
     }
 
@@ -127,9 +135,9 @@ impl History<'_> {
     pub(super) fn record_run(&mut self, run: PlainRun<'_>, version: Version, from: u32) {
         // A topic with a channel is valid UTF-8.
         let topic = str::from_utf8(run.topic).unwrap_or_default();
-        let (wall_ms, qos) = (self.clocks.wall_now(self.now).wall_ms, QoS::AtMostOnce);
         for payload in run.payloads(version) {
-            let head = Head { wall_ms, lengths: [0; 4], qos, retain: false, is_of_leaf: false };
+            let (time, qos) = (self.clocks.time_to_record(None, self.now), QoS::AtMostOnce);
+            let head = Head { time, lengths: [0; 4], qos, retain: false, is_of_leaf: false };
             self.record_parts(head, topic, payload, Some(from));
         }
     }
@@ -137,7 +145,7 @@ impl History<'_> {
     fn record_parts(&mut self, head: Head, topic: &str, payload: &[u8], from: Option<u32>) {
         let is_short =
             self.budget.pressure() >= Pressure::Shed || self.diagnostics.sheds(Step::History);
-        let (batch, wall_ms) = (&mut self.router.recording, head.wall_ms);
+        let (batch, wall_ms) = (&mut self.router.recording, head.time.wall_ms);
         if batch.is_empty() {
             self.events.push_back(Event::Feed(RECORDING.into()));
         }

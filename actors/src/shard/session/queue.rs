@@ -178,7 +178,7 @@ impl Clocks {
             events.log(LogLevel::Warn, text);
             return Err(ReadFailure::Damaged(id, record.bytes.unwrap_or(0).into()));
         };
-        message.accepted_wall_ms = self.correct_age(message.accepted_wall_ms);
+        self.restore_age(&mut message);
         let delivery = Delivery {
             seq,
             message: Arc::new(message),

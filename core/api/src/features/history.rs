@@ -186,6 +186,9 @@ answers! {
     pub struct RecordedMessage {
         /// The time of acceptance, in milliseconds since 1970.
         pub timestamp: u64,
+        /// Present if no trusted clock has confirmed the time.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub time_uncertain: Option<bool>,
         pub topic: String,
         /// Empty for a message of the node itself, or over HTTP.
         pub clientid: String,

@@ -152,6 +152,9 @@ answers! {
         pub payload_text: Option<String>,
         /// Milliseconds since 1970.
         pub time_ms: u64,
+        /// Present if no trusted clock has confirmed the time.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub time_uncertain: Option<bool>,
         pub topic: String,
     }
 

@@ -83,6 +83,22 @@ fn a_device_has_what_it_sent_and_the_topics_with_its_name() {
 }
 
 #[test]
+fn the_mark_of_an_uncertain_time_is_stored() {
+    let mut node = Bench::new();
+    node.pass(HOUR);
+    for (wall_ms, is_time_uncertain) in [(START + 1, false), (START + 2, true), (START + 3, false)]
+    {
+        let late = Incoming { wall_ms, is_time_uncertain, topic: "site/t", ..Incoming::default() };
+        node.history.record_late(&late, node.now);
+    }
+    node.pass(2 * HOUR);
+    node.reopen();
+    let found = all_pages(&[&node], &node.select("site/t"), 70, false);
+    let marks: Vec<_> = found.iter().map(|it| it.time_uncertain).collect();
+    assert_eq!(marks, [None, Some(true), None]);
+}
+
+#[test]
 fn the_backlog_of_a_leaf_keeps_its_times_and_its_order() {
     let mut node = Bench::new();
     node.pass(5 * HOUR);

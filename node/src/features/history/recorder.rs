@@ -123,7 +123,16 @@ fn brought_up_to_date(history: Option<History>, config: &Config, batch: &Recordi
     history.set_settings(settings, now);
     for recorded in batch.messages() {
         let Recorded { wall_ms, topic, client_id, user, qos, retain, payload, .. } = recorded;
-        let message = Incoming { wall_ms, topic, client_id, user, qos: qos as u8, retain, payload };
+        let message = Incoming {
+            wall_ms,
+            topic,
+            client_id,
+            user,
+            qos: qos as u8,
+            retain,
+            payload,
+            is_time_uncertain: recorded.is_time_uncertain,
+        };
         if recorded.is_of_leaf {
             history.record_late(&message, now);
         } else {

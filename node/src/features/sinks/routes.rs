@@ -107,6 +107,7 @@ fn shown(record: Record, cause: String, node: &str) -> DeadLetter {
     DeadLetter {
         id: record.id(node),
         time_ms: record.wall_ms,
+        time_uncertain: record.is_time_uncertain.then_some(true),
         topic: record.topic,
         client_id: record.client_id,
         cause,

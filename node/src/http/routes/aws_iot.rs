@@ -100,6 +100,7 @@ fn properties(
         publisher: None,
     };
     properties.remove_via();
+    outpost_membership::timeline::property::remove(&mut properties);
     Ok((properties != MessageProperties::default()).then(|| Box::new(properties)))
 }
 

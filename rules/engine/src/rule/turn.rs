@@ -289,8 +289,12 @@ impl Turn<'_, '_> {
             return;
         }
         let lineage = Bytes::from([lineage, &lineage::mark(self.rule.name())].concat());
-        let origin =
-            ResultOrigin { lineage, wall_ms: event.wall_ms, source: event.source.map(NodeId) };
+        let origin = ResultOrigin {
+            lineage,
+            wall_ms: event.wall_ms,
+            is_time_uncertain: event.is_time_uncertain,
+            source: event.source.map(NodeId),
+        };
         drop(judgement.results);
         for mut output in judgement.outputs {
             if output.target == Target::Shadow {
@@ -348,6 +352,7 @@ pub(crate) fn event_of(entry: &FeedEntry) -> Event<'_> {
         // The clock of another node may be ahead.
         wall_ms: entry.wall_ms.min(entry.arrived_ms.unwrap_or(u64::MAX)),
         source: entry.arrived_ms.and(entry.source).map(|node| node.0),
+        is_time_uncertain: entry.is_time_uncertain,
         remote: entry.remote,
         wired: wired::type_of(&entry.message.topic, content_type(&entry.message)),
         ..Event::of(&entry.message, client_id, entry.user.as_deref())

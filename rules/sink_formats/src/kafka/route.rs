@@ -97,6 +97,9 @@ impl Route {
             header(TOPIC_HEADER, mqtt_topic),
             header(TIME_HEADER, record.wall_ms.to_string().into()),
         ];
+        if record.is_time_uncertain {
+            headers.push(header("outpost-time-uncertain", "true".into()));
+        }
         if !record.via.is_empty() {
             headers.push(header(VIA_HEADER, record.via.to_string().into()));
         }

@@ -95,10 +95,13 @@ impl JetStream {
     }
 
     async fn send(&self, node: &str, record: &Record) -> Result<PublishAckFuture, Failure> {
-        let message = PublishMessage::build()
+        let mut message = PublishMessage::build()
             .payload(record.payload.clone())
             .message_id(record.id(node))
             .header("Outpost-Time-Ms", record.wall_ms.to_string());
+        if record.is_time_uncertain {
+            message = message.header("Outpost-Time-Uncertain", "true");
+        }
         let subject = nats::subject(&self.prefix, &record.topic)?;
         self.context.send_publish(subject, message).await.map_err(|error| self.failure(error))
     }

@@ -20,6 +20,7 @@ pub(super) const ALL: &[Function] = &[
     aws("principal", &[], |a| Some(a.scope.event.username.into())),
     both("qos", &[], |a| Some(Value::Int(a.scope.event.qos.into()))),
     both("timestamp", &[], |a| Some(Value::Int(a.scope.event.wall_ms.into()))),
+    both("time_uncertain", &[], |a| Some(a.scope.event.is_time_uncertain.into())),
     aws("traceid", &[], |a| Some(a.scope.event.id_bits().map(hyphenated).into())),
     aws("sql_version", &[], |_| Some("2016-03-23".into())),
     aws("get_user_properties", &[Any], user_properties).optional(1),

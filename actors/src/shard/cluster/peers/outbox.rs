@@ -493,7 +493,11 @@ impl Outboxes<'_> {
             {
                 Ok(mut message) => {
                     message.id.node = self.config.node; // the node may have had another name then
-                    message.accepted_wall_ms = self.clocks.correct_age(message.accepted_wall_ms);
+                    if self.peers.hub() == Some(id) {
+                        self.clocks.restore_for_hub(&mut message);
+                    } else {
+                        self.clocks.restore_age(&mut message);
+                    }
                     Some((Arc::new(message), row.and_then(|row| shares_of(&key, &row))))
                 }
                 Err(error) => {

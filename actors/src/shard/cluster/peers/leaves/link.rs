@@ -220,6 +220,7 @@ impl Shard {
                 if is_leaf {
                     self.peers.leaf_clock(id, ms, &self.clocks, &mut self.events, self.now)
                 } else {
+                    self.compare_with_hub(ms);
                     self.stamps().peer_clock(id, ms)
                 }
             }

@@ -1,0 +1,306 @@
+//! The times of readings, as hubs, rules, sinks and the history get them. [`outpost_membership::timeline`] decides them.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use outpost_bridge::age;
+use outpost_membership::timeline::property::StatedTime;
+use outpost_membership::timeline::{AGREE_MS, Basis, DATED_MS, Dated, EXACT_MS, Moment, Timeline};
+use outpost_model::{Message, MessageProperties, NodeId, Now};
+use outpost_store::{ReadError, Space};
+
+use crate::record::{self, SpanRecord};
+use crate::shard::{Clocks, FeedEntry, LogLevel, Shard, ShardJournal};
+
+/// Key in `Space::Meta` of the last stamp that the store has seen.
+const END_KEY: &[u8] = b"ages_end";
+
+/// Interval at which that stamp joins other rows. Lower: more bytes are written; higher: an uncertain time may lie before the
+/// last reading of the boot before.
+const END_EVERY_MS: u64 = 1_000;
+
+/// What the driver knows about the clocks of the machine at the start.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct MachineClock {
+    /// Differs for each boot. 0: unknown.
+    pub boot: u64,
+    /// The time since the boot, minus the monotonic clock of [`Now`].
+    pub uptime_less_mono_ms: i64,
+    /// The time service has reached its server in this boot.
+    pub is_synchronized: bool,
+    /// The node is a leaf, so its wall clock counts only after a comparison.
+    pub needs_comparison: bool,
+}
+
+pub(super) struct Times {
+    timeline: Timeline,
+    node: NodeId,
+    machine: MachineClock,
+    started_ms: u64,
+    end_kept_ms: u64,
+    /// The hub's clock minus the stamps, as of the last link.
+    hub_shift_ms: Option<i64>,
+    uncertain: Cell<u64>,
+}
+
+impl Times {
+    /// A stand-in until the store is read.
+    pub(super) fn new() -> Self {
+        let at = Moment { seq: 0, stamp_ms: 0, wall_ms: 0, uptime_ms: 0 };
+        Self {
+            timeline: Timeline::begin(Vec::new(), 0, at, Basis::Own),
+            node: NodeId(0),
+            machine: MachineClock::default(),
+            started_ms: 0,
+            end_kept_ms: 0,
+            hub_shift_ms: None,
+            uncertain: Cell::new(0),
+        }
+    }
+
+    pub(super) fn records(&mut self, now: Now) -> Vec<SpanRecord> {
+        self.timeline.reach(now.wall_ms);
+        self.timeline.spans().iter().map(SpanRecord::from).collect()
+    }
+
+    /// The row causes no write of its own, and does not pile up in a stall.
+    pub(super) fn keep_end(&mut self, journal: &mut ShardJournal, now: Now) {
+        if now.wall_ms.abs_diff(self.end_kept_ms) >= END_EVERY_MS
+            && journal.batch_len() > 0
+            && journal.stalled().is_none()
+        {
+            self.end_kept_ms = now.wall_ms;
+            let end = (self.timeline.present().began_ms, now.wall_ms);
+            journal.put_lazily(Space::Meta, END_KEY, record::encode(&end));
+        }
+    }
+
+    /// Whether a message has waited through a power cut whose length no comparison has shown yet.
+    pub(super) fn has_unknown_wait(&self, message: &Message) -> bool {
+        self.machine.needs_comparison
+            && !self.timeline.present().is_known()
+            && message.accepted_wall_ms < self.started_ms
+    }
+
+    /// Whether the wall clock may be wrong now.
+    fn is_clock_uncertain(&self) -> bool {
+        let present = self.timeline.present();
+        !present.is_known() || present.error_ms != 0
+    }
+
+    fn dated(&self, message: &Message) -> Option<Dated> {
+        let dated = self.timeline.by_stamp(message.id.seq, message.accepted_wall_ms);
+        dated.filter(|_| message.id.node == self.node)
+    }
+
+    fn count(&self, is_uncertain: bool) {
+        self.uncertain.set(self.uncertain.get() + u64::from(is_uncertain));
+    }
+}
+
+impl Clocks {
+    /// How often a time was marked as uncertain: for the hub, for a feed or for the history, or by a leaf of this node.
+    pub(crate) fn uncertain_times(&self) -> u64 {
+        self.times.uncertain.get()
+    }
+
+    pub(crate) fn count_time_of_leaf(&self, message: &Message) {
+        self.times.count(StatedTime::of(message).is_some_and(|time| time.is_uncertain));
+    }
+
+    /// The time of a message, by its own statement or else by its age.
+    pub(crate) fn accepted_ms(&self, message: &Message) -> u64 {
+        let by_age = || self.to_wall(message.accepted_wall_ms);
+        StatedTime::of(message).map_or_else(by_age, |time| time.wall_ms)
+    }
+
+    /// Gives a message from disk its age. Two trusted clocks show the length of a power cut, however late the second one comes.
+    /// A wrong one must revive nothing, so a command or a message that expires never becomes younger.
+    pub(crate) fn restore_age(&self, message: &mut Message) {
+        let is_trusted = |basis: Basis| basis >= Basis::Hub;
+        let dated = self.times.dated(message).filter(|dated| {
+            !dated.is_of_this_process
+                && is_trusted(dated.basis)
+                && is_trusted(self.times.timeline.present().basis)
+        });
+        let by_age_ms = self.correct_age(message.accepted_wall_ms);
+        message.accepted_wall_ms = dated.map_or(by_age_ms, |dated| {
+            let is_perishable = message.expiry_s.is_some() || age::is_command(&message.topic);
+            let latest_ms = if is_perishable { by_age_ms } else { self.times.started_ms };
+            self.ages.from_wall(dated.wall_ms).min(latest_ms)
+        });
+    }
+
+    /// Like [`Clocks::restore_age`]. A message of an earlier process also gets its time, unless its age tells the hub as much.
+    pub(crate) fn restore_for_hub(&self, message: &mut Message) {
+        let dated = self.times.dated(message).filter(|dated| !dated.is_of_this_process);
+        self.restore_age(message);
+        let Some(Dated { wall_ms, basis, .. }) = dated else { return };
+        let is_uncertain = basis == Basis::None;
+        if is_uncertain {
+            age::add(&message.topic, &mut message.properties, age::UNKNOWN);
+        }
+        if StatedTime::of(message).is_none()
+            && (is_uncertain || self.misleads_hub(message, wall_ms, EXACT_MS))
+        {
+            self.times.count(is_uncertain);
+            StatedTime { wall_ms, is_uncertain }.write(message.properties.get_or_insert_default());
+        }
+    }
+
+    /// The age of a message of this process is exact. So the message needs its time only if the hub's clock is the wrong one.
+    pub(super) fn state_time_for_hub(&self, message: &mut Arc<Message>) {
+        if let Some(Dated { wall_ms, basis, is_of_this_process: true }) = self.times.dated(message)
+            && basis >= Basis::Hub
+            && self.misleads_hub(message, wall_ms, AGREE_MS)
+            && StatedTime::of(message).is_none()
+        {
+            let properties = Arc::make_mut(message).properties.get_or_insert_default();
+            StatedTime { wall_ms, is_uncertain: false }.write(properties);
+        }
+    }
+
+    /// A hub announces a setting of its clock a minute late. This node's wall clock has followed that setting at once.
+    fn misleads_hub(&self, message: &Message, wall_ms: u64, within_ms: u64) -> bool {
+        let stamp_ms = message.accepted_wall_ms;
+        let at_hub_ms = self.times.hub_shift_ms.map(|ms| stamp_ms.saturating_add_signed(ms));
+        let mut by_age = at_hub_ms.into_iter().chain([self.to_wall(stamp_ms)]);
+        by_age.any(|ms| ms.abs_diff(wall_ms) > within_ms)
+    }
+
+    /// Corrects and marks the time of an entry that a feed hands out.
+    pub(crate) fn date_entry(&self, entry: &mut FeedEntry, is_of_rule: bool) {
+        let times = &self.times;
+        if let Some(stated) = StatedTime::of(&entry.message) {
+            entry.is_time_uncertain = stated.is_uncertain;
+        } else if let Some(dated) = times.timeline.by_wall(entry.seq, entry.wall_ms) {
+            let is_present = entry.seq >= times.timeline.present().first_seq;
+            let has_date = entry.wall_ms.cast_signed() >= DATED_MS;
+            // Windows and timers of rules go by the wall clock. A node without a hub has no better clock than its own.
+            let stays = if dated.basis == Basis::None {
+                is_of_rule || (has_date && !times.machine.needs_comparison)
+            } else {
+                is_of_rule && is_present
+            };
+            entry.is_time_uncertain =
+                dated.basis == Basis::None || (stays && dated.wall_ms != entry.wall_ms);
+            if !stays {
+                let by_ms = dated.wall_ms.wrapping_sub(entry.wall_ms).cast_signed();
+                entry.arrived_ms = entry.arrived_ms.map(|ms| ms.saturating_add_signed(by_ms));
+                entry.wall_ms = dated.wall_ms;
+            }
+        }
+        times.count(entry.is_time_uncertain);
+    }
+
+    /// The result of a rule has the time of its cause. It must state that time if the two would otherwise get different
+    /// corrections or marks.
+    pub(crate) fn date_result(
+        &self,
+        properties: &mut Option<Box<MessageProperties>>,
+        cause: StatedTime,
+    ) {
+        let present = self.times.timeline.present();
+        let is_earlier = cause.wall_ms < self.to_wall(present.began_ms);
+        if (cause.is_uncertain && !self.times.is_clock_uncertain())
+            || (is_earlier && present.basis <= Basis::Inferred)
+        {
+            cause.write(properties.get_or_insert_default());
+        }
+    }
+
+    /// The time for the history, which is never corrected later. `of_leaf` is the message if a leaf has sent it.
+    pub(crate) fn time_to_record(&self, of_leaf: Option<&Message>, now: Now) -> StatedTime {
+        let now_ms = self.to_wall(now.wall_ms);
+        let time = of_leaf.and_then(StatedTime::of).unwrap_or_else(|| StatedTime {
+            wall_ms: of_leaf.map_or(now_ms, |message| self.to_wall(message.accepted_wall_ms)),
+            is_uncertain: self.times.is_clock_uncertain(),
+        });
+        // A time in the future would keep its file from retention.
+        let is_uncertain = time.is_uncertain || time.wall_ms > now_ms.saturating_add(AGREE_MS);
+        self.times.count(is_uncertain);
+        StatedTime { wall_ms: time.wall_ms.min(now_ms), is_uncertain }
+    }
+}
+
+impl Shard {
+    /// The time service of the machine has just reached its server.
+    pub fn handle_clock_synchronized(&mut self, now: Now) {
+        self.set_now(now);
+        self.confirm_clock(Basis::Synchronized);
+        self.settle();
+    }
+
+    /// At a leaf: a link begins with the hub's clock, or with 0 from a hub that doubts its own.
+    pub(crate) fn compare_with_hub(&mut self, hub_ms: u64) {
+        let shift_ms = hub_ms.cast_signed().saturating_sub_unsigned(self.now.wall_ms);
+        self.clocks.times.hub_shift_ms = Some(shift_ms);
+        let is_dated = hub_ms.cast_signed() >= DATED_MS;
+        if is_dated && hub_ms.abs_diff(self.clocks.to_wall(self.now.wall_ms)) <= AGREE_MS {
+            self.confirm_clock(Basis::Hub);
+        }
+    }
+
+    /// At start, after the clock for ages.
+    pub(super) fn recover_times(&mut self, kept: &[SpanRecord]) -> Result<(), ReadError> {
+        let mut spans: Vec<_> = kept.iter().map(SpanRecord::span).collect();
+        let row = self.journal.store().get(Space::Meta, END_KEY)?;
+        let end = row.map(|row| record::decode::<(u64, u64)>("last stamp", &row)).transpose();
+        let end = end.unwrap_or_else(|error| {
+            self.events.log(LogLevel::Warn, error.to_string());
+            None
+        });
+        if let Some(last) = spans.last_mut() {
+            let end_ms =
+                end.filter(|(began_ms, _)| *began_ms == last.began_ms).unwrap_or_default().1;
+            last.ended_ms = last.ended_ms.max(end_ms).saturating_add(END_EVERY_MS);
+        }
+        let machine = self.config.machine_clock;
+        let basis = match machine {
+            MachineClock { is_synchronized: true, .. } => Basis::Synchronized,
+            MachineClock { needs_comparison: false, .. } if self.is_wall_clock_right() => {
+                Basis::Own
+            }
+            _ => Basis::None,
+        };
+        let (node, started_ms) = (self.config.node, self.now.wall_ms);
+        self.clocks.times =
+            Times { node, machine, started_ms, end_kept_ms: started_ms, ..Times::new() };
+        self.clocks.times.timeline = Timeline::begin(spans, machine.boot, self.moment(), basis);
+        if self.clocks.times.is_clock_uncertain() {
+            let text = "no trusted clock has confirmed this machine's clock yet; until then, rules, sinks and the history mark its \
+                        times as uncertain";
+            self.events.log(LogLevel::Info, text.to_owned());
+        }
+        Ok(())
+    }
+
+    /// The wall clock was set. The caller stores the spans.
+    pub(super) fn begin_span(&mut self) {
+        let at = self.moment();
+        let basis = match self.clocks.times.machine.needs_comparison {
+            true if self.is_wall_clock_right() => Basis::Inferred,
+            false if at.wall_ms.cast_signed() >= DATED_MS => Basis::Own,
+            _ => Basis::None,
+        };
+        self.clocks.times.timeline.observe(at, basis);
+    }
+
+    fn confirm_clock(&mut self, basis: Basis) {
+        if self.clocks.times.timeline.present().basis < basis {
+            let at = self.moment();
+            self.clocks.times.timeline.observe(at, basis);
+            self.clocks.keep_ages(true, &mut self.journal, self.now);
+        }
+    }
+
+    fn moment(&self) -> Moment {
+        let uptime_less_mono_ms = self.clocks.times.machine.uptime_less_mono_ms;
+        Moment {
+            seq: self.message_ids.last().saturating_add(1),
+            stamp_ms: self.now.wall_ms,
+            wall_ms: self.clocks.to_wall(self.now.wall_ms),
+            uptime_ms: self.now.mono_ms.saturating_add_signed(uptime_less_mono_ms),
+        }
+    }
+}
