@@ -146,7 +146,14 @@ fn put_away(aside: &Path, found: &str) -> Result<(), Failure> {
 
 fn open(dir: &Path) -> Result<DiskStore, Failure> {
     let options = Options { check_tables: true, reserve_bytes: 0, ..Options::default() };
-    DiskStore::open(dir, options).map_err(|error| Failure::new(error.to_string()))
+    let store = DiskStore::open(dir, options).map_err(|error| Failure::new(error.to_string()))?;
+    match store.stall() {
+        Some(stall) => Err(Failure::new(format!(
+            "{}; a repair needs a disk with room that takes writes",
+            stall.cause
+        ))),
+        None => Ok(store),
+    }
 }
 
 /// Opens a store that was set aside, and copies the data that only it has.

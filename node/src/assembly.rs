@@ -416,7 +416,8 @@ async fn open_registry(
     let site = config.site_names();
     let node = config.cluster.is_some().then(|| config.node.name.clone());
     let opened = spawn_blocking(move || {
-        let registry = Registry::open(&store).map_err(|error| error.to_string())?;
+        let registry =
+            store.read_repaired(|| Registry::open(&store)).map_err(|error| error.to_string())?;
         registry.set_leaf(&*store, own.as_ref())?;
         let devices = Devices::new(&registry);
         site.into_iter().for_each(|site| devices.set_site(site));

@@ -3,14 +3,14 @@
 //! ```text
 //!  submit ─▶ backlog ─▶ writer thread: all waiting batches as one fjall batch ─▶ journal + fdatasync ─▶ memtables
 //!  (any thread, never waits)                  synced = lsn, listeners ◀──────────┘
-//!  get, scan ─▶ fjall, on the reader's own thread
+//!  get, scan ─▶ fjall, or a view of its rows while fjall is closed, on the reader's own thread
 //! ```
 //! An idle store syncs an urgent batch at once. Batches that arrive during a sync share the next one. The changes to messages,
 //! queues and outboxes are one row of that fjall batch, and are read from memory; see `disk/recent/mod.rs`.
 //!
 //! # In the directory
 //! `LOCK` (the process using the store), `data/` (the engine's files), `data.damaged-<n>` (quarantined files, see
-//! [`OpenReport`]), `mending/` (temporary files of a repair, see `disk/repair.rs`).
+//! [`OpenReport`]), `mending/` (temporary files of a repair, see `disk/repair.rs`), `reserve` (see `disk/reserve.rs`).
 //!
 //! # When the disk fails
 //! Behaviour of fjall 3.1, from its source, and how this store handles it:
@@ -19,10 +19,12 @@
 //! - A failed flush or compaction in the background poisons the engine too. The next batch reports `Poisoned`; the
 //!   cause is in the log (target `fjall`).
 //! - In each case this store *stalls*: it sends [`StoreEvent::Stalled`](crate::StoreEvent), acknowledges nothing and
-//!   keeps the submitted batches. On a full disk it waits for room ([`SPACE_POLL`]). Then it closes the engine and
+//!   keeps the submitted batches. It closes the engine, and waits until the disk takes writes ([`SPACE_POLL`]). Then it
 //!   cuts the journal back to the last synced batch: the kernel may show pages it could not write, and the engine
 //!   writes its buffer when it closes. It opens the engine again and repeats the batch, with pauses up to
 //!   [`RETRY_PAUSE_MAX`]. Synced data is never touched.
+//! - The engine cannot open without writing. A store on a disk that takes no writes therefore starts in that stall.
+//!   Reading never needs the engine, see `disk/view.rs`.
 //! - Below [`Options::reserve_bytes`] of free space the store stalls before anything has failed. It still writes: the
 //!   reserve is for rows that free space (deletes, cursors) and for the engine's own tables.
 //! - An irreparable error while reopening (a newer format, a store beyond repair) ends in
@@ -30,7 +32,7 @@
 //! - When flushes are far behind, the engine blocks its caller after a commit, in a loop that ignores the poison.
 //!   This store checks first and waits itself, so that loop is never entered.
 //! - Table blocks are verified when they are read, not at the start. A damaged block fails the reads of its rows, or
-//!   a compaction, which poisons the engine. Then all tables are read completely, and damaged ones are rewritten
+//!   a compaction, which poisons the engine. Then `disk/search.rs` finds the table, which is rewritten
 //!   without the unreadable parts.
 //!
 //! `disk/disk_usage.rs` keeps the files in proportion to the disk, and `disk/reclaim.rs` frees the space of delivered backlogs.
@@ -55,7 +57,10 @@ mod reclaim;
 mod recovery;
 mod repair;
 mod report;
+mod reserve;
+mod search;
 mod table_repair;
+mod view;
 mod writer;
 
 use std::{
@@ -66,7 +71,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use fjall::{Database, Keyspace, LsmError, OwnedWriteBatch, PersistMode};
+use fjall::{Database, Keyspace, KvPair, LsmError, OwnedWriteBatch, PersistMode};
 use outpost_flow::Histogram;
 use parking_lot::RwLock;
 
@@ -77,7 +82,8 @@ pub use self::quarantine::{pieces_with_rows, whole_stores};
 pub use self::recent::{Unpacked, unpack};
 pub use self::recovery::{RETRY_PAUSE_MAX, SPACE_POLL};
 pub use self::report::{Cut, OpenReport, Quarantine, Repaired};
-use self::{manifest::Lists, recent::Recent, writer::Writer};
+pub use self::reserve::held_bytes;
+use self::{manifest::Lists, recent::Recent, view::View, writer::Writer};
 use crate::{
     BACKLOG_BYTES_DEFAULT, Batch, Footprint, Listener, Lsn, ReadError, Row, Space, Stall, Store,
     SubmitError, Urgency, after_prefix,
@@ -90,6 +96,9 @@ const SHARED_VALUE_BYTES: usize = 256 << 10;
 pub const KEYSPACE_COUNT: usize = Space::ALL.len() + 1;
 
 pub const RESERVE_BYTES_DEFAULT: u64 = 16 * 1024 * 1024;
+
+/// Repairs that [`DiskStore::read_repaired`] waits for. Lower: a start fails on a store with more damaged tables.
+const AWAITED_REPAIRS_MAX: usize = 64;
 
 /// Interval of checks while flushes are behind.
 const FLUSH_POLL: Duration = Duration::from_millis(2);
@@ -168,8 +177,14 @@ pub struct DiskStore {
     _lock: open::Lock,
 }
 
-/// The engine, shared by readers. The writer takes it out to reopen it; empty as long as that fails.
-type Slot = RwLock<Option<Engine>>;
+/// Shared by readers. The writer locks it only to exchange its content.
+type Slot = RwLock<Reader>;
+
+enum Reader {
+    Open(Box<Engine>),
+    /// While the engine is reopened, and as long as the disk takes no writes.
+    Closed(Box<View>),
+}
 
 /// The open database and its key spaces, in the order of [`Space::ALL`], followed by the one for packs.
 struct Engine {
@@ -187,12 +202,13 @@ struct Spaces(Vec<Keyspace>);
 
 impl DiskStore {
     /// Creates a missing store and quarantines one beyond repair. Blocks. An error leaves the rows
-    /// unchanged.
+    /// unchanged. On a disk that takes no writes, the store can be read and has a [`DiskStore::stall`].
     pub fn open(path: impl AsRef<Path>, options: Options) -> Result<Self, OpenError> {
         let path = path.as_ref().to_owned();
         let opened = open::open(&path, &options)?;
-        let writer = Arc::new(Writer::new(path.clone(), options, &opened.engine));
-        let engine = Arc::new(Slot::new(Some(opened.engine)));
+        let writer = Arc::new(Writer::new(path.clone(), options, &opened));
+        opened.stall.into_iter().for_each(|stall| writer.stall(stall));
+        let engine = Arc::new(Slot::new(opened.reader));
         let thread = {
             let (writer, engine) = (writer.clone(), Arc::clone(&engine));
             let builder = std::thread::Builder::new().name("store".into());
@@ -234,6 +250,22 @@ impl DiskStore {
         self.writer.wait_until_notified(false)
     }
 
+    /// Repeats `read` after each repair that its failure causes. For the start of a part, because this waits for the repairs.
+    ///
+    /// # Errors
+    /// The last error of `read`.
+    pub fn read_repaired<T, E>(&self, mut read: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+        let suspicion = &self.writer.suspicion;
+        for _ in 0..AWAITED_REPAIRS_MAX {
+            let before = suspicion.repairs();
+            match read() {
+                Err(_) if suspicion.wait_for_repair(before) => {}
+                result => return result,
+            }
+        }
+        read()
+    }
+
     /// The current stall, if any. Listeners get later changes.
     pub fn stall(&self) -> Option<Stall> {
         self.writer.stalled()
@@ -263,6 +295,7 @@ impl DiskStore {
     pub fn losses(&self) -> Vec<String> {
         let mut losses = self.report.losses();
         losses.extend(self.writer.losses());
+        losses.extend(self.writer.skipped.losses());
         losses
     }
 
@@ -313,17 +346,39 @@ impl DiskStore {
         if end.is_some_and(|end| end <= start) {
             return Ok(());
         }
-        let engine = self.engine.read();
-        let engine = engine.as_ref().ok_or_else(|| closed(space))?;
+        let reader = self.engine.read();
         // A snapshot hides later batches. It may still see the beginning of one; see `last_changes`.
-        for row in engine.rows(space, start, end, limit) {
-            let (key, value) = row.map_err(|cause| self.read_error(space, &cause))?;
+        match &*reader {
+            Reader::Open(engine) => {
+                self.pass(space, start, engine.rows(space, start, end, limit), take)
+            }
+            Reader::Closed(view) => {
+                self.pass(space, start, view.rows(space, start, end, limit), take)
+            }
+        }
+    }
+
+    /// Passes rows from the key `start` on to `take`.
+    fn pass(
+        &self,
+        space: Space,
+        start: &[u8],
+        rows: impl Iterator<Item = fjall::Result<KvPair>>,
+        take: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> Result<(), ReadError> {
+        let mut last = None;
+        for row in rows {
+            let (key, value) = row.map_err(|cause| {
+                self.read_error(space, last.as_deref().unwrap_or(start), &cause)
+            })?;
             take(&key, &value);
+            last = Some(key);
         }
         Ok(())
     }
 
-    fn read_error(&self, space: Space, cause: &fjall::Error) -> ReadError {
+    /// The read has failed at `key`, or behind it.
+    fn read_error(&self, space: Space, key: &[u8], cause: &fjall::Error) -> ReadError {
         let is_suspect = match cause {
             // Rows the disk cannot deliver now may be lost for good; other errors concern the process.
             fjall::Error::Io(error) | fjall::Error::Storage(LsmError::Io(error)) => {
@@ -332,7 +387,7 @@ impl DiskStore {
             _ => true, // the disk delivered something that is no row
         };
         if is_suspect {
-            self.writer.suspect();
+            self.writer.suspect(space, key);
         }
         ReadError { space: space.name(), cause: cause.to_string() }
     }
@@ -367,12 +422,14 @@ impl Store for DiskStore {
         if key.is_empty() {
             return Ok(None); // the engine has no empty keys, and would panic on one
         }
-        let engine = self.engine.read();
-        let engine = engine.as_ref().ok_or_else(|| closed(space))?;
-        if let Some(value) = engine.recent_value(space, key) {
-            return Ok(Some(value));
-        }
-        let value = engine.space(space).get(key).map_err(|cause| self.read_error(space, &cause))?;
+        let value = match &*self.engine.read() {
+            Reader::Open(engine) => match engine.recent.value(space, key) {
+                None => engine.space(space).get(key),
+                recent => return Ok(recent),
+            },
+            Reader::Closed(view) => view.get(space, key),
+        };
+        let value = value.map_err(|cause| self.read_error(space, key, &cause))?;
         // A large value shares the engine's memory. A small one could keep its whole block alive.
         Ok(value.map(|value| match value.len() {
             ..SHARED_VALUE_BYTES => Bytes::copy_from_slice(&value),
@@ -427,11 +484,40 @@ impl Drop for DiskStore {
             if thread.join().is_err() {
                 tracing::error!(path = %self.path.display(), "the store's writer thread panicked while closing");
             }
-            drop(self.engine.write().take());
-            open::note_end(&self.path);
+            let reader =
+                std::mem::replace(&mut *self.engine.write(), Reader::Closed(Box::default()));
+            // Without an engine, the journal may end in a batch that was never synced.
+            if let Reader::Open(engine) = reader {
+                drop(engine);
+                open::note_end(&self.path);
+            }
         } else {
             tracing::error!(path = %self.path.display(), "the store's engine failed and still blocks its writer");
         }
+    }
+}
+
+impl Reader {
+    /// The engine, while it is open.
+    fn as_ref(&self) -> Option<&Engine> {
+        match self {
+            Self::Open(engine) => Some(engine),
+            Self::Closed(_) => None,
+        }
+    }
+
+    /// Leaves a view in the place of an open engine, and returns the rest of that engine.
+    fn take(&mut self) -> Option<(Database, Spaces)> {
+        let (rest, view) = match std::mem::replace(self, Self::Closed(Box::default())) {
+            Self::Closed(view) => (None, view),
+            Self::Open(engine) => {
+                let Engine { database, spaces, recent, .. } = *engine;
+                let view = Box::new(View::of(&spaces.0, recent));
+                (Some((database, spaces)), view)
+            }
+        };
+        *self = Self::Closed(view);
+        rest
     }
 }
 
@@ -454,13 +540,6 @@ impl Engine {
         }
         Ok(())
     }
-
-    /// Ends its threads and closes its files. The returned lists must be restored before it is opened again.
-    fn close(self) -> Lists {
-        let Self { database, spaces, .. } = self;
-        drop(database);
-        Lists::of(&spaces.0)
-    }
 }
 
 impl Drop for Spaces {
@@ -471,12 +550,8 @@ impl Drop for Spaces {
     }
 }
 
-/// The read error while the engine is being reopened.
-const CLOSED: &str = "it is being reopened after a fault of the disk; try again later";
-
-fn closed(space: Space) -> ReadError {
-    ReadError { space: space.name(), cause: CLOSED.to_owned() }
-}
+/// The error of a question that only the engine can answer.
+const CLOSED: &str = "its engine is closed until the disk takes writes; try again later";
 
 #[cfg(test)]
 mod tests;

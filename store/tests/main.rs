@@ -8,3 +8,4 @@ mod faults;
 mod little_room;
 mod small_disk;
 mod unreadable;
+mod unwritable;

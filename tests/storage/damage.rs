@@ -40,6 +40,35 @@ async fn a_small_file_that_is_emptied_costs_no_message() {
 }
 
 #[e2e]
+async fn a_damaged_block_that_the_start_needs_costs_its_rows_and_no_restart() {
+    let data = tempfile::tempdir().expect("a folder");
+    let dev = Dev::start(data.path()).await;
+    let device = Client::connect(dev.mqtt, Options::v5("device")).await;
+    // Enough for a table. Each message has a block of its own.
+    for n in 0..50 {
+        device.retain(&format!("r/{n}"), &"x".repeat(100_000), 1).await;
+    }
+    assert!(dev.process.terminate().await.success());
+    let tables = fs::read_dir(data.path().join("data/keyspaces/6/tables")).expect("readable");
+    let tables: Vec<_> = tables.map(|table| table.expect("readable").path()).collect();
+    // The tables that a compaction has replaced are still there.
+    for table in &tables {
+        let mut content = fs::read(table).expect("readable");
+        content[50] ^= 1;
+        fs::write(table, content).expect("writable");
+    }
+    let dev = Dev::start(data.path()).await;
+    let health = http::get(dev.http, "/healthz").await.1;
+    assert!(health["store"].as_str().is_some_and(|why| why.contains("of retained")), "{health}");
+    let mut reader = Client::connect(dev.mqtt, Options::v5("reader")).await;
+    reader.subscribe("r/#", 1).await;
+    for _ in tables.len()..50 {
+        assert_eq!(reader.next().await.payload.len(), 100_000);
+    }
+    assert!(dev.process.terminate().await.success());
+}
+
+#[e2e]
 async fn a_journal_that_is_gone_is_named() {
     let data = tempfile::tempdir().expect("a folder");
     owing(data.path()).await;

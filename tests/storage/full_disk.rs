@@ -1,4 +1,4 @@
-//! A full disk is a mode, not a crash: a node on a tiny file system of its own, filled to the brim and freed again.
+//! A full or read-only disk is a mode, not a crash: a node on a tiny file system of its own, filled to the brim and freed again.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -155,4 +155,70 @@ async fn a_node_starts_on_a_full_disk_and_its_consumers_get_what_they_are_owed()
         .await;
     assert_eq!(away.next().await.payload, "yes");
     assert!(dev.process.terminate().await.success(), "it ends in order");
+}
+
+#[e2e]
+async fn a_node_starts_and_serves_on_a_disk_that_takes_no_write() {
+    for (status, is_killed) in
+        [("store_stalled", false), ("store_stalled", true), ("disk_full", false)]
+    {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (holder, disk) = hold_disk(folder.path()).await;
+        let takes_writes = async |takes: bool| match (status, takes) {
+            ("disk_full", false) => fill(&disk),
+            ("disk_full", true) => std::fs::remove_file(disk.join("ballast")).expect("it is there"),
+            _ => remount(&holder, folder.path(), if takes { "rw" } else { "ro" }).await,
+        };
+        let data = disk.join("data");
+        let mut dev = Dev::start(&data).await;
+        let away = Client::connect(dev.mqtt, Options::v5("away").kept(3600)).await;
+        away.subscribe("job", 1).await;
+        away.disconnect().await;
+        let sender = Client::connect(dev.mqtt, Options::v5("sender")).await;
+        for n in 0..300 {
+            sender.publish("job", &n.to_string(), 1).await;
+        }
+        // Space that a start frees is filled again before the next.
+        for _ in 0..3 {
+            if is_killed {
+                dev.process.kill_9().await;
+            } else {
+                assert!(dev.process.terminate().await.success(), "it ends in order");
+            }
+            takes_writes(false).await;
+            dev = Dev::start(&data).await;
+            until(status, async || http::get(dev.http, "/healthz").await.1["status"] == status)
+                .await;
+        }
+        let mut lamp = Client::connect(dev.mqtt, Options::v5("lamp")).await;
+        lamp.subscribe("light", 1).await;
+        lamp.publish("light", "on", 1).await;
+        assert_eq!(lamp.next().await.payload, "on");
+        let why = lamp.try_publish("job", "no", 1).await.expect_err("it cannot be stored");
+        assert!(why.contains("QuotaExceeded"), "{why}");
+        let mut away = Client::connect(dev.mqtt, Options::v5("away").kept(3600)).await;
+        for n in 0..300 {
+            assert_eq!(away.next().await.payload, n.to_string());
+        }
+        takes_writes(true).await;
+        until("the node accepts again", async || lamp.try_publish("job", "yes", 1).await.is_ok())
+            .await;
+        assert_eq!(away.next().await.payload, "yes");
+        assert!(dev.process.terminate().await.success(), "it ends in order");
+    }
+}
+
+async fn remount(holder: &Running, folder: &Path, mode: &str) {
+    let mut command = Command::new("nsenter");
+    command.args([
+        "-t",
+        &holder.id().to_string(),
+        "-U",
+        "-m",
+        "--preserve-credentials",
+        "mount",
+        "-o",
+    ]);
+    let mounted = command.arg(format!("remount,bind,{mode}")).arg(folder).status().await;
+    assert!(mounted.expect("nsenter is there").success());
 }

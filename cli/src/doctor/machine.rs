@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use outpost_node::system::clock::{now, utc};
-use outpost_store::disk::RESERVE_SHARE_MAX;
+use outpost_store::disk::{RESERVE_SHARE_MAX, held_bytes};
 
 use super::Installation;
 use crate::card;
@@ -62,6 +62,7 @@ pub fn disk(installation: &Installation) -> Vec<Finding> {
     };
     let [free, total] = [space.f_bavail, space.f_blocks].map(|n| n.saturating_mul(space.f_frsize));
     let reserve = config.limits.disk_reserve_bytes.min(total / RESERVE_SHARE_MAX);
+    let free = free.saturating_add(held_bytes(&config.node.data_dir));
     let state = format!("{shown}: {} of {} free", size(free), size(total));
     let mut findings = vec![if space.f_files > 0 && space.f_favail == 0 {
         Finding::error("disk", format!("{state}, but no inode"), "delete files on this disk")

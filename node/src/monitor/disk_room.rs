@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use outpost_actors::shard::DiskShare;
-use outpost_store::disk::own_bytes;
+use outpost_store::disk::{held_bytes, own_bytes};
 
 use crate::config::Config;
 
@@ -22,7 +22,8 @@ pub(crate) fn room_bytes(config: &Config) -> Option<u64> {
     let existing = data_dir.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     let found = rustix::fs::statvfs(existing).ok()?;
     let free = found.f_bavail.saturating_mul(found.f_frsize);
-    let all = free.saturating_add(size_of_folder(&data_dir.join(STORE_FOLDER)));
+    let stored = size_of_folder(&data_dir.join(STORE_FOLDER)) + held_bytes(data_dir);
+    let all = free.saturating_add(stored);
     Some(
         all.saturating_sub(own_bytes(existing, config.limits.disk_reserve_bytes))
             / DiskShare::PARTS,

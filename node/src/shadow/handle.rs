@@ -144,6 +144,10 @@ impl ShadowHandle {
         *self.commands.lock() = Some(commands);
     }
 
+    pub(super) fn was_connected(&self) -> bool {
+        self.commands.lock().is_some()
+    }
+
     pub(super) fn set_bytes(&self, bytes: usize) {
         self.bytes.store(bytes, Ordering::Relaxed);
     }

@@ -6,8 +6,7 @@ use outpost_shadow::ShadowRows;
 use outpost_store::{DiskStore, Space, Store};
 use tracing::warn;
 
-/// Attempts to read a row. Lower: a store that reopens its engine causes a restart of the hub; higher: a failed disk is
-/// detected later.
+/// Attempts to read a row. Lower: a single error of the disk causes a restart of the hub; higher: a failed disk is detected later.
 const READ_TRIES: usize = 3;
 
 pub struct StoredRows(pub Arc<DiskStore>);
@@ -16,10 +15,9 @@ impl ShadowRows for StoredRows {
     fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
         let mut tries = 1;
         loop {
-            match self.0.get(Space::Shadows, key) {
+            match self.0.read_repaired(|| self.0.get(Space::Shadows, key)) {
                 Ok(row) => return row.map(|row| row.to_vec()),
-                // A stalled store may be reopening its engine. Its next sync shows that it is back.
-                Err(error) if tries < READ_TRIES && self.0.sync_all().is_ok() => {
+                Err(error) if tries < READ_TRIES => {
                     warn!("{error}; trying again");
                     tries += 1;
                 }

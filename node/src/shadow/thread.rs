@@ -46,8 +46,12 @@ pub(super) fn run(
     spec: ShadowSpec,
     ready: oneshot::Sender<ThreadGuard<ShadowCommand>>,
 ) -> Result<(), String> {
-    spec.store.sync_all().map_err(|error| error.to_string())?;
-    let mut hub = HubThread::load(spec)?;
+    // The batches of an earlier hub must be readable. The first hub needs no write, so it also starts on a full disk.
+    if spec.handle.was_connected() {
+        spec.store.sync_all().map_err(|error| error.to_string())?;
+    }
+    let mut hub = spec.store.read_repaired(|| HubThread::load(spec.clone()))?;
+    drop(spec);
     let (done, is_done) = oneshot::channel();
     // Before requests arrive: this hub does not answer requests of an earlier one.
     if hub.spec.data_thread.send_blocking(Command::ServiceStarted(Service::Shadows, done)).is_ok() {

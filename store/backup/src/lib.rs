@@ -72,7 +72,8 @@ impl Place {
 
 /// Whether an entry of the data directory stays out of backups, and in its place during a restore.
 fn is_left_alone(name: &str) -> bool {
-    ["LOCK", "lost+found", "restoring"].contains(&name) || name.starts_with("replaced-")
+    ["LOCK", "lost+found", "probe", "reserve", "restoring"].contains(&name)
+        || name.starts_with("replaced-")
 }
 
 #[cfg(test)]

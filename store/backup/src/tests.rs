@@ -124,7 +124,8 @@ fn manifest() -> Manifest {
 fn archive(is_finished: bool) -> Vec<u8> {
     let folder = tempfile::tempdir().unwrap();
     let kept = [("audit/acts", "line"), ("firmware/image", "bits")];
-    let left_out = ["LOCK", "local.token", "data/0.jnl", "firmware/a.part", "replaced-1/data/x"];
+    let left_out =
+        ["LOCK", "reserve", "local.token", "data/0.jnl", "firmware/a.part", "replaced-1/data/x"];
     for (name, text) in kept.into_iter().chain(left_out.map(|name| (name, "no"))) {
         let path = folder.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -123,9 +123,8 @@ mod tests {
     #[test]
     fn the_most_urgent_batch_decides_how_long_all_wait() {
         let mut waiting = Waiting::default();
-        let waits = [Urgency::Lazy, Urgency::Soon, Urgency::Lazy, Urgency::Now].map(|urgency| {
-            (push(&mut waiting, put("a", "1"), urgency), waiting.wait())
-        });
+        let waits = [Urgency::Lazy, Urgency::Soon, Urgency::Lazy, Urgency::Now]
+            .map(|urgency| (push(&mut waiting, put("a", "1"), urgency), waiting.wait()));
         assert_eq!(waits, [(true, LAZY), (true, SOON), (false, SOON), (true, Duration::ZERO)]);
         assert_eq!(waiting.take(usize::MAX).count, 4);
         assert_eq!(waiting.wait(), LAZY);

@@ -27,14 +27,14 @@ pub(super) fn is_medium_error(error: &io::Error) -> bool {
     error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
-/// Reads all files below `data` and replaces unreadable pages with zeros. Returns their number. `spare` is an unused
+/// Reads these files and all files in these folders, and replaces unreadable pages with zeros. Returns their number. `spare` is an unused
 /// name on the same file system.
 ///
 /// # Errors
 /// The system's error when most data is unreadable or nothing helps. All readable data is unchanged.
-pub(super) fn replace_unreadable(data: &Path, spare: &Path) -> io::Result<usize> {
+pub(super) fn replace_unreadable(paths: &[PathBuf], spare: &Path) -> io::Result<usize> {
     let (mut found, mut allocated) = (Vec::new(), 0);
-    look_through(data, &mut found, &mut allocated)?;
+    paths.iter().try_for_each(|path| look_through(path, &mut found, &mut allocated))?;
     let pages: usize = found.iter().map(|(_, pages)| pages.len()).sum();
     if 2 * (pages * PAGE_BYTES) as u64 > allocated {
         return Err(rustix::io::Errno::IO.into());
@@ -46,18 +46,17 @@ pub(super) fn replace_unreadable(data: &Path, spare: &Path) -> io::Result<usize>
     Ok(pages)
 }
 
-fn look_through(folder: &Path, found: &mut Vec<Unreadable>, allocated: &mut u64) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            look_through(&path, found, allocated)?;
-        } else if path.is_file() {
-            let file = File::open(&path)?;
-            *allocated += file.metadata()?.blocks() * 512;
-            let pages = unreadable(&file)?;
-            if !pages.is_empty() {
-                found.push((path, pages));
-            }
+fn look_through(path: &Path, found: &mut Vec<Unreadable>, allocated: &mut u64) -> io::Result<()> {
+    if path.is_dir() {
+        for entry in fs::read_dir(path)? {
+            look_through(&entry?.path(), found, allocated)?;
+        }
+    } else if path.is_file() {
+        let file = File::open(path)?;
+        *allocated += file.metadata()?.blocks() * 512;
+        let pages = unreadable(&file)?;
+        if !pages.is_empty() {
+            found.push((path.to_owned(), pages));
         }
     }
     Ok(())

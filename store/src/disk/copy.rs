@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use fjall::KvPair;
 use parking_lot::Mutex;
 
-use super::{DiskStore, closed};
+use super::{DiskStore, Reader};
 use crate::{FORMAT, FORMAT_KEY, ReadError, Space, rows};
 
 /// Size of the pieces of a copy. A larger row is a piece of its own.
@@ -52,12 +53,26 @@ impl DiskStore {
         let copying = &self.writer.copying;
         let _running = copying.running.try_lock().ok_or(CopyError::Busy)?;
         let _same_journal = copying.tending.lock();
-        let engine = self.engine.read();
-        let engine = engine.as_ref().ok_or_else(|| closed(Space::Meta))?;
-        let mut frozen = {
-            let _no_commit = copying.commit.lock();
-            engine.freeze()
-        };
+        match &*self.engine.read() {
+            Reader::Open(engine) => {
+                let mut frozen = {
+                    let _no_commit = copying.commit.lock();
+                    engine.freeze()
+                };
+                self.stream(|space| frozen.take(engine, space), receiver)
+            }
+            Reader::Closed(view) => {
+                self.stream(|space| view.rows(space, &[], None, usize::MAX), receiver)
+            }
+        }
+    }
+
+    fn stream<I: Iterator<Item = fjall::Result<KvPair>>>(
+        &self,
+        mut rows_of: impl FnMut(Space) -> I,
+        receiver: &mut dyn FnMut(&[u8]) -> Receipt,
+    ) -> Result<u64, CopyError> {
+        let copying = &self.writer.copying;
         let mut offer = |piece: &[u8]| loop {
             if copying.must_end.load(Ordering::Acquire) {
                 return Err(CopyError::Interrupted);
@@ -70,13 +85,15 @@ impl DiskStore {
         };
         let (mut piece, mut count) = (Vec::new(), 0);
         for space in Space::ALL {
-            for row in frozen.take(engine, space) {
-                let (key, mut value) = row.map_err(|cause| self.read_error(space, &cause))?;
+            let mut last = fjall::Slice::empty();
+            for row in rows_of(space) {
+                let (key, mut value) =
+                    row.map_err(|cause| self.read_error(space, &last, &cause))?;
                 if space == Space::Meta && key[..] == *FORMAT_KEY {
                     value = FORMAT.to_be_bytes().into(); // the stream has rows, and no packs
                 }
                 rows::encode_row(&mut piece, space, &key, &value);
-                count += 1;
+                (count, last) = (count + 1, key);
                 if piece.len() >= PIECE_BYTES {
                     offer(&piece)?;
                     piece.clear();
@@ -134,7 +151,12 @@ mod tests {
         let store = DiskStore::open(folder.path(), Options::default()).unwrap();
         write(&store, 1);
         let copied = store.copy_rows(&mut |_| {
-            store.writer.suspect();
+            // The next flush fails.
+            let reader = store.engine.read_recursive();
+            let space = reader.as_ref().unwrap().space(Space::Peers);
+            if std::fs::remove_dir(space.path().join("tables")).is_ok() {
+                space.rotate_memtable().unwrap();
+            }
             Receipt::Later
         });
         assert!(matches!(copied, Err(CopyError::Interrupted)), "{copied:?}");

@@ -13,7 +13,7 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
+    fs, io,
     path::Path,
     time::{Duration, Instant},
 };
@@ -62,6 +62,8 @@ pub(super) struct DiskUsage {
     is_renewal_due: bool,
     /// Whether anything was written since space was last freed.
     is_changed: bool,
+    /// Bytes written since then.
+    changed_bytes: u64,
     next_attempt: Instant,
     pause: Duration,
 }
@@ -74,6 +76,7 @@ impl DiskUsage {
             moving: None,
             is_renewal_due: false,
             is_changed: true,
+            changed_bytes: 0,
             next_attempt: Instant::now(),
             pause: MAKE_ROOM_PAUSE,
         }
@@ -82,6 +85,7 @@ impl DiskUsage {
     pub(super) fn wrote(&mut self, bytes: usize) {
         self.journal_bytes += bytes as u64;
         self.is_changed = true;
+        self.changed_bytes += bytes as u64;
     }
 
     pub(super) fn opened(&mut self, journal_bytes: u64) {
@@ -112,11 +116,13 @@ impl DiskUsage {
         Ok(None)
     }
 
-    /// Whether freeing space is worth an attempt: rows have changed, and the last attempt was a while ago.
-    pub(super) fn is_worth_trying(&mut self) -> bool {
-        let is_time = self.is_changed && Instant::now() >= self.next_attempt;
+    /// Whether freeing space is worth an attempt: rows have changed, and the last attempt was a while ago or the changes are about
+    /// to use up the `free` bytes.
+    pub(super) fn is_worth_trying(&mut self, free: u64) -> bool {
+        let is_due = Instant::now() >= self.next_attempt || self.changed_bytes >= free / 2;
+        let is_time = self.is_changed && is_due;
         if is_time {
-            self.is_changed = false;
+            (self.is_changed, self.changed_bytes) = (false, 0);
         }
         is_time
     }
@@ -144,19 +150,6 @@ impl Engine {
             && self.database.journal_disk_space()? > JOURNALS_MAX as u64 * JOURNAL_BYTES_ENGINE)
     }
 
-    /// The bytes of table files that no key space uses.
-    pub(super) fn unlisted_bytes(&self) -> u64 {
-        let of_space = |space: &Keyspace| -> u64 {
-            let version = space.tree.current_version();
-            let listed: BTreeSet<&Path> =
-                version.iter_tables().map(|it| it.path.as_path()).collect();
-            let files = fs::read_dir(space.path().join("tables")).into_iter().flatten().flatten();
-            let unlisted = files.filter(|file| !listed.contains(file.path().as_path()));
-            unlisted.filter_map(|file| file.metadata().ok()).map(|found| found.len()).sum()
-        };
-        self.spaces.0.iter().map(of_space).sum()
-    }
-
     pub(super) fn is_moved(&self) -> bool {
         self.spaces.0.iter().all(|space| space.tree.sealed_memtable_count() == 0)
     }
@@ -168,20 +161,39 @@ impl Engine {
         Ok(number)
     }
 
-    /// Like [`Engine::flush`], and compacts each key space if there is room for it.
-    pub(super) fn merge_all(&self, free: impl Fn() -> u64) -> fjall::Result<u64> {
+    /// Like [`Engine::flush`], and compacts each key space for which `has_room` is true. That gets the live bytes and all
+    /// bytes of the key space.
+    pub(super) fn merge_all(
+        &self,
+        mut has_room: impl FnMut(u64, u64) -> bool,
+    ) -> fjall::Result<u64> {
         let number = self.flush()?;
         let mut spaces: Vec<&Keyspace> = self.spaces.0.iter().collect();
         spaces.sort_by_key(|space| space.tree.disk_space());
         for space in spaces {
             let tree = &space.tree;
             let is_merged = tree.table_count() <= 1 && tree.tombstone_count() == 0;
-            if !is_merged && reclaim::fits(reclaim::live_bytes(space), free()) {
+            if !is_merged && has_room(reclaim::live_bytes(space), tree.disk_space()) {
                 space.major_compact()?;
             }
         }
         Ok(number)
     }
+}
+
+/// Deletes the table files that a key space does not use, such as those of a failed compaction. The engine's threads must have
+/// ended, and the folder must name the last list of tables.
+pub(super) fn remove_unlisted(space: &Keyspace) -> io::Result<()> {
+    let version = space.tree.current_version();
+    let listed: BTreeSet<String> = version.iter_tables().map(|it| it.id().to_string()).collect();
+    for file in fs::read_dir(space.path().join("tables"))? {
+        let file = file?;
+        let is_unlisted = |name: &str| name.parse::<u64>().is_ok() && !listed.contains(name);
+        if file.file_name().to_str().is_some_and(is_unlisted) {
+            fs::remove_file(file.path())?;
+        }
+    }
+    Ok(())
 }
 
 fn journal_bytes_max(path: &Path, options: &Options) -> u64 {

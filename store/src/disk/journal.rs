@@ -24,7 +24,10 @@ use std::{
     path::Path,
 };
 
+use lsm_tree::{InternalValue, ValueType};
 use xxhash_rust::xxh3::Xxh3;
+
+use super::archive::u64_at;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Extent {
@@ -80,6 +83,38 @@ pub fn continues(path: &Path, extent: Extent, end: u64) -> io::Result<bool> {
         }
     }
     Ok(false)
+}
+
+/// Passes the changes in the sound batches to `take`, with the number of their key space. Returns the damaged bytes before the
+/// last of these batches.
+pub(super) fn each_change(
+    path: &Path,
+    take: &mut dyn FnMut(u64, InternalValue),
+) -> io::Result<u64> {
+    let mut input = Input::open(path)?;
+    let gaps = each_sound(&mut input, |_, _, plain| {
+        let (number, mut rest) = (u64_at(plain, NUMBER.start), &plain[NUMBER.end..]);
+        // The store clears no key space, so all entries are rows.
+        while let [2, entry @ ..] = rest
+            && let Some((head, body)) = entry.split_first_chunk::<20>()
+        {
+            let [key, value, _] = lengths(head).map(|length| length as usize);
+            let kind = if head[0] == 0 { ValueType::Value } else { ValueType::Tombstone };
+            if key > 0 {
+                let change = InternalValue::from_components(
+                    &body[..key],
+                    &body[key..][..value],
+                    number,
+                    kind,
+                );
+                take(u64_at(head, 2), change);
+            }
+            rest = &body[key + value..];
+        }
+        Ok(())
+    })?;
+    let inner = gaps.iter().filter(|gap| gap.place.end < input.written);
+    Ok(inner.map(|gap| gap.place.end - gap.place.start).sum())
 }
 
 /// Rewrites a journal with its sound batches only, uncompressed. Returns the removed ranges. The

@@ -94,7 +94,7 @@ fn rewrite(
     result
 }
 
-fn name(journal: &Path) -> String {
+pub(super) fn name(journal: &Path) -> String {
     journal.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
@@ -217,7 +217,7 @@ fn number(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
 
-fn journals(data: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn journals(data: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(data) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -27,6 +27,8 @@ use fjall::{AbstractTree, Keyspace};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::archive::{self, Cursor, Sections, u64_at};
+use super::{KEYSPACE_COUNT, repair};
+use crate::Space;
 
 pub(super) struct Damaged {
     pub(super) folder: PathBuf,
@@ -43,15 +45,62 @@ pub(super) struct List {
 }
 
 #[derive(Clone, Copy)]
-struct Named {
-    id: u64,
-    checksum: u128,
+pub(super) struct Named {
+    pub(super) id: u64,
+    pub(super) checksum: u128,
     /// Common sequence number of rows written at once; it is added to their own.
-    number: u64,
+    pub(super) number: u64,
 }
 
-/// Finds damaged key spaces. With `whole`, every table is read completely.
-pub(super) fn examine(data: &Path, whole: bool) -> io::Result<Vec<Damaged>> {
+/// A table, by the number of its key space and its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct TableName {
+    pub(super) space: u64,
+    pub(super) id: u64,
+}
+
+/// How damaged tables are found.
+#[derive(Clone, Copy)]
+pub(super) struct Check<'a> {
+    pub(super) depth: Depth,
+    /// Tables whose damage is known.
+    pub(super) damaged: &'a [TableName],
+}
+
+/// The part of each table that is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// Its table of contents.
+    Contents,
+    /// The parts that the store reads when it opens.
+    Opening,
+    Whole,
+}
+
+impl Named {
+    pub(super) fn path(&self, folder: &Path) -> PathBuf {
+        folder.join("tables").join(self.id.to_string())
+    }
+}
+
+/// The tables of the key space in `folder`, found without a write. A key space that was never made has none.
+pub(super) fn runs(folder: &Path) -> io::Result<Vec<Run>> {
+    let damaged = |why: &str| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", folder.display()))
+    };
+    let (version, list) = match find_list(folder, false) {
+        Ok(Found::Sound(version, list)) => (version, list),
+        Ok(Found::Damaged(why)) => return Err(damaged(why)),
+        Err(error) if folder.exists() => return Err(error),
+        Ok(Found::None) | Err(_) => return Ok(Vec::new()),
+    };
+    let sections = archive::sections(&folder.join(format!("v{version}")))?;
+    let runs = sections.and_then(|sections| named_runs(&list, &sections));
+    runs.ok_or_else(|| damaged("its list of tables is unreadable"))
+}
+
+/// Finds damaged key spaces.
+pub(super) fn examine(data: &Path, check: Check) -> io::Result<Vec<Damaged>> {
     let entries = match fs::read_dir(data.join("keyspaces")) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()), // the engine decides
@@ -63,12 +112,9 @@ pub(super) fn examine(data: &Path, whole: bool) -> io::Result<Vec<Damaged>> {
         if !folder.is_dir() {
             continue;
         }
-        let is_ours = folder
-            .file_name()
-            .and_then(|name| name.to_str())
-            .is_some_and(|name| name.parse::<u64>().is_ok());
-        if is_ours {
-            damaged.extend(examine_space(&folder, whole)?);
+        let number = folder.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
+        if let Some(number) = number {
+            damaged.extend(examine_space(&folder, number, check)?);
         } else {
             let why = "it is none of the engine's key spaces".to_owned();
             damaged.push(Damaged { folder, why, list: None });
@@ -125,8 +171,9 @@ enum Found {
     None,
 }
 
-/// Finds the list named by `current`. When only that pointer is damaged, the newest list is used and named again.
-fn find_list(folder: &Path) -> io::Result<Found> {
+/// Finds the list named by `current`. When only that pointer is damaged, the newest list is used, and named again if
+/// `may_write`.
+fn find_list(folder: &Path, may_write: bool) -> io::Result<Found> {
     let tables = folder.join("tables");
     let pointer = read_if_there(&folder.join("current"))?;
     if let Some(Ok(pointer)) = pointer.as_deref().map(<[u8; 25]>::try_from)
@@ -139,8 +186,10 @@ fn find_list(folder: &Path) -> io::Result<Found> {
     }
     match newest_list(folder)? {
         Some((version, list)) if lists_whole_tables(folder, version, &list, &tables) => {
-            tracing::warn!(folder = %folder.display(), version, "the pointer to a list of tables was damaged and is repaired");
-            point_at(folder, version, &list)?;
+            if may_write {
+                tracing::warn!(folder = %folder.display(), version, "the pointer to a list of tables was damaged and is repaired");
+                point_at(folder, version, &list)?;
+            }
             Ok(Found::Sound(version, list))
         }
         Some(_) => Ok(Found::Damaged("its list of tables is damaged")),
@@ -152,9 +201,9 @@ fn find_list(folder: &Path) -> io::Result<Found> {
     }
 }
 
-fn examine_space(folder: &Path, whole: bool) -> io::Result<Option<Damaged>> {
+fn examine_space(folder: &Path, space: u64, check: Check) -> io::Result<Option<Damaged>> {
     let damaged = |why: String, list| Some(Damaged { folder: folder.to_owned(), why, list });
-    let (version, bytes) = match find_list(folder)? {
+    let (version, bytes) = match find_list(folder, true)? {
         Found::Sound(version, bytes) => (version, bytes),
         Found::Damaged(why) => return Ok(damaged(why.into(), None)),
         Found::None => return Ok(None),
@@ -166,7 +215,8 @@ fn examine_space(folder: &Path, whole: bool) -> io::Result<Option<Damaged>> {
     };
     let mut list = List { version, bytes, sections, damaged: Vec::new() };
     for table in named {
-        if !is_sound(&folder.join("tables").join(table.id.to_string()), &table, whole)? {
+        let is_known = check.damaged.contains(&TableName { space, id: table.id });
+        if is_known || !is_sound(&table.path(folder), &table, space, check.depth)? {
             list.damaged.push(table.id);
         }
     }
@@ -178,9 +228,15 @@ fn examine_space(folder: &Path, whole: bool) -> io::Result<Option<Damaged>> {
     Ok(damaged(format!("table {first} is damaged or missing{others}"), Some(list)))
 }
 
-fn is_sound(path: &Path, table: &Named, whole: bool) -> io::Result<bool> {
+fn is_sound(path: &Path, table: &Named, space: u64, depth: Depth) -> io::Result<bool> {
+    // Opening reads the names of the key spaces, the store's own rows and the packs.
+    let has_needed_rows = [0, Space::Meta as u64 + 1, KEYSPACE_COUNT as u64].contains(&space);
     match archive::sections(path) {
-        Ok(Some(_)) => Ok(!whole || checksum(path)? == table.checksum),
+        Ok(Some(_)) if depth == Depth::Contents => Ok(true),
+        Ok(Some(_)) if depth == Depth::Opening && !has_needed_rows && repair::opens(path) => {
+            Ok(true)
+        }
+        Ok(Some(_)) => Ok(checksum(path)? == table.checksum),
         Ok(None) => Ok(false),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
@@ -259,7 +315,7 @@ pub(super) fn replace(
 const TABLES: &[u8] = b"tables";
 
 /// Tables whose keys do not overlap.
-type Run = Vec<Named>;
+pub(super) type Run = Vec<Named>;
 
 fn section<'a>(list: &'a [u8], place: &std::ops::Range<u64>) -> Option<&'a [u8]> {
     list.get(usize::try_from(place.start).ok()?..usize::try_from(place.end).ok()?)
@@ -267,8 +323,12 @@ fn section<'a>(list: &'a [u8], place: &std::ops::Range<u64>) -> Option<&'a [u8]>
 
 /// The tables in a list; `None` for invalid data.
 fn named_tables(list: &[u8], sections: &Sections) -> Option<Vec<Named>> {
+    Some(named_runs(list, sections)?.concat())
+}
+
+fn named_runs(list: &[u8], sections: &Sections) -> Option<Vec<Run>> {
     let (_, place) = sections.iter().find(|(name, _)| name == TABLES)?;
-    Some(levels(Cursor(section(list, place)?))?.into_iter().flatten().flatten().collect())
+    Some(levels(Cursor(section(list, place)?))?.concat())
 }
 
 fn levels(mut section: Cursor) -> Option<Vec<Vec<Run>>> {

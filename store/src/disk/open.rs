@@ -2,7 +2,8 @@
 //!
 //! A node must start, so damage never prevents that and costs only the damaged part: everything else is repaired
 //! first ([`super::repair`], [`super::journals`]). Only a store beyond repair is quarantined as a whole and starts
-//! empty. A full disk or a wrong permission is no damage.
+//! empty. A full disk or a wrong permission is no damage. On a disk that takes no writes, the store opens for reading, and
+//! the writer opens the engine later.
 
 use std::{
     fmt::Write as _,
@@ -22,11 +23,15 @@ use fjall::config::{
 };
 use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode};
 
+use super::manifest::{Check, Depth, TableName};
 use super::quarantine::{KEYSPACES, QuarantineFolder};
 use super::recent::{self, Recent};
 use super::report::{OpenReport, Quarantine, Repaired};
-use super::{Engine, Options, Spaces, bad_sectors, disk_usage, journals, private, repair};
-use crate::{FORMAT, FORMAT_KEY, FORMAT_WITH_PACKS, STORE_ID_KEY, Space};
+use super::view::{Skipped, View};
+use super::{
+    Engine, Options, Reader, Spaces, bad_sectors, disk_usage, journals, private, recovery, repair,
+};
+use crate::{FORMAT, FORMAT_KEY, FORMAT_WITH_PACKS, STORE_ID_KEY, Space, Stall};
 
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -60,14 +65,17 @@ impl Drop for Lock {
 }
 
 pub(super) struct Opened {
-    pub(super) engine: Engine,
+    pub(super) reader: Reader,
+    /// Why the engine is not open.
+    pub(super) stall: Option<Stall>,
+    pub(super) skipped: Arc<Skipped>,
     pub(super) store_id: u64,
     pub(super) report: OpenReport,
     pub(super) lock: Lock,
 }
 
 const LOCK: &str = "LOCK";
-const DATA: &str = "data";
+pub(super) const DATA: &str = "data";
 /// The engine's own version marker: `FJL` and its version.
 const ENGINE_MARKER: &str = "version";
 const ENGINE_VERSION: u8 = 3;
@@ -83,38 +91,46 @@ pub(super) enum Problem {
     Stop(OpenError),
 }
 
-/// Reopens the data in a running process. Only journal batches with these numbers are kept: earlier ones are in
-/// tables, later ones were never synced and will be written again. A store beyond repair is not quarantined here, as
-/// the data being served would then differ from the stored.
-pub(super) fn reopen(
-    path: &Path,
-    options: &Options,
-    numbers: &Range<u64>,
-    whole: bool,
-) -> Result<(Engine, OpenReport), Problem> {
-    let mut report = OpenReport::default();
-    let how = OpenContext { numbers: Some(numbers), whole };
-    let opened = match open_data(path, options, &how, &mut report) {
-        Err(problem) if whole && gives_up_unreadable(path, &problem) => {
-            open_data(path, options, &how, &mut report)
-        }
-        // Opening reads the tables with packs, and may have met a damaged block.
-        Err(Problem::Damage(_)) if !whole => open_data(
-            path,
-            options,
-            &OpenContext { numbers: Some(numbers), whole: true },
-            &mut report,
-        ),
-        opened => opened,
-    };
-    opened.map(|(engine, _)| (engine, report))
+/// Known facts before the data is opened.
+#[derive(Clone, Copy)]
+pub(super) struct OpenContext<'a> {
+    /// After an engine of this process: only journal batches with these numbers are kept. Earlier ones are in tables, later ones
+    /// were never synced and will be written again.
+    pub(super) numbers: Option<&'a Range<u64>>,
+    pub(super) check: Check<'a>,
+    /// After a read error of the disk, all files may be searched for bad sectors.
+    pub(super) may_read_all: bool,
 }
 
-/// Known facts before the data is opened.
-struct OpenContext<'a> {
-    numbers: Option<&'a Range<u64>>,
-    /// Read every table completely.
-    whole: bool,
+/// Opens the engine, with further checks after each failure. A store beyond repair is not quarantined here, as the data being
+/// served would then differ from the stored.
+pub(super) fn open_checked(
+    path: &Path,
+    options: &Options,
+    mut how: OpenContext,
+    report: &mut OpenReport,
+) -> Result<(Engine, u64), Problem> {
+    let data = path.join(DATA);
+    let file = |it: &TableName| data.join(format!("{KEYSPACES}/{}/tables/{}", it.space, it.id));
+    let known: Vec<PathBuf> = how.check.damaged.iter().map(file).collect();
+    let mut unread = [Some(known), how.may_read_all.then(|| vec![data])].into_iter().flatten();
+    loop {
+        let problem = match open_data(path, options, &how, report) {
+            Ok(opened) => return Ok(opened),
+            Err(problem) => problem,
+        };
+        match &problem {
+            Problem::Damage(why) if how.check.depth != Depth::Whole => {
+                let is_first = how.check.depth == Depth::Contents;
+                how.check.depth = if is_first { Depth::Opening } else { Depth::Whole };
+                tracing::warn!(path = %path.display(), why, depth = ?how.check.depth, "the store cannot be opened; checking its tables");
+            }
+            Problem::Stop(OpenError::Io { source, .. })
+                if bad_sectors::is_medium_error(source)
+                    && unread.any(|it| gives_up_unreadable(path, &it)) => {}
+            _ => return Err(problem),
+        }
+    }
 }
 
 pub(super) fn open(path: &Path, options: &Options) -> Result<Opened, OpenError> {
@@ -125,25 +141,35 @@ pub(super) fn open(path: &Path, options: &Options) -> Result<Opened, OpenError> 
         .map_err(|source| io_error("make the directory", path, source))?;
     let lock = Lock::acquire(path)?;
     private::close_store(path);
-    let mut report = OpenReport::default();
-    let mut how = OpenContext { numbers: None, whole: options.check_tables };
-    let mut first = open_data(path, options, &how, &mut report);
-    if let Err(problem) = &first
-        && gives_up_unreadable(path, problem)
-    {
-        how.whole = true;
-        first = open_data(path, options, &how, &mut report);
+    let (mut report, skipped) = (OpenReport::default(), Arc::default());
+    let (reader, store_id, stall) = match open_or_set_aside(path, options, &mut report) {
+        Ok((engine, store_id)) => (Reader::Open(Box::new(engine)), store_id, None),
+        Err(error) => {
+            let Some(stall) = stall_of(path, &error) else { return Err(error) };
+            let (view, store_id) = open_for_reading(path, options, &skipped).ok_or(error)??;
+            (Reader::Closed(Box::new(view)), store_id, Some(stall))
+        }
+    };
+    for cut in report.cuts.iter().filter(|cut| !cut.was_batch) {
+        tracing::warn!(path = %path.display(), ?cut, "a journal ended in half a batch, as a crash leaves it; it was cut off");
     }
-    if let Err(Problem::Damage(why)) = &first
-        && !how.whole
-    {
-        tracing::warn!(path = %path.display(), why, "the store cannot be opened; checking all of its tables");
-        how.whole = true;
-        first = open_data(path, options, &how, &mut report);
+    for loss in report.losses() {
+        tracing::error!(path = %path.display(), loss, "store.lost: acknowledged rows may be missing");
     }
-    let (engine, store_id) = match first {
-        Ok(opened) => opened,
-        Err(Problem::Stop(error)) => return Err(error),
+    Ok(Opened { reader, stall, skipped, store_id, report, lock })
+}
+
+fn open_or_set_aside(
+    path: &Path,
+    options: &Options,
+    report: &mut OpenReport,
+) -> Result<(Engine, u64), OpenError> {
+    let depth = if options.check_tables { Depth::Whole } else { Depth::Contents };
+    let how =
+        OpenContext { numbers: None, check: Check { depth, damaged: &[] }, may_read_all: true };
+    match open_checked(path, options, how, report) {
+        Ok(opened) => Ok(opened),
+        Err(Problem::Stop(error)) => Err(error),
         Err(Problem::Damage(why)) => {
             let data = path.join(DATA);
             let mut quarantine = QuarantineFolder::new(path, options.quarantines_max);
@@ -154,29 +180,47 @@ pub(super) fn open(path: &Path, options: &Options) -> Result<Opened, OpenError> 
             // The quarantine includes the cut parts.
             let quarantined = Some(Quarantine { to, why });
             let quarantines_removed = quarantine.removed;
-            report = OpenReport { quarantined, quarantines_removed, ..OpenReport::default() };
-            open_data(path, options, &how, &mut report).map_err(|problem| match problem {
+            *report = OpenReport { quarantined, quarantines_removed, ..OpenReport::default() };
+            open_data(path, options, &how, report).map_err(|problem| match problem {
                 Problem::Stop(error) => error,
                 Problem::Damage(cause) => OpenError::Engine { path: path.to_owned(), cause },
-            })?
+            })
         }
-    };
-    for cut in report.cuts.iter().filter(|cut| !cut.was_batch) {
-        tracing::warn!(path = %path.display(), ?cut, "a journal ended in half a batch, as a crash leaves it; it was cut off");
     }
-    for loss in report.losses() {
-        tracing::error!(path = %path.display(), loss, "store.lost: acknowledged rows may be missing");
-    }
-    Ok(Opened { engine, store_id, report, lock })
 }
 
-/// Whether opening failed because of bad sectors that are now replaced.
-fn gives_up_unreadable(path: &Path, problem: &Problem) -> bool {
-    let Problem::Stop(OpenError::Io { source, .. }) = problem else { return false };
-    if !bad_sectors::is_medium_error(source) {
-        return false;
-    }
-    let replaced = bad_sectors::replace_unreadable(&path.join(DATA), &path.join("unreadable.part"));
+/// The stall for an error of the disk. A wrong permission does not end by itself, so it prevents the start.
+fn stall_of(path: &Path, error: &OpenError) -> Option<Stall> {
+    let OpenError::Io { source, .. } = error else { return None };
+    let full = recovery::is_full(source) || recovery::lacks_room(path);
+    let cause = format!(
+        "cannot open {} for writing: {source}; its rows are read, and new ones wait in memory until the disk takes them",
+        path.display()
+    );
+    let is_refused = source.raw_os_error() == Some(rustix::io::Errno::ACCESS.raw_os_error());
+    (!is_refused).then_some(Stall { full, cause })
+}
+
+/// The rows and the id of a store, without a write. `None`: there is no store that can be read.
+fn open_for_reading(
+    path: &Path,
+    options: &Options,
+    skipped: &Arc<Skipped>,
+) -> Option<Result<(View, u64), OpenError>> {
+    let view = View::read(&path.join(DATA), u64::MAX, options, skipped)
+        .inspect_err(
+            |error| tracing::warn!(%error, "the store cannot be opened for reading either"),
+        )
+        .ok()?;
+    let read = |key| view.get(Space::Meta, key).ok()??[..].try_into().ok().map(u64::from_be_bytes);
+    let (format, store_id) = (read(FORMAT_KEY)?, read(STORE_ID_KEY)?);
+    let newer = || OpenError::Newer { path: path.to_owned(), found: format.to_string() };
+    Some((format <= FORMAT_WITH_PACKS).then_some((view, store_id)).ok_or_else(newer))
+}
+
+/// Whether these files or folders had bad sectors, which are now replaced.
+fn gives_up_unreadable(path: &Path, files: &[PathBuf]) -> bool {
+    let replaced = bad_sectors::replace_unreadable(files, &path.join("unreadable.part"));
     let replaced = replaced.inspect_err(|error| {
         tracing::error!(path = %path.display(), %error, "the disk cannot read the store's files");
     });
@@ -193,6 +237,8 @@ impl Lock {
             .create(true)
             .truncate(false)
             .open(&name)
+            // A lock needs no write.
+            .or_else(|error| File::open(&name).ok().filter(|_| name.is_file()).ok_or(error))
             .map_err(fail)?;
         match file.try_lock() {
             Ok(()) => {}
@@ -224,7 +270,7 @@ fn open_data(
     check_marker(path, &data)?;
     undo_creation(&data).map_err(|error| classify(path, error.into()))?;
     let mut quarantine = QuarantineFolder::new(path, options.quarantines_max);
-    let repaired = repair::repair_all(path, &data, options, how.whole, &mut quarantine, report)
+    let repaired = repair::repair_all(path, &data, options, how.check, &mut quarantine, report)
         .and_then(|()| mark(&data))
         .and_then(|()| journals::repair(&data, how.numbers, &mut quarantine, report));
     report.quarantines_removed.append(&mut quarantine.removed);

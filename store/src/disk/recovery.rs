@@ -1,17 +1,21 @@
 //! Reaction of the writer to a full or failing disk: free space, wait, reopen the engine, and report a stall.
 
-use std::{io, path::Path, sync::Arc, sync::atomic::Ordering, time::Duration, time::Instant};
+use std::{fs, io, path::Path, sync::Arc, sync::atomic::Ordering, time::Duration, time::Instant};
 
-use fjall::{AbstractTree, LsmError};
+use fjall::{AbstractTree, Keyspace, LsmError};
+use parking_lot::RwLockWriteGuard;
 
 use super::dead_tables::DeadTables;
 use super::disk_usage::{self, DiskUsage};
-use super::manifest::Lists;
-use super::open::{self, Problem};
-use super::reclaim::Reclaim;
+use super::manifest::{Check, Depth, Lists};
+use super::open::{self, OpenContext, Problem};
+use super::reclaim::{self, Reclaim};
+use super::reserve::Reserve;
+use super::search::{SEARCH_PAUSE, Searches};
+use super::view::View;
 use super::writer::Writer;
-use super::{Engine, Slot, open::OpenError, quarantine};
-use crate::{Space, Stall};
+use super::{Engine, OpenReport, Reader, Slot, open::OpenError, quarantine, repair};
+use crate::{Lsn, Space, Stall};
 
 /// Interval of free-space checks. Lower: more system calls; higher: clients are refused for longer than needed, and
 /// more data arrives that must wait.
@@ -32,9 +36,6 @@ const ROOM_BYTES_MIN: u64 = 2 * 1024 * 1024;
 /// Two failures within this time may come from a damaged table, on which every compaction fails.
 const FAILURES_APART: Duration = Duration::from_mins(1);
 
-/// Shortest time between complete checks of all tables. Lower: a big store is closed for long.
-const CHECK_PAUSE: Duration = Duration::from_mins(10);
-
 /// Written bytes, or else the time, after which the store looks for dead tables.
 const SEARCH_AFTER: (u64, Duration) = (8 << 20, Duration::from_secs(2));
 
@@ -44,13 +45,17 @@ pub(super) struct Recovery<'a> {
     slot: &'a Arc<Slot>,
     /// Free space is below the reserve.
     low: bool,
-    /// The engine failed, and nothing has been written since.
+    /// The engine failed or could not be opened, and nothing has been written since.
     broken: bool,
     pause: Duration,
     looked: Option<Instant>,
     /// Bytes written since the last check.
     unseen_bytes: u64,
     reserve: u64,
+    reserve_file: Reserve,
+    /// The space of the messages that were deleted up to this batch is free, or not needed.
+    freed: Lsn,
+    searches: Searches<'a>,
     disk_usage: DiskUsage,
     reclaim: Reclaim,
     dead_tables: DeadTables,
@@ -60,7 +65,9 @@ pub(super) struct Recovery<'a> {
     lists: Option<Lists>,
     /// All batches below this number are in tables; the journals will start there.
     begin: u64,
-    /// Time of the last complete check of the tables.
+    /// Readers have a view of the files as they are now.
+    has_read_files: bool,
+    /// Time of the last opening that could search all files for bad sectors.
     checked: Option<Instant>,
     /// Time of the last failure other than a full disk.
     failed: Option<Instant>,
@@ -69,22 +76,27 @@ pub(super) struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     pub(super) fn new(writer: &'a Writer, slot: &'a Arc<Slot>) -> Self {
         let (path, options) = (&writer.path, &writer.options);
-        let journal_bytes = slot.read().as_ref().map_or(0, |engine| engine.journal_bytes);
+        let journal_bytes = slot.read().as_ref().map(|engine| engine.journal_bytes);
+        let reserve = disk_usage::reserve_bytes(path, options.reserve_bytes);
         Self {
             writer,
             slot,
             low: false,
-            broken: false,
+            broken: journal_bytes.is_none(),
             pause: RETRY_PAUSE_FIRST,
             looked: None,
             unseen_bytes: 0,
-            reserve: disk_usage::reserve_bytes(path, options.reserve_bytes),
-            disk_usage: DiskUsage::new(path, options, journal_bytes),
+            reserve,
+            reserve_file: Reserve::new(path, reserve),
+            freed: Lsn(0),
+            searches: Searches::new(&writer.suspicion),
+            disk_usage: DiskUsage::new(path, options, journal_bytes.unwrap_or(0)),
             reclaim: Reclaim::new(),
             dead_tables: DeadTables::default(),
             searched: (0, Instant::now()),
             lists: None,
             begin: 0,
+            has_read_files: journal_bytes.is_none(),
             checked: None,
             failed: None,
         }
@@ -108,8 +120,11 @@ impl<'a> Recovery<'a> {
 
     /// Checks the disk when idle and after writes.
     pub(super) fn look(&mut self) {
-        if self.writer.is_suspect() {
-            self.check_tables();
+        if let Some(engine) = self.slot.read().as_ref() {
+            self.searches.tend(engine);
+        }
+        if !self.searches.found.is_empty() {
+            self.renew();
         }
         self.tend_files();
         self.look_at_space();
@@ -119,24 +134,36 @@ impl<'a> Recovery<'a> {
     /// little and none could be freed.
     pub(super) fn look_at_space(&mut self) -> bool {
         let is_recent = self.looked.is_some_and(|at| at.elapsed() < SPACE_POLL);
-        if is_recent && self.unseen_bytes < self.reserve.max(ROOM_BYTES_MIN) / 8 {
+        if self.broken || (is_recent && self.unseen_bytes < self.reserve.max(ROOM_BYTES_MIN) / 8) {
             return self.low;
         }
         self.looked = Some(Instant::now());
         self.unseen_bytes = 0;
-        let Some(mut free) = free_bytes(&self.writer.path) else { return self.low };
+        if self.low && lacks_room(&self.writer.path) {
+            self.lend_for_deletions();
+        }
+        let Some(mut free) = self.room_bytes() else { return self.low };
         let reserve = self.reserve;
         // A stall ends a little above the reserve, so that it does not flap with each table.
         let enough = if self.low { reserve + reserve / 8 } else { reserve };
-        let is_short = free < enough.max(ROOM_BYTES_MIN) && free >= REOPEN_BYTES_MIN;
-        if is_short && !self.reclaim.is_running() && self.disk_usage.is_worth_trying() {
+        let usable = free - self.reserve_file.held_bytes();
+        let is_short = free < enough.max(ROOM_BYTES_MIN) && usable >= REOPEN_BYTES_MIN;
+        // More deletions are likely to follow these.
+        let is_freeing = self.writer.last_freeing() > self.freed;
+        if is_short && !self.reclaim.is_running() && self.disk_usage.is_worth_trying(usable) {
             self.make_room();
             let before = free;
-            free = free_bytes(&self.writer.path).unwrap_or(before);
+            free = self.room_bytes().unwrap_or(before);
             tracing::info!(before, free, "the disk is nearly full; made room in the store");
             self.disk_usage.tried(free >= enough && free > before);
         }
         let low = free < enough;
+        if !low {
+            self.freed = self.writer.synced();
+        }
+        if !low || !is_freeing {
+            self.reserve_file.hold(free.saturating_sub(self.reserve_file.held_bytes()));
+        }
         if low && !self.low {
             let cause = format!(
                 "{free} bytes are free on the disk of {}, less than the reserve of {reserve}; what is accepted \
@@ -151,13 +178,32 @@ impl<'a> Recovery<'a> {
         low
     }
 
+    /// The free bytes, with those in the file of the reserve.
+    fn room_bytes(&self) -> Option<u64> {
+        Some(free_bytes(&self.writer.path)?.saturating_add(self.reserve_file.held_bytes()))
+    }
+
+    /// Only work that frees space or repairs a table may use the file of the reserve.
+    fn lend_for_deletions(&mut self) -> bool {
+        let is_needed = self.writer.last_freeing() > self.freed || !self.searches.found.is_empty();
+        is_needed && self.reserve_file.lend()
+    }
+
     /// Drops replaced and deleted rows, and quarantined pieces.
     fn make_room(&mut self) {
         let path = &self.writer.path;
+        self.freed = self.writer.synced();
         quarantine::drop_pieces(path);
         while self.drop_dead_tables() {}
-        let merged =
-            self.with_engine(|_, engine| engine.merge_all(|| free_bytes(path).unwrap_or(0)));
+        let reserve = &mut self.reserve_file;
+        let has_room = |live, all: u64| {
+            let free = free_bytes(path).unwrap_or(0);
+            reclaim::fits(live, free)
+                || (live <= all / 2
+                    && reclaim::fits(live, free + reserve.held_bytes())
+                    && reserve.lend())
+        };
+        let merged = self.slot.read().as_ref().map(|engine| engine.merge_all(has_room));
         match merged {
             Some(Ok(number)) => self.begin_journal_at(number),
             Some(Err(error)) => tracing::warn!(%error, "cannot merge the store's tables"),
@@ -189,7 +235,8 @@ impl<'a> Recovery<'a> {
         let writer = self.writer;
         let Some(_no_copy) = writer.copying.tending.try_lock() else { return };
         // The reserve stays free, so that a compaction refuses no client.
-        let free = || free_bytes(&writer.path).unwrap_or(0).saturating_sub(self.reserve);
+        let kept = self.reserve.saturating_sub(self.reserve_file.held_bytes());
+        let free = || free_bytes(&writer.path).unwrap_or(0).saturating_sub(kept);
         if self.reclaim.tend(self.slot, free) {
             self.disk_usage.renew_journal();
         }
@@ -229,23 +276,12 @@ impl<'a> Recovery<'a> {
     /// Reopens the engine with journals from batch `number` on; earlier batches are in tables.
     fn begin_journal_at(&mut self, number: u64) {
         self.begin = number;
-        self.renew(false);
+        self.renew();
     }
 
-    /// Reads all tables completely and repairs damaged ones.
-    fn check_tables(&mut self) {
-        if self.may_check() {
-            self.renew(true);
-        }
-    }
-
-    fn may_check(&self) -> bool {
-        self.checked.is_none_or(|at| at.elapsed() > CHECK_PAUSE)
-    }
-
-    /// Closes and reopens the engine. After a failure the next check finds it missing.
-    fn renew(&mut self, whole: bool) {
-        let why = match self.reopen(whole) {
+    /// Closes and reopens the engine, which repairs the damaged tables. After a failure the next check finds it missing.
+    fn renew(&mut self) {
+        let why = match self.reopen(false) {
             Ok(()) => return,
             Err(Problem::Damage(why)) => why,
             Err(Problem::Stop(error)) => error.to_string(),
@@ -258,8 +294,8 @@ impl<'a> Recovery<'a> {
     /// # Errors
     /// The reason why this process cannot continue.
     pub(super) fn after(&mut self, cause: &fjall::Error) -> Result<(), String> {
-        let full = is_full(cause) || self.lacks_room();
-        if !self.broken || full {
+        let full = io_error(cause).is_some_and(is_full) || lacks_room(&self.writer.path);
+        if !self.broken || (full && self.writer.stalled().is_none_or(|stall| !stall.full)) {
             // The engine prints an error of the operating system in Rust's debug form.
             let cause = io_error(cause).map_or_else(|| cause.to_string(), ToString::to_string);
             let cause = format!(
@@ -271,18 +307,20 @@ impl<'a> Recovery<'a> {
         // The first retry is immediate, as a single flush may have failed. The second time, a damaged table may be
         // the cause.
         let again = std::mem::replace(&mut self.broken, true);
+        let is_suspect = !full && (again || self.fails_again());
+        if let Some(engine) = self.slot.read().as_ref().filter(|_| is_suspect) {
+            self.searches.search_all(engine);
+        }
+        self.close(full);
         if again || full {
             self.rest()?;
         }
-        let mut whole = !full && (again || self.fails_again()) && self.may_check();
         loop {
-            while self.lacks_room() && !self.has_room_in_old_tables() {
-                if self.writer.pause(SPACE_POLL) {
-                    return Err(closed());
-                }
-            }
-            // A complete check at each attempt would keep a failing disk busy.
-            match self.reopen(std::mem::take(&mut whole)) {
+            self.wait_for_disk()?;
+            // A search of all files at each attempt would keep a failing disk busy.
+            let may_read_all =
+                is_suspect && self.checked.is_none_or(|at| at.elapsed() > SEARCH_PAUSE);
+            match self.reopen(may_read_all) {
                 Ok(()) => return Ok(()),
                 Err(Problem::Stop(error @ OpenError::Newer { .. })) => {
                     return Err(error.to_string());
@@ -304,13 +342,23 @@ impl<'a> Recovery<'a> {
         if self.writer.pause(pause) { Err(closed()) } else { Ok(()) }
     }
 
-    fn lacks_room(&self) -> bool {
-        free_bytes(&self.writer.path).is_some_and(|free| free < REOPEN_BYTES_MIN)
-    }
-
-    /// A compaction may have filled the disk before it failed. Only opening the engine deletes those files.
-    fn has_room_in_old_tables(&self) -> bool {
-        self.slot.read().as_ref().is_some_and(|engine| engine.unlisted_bytes() >= ROOM_BYTES_MIN)
+    /// Waits until the disk takes writes. A full disk and a read-only one differ in nothing else.
+    fn wait_for_disk(&mut self) -> Result<(), String> {
+        let path = &self.writer.path;
+        while lacks_room(path) || !takes_write(path) {
+            if self.searches.has_failed_read() && self.read_files() {
+                self.searches.note_repair();
+            }
+            self.searches.give_up();
+            // The pause comes first: a program that is filling the disk would take the reserve too.
+            if self.writer.pause(SPACE_POLL) {
+                return Err(closed());
+            }
+            if lacks_room(path) {
+                self.lend_for_deletions();
+            }
+        }
+        Ok(())
     }
 
     fn fails_again(&mut self) -> bool {
@@ -318,14 +366,71 @@ impl<'a> Recovery<'a> {
         last.is_some_and(|at| at.elapsed() < FAILURES_APART)
     }
 
-    fn reopen(&mut self, whole: bool) -> Result<(), Problem> {
-        self.reclaim.wait(); // before the lock, for which all readers would wait too
+    /// Waits for running reads, and ends a backup.
+    fn lock(&self) -> RwLockWriteGuard<'a, Reader> {
         self.writer.copying.must_end.store(true, Ordering::Release);
-        let mut slot = self.slot.write();
+        let reader = self.slot.write();
         self.writer.copying.must_end.store(false, Ordering::Release);
-        if let Some(engine) = slot.take() {
-            self.lists = Some(engine.close());
+        reader
+    }
+
+    /// Ends the engine's threads and closes its files. Readers go on with a view.
+    fn close(&mut self, is_full: bool) {
+        self.reclaim.wait(); // before the lock, for which all readers would wait too
+        if self.slot.read().as_ref().is_none() {
+            return;
         }
+        let Some((database, spaces)) = self.lock().take() else { return };
+        drop(database);
+        self.follow(&spaces.0);
+        if is_full {
+            if let Err(error) = repair::unwind(|| Ok(self.free_closed(&spaces.0)?)) {
+                tracing::warn!(%error, "cannot free the space of deleted messages; the store tries again");
+            }
+            self.follow(&spaces.0);
+        }
+        (self.lists, self.has_read_files) = (Some(Lists::of(&spaces.0)), false);
+    }
+
+    fn follow(&self, spaces: &[Keyspace]) {
+        if let Reader::Closed(view) = &mut *self.lock() {
+            view.follow(spaces);
+        }
+    }
+
+    /// Frees space while no thread of the engine runs. The compactions of an open engine would take each free byte, and fail.
+    fn free_closed(&mut self, spaces: &[Keyspace]) -> io::Result<()> {
+        Lists::of(spaces).put_back()?;
+        spaces.iter().try_for_each(disk_usage::remove_unlisted)?;
+        let messages = &spaces[Space::Messages as usize];
+        for _ in 0..messages.tree.table_count() {
+            if !self.dead_tables.drop_some(messages).map_err(io::Error::other)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives readers a view of the files, unless they have it. Returns whether their view is new.
+    fn read_files(&mut self) -> bool {
+        if std::mem::replace(&mut self.has_read_files, true) {
+            return false;
+        }
+        let Writer { path, options, skipped, next_number, .. } = self.writer;
+        let end = next_number.load(Ordering::Acquire);
+        let view = View::read(&path.join(open::DATA), end, options, skipped);
+        let view =
+            view.inspect_err(|error| tracing::warn!(%error, "cannot read the store's files"));
+        view.map(|view| self.serve(Reader::Closed(Box::new(view)))).is_ok()
+    }
+
+    fn serve(&self, reader: Reader) {
+        let former = std::mem::replace(&mut *self.lock(), reader);
+        drop(former); // not under the lock
+    }
+
+    fn reopen(&mut self, may_read_all: bool) -> Result<(), Problem> {
+        self.close(false);
         let path = &self.writer.path;
         if let Some(lists) = &self.lists {
             lists.put_back().map_err(|error| {
@@ -333,22 +438,53 @@ impl<'a> Recovery<'a> {
             })?;
             self.lists = None;
         }
+        self.writer.skipped.forbid();
+        self.searches.collect();
         let numbers = self.begin..self.writer.next_number.load(Ordering::Acquire);
-        let (engine, report) = open::reopen(path, &self.writer.options, &numbers, whole)?;
-        if whole {
+        // No engine has run yet in a store that was opened for reading.
+        let numbers = (numbers.end != u64::MAX).then_some(&numbers);
+        if let Reader::Closed(view) = &mut *self.lock() {
+            view.mended.clone_from(&self.searches.found);
+        }
+        let damaged: Vec<_> = self.searches.found.iter().map(|table| table.name).collect();
+        let check = Check { depth: Depth::Contents, damaged: &damaged };
+        let (how, mut report) =
+            (OpenContext { numbers, check, may_read_all }, OpenReport::default());
+        let opened = open::open_checked(path, &self.writer.options, how, &mut report);
+        if may_read_all {
             self.checked = Some(Instant::now());
         }
         for loss in report.losses() {
             tracing::error!(loss, "store.lost: acknowledged rows may be missing");
             self.writer.lost(loss);
         }
+        let (engine, _) = opened.inspect_err(|_| {
+            // The attempt may have changed tables.
+            self.has_read_files = false;
+            self.read_files();
+        })?;
         // The engine continues from its newest row: numbers of removed batches are reused.
         self.begin = 0;
         self.disk_usage.opened(engine.journal_bytes);
         self.writer.next_number.store(engine.database.seqno(), Ordering::Release);
-        *slot = Some(engine);
+        self.serve(Reader::Open(Box::new(engine)));
+        self.searches.found.clear();
+        if !report.repaired.is_empty() {
+            self.searches.note_repair();
+        }
         Ok(())
     }
+}
+
+pub(super) fn lacks_room(path: &Path) -> bool {
+    free_bytes(path).is_some_and(|free| free < REOPEN_BYTES_MIN)
+}
+
+/// Tries a small write, which costs much less than an attempt to open the engine.
+fn takes_write(path: &Path) -> bool {
+    let probe = path.join("probe");
+    let written = fs::write(&probe, [1]).and_then(|()| fs::File::open(&probe)?.sync_all());
+    fs::remove_file(probe).is_ok() && written.is_ok()
 }
 
 fn closed() -> String {
@@ -357,10 +493,9 @@ fn closed() -> String {
 }
 
 /// Whether an error means no space, no quota, or the file size limit.
-fn is_full(error: &fjall::Error) -> bool {
+pub(super) fn is_full(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-    io_error(error)
-        .is_some_and(|it| matches!(it.kind(), StorageFull | QuotaExceeded | FileTooLarge))
+    matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
 fn io_error(error: &fjall::Error) -> Option<&io::Error> {

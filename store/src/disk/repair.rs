@@ -27,7 +27,7 @@ use lsm_tree::{
     table::Scanner,
 };
 
-use super::manifest::{self, List};
+use super::manifest::{self, Check, List};
 use super::quarantine::{self, KEYSPACES, QuarantineFolder};
 use super::report::{OpenReport, Repaired};
 use super::{KEYSPACE_COUNT, Options, archive, journals, open, recent, table_repair};
@@ -45,15 +45,14 @@ pub(super) const MISSING: &str = "its folder was missing";
 /// Block cache while tables are read once.
 const CACHE_BYTES: u64 = 256 * 1024;
 
-type Rows = Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>>>;
+pub(super) type Rows = Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>>>;
 
-/// Repairs everything the engine would fail on or delete. With `whole`, every table is read
-/// completely. `InvalidData` is damage beyond repair.
+/// Repairs everything the engine would fail on or delete. `InvalidData` is damage beyond repair.
 pub(super) fn repair_all(
     path: &Path,
     data: &Path,
     options: &Options,
-    whole: bool,
+    check: Check,
     quarantine: &mut QuarantineFolder,
     report: &mut OpenReport,
 ) -> io::Result<()> {
@@ -63,7 +62,7 @@ pub(super) fn repair_all(
     }
     fs::create_dir_all(data.join(KEYSPACES))?;
     remove_strays(data, quarantine)?;
-    for damaged in manifest::examine(data, whole)? {
+    for damaged in manifest::examine(data, check)? {
         let number = damaged.folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let is_space = number.parse::<u64>().is_ok_and(|number| number > 0);
         let lost = if is_space {
@@ -170,7 +169,7 @@ fn write_anew(path: &Path, folder: &Path, quarantine: &mut QuarantineFolder) -> 
 }
 
 /// Runs code on damaged files, where the engine may panic.
-fn unwind<T>(work: impl FnOnce() -> lsm_tree::Result<T>) -> io::Result<T> {
+pub(super) fn unwind<T>(work: impl FnOnce() -> lsm_tree::Result<T>) -> io::Result<T> {
     let done = catch_unwind(AssertUnwindSafe(work));
     let done = done.map_err(|_| io::Error::other("the engine panicked on its tables"))?;
     done.map_err(|error| match error {
@@ -289,7 +288,7 @@ fn numbers(folder: &Path) -> io::Result<Vec<u64>> {
 }
 
 /// The name of a key space; the engine numbers them from 1 in the order of creation.
-fn space_name(number: &str) -> String {
+pub(super) fn space_name(number: &str) -> String {
     let index = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
     match index.and_then(|index| Space::ALL.get(index)) {
         Some(space) => space.name().to_owned(),
@@ -335,12 +334,21 @@ fn rebuild(tables: &Path, to: &Path) -> lsm_tree::Result<u64> {
     Ok(lost.get())
 }
 
-/// The sound rows of a table; counts unreadable blocks.
-fn rows(path: &Path, lost: &Rc<Cell<u64>>) -> Rows {
-    let count = Rc::clone(lost);
+/// Whether the engine can open a table.
+pub(super) fn opens(path: &Path) -> bool {
+    unwind(|| open_table(path, true)).is_ok()
+}
+
+fn open_table(path: &Path, with_filter: bool) -> lsm_tree::Result<Table> {
     let cache = Arc::new(Cache::with_capacity_bytes(CACHE_BYTES));
     let checksum = Checksum::from_raw(0); // the engine only carries it along
-    match Table::recover(path.to_owned(), checksum, 0, 0, cache, None, false, true) {
+    Table::recover(path.to_owned(), checksum, 0, 0, cache, None, with_filter, true)
+}
+
+/// The sound rows of a table; counts unreadable blocks.
+pub(super) fn rows(path: &Path, lost: &Rc<Cell<u64>>) -> Rows {
+    let count = Rc::clone(lost);
+    match open_table(path, false) {
         Ok(table) => {
             // A damaged block costs its rows; a damaged index costs the rest of the table.
             let mut failures = table.metadata.data_block_count;

@@ -243,7 +243,7 @@ fn tables_are_mended_where_they_lie_packed_and_merged_or_not() {
         store.sync_all().expect("synced");
         let merge = |store: &DiskStore| {
             let engine = store.engine.read();
-            engine.as_ref().expect("open").merge_all(|| u64::MAX).expect("merged");
+            engine.as_ref().expect("open").merge_all(|_, _| true).expect("merged");
         };
         if is_merged {
             merge(&store);

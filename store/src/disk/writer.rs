@@ -15,10 +15,14 @@ use parking_lot::{Condvar, Mutex};
 
 use super::backlog::{Group, Waiting};
 use super::copy::Copying;
+use super::open::Opened;
 use super::recovery::{Recovery, SPACE_POLL};
+use super::search::Suspicion;
+use super::view::Skipped;
 use super::{CLOSE_TIMEOUT, Engine, Options, Slot};
 use crate::{
-    Batch, Listener, Lsn, Op, Stall, StoreEvent, SubmitError, Urgency, batch_bytes, check_keys,
+    Batch, Listener, Lsn, Op, Space, Stall, StoreEvent, SubmitError, Urgency, batch_bytes,
+    check_keys,
 };
 
 /// Losses remembered by name; the log has all of them.
@@ -48,8 +52,12 @@ pub(super) struct Writer {
     stalls: AtomicU64,
     pub(super) delayed: AtomicU64,
     pub(super) sync_times: Mutex<Histogram>,
-    /// A row was unreadable although the disk returned data.
+    /// A read has failed since the last look at `suspicion`.
     suspect: AtomicBool,
+    pub(super) suspicion: Suspicion,
+    pub(super) skipped: Arc<Skipped>,
+    /// The last batch that deletes a message, and so can free space.
+    last_freeing: AtomicU64,
     /// Losses found since the store was opened.
     losses: Mutex<Vec<String>>,
     pub(super) copying: Copying,
@@ -80,14 +88,18 @@ enum Next {
 }
 
 impl Writer {
-    pub(super) fn new(path: PathBuf, options: Options, engine: &Engine) -> Self {
+    pub(super) fn new(path: PathBuf, options: Options, opened: &Opened) -> Self {
+        let engine = opened.reader.as_ref();
         Self {
             path,
-            next_number: AtomicU64::new(engine.database.seqno()),
+            next_number: AtomicU64::new(engine.map_or(u64::MAX, |it| it.database.seqno())),
             stalls: AtomicU64::new(0),
             delayed: AtomicU64::new(0),
             sync_times: Mutex::default(),
             suspect: AtomicBool::new(false),
+            suspicion: Suspicion::default(),
+            skipped: Arc::clone(&opened.skipped),
+            last_freeing: AtomicU64::new(0),
             losses: Mutex::default(),
             copying: Copying::default(),
             #[cfg(test)]
@@ -104,6 +116,7 @@ impl Writer {
     pub(super) fn submit(&self, batch: &mut Batch, urgency: Urgency) -> Result<Lsn, SubmitError> {
         check_keys(batch)?;
         let bytes = batch_bytes(batch);
+        let frees = batch.iter().any(|op| matches!(op, Op::Delete(Space::Messages, _)));
         let mut backlog = self.backlog.lock();
         if let Some(why) = &backlog.failed {
             return Err(SubmitError::Failed(why.clone()));
@@ -117,6 +130,9 @@ impl Writer {
         }
         backlog.bytes += bytes;
         backlog.last += 1;
+        if frees {
+            self.last_freeing.store(backlog.last, Ordering::Relaxed);
+        }
         let is_news = backlog.waiting.push(std::mem::take(batch), bytes, urgency)
             || backlog.bytes >= self.options.group_bytes_max;
         let lsn = Lsn(backlog.last);
@@ -153,8 +169,13 @@ impl Writer {
         self.stalls.load(Ordering::Relaxed)
     }
 
-    /// Requests a complete check of the tables.
-    pub(super) fn suspect(&self) {
+    pub(super) fn last_freeing(&self) -> Lsn {
+        Lsn(self.last_freeing.load(Ordering::Relaxed))
+    }
+
+    /// Requests the search for a damaged table at this key.
+    pub(super) fn suspect(&self, space: Space, key: &[u8]) {
+        self.suspicion.raise(space, key);
         if !self.suspect.swap(true, Ordering::Relaxed) {
             self.wake.notify_one();
         }
@@ -197,16 +218,11 @@ impl Writer {
         let mut backlog = self.backlog.lock();
         while !backlog.done {
             let timeout = self.progress.wait_for(&mut backlog, CLOSE_TIMEOUT).timed_out();
-            if timeout && !backlog.done && has_failed(slot) {
+            if timeout && !backlog.done && is_poisoned(slot) == Some(true) {
                 return false;
             }
         }
         true
-    }
-
-    /// Takes the request for a complete check.
-    pub(super) fn is_suspect(&self) -> bool {
-        self.suspect.swap(false, Ordering::Relaxed)
     }
 
     /// The thread: runs until the store is closed and drained, or has failed.
@@ -218,7 +234,7 @@ impl Writer {
             let group = match self.next_group(earliest, &mut first_seen) {
                 Next::Group(group) => group,
                 Next::Look => {
-                    if !has_failed(slot) {
+                    if is_poisoned(slot) == Some(false) {
                         recovery.look();
                     } else if let Err(why) = recovery.after(&fjall::Error::Poisoned) {
                         return self.fail(&why);
@@ -312,7 +328,7 @@ impl Writer {
             } else if backlog.closing {
                 return Next::Closed;
             }
-            if self.suspect.load(Ordering::Relaxed) || look_at <= now {
+            if self.suspect.swap(false, Ordering::Relaxed) || look_at <= now {
                 return Next::Look;
             }
             self.wake.wait_until(&mut backlog, until);
@@ -355,11 +371,10 @@ impl Writer {
     }
 }
 
-/// Whether a thread of the engine has failed, or the engine could not be opened. A lock held by a reader or the
-/// recovery is no failure.
-fn has_failed(slot: &Slot) -> bool {
-    let Some(engine) = slot.try_read() else { return false };
-    engine.as_ref().is_none_or(|engine| engine.database.persist(PersistMode::Buffer).is_err())
+/// Whether a thread of the engine has failed. `None`: the engine is closed.
+fn is_poisoned(slot: &Slot) -> Option<bool> {
+    let reader = slot.read_recursive();
+    reader.as_ref().map(|engine| engine.database.persist(PersistMode::Buffer).is_err())
 }
 
 /// Shortest time from the start of a sync with so many changes to the start of the next.
@@ -399,7 +414,7 @@ fn last_changes<'a>(
         .filter(|&(Op::Put(space, key, _) | Op::Delete(space, key))| {
             seen.insert((*space, &key[..]))
         })
-        .partition(|op| matches!(op, Op::Put(crate::Space::Messages, ..)));
+        .partition(|op| matches!(op, Op::Put(Space::Messages, ..)));
     bodies.into_iter().chain(rows.into_iter().rev())
 }
 

@@ -104,11 +104,18 @@ fn run_thread(
 ) -> Result<(), String> {
     // Batches of an earlier thread must be readable before this one reads. With a failed store the node still serves
     // QoS 0.
-    let failed = spec.store.sync_all().err().map(|error| error.to_string());
-    let store: Arc<DiskStore> = Arc::clone(&spec.store);
+    let is_restart = spec.handle.commands().is_some();
+    let failed =
+        is_restart.then(|| spec.store.sync_all().err()).flatten().map(|error| error.to_string());
     let config = ShardConfig { life: crate::system::random::random_u64(), ..spec.shard.clone() };
-    let mut shard = Shard::open(config, Arc::clone(&spec.gate), store, now())
-        .map_err(|error| error.to_string())?;
+    let open = || {
+        let store: Arc<DiskStore> = Arc::clone(&spec.store);
+        Shard::open(config.clone(), Arc::clone(&spec.gate), store, now())
+    };
+    let mut shard = spec.store.read_repaired(open).map_err(|error| error.to_string())?;
+    if let Some(stall) = spec.store.stall() {
+        shard.store_stalled(&stall.cause, now());
+    }
     if let Some(cause) = failed {
         shard.store_failed(cause, now());
     }

@@ -30,6 +30,7 @@ use self::pack::{Key, Packer, UNPACKED_BYTES_MAX};
 pub use self::pack::{Unpacked, unpack};
 use self::rows::{ROW_BYTES, Rows};
 use super::Engine;
+use super::view::Keys;
 use crate::{Batch, FORMAT, FORMAT_KEY, FORMAT_WITH_PACKS, Op, Space};
 
 /// The engine's key space for packs. A pack's key is its number, 8 bytes big endian.
@@ -91,33 +92,68 @@ pub(super) struct Frozen {
     recent: [Vec<KvPair>; Space::ALL.len()],
 }
 
-impl Engine {
-    /// Reads the packs into memory. Returns the number of packs that cannot be decoded.
-    pub(super) fn read_packs(&mut self, bytes_max: usize) -> fjall::Result<u64> {
-        let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
-        let first = self.packs().get(FIRST_KEY)?.and_then(|row| number(&row)).unwrap_or(0);
-        let (mut rows, mut damaged) = (Rows::starting_at(first), 0);
-        for row in self.packs().range(first.to_be_bytes()..) {
-            let (key, pack) = row.into_inner()?;
-            let Some(number) = number(&key) else { continue };
+impl Recent {
+    /// Reads all rows of [`KEYSPACE`]. Also returns the number of packs that cannot be decoded.
+    pub(super) fn of_packs(
+        packs: impl Iterator<Item = fjall::Result<KvPair>>,
+    ) -> fjall::Result<(Self, u64)> {
+        let (mut rows, mut damaged) = (Rows::default(), 0);
+        for row in packs {
+            let (key, pack) = row?;
+            if key[..] == *FIRST_KEY {
+                rows = Rows::starting_at(number(&pack).unwrap_or(0));
+            }
+            let Some(number) = number(&key).filter(|it| *it >= rows.next_number()) else {
+                continue;
+            };
             let unpacked = unpack(&pack);
             damaged += u64::from(unpacked.is_none());
             rows.apply(number, unpacked.unwrap_or_default());
         }
+        Ok((Self { rows: RwLock::new(rows), ..Self::default() }, damaged))
+    }
+
+    pub(super) fn value(&self, space: Space, key: &[u8]) -> Option<Bytes> {
+        let key = Key::new(space, key)?;
+        self.rows.read().get(key).map(Bytes::copy_from_slice)
+    }
+
+    /// Up to `limit` rows from the key `start` on and below `end`, which must be above `start`. `stored` gives the rows outside
+    /// of packs.
+    pub(super) fn rows<I: Iterator<Item = fjall::Result<KvPair>>>(
+        &self,
+        space: Space,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+        stored: impl FnOnce(Keys) -> I,
+    ) -> impl Iterator<Item = fjall::Result<KvPair>> {
+        // Under one lock: otherwise `stored` could have ordinary rows that are newer than rows missing in the copy.
+        let rows = self.rows.read();
+        let recent = rows.copy(space, start, end, limit);
+        let end = match recent.last().filter(|_| recent.len() == limit) {
+            Some((last, _)) => Bound::Included(last.clone()),
+            None => end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.into())),
+        };
+        let stored = stored((Bound::Included(start.into()), end));
+        drop(rows);
+        merge(recent, stored).take(limit)
+    }
+}
+
+impl Engine {
+    /// Reads the packs into memory. Returns the number of packs that cannot be decoded.
+    pub(super) fn read_packs(&mut self, bytes_max: usize) -> fjall::Result<u64> {
+        let (recent, damaged) = Recent::of_packs(self.packs().iter().map(Guard::into_inner))?;
         let format = self.space(Space::Meta).get(FORMAT_KEY)?.and_then(|row| number(&row));
         let format = format.map(crate::upgraded);
         let upkeep = Upkeep { step: Step::Idle, is_marked: format == Some(FORMAT_WITH_PACKS) };
         let bytes_max = bytes_max.min(UNPACKED_BYTES_MAX);
-        self.recent = Recent { rows: RwLock::new(rows), upkeep: Mutex::new(upkeep), bytes_max };
+        self.recent = Recent { upkeep: Mutex::new(upkeep), bytes_max, ..recent };
         Ok(damaged)
     }
 
-    pub(super) fn recent_value(&self, space: Space, key: &[u8]) -> Option<Bytes> {
-        let key = Key::new(space, key)?;
-        self.recent.rows.read().get(key).map(Bytes::copy_from_slice)
-    }
-
-    /// Up to `limit` rows from the key `start` on and below `end`, which must be above `start`.
+    /// See [`Recent::rows`].
     pub(super) fn rows(
         &self,
         space: Space,
@@ -125,17 +161,9 @@ impl Engine {
         end: Option<&[u8]>,
         limit: usize,
     ) -> impl Iterator<Item = fjall::Result<KvPair>> {
-        // Under one lock: otherwise the snapshot could have ordinary rows that are newer than rows missing in the copy.
-        let (recent, snapshot) = {
-            let rows = self.recent.rows.read();
-            (rows.copy(space, start, end, limit), self.database.snapshot())
-        };
-        let end = match recent.last().filter(|_| recent.len() == limit) {
-            Some((last, _)) => Bound::Included(last.to_vec()),
-            None => end.map_or(Bound::Unbounded, |end| Bound::Excluded(end.to_vec())),
-        };
-        let stored = snapshot.range(self.space(space), (Bound::Included(start.to_vec()), end));
-        merge(recent, stored).take(limit)
+        self.recent.rows(space, start, end, limit, move |keys| {
+            self.database.snapshot().range(self.space(space), keys).map(Guard::into_inner)
+        })
     }
 
     /// The first `limit` recent rows of a space, and the number of all its recent rows.
@@ -321,8 +349,12 @@ impl Frozen {
         space: Space,
     ) -> impl Iterator<Item = fjall::Result<KvPair>> + use<> {
         let recent = std::mem::take(&mut self.recent[space as usize]);
-        merge(recent, self.snapshot.iter(engine.space(space)))
+        merge(recent, self.snapshot.iter(engine.space(space)).map(Guard::into_inner))
     }
+}
+
+fn number(bytes: &[u8]) -> Option<u64> {
+    bytes.try_into().ok().map(u64::from_be_bytes)
 }
 
 fn first_step(rows: &Rows, cut: u64) -> Step {
@@ -334,9 +366,12 @@ fn first_step(rows: &Rows, cut: u64) -> Step {
 }
 
 /// Both in key order. A recent row replaces a stored row with its key.
-fn merge(recent: Vec<KvPair>, stored: fjall::Iter) -> impl Iterator<Item = fjall::Result<KvPair>> {
+fn merge(
+    recent: Vec<KvPair>,
+    stored: impl Iterator<Item = fjall::Result<KvPair>>,
+) -> impl Iterator<Item = fjall::Result<KvPair>> {
     let mut recent = recent.into_iter().peekable();
-    let mut stored = stored.map(Guard::into_inner).peekable();
+    let mut stored = stored.peekable();
     std::iter::from_fn(move || {
         let order = match (recent.peek(), stored.peek()) {
             (Some((one, _)), Some(Ok((other, _)))) => one[..].cmp(&other[..]),

@@ -52,13 +52,17 @@ fn the_space_of_delivered_messages_comes_back_and_the_others_stay() {
         store.submit(vec![Op::Put(Space::Messages, key(number), picture(number))]).expect("room");
         store.sync_all().expect("synced");
     }
-    let full_bytes = bytes_in(folder.path());
+    let full_bytes = bytes_in(&folder.path().join("data"));
     store
         .submit((0..195).map(|number| Op::Delete(Space::Messages, key(number))).collect())
         .expect("room");
     let end = Instant::now() + Duration::from_mins(1);
-    while bytes_in(folder.path()) > full_bytes / 10 {
-        assert!(Instant::now() < end, "{} of {full_bytes} bytes", bytes_in(folder.path()));
+    while bytes_in(&folder.path().join("data")) > full_bytes / 10 {
+        assert!(
+            Instant::now() < end,
+            "{} of {full_bytes} bytes",
+            bytes_in(&folder.path().join("data"))
+        );
         // Commits go on meanwhile.
         store.submit(vec![Op::Put(Space::Meta, key(0), key(0))]).expect("room");
         store.sync_all().expect("synced");
@@ -96,6 +100,40 @@ fn a_store_of_an_earlier_release_keeps_its_rows_and_gets_the_options_for_backlog
         assert_eq!(
             engine.as_ref().expect("open").space(Space::Messages).tree.pinned_filter_size(),
             0
+        );
+    }
+}
+
+#[test]
+fn a_repair_takes_only_the_table_of_the_failed_read_and_other_reads_go_on() {
+    use std::os::unix::fs::FileExt as _;
+    let folder = TempDir::new().expect("a temporary directory");
+    let store = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");
+    let spaces = [Space::Retained, Space::Shadows, Space::Sessions];
+    let rows = |space| (0..3).map(move |number| Op::Put(space, key(number), picture(number)));
+    store.submit(spaces.into_iter().flat_map(rows).collect()).expect("room");
+    store.sync_all().expect("synced");
+    store.engine.read().as_ref().expect("open").flush().expect("flushed");
+    for number in [6, 7] {
+        let tables = folder.path().join(format!("data/keyspaces/{number}/tables"));
+        let table =
+            std::fs::read_dir(tables).expect("readable").next().expect("one").expect("readable");
+        let file = std::fs::File::options().write(true).open(table.path()).expect("writable");
+        file.write_all_at(b"damage", 150_000).expect("written");
+    }
+    for (repairs, space) in [(1, Space::Retained), (2, Space::Shadows)] {
+        std::thread::scope(|scope| {
+            let reader =
+                scope.spawn(|| store.read_repaired(|| store.scan_keys(space, &[], &[], 9)));
+            while !reader.is_finished() {
+                assert!(store.get(Space::Sessions, &key(1)).expect("readable").is_some());
+            }
+            assert_eq!(reader.join().expect("no panic").expect("repaired"), [key(0), key(2)]);
+        });
+        let losses = store.losses();
+        assert!(
+            losses.len() == repairs && losses[repairs - 1].contains(space.name()),
+            "{losses:?}"
         );
     }
 }
