@@ -510,7 +510,7 @@ impl Shard {
         self.leaves_timeout();
         self.sessions.expire_full(&mut self.journal, self.now);
         self.journal.sweep_bodies(now.mono_ms);
-        self.peers.delete_dropped(&mut self.journal, &self.config, self.now);
+        self.outboxes().outboxes_timeout();
         self.sessions.end_silent_waits(&mut self.connections, &mut self.events, self.now);
         self.feed_timeout();
         self.retained_timeout();
@@ -542,7 +542,7 @@ impl Shard {
         look_at(self.sessions.expire_due_ms());
         look_at(self.journal.body_sweep_due_ms());
         look_at(self.peers.feed_due_ms());
-        look_at(self.peers.dropped_due_ms());
+        look_at(self.peers.outboxes_due_ms());
         look_at(self.sessions.waits_due_ms());
         look_at(self.retained.retained_due_ms(&self.clocks, self.now));
         look_at(self.peers.interest_due_ms(self.now));

@@ -33,6 +33,7 @@ mod late_parts;
 mod leaf_distrust;
 mod leaf_qos0;
 mod leaf_retained;
+mod leaf_stalls;
 mod leave;
 mod leaves;
 mod long_backlogs;

@@ -65,6 +65,8 @@ pub(crate) enum AfterSync {
     },
     /// The window of an outbox takes further rows from its tail.
     Refill(NodeId),
+    /// Further rows of delivered or dropped messages may be deleted.
+    Deleted,
     Outbox {
         peer: NodeId,
         seq: u64,
@@ -232,6 +234,7 @@ impl Shard {
             }
             AfterSync::Peer(peer, frame) => self.peers.send_to_peer(peer, frame, &mut self.events),
             AfterSync::Stored(id) => self.spans().span_stored(id),
+            AfterSync::Deleted => self.peers.deletions_synced(&mut self.journal),
             AfterSync::Refill(peer) => self.outboxes().resume_outbox(peer),
             AfterSync::Outbox { peer, seq } => self.outboxes().outbox_durable(peer, seq),
             AfterSync::Transient { peer, message } => {

@@ -19,6 +19,12 @@ use crate::shard::durability::summary::{Summary, Trust, is_summary};
 /// idle node keeps more memory.
 const RESERVED_ROWS: usize = 512;
 
+/// Unsynced batches that are told apart. Further ones, as in a long stall, count as synced together with the last one.
+const UNSYNCED_BATCHES: usize = 4_096;
+
+/// Deliveries that may end while no write succeeds. Their deletions take 5 MB of `limits.store_backlog_bytes_max`.
+const ENDED_IN_STALL: usize = 32_768;
+
 /// `H` is the work that waits for a sync.
 #[derive(Debug)]
 pub struct Journal<H> {
@@ -37,13 +43,15 @@ pub struct Journal<H> {
     synced: Lsn,
     /// Batches handed to the store so far.
     batches: u32,
-    /// Synced batches. `unsynced` has the numbers of the others, in order; the store's backlog limits their count.
+    /// Synced batches. `unsynced` has the numbers of the others, in order.
     batches_synced: u32,
     unsynced: VecDeque<(Lsn, u32)>,
     failed: Option<String>,
     /// Why new work for the disk is refused.
     stalled: Option<String>,
     busy: bool,
+    /// Finished deliveries of queues that were committed in a stall, since the last sync.
+    ended_in_stall: usize,
     /// Rows of this turn that no acknowledgement depends on.
     lazy_rows: usize,
     bodies: Bodies,
@@ -79,6 +87,7 @@ impl<H> Journal<H> {
             failed: None,
             stalled: None,
             busy: false,
+            ended_in_stall: 0,
             lazy_rows: 0,
             bodies: Bodies::new(backlog_from),
             disk_use: DiskUse::default(),
@@ -118,6 +127,11 @@ impl<H> Journal<H> {
     /// Whether the disk is behind, so that nothing new should be read from clients.
     pub fn is_busy(&self) -> bool {
         self.busy
+    }
+
+    /// Whether queues must pause. Their deletions would fill the backlog of a stalled store, which stops all clients.
+    pub(crate) fn must_pause_queues(&self) -> bool {
+        self.ended_in_stall >= ENDED_IN_STALL
     }
 
     /// Rows in the batch of this turn.
@@ -241,6 +255,15 @@ impl<H> Journal<H> {
         self.reads.push(what);
     }
 
+    /// Takes back work of [`Journal::hold`]. `keep` gets the oldest work first.
+    pub(crate) fn retain_held(&mut self, mut keep: impl FnMut(&H) -> bool) {
+        self.waiting.retain_mut(|(_, held)| {
+            held.retain(&mut keep);
+            !held.is_empty()
+        });
+        self.held.retain(keep);
+    }
+
     /// Whether any work waits for a sync, or was dropped because the store has failed.
     pub(crate) fn holds_work(&self) -> bool {
         !self.held.is_empty() || !self.waiting.is_empty() || self.failed.is_some()
@@ -303,7 +326,11 @@ impl<H> Journal<H> {
             assert!(*first > self.synced && *last <= self.last, "work waits for no batch");
         }
         let unsynced = self.batches.wrapping_sub(self.batches_synced) as usize;
-        assert_eq!(self.unsynced.len(), unsynced, "batches that are not synced");
+        let last = self.unsynced.back().map_or(self.batches_synced, |(_, number)| *number);
+        assert!(
+            self.unsynced.len() <= unsynced && last == self.batches,
+            "batches that are not synced"
+        );
     }
 
     /// Everything that waits for a sync.
@@ -325,6 +352,11 @@ impl<H> Journal<H> {
             let (mark, synced) = (self.mark(), self.batches_synced);
             self.bodies.write(&mut self.batch, mark, |mark| has_reached(synced, mark));
             let (urgency, rows) = (self.urgency(), self.batch.len());
+            if self.stalled.is_some() && !self.busy {
+                let ends =
+                    self.batch.iter().filter(|op| matches!(op, Op::Delete(Space::Queues, _)));
+                self.ended_in_stall += ends.count();
+            }
             match self.store.0.offer(&mut self.batch, urgency) {
                 Ok(lsn) => {
                     self.batch.reserve(rows.min(RESERVED_ROWS));
@@ -332,6 +364,7 @@ impl<H> Journal<H> {
                     self.last = lsn;
                     self.busy = false;
                     self.batches = self.batches.wrapping_add(1);
+                    self.unsynced.truncate(UNSYNCED_BATCHES);
                     self.unsynced.push_back((lsn, self.batches));
                 }
                 Err(SubmitError::Busy { .. }) => {
@@ -374,7 +407,7 @@ impl<H> Journal<H> {
 
     /// The store has synced up to `lsn`. Returns the held work that was waiting for that, in order.
     pub fn handle_synced(&mut self, lsn: Lsn) -> Vec<H> {
-        self.synced = self.synced.max(lsn);
+        (self.synced, self.ended_in_stall) = (self.synced.max(lsn), 0);
         while let Some((_, number)) = self.unsynced.pop_front_if(|(of, _)| *of <= self.synced) {
             self.batches_synced = number;
         }

@@ -102,6 +102,8 @@ impl Shard {
             );
             self.events.log(LogLevel::Warn, text);
             self.empty_shadow_queues();
+            self.greet_hub_in_stall();
+            self.peers.hub().into_iter().for_each(|hub| self.outboxes().pump(hub));
         }
     }
 

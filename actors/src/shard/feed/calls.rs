@@ -38,7 +38,7 @@ impl Shard {
 
     /// Whether the store refuses batches for now. The deletions of further entries would pile up in memory.
     pub fn is_disk_behind(&self) -> bool {
-        self.journal.is_busy()
+        self.journal.is_busy() || self.journal.must_pause_queues()
     }
 
     /// Whether all entries of a feed can be read.

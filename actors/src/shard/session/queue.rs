@@ -418,6 +418,15 @@ impl Shard {
         }
         slot.set_loading(Some(from));
         let (number, upto) = (slot.number, slot.next_seq);
+        if self.journal.must_pause_queues() {
+            return self.journal.hold_for_reading(AfterSync::Load {
+                session,
+                number,
+                from,
+                count,
+                upto,
+            });
+        }
         if has_reached(self.journal.synced_mark(), slot.rows_mark) {
             // All rows of this session can be read, whatever other sessions have written since.
             return self.load(session, number, from, count, upto);

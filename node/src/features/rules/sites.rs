@@ -8,6 +8,7 @@ use outpost_api::features::rules::RuleStatus;
 use outpost_api::features::sites::SiteItem;
 use outpost_rule_engine::{History, revision, site_rows};
 use outpost_sites::{Kind, RULE_ROWS};
+use outpost_store::disk::SPACE_POLL;
 
 use super::{ROWS, RuleFeature, Shared};
 use crate::registry::Change;
@@ -40,7 +41,16 @@ impl RuleFeature {
 
     pub(super) async fn site_items(&self) -> Vec<SiteItem> {
         // The engine must have the stored rules. Without an engine, they are reported as missing.
-        _ = self.settle(|_| ()).await;
+        // Rules wait for a stalled store, but the report of that stall must not.
+        let stalled = async {
+            while self.0.store.stall().is_none() {
+                tokio::time::sleep(SPACE_POLL).await;
+            }
+        };
+        tokio::select! {
+            _ = self.settle(|_| ()) => {}
+            () = stalled => {}
+        }
         let item = |rule: RuleStatus| SiteItem {
             kind: Kind::Rule.word().to_owned(),
             revision: revision(rule.version, rule.enabled),

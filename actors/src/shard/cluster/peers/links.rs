@@ -39,6 +39,9 @@ pub const PEER_EARLY_MAX: usize = 4 * SEND_WINDOW_MAX;
 /// miss messages while another path is found; longer: more messages wait for a node that is away.
 pub const REROUTE_MS_MAX: u64 = 10_000;
 
+/// Events that one acknowledgement removes. The peer acknowledges the rest when some of it comes again. More: a turn takes longer.
+const ACKED_AT_ONCE: usize = 65_536;
+
 /// Result of [`Shard::forget_peer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Forgotten {
@@ -200,7 +203,10 @@ impl Shard {
             return;
         };
         peer.phase.handle(LinkEvent::HelloSent);
-        let cursors = peer.ahead.cursors().iter().collect();
+        let mut cursors: Vec<_> = peer.ahead.cursors().iter().collect();
+        if self.journal.stalled().is_some() && self.peers.hub() == Some(id) {
+            cursors.clear(); // they may not be on disk, see `greet_hub_in_stall`
+        }
         self.protocol_log().link(id);
         self.peers.send_to_peer(id, PeerFrame::TopicCursors(cursors), &mut self.events);
         self.peers.send_to_peer(id, self.clocks.clock_frame(self.now), &mut self.events);
@@ -561,9 +567,12 @@ impl Shard {
             peer.progress.handle_old_event(self.now);
         }
         // After a crash, the peer may have events that are in the tail again.
-        while self.outboxes().remove_acked(id, seq) > 0
+        let mut removed = 0;
+        while let count @ 1.. = self.outboxes().remove_acked(id, seq)
+            && removed < ACKED_AT_ONCE
             && self.peers.all.get(&id).is_some_and(|peer| peer.has_tail() && peer.owes_upto(seq))
         {
+            removed += count;
             self.outboxes().refill_outbox(id);
         }
         self.outboxes().pump(id);

@@ -8,6 +8,7 @@ pub(crate) mod barriers;
 mod calls;
 pub(crate) mod cluster_state;
 pub(crate) mod custody;
+mod deletions;
 pub(crate) mod feed;
 pub(crate) mod forgotten;
 mod gaps;

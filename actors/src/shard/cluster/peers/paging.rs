@@ -10,6 +10,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::ledger::DropReason;
 use crate::record::{self, OutboxHead};
+use crate::shard::cluster::peers::deletions::Deletions;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
@@ -24,7 +25,7 @@ const PAGE_ROWS: usize = 1_024;
 
 /// A backlog pauses when so many of its messages, or two windows, have left since the last sync. Their deletions wait in memory.
 /// Metric: `outpost_peers_outbox_pauses_total`.
-const UNSYNCED_ROWS: usize = 8_192;
+pub(super) const UNSYNCED_ROWS: usize = 8_192;
 
 /// Pause between two pages of a dropped tail. Shorter: less time for clients; longer: the disk is free later.
 const DELETE_EVERY_MS: u64 = 10;
@@ -43,6 +44,9 @@ pub(super) struct Tails {
     /// Tails of outboxes that are dropped, by owner and last number. The ledger has their messages as dropped.
     pub(super) dropped: BTreeMap<(u64, u64), Tail>,
     delete_ms: u64,
+    pub(super) deletions: Deletions,
+    /// The time at which outboxes are read again, after an error of the store.
+    reread_ms: Option<u64>,
     /// Peers whose window waits for a sync.
     paused: BTreeSet<NodeId>,
     pauses: u64,
@@ -153,6 +157,7 @@ impl Peers {
     /// Must precede each commit.
     #[inline]
     pub(crate) fn write_heads(&mut self, journal: &mut ShardJournal) {
+        self.tails.deletions.write_range(journal);
         while let Some(id) = self.tails.changed.pop_first() {
             let key = Summary::Outbox.key(&[id.0]);
             let of_peer = self.all.get(&id).and_then(|it| it.tail.as_deref().zip(it.first_owed()));
@@ -195,17 +200,18 @@ impl Peers {
         self.tails.pauses
     }
 
-    pub(crate) fn dropped_due_ms(&self) -> Option<u64> {
-        (!self.tails.dropped.is_empty()).then_some(self.tails.delete_ms)
+    /// The time for [`Outboxes::outboxes_timeout`].
+    pub(crate) fn outboxes_due_ms(&self) -> Option<u64> {
+        self.dropped_due_ms().into_iter().chain(self.tails.reread_ms).min()
+    }
+
+    fn dropped_due_ms(&self) -> Option<u64> {
+        let may_delete = !self.tails.dropped.is_empty() && !self.tails.deletions.awaits_sync;
+        may_delete.then_some(self.tails.delete_ms)
     }
 
     /// Deletes a page of a dropped tail, when that is due.
-    pub(crate) fn delete_dropped(
-        &mut self,
-        journal: &mut ShardJournal,
-        config: &ShardConfig,
-        now: Now,
-    ) {
+    fn delete_dropped(&mut self, journal: &mut ShardJournal, config: &ShardConfig, now: Now) {
         if self.dropped_due_ms().is_none_or(|due_ms| now.mono_ms < due_ms) {
             return;
         }
@@ -220,6 +226,9 @@ impl Peers {
         }
         if rows.is_some() {
             write_dropped(&tail, journal);
+        }
+        if rows.is_some() && journal.stalled().is_some() {
+            self.tails.deletions.await_sync(journal);
         }
         if !tail.is_empty() {
             self.tails.dropped.insert(key, tail);
@@ -242,18 +251,48 @@ impl Outboxes<'_> {
     pub(super) fn refill_outbox(&mut self, id: NodeId) {
         let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.tail.is_some()) else { return };
         let rows = peer.window_rows(self.config);
-        let is_ahead = |shard: &Self| {
-            let peer =
-                shard.peers.all.get(&id).filter(|peer| peer.is_up() && !peer.quota.is_full());
-            let tail = peer.and_then(|peer| peer.tail.as_deref());
-            tail.is_some_and(|it| it.taken_unsynced(shard.journal) >= UNSYNCED_ROWS.max(2 * rows))
-        };
-        if !is_ahead(self) {
+        let must_pause =
+            |shard: &Self| shard.is_ahead_of_disk(id) && !shard.drains_without_writes(id);
+        if !must_pause(self) {
             self.load_tail(id, rows.div_ceil(2)..=rows);
         }
-        if is_ahead(self) && self.peers.tails.paused.insert(id) {
+        if must_pause(self) && self.peers.tails.paused.insert(id) {
             self.peers.tails.pauses += 1;
             self.journal.hold_for_reading(AfterSync::Refill(id));
+        }
+    }
+
+    fn is_ahead_of_disk(&self, id: NodeId) -> bool {
+        let peer = self.peers.all.get(&id).filter(|peer| peer.is_up() && !peer.quota.is_full());
+        let Some((peer, tail)) = peer.and_then(|it| Some((it, it.tail.as_deref()?))) else {
+            return false;
+        };
+        tail.taken_unsynced(self.journal) >= UNSYNCED_ROWS.max(2 * peer.window_rows(self.config))
+    }
+
+    /// A leaf does not wait for a stalled disk, see [`super::deletions`]. Rows for a former hub would have to be written again.
+    fn drains_without_writes(&self, id: NodeId) -> bool {
+        let tail = self.peers.all.get(&id).and_then(|peer| peer.tail.as_deref());
+        self.journal.stalled().is_some()
+            && self.peers.hub() == Some(id)
+            && tail.is_some_and(|tail| tail.owner() == id && !tail.head.is_held)
+    }
+
+    pub(crate) fn outboxes_timeout(&mut self) {
+        self.peers.delete_dropped(self.journal, self.config, self.now);
+        let now_ms = self.now.mono_ms;
+        if self.peers.tails.reread_ms.take_if(|due_ms| *due_ms <= now_ms).is_some() {
+            self.pump_all();
+        }
+    }
+
+    /// A repair of the store may make the rows readable, and no further event or acknowledgement may come.
+    pub(super) fn read_again_later(&mut self, id: NodeId, error: &ReadError) {
+        if self.peers.tails.reread_ms.is_none() {
+            self.peers.tails.reread_ms = Some(self.now.mono_ms + REREAD_MS);
+            let text =
+                format!("events for peer {} stay on disk: {error}", self.peers.peer_name(id));
+            self.events.log(LogLevel::Warn, text);
         }
     }
 
@@ -267,6 +306,7 @@ impl Outboxes<'_> {
 
     /// Takes messages from the tail until the window has so many `rows`, or the disk does not answer.
     pub(super) fn load_tail(&mut self, id: NodeId, rows: RangeInclusive<usize>) {
+        let is_passing = self.drains_without_writes(id);
         while let Some(peer) = self.peers.all.get_mut(&id)
             && let Some(tail) = peer.tail.as_deref_mut()
             && (peer.outbox.len() < *rows.start() || tail.is_empty())
@@ -284,15 +324,19 @@ impl Outboxes<'_> {
             if is_void || tail.head.from >= tail.complete_below() {
                 return;
             }
-            let page = match tail.take(PAGE_ROWS.min(rows.end() - peer.outbox.len()), self.journal)
-            {
-                Ok(page) => page,
-                Err(error) => {
-                    let name = self.peers.peer_name(id);
-                    let text = format!("events for peer {name} stay on disk: {error}");
-                    return self.events.log(LogLevel::Warn, text);
-                }
+            let count = PAGE_ROWS.min(rows.end() - peer.outbox.len());
+            let page = if is_passing {
+                tail.pass(count, self.journal)
+            } else {
+                tail.take(count, self.journal)
             };
+            let page = match page {
+                Ok(page) => page,
+                Err(error) => return self.read_again_later(id, &error),
+            };
+            if is_passing {
+                self.peers.tails.deletions.indexed_upto = tail.head.from.saturating_sub(1);
+            }
             for mut owed in page {
                 if tail.owner() != id {
                     tail.delete_row(owed.seq, self.journal);

@@ -133,6 +133,18 @@ impl Tail {
         Ok(rows)
     }
 
+    /// Like [`Tail::take`], without a write. The caller deletes the rows of the index later.
+    pub(super) fn pass(
+        &mut self,
+        count: usize,
+        journal: &ShardJournal,
+    ) -> Result<Vec<Owed>, ReadError> {
+        let Page { rows, next } = self.page(self.head.from, count, journal)?;
+        rows.iter().for_each(|owed| self.leave_figures(owed));
+        self.head.from = next;
+        Ok(rows)
+    }
+
     /// The rows that [`Tail::take`] has taken in batches that are not synced.
     pub(super) fn taken_unsynced(&self, journal: &ShardJournal) -> usize {
         let unsynced = self.taken.iter().filter(|it| !has_reached(journal.synced_mark(), it.0));
@@ -253,16 +265,20 @@ impl Tail {
         }
     }
 
-    fn index_key(&self, topic: TopicId, seq: u64) -> Vec<u8> {
+    pub(super) fn index_key(&self, topic: TopicId, seq: u64) -> Vec<u8> {
         Summary::Topic.key(&[self.head.owner ^ topic.0, seq])
     }
 
     fn uncount(&mut self, owed: &Owed, journal: &mut ShardJournal) {
+        self.leave_figures(owed);
+        journal.delete(Space::Queues, self.index_key(owed.topic, owed.seq));
+    }
+
+    fn leave_figures(&mut self, owed: &Owed) {
         self.head.messages = self.head.messages.saturating_sub(1);
         self.head.bytes = self.head.bytes.saturating_sub(owed.bytes.into());
         self.head.taken = self.head.taken.saturating_sub(owed.is_taken.into());
         self.unsynced_topics.remove(&(owed.topic, owed.seq));
-        journal.delete(Space::Queues, self.index_key(owed.topic, owed.seq));
     }
 
     fn note_change(&mut self, seq: u64, owed: Option<Owed>, journal: &ShardJournal) {

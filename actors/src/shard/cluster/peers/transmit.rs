@@ -197,15 +197,8 @@ impl Outboxes<'_> {
                     ));
                 }
                 Ok(None) => self.drop_owed(id, seq, DropReason::Damaged),
-                // The message stays in the outbox and is read again with the next event or link.
                 Err(error) => {
-                    self.events.log(
-                        LogLevel::Warn,
-                        format!(
-                            "events for peer {} stay on disk: {error}",
-                            self.peers.peer_name(id)
-                        ),
-                    );
+                    self.read_again_later(id, &error);
                     return None;
                 }
             }

@@ -9,7 +9,6 @@ use outpost_membership::{Hello, TopicId};
 use outpost_model::NodeId;
 
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::durability::disk_queue::DiskQueue;
 use crate::shard::{LogLevel, Outboxes, Peers};
 
 /// Acknowledged messages of which a leaf keeps a copy, while a sink or a member lags behind the hub. The copies also take at most
@@ -75,7 +74,9 @@ impl Outboxes<'_> {
         let Copies { all, released, step_mark, .. } = &mut leaves.copies;
         *released = upto.max(*released).min(all.back().map_or(0, |copy| copy.0));
         let step = all.get(RELEASE_STEP.0).map_or(*released, |copy| copy.0.min(*released));
-        let waits = step_mark.is_some_and(|mark| !self.journal.is_synced(mark));
+        // In a stall, the deletions have a bound of their own.
+        let waits = self.journal.stalled().is_none()
+            && step_mark.is_some_and(|mark| !self.journal.is_synced(mark));
         if waits || step < *released {
             leaves.due_ms = Some(self.now.mono_ms + RELEASE_STEP.1);
         }
@@ -87,12 +88,9 @@ impl Outboxes<'_> {
 
     pub(super) fn release_copies(&mut self, upto: u64) {
         let Some(hub) = self.peers.hub() else { return };
-        while let Some((seq, bytes, _)) =
-            self.peers.leaves.copies.all.pop_front_if(|copy| copy.0 <= upto)
-        {
-            self.peers.leaves.copies.bytes -= u64::from(bytes);
-            DiskQueue::Outbox(hub).delete(seq, self.journal);
-            self.journal.release_body(self.peers.own_message(seq, self.config));
+        while let Some(copy) = self.peers.leaves.copies.all.pop_front_if(|copy| copy.0 <= upto) {
+            self.peers.leaves.copies.bytes -= u64::from(copy.1);
+            self.delete_delivered(hub, copy);
         }
         if self.peers.leaves.copies.all.is_empty() {
             self.peers.leaves.copies.all.shrink_to(64);

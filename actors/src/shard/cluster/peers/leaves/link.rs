@@ -172,6 +172,7 @@ impl Shard {
         self.protocol_log().link(id);
         if self.peers.hub().is_some() {
             self.subscribing().begin_counting_interest();
+            self.greet_hub_in_stall();
         }
         true
     }

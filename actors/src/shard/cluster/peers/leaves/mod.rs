@@ -25,6 +25,7 @@ mod release;
 mod rows;
 mod seen;
 mod shadow_topics;
+mod stalled_hello;
 mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
