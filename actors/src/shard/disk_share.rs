@@ -17,11 +17,12 @@ const LIMIT_BYTES_HIGHEST: u64 = 1 << 50;
 /// The fewest charged bytes between two measurements.
 const STEP_BYTES: u64 = LIMIT_BYTES_MIN / 4;
 
-/// The part of the disk space up to which backlogs grow. The rest is for deletions and compactions.
-const GROWS_TO_PERCENT: u64 = 80;
+/// Backlogs leave one part in so many of the disk space to deletions and compactions.
+const SPARE_PARTS: u64 = 5;
 
-/// Above this part, backlogs shrink with each new message. New messages may compress less than those that they replace.
-const SHRINKS_ABOVE_PERCENT: u64 = 90;
+/// They leave at least so much, or half of a smaller disk. The store's engine merges its newest tables in one step, however little
+/// is free: up to 16 MiB of the first level, and four or more flushes.
+const SPARE_BYTES: u64 = 56_000_000;
 
 /// The room for waiting messages, and the limits that have no configured value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,18 +100,21 @@ impl DiskUse {
         if self.footprint.is_none() {
             return share.room_bytes;
         }
-        let is_too_large = fill.used_bytes > scale(fill.space_bytes, SHRINKS_ABOVE_PERCENT, 100);
+        let space = fill.space_bytes;
+        let spare = (space / SPARE_PARTS).max(SPARE_BYTES).min(space / DiskShare::PARTS);
+        // New messages may compress less than those that they replace.
+        let is_too_large = fill.used_bytes > space - spare + spare / 4;
         // At worst, each charged byte has taken a byte of the disk.
         self.excess = is_too_large.then_some((added_bytes, fill.used_bytes));
-        let room = self.kept_of(size).saturating_add(fill.charge_until(GROWS_TO_PERCENT));
-        room.max(fill.space_bytes / DiskShare::PARTS)
+        let room = self.kept_of(size).saturating_add(fill.charge_until(space - spare));
+        room.max(space / DiskShare::PARTS)
     }
 }
 
 impl Fill {
-    /// The further charge with which the backlogs take this part of their disk space.
-    fn charge_until(&self, percent: u64) -> u64 {
-        let left = scale(self.space_bytes, percent, 100).saturating_sub(self.used_bytes);
+    /// The further charge with which the backlogs take so much of the disk.
+    fn charge_until(&self, disk_bytes: u64) -> u64 {
+        let left = disk_bytes.saturating_sub(self.used_bytes);
         scale(left, self.charged_bytes, self.live_bytes).max(left)
     }
 }
@@ -125,7 +129,8 @@ impl ShardConfig {
     ) -> u64 {
         let Some(share) = self.disk_share else { return u64::MAX };
         let waiting = sessions.queued_bytes() + outboxes(peers).sum::<u64>();
-        journal.disk_use.fill(share, waiting, journal.bodies() as u64).charge_until(100)
+        let fill = journal.disk_use.fill(share, waiting, journal.bodies() as u64);
+        fill.charge_until(fill.space_bytes)
     }
 
     /// Measures the store, and sets the limits that follow the disk.

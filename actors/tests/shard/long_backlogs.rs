@@ -387,10 +387,10 @@ fn an_outbox_follows_its_files_and_shrinks_when_they_outgrow_the_disk() {
         let stats = world.shard(0).stats();
         (stats.outbox, stats.ledger.dropped_all())
     };
-    assert_eq!(fill(250, 32_000), (250, 0), "four fifths of the disk");
-    assert_eq!(fill(10, 32_000), (250, 10));
-    let (left, _) = fill(50, 40_000);
-    assert!((221..=225).contains(&left), "nine tenths of the disk: {left}");
+    assert_eq!(fill(157, 32_000), (157, 0), "half of a small disk");
+    assert_eq!(fill(10, 32_000), (157, 10));
+    let (left, _) = fill(50, 50_000);
+    assert!((121..=125).contains(&left), "five eighths of the disk: {left}");
 }
 
 fn all_follow(room_bytes: u64) -> DiskShare {
