@@ -215,7 +215,7 @@ impl Snapshot {
             let when = if seconds == 0 {
                 String::new()
             } else {
-                format!(" in {}", duration(seconds as u64))
+                format!(" in {}", outpost_problems::words::forecast(seconds as u64))
             };
             Some(format!("{} {event}{when}", part.replace('_', " ")))
         };

@@ -4,7 +4,7 @@ use outpost_api::features::sites::{SiteBacklog, SiteItem, SiteReport, SiteState,
 use outpost_api::features::things::{Thing, ThingPage};
 
 use crate::effects::CLIENTS;
-use crate::words::{duration, quoted};
+use crate::words::{forecast, quoted};
 use crate::{Level, ListedProblem, problem, shortened};
 
 /// `worst` is the first page of the folded list of devices. A site that is away, and a failing site or member, have problems of their
@@ -62,13 +62,13 @@ pub fn site(
 
 /// For example `41774 messages wait at the site, drained in 5 min`.
 pub fn backlog_at_site(backlog: &SiteBacklog) -> String {
-    let forecast = match (backlog.drained_in_s, backlog.full_in_s) {
-        (Some(seconds), _) => format!(", drained in {}", duration(seconds)),
+    let end = match (backlog.drained_in_s, backlog.full_in_s) {
+        (Some(seconds), _) => format!(", drained in {}", forecast(seconds)),
         (None, Some(0)) => ", outbox full".to_owned(),
-        (None, Some(seconds)) => format!(", outbox full in {}", duration(seconds)),
+        (None, Some(seconds)) => format!(", outbox full in {}", forecast(seconds)),
         (None, None) => String::new(),
     };
-    format!("{} messages wait at the site{forecast}", backlog.messages)
+    format!("{} messages wait at the site{end}", backlog.messages)
 }
 
 /// Takes the problems of all sites, the worst first.
