@@ -39,6 +39,7 @@ impl Outboxes<'_> {
                 }
                 skipped.extend(tail.sources.iter().chain([&tail]).map(Tail::keys));
                 if matches!(kind, Summary::Dropped) {
+                    self.journal.delete(Space::Queues, key); // a range of delivered rows has another key
                     self.peers.drop_tail(tail, self.journal);
                     continue;
                 }
