@@ -43,7 +43,8 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # The check against Home Assistant needs a newer Python than Debian has.
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/release
+      # All parts but `arm`, which has the next job.
+      - run: .ci/release sweeps io-threads features docs packages chaos clients home-assistant
       # Also after a failed check: the packages help to find its cause.
       - if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v4
@@ -52,6 +53,34 @@ jobs:
           path: target/packages
           if-no-files-found: error
 
+  # A job of its own, because three optimized builds and a store above 4 GB need the time and the disk of one.
+  arm:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup show active-toolchain || rustup toolchain install
+      - uses: Swatinem/rust-cache@v2
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/release arm
+      # The job `release` keeps the packages for amd64.
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: packages-arm
+          path: |
+            target/packages/*arm64*
+            target/packages/*armhf*
+          if-no-files-found: error
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: guest-logs
+          path: target/guest/*.log
+
   macos:
     runs-on: macos-15
     timeout-minutes: 30
@@ -59,16 +88,6 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup show active-toolchain || rustup toolchain install
       - run: cargo check --locked -p outpost-cli
-
-  armv7:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup show active-toolchain || rustup toolchain install
-      - run: rustup target add armv7-unknown-linux-gnueabihf
-      - run: sudo apt-get update && sudo apt-get install -y gcc-arm-linux-gnueabihf
-      - run: cargo check --locked -p outpost-cli --target armv7-unknown-linux-gnueabihf
 
   licences-and-advisories:
     runs-on: ubuntu-24.04
