@@ -6,7 +6,7 @@ use std::path::Path;
 
 use outpost_node::config::Config;
 
-use crate::doctor::machine::nearest_existing;
+use crate::doctor::nearest_existing;
 
 pub const REMEDY: &str = "set limits.sync_interval_ms = 2000: the messages of two seconds then share one sync, and their acknowledgements wait for it";
 

@@ -3,7 +3,7 @@
 mod files;
 #[cfg(feature = "hardware")]
 mod hardware;
-pub mod machine;
+mod machine;
 mod ports;
 
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ use crate::status::Snapshot;
 
 type Check = fn(&Installation) -> Vec<Finding>;
 
-pub use machine::is_locked;
+pub use machine::{is_locked, nearest_existing};
 
 /// Each row is a word after `outpost doctor`.
 const CHECKS: [(&str, Check); 8] = [
