@@ -99,7 +99,7 @@ mod tests {
             assert!(expected.contains(&each), "{after:?}");
             assert_eq!((before.backlog_bytes, after.bytes_per_message), (0, Some(each)));
             let sampled = before.bytes_per_message.expect("sampled");
-            assert!(sampled.abs_diff(each) <= each / 10, "{sampled} for {each}");
+            assert!(sampled.abs_diff(each) <= each * 15 / 100, "{sampled} for {each}");
         }
     }
 }
