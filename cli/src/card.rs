@@ -8,14 +8,14 @@ use outpost_node::config::Config;
 
 use crate::doctor::nearest_existing;
 
-pub const REMEDY: &str = "set limits.sync_interval_ms = 2000: the messages of two seconds then share one sync, and their acknowledgements wait for it";
+pub const REMEDY: &str = "set store.sync_interval_ms = 2000: the messages of two seconds then share one sync, and their acknowledgements wait for it";
 
 /// The problem, if the node syncs each message to a card.
 pub fn wear(config: &Config) -> Option<String> {
     let data_dir = &config.node.data_dir;
     let device = nearest_existing(data_dir).metadata().ok()?.dev();
     let (major, minor) = (rustix::fs::major(device as _), rustix::fs::minor(device as _));
-    let is_worn = config.limits.sync_interval_ms == 0
+    let is_worn = config.store.sync_interval_ms == 0
         && is_card(Path::new(&format!("/sys/dev/block/{major}:{minor}")));
     is_worn.then(|| {
         format!(

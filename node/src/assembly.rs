@@ -383,7 +383,7 @@ async fn open_store(
     let options = Options {
         backlog_bytes_max: config.limits.store_backlog_bytes_max,
         reserve_bytes: config.limits.disk_reserve_bytes,
-        sync_interval: Duration::from_millis(config.limits.sync_interval_ms),
+        sync_interval: Duration::from_millis(config.store.sync_interval_ms),
         ..Options::default()
     };
     let opened = spawn_blocking({

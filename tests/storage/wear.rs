@@ -63,7 +63,7 @@ async fn readings_that_wait_for_the_hub_share_their_syncs() {
 #[e2e]
 async fn acknowledged_readings_share_a_sync_for_the_stated_time_and_wait_for_it() {
     let fleet = Fleet::start().await;
-    let spares = |config: &mut Config| config.limits.sync_interval_ms = 500;
+    let spares = |config: &mut Config| config.store.sync_interval_ms = 500;
     let gateway = fleet.leaf_with("barn", serde_json::json!({}), spares).await.stop().await;
     let _away = fleet.hub.stop().await;
     let gateway = gateway.start().await;

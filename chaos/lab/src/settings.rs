@@ -31,6 +31,7 @@ const TAKEN: [&str; 25] = [
     "rules",
     "shadows",
     "sink",
+    "store",
     "watch",
 ];
 

@@ -35,7 +35,8 @@ pub fn stopped_rollouts(stopped: u64) -> Option<ListedProblem> {
 
 pub fn dropped_for_hub(messages: u64) -> ListedProblem {
     let cause = format!("{messages} messages for the hub were dropped");
-    let remedy = "see limits.outbox_messages_max and outbox_bytes_max, and the site's disk";
+    let remedy = "`outpost ledger` names the reason: a full outbox (limits.outbox_messages_max, outbox_bytes_max), \
+        or a disk that is full, read-only or damaged";
     ListedProblem { past: true, ..problem(Level::Warning, "messages", "outbox", cause, remedy) }
 }
 

@@ -41,6 +41,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "shadow_queue_bytes_max = 1048576",
     "[history]\ntopics = []\nmessages_days = 30\nsummaries_days = 400\n",
     "[sink.columns]\n",
+    "[store]\nsync_interval_ms = 0\n",
     "[cpu]\nshed = [\"spans\", \"history\", \"console\", \"metrics\", \"downloads\"]\nshed_above_percent = 95\n\
      shed_after_s = 30\nstep_s = 5\n",
 ];

@@ -23,6 +23,7 @@ use super::sections::history::History;
 use super::sections::rules::{Modules, Rules};
 use super::sections::sink::Sink;
 use super::sections::source::Source;
+use super::sections::store::Store;
 use super::sections::telemetry::Telemetry;
 
 section! {
@@ -39,6 +40,8 @@ section! {
         pub cluster: Option<Cluster> = None;
         /// Limits. Every queue, table and buffer that a device can fill has one.
         pub limits: Limits = Limits::default(), applies Now;
+        /// How the store writes to its disk.
+        pub store: Store = Store::default();
         /// Optional work that a node sheds while it is short of CPU.
         pub cpu: Cpu = Cpu::default(), applies Now;
         /// Device shadows: conflicts and offline changes.

@@ -139,10 +139,6 @@ section! {
         /// Bytes accepted and not yet on disk before publishers are slowed down. Lower: every sync causes a pause;
         /// higher: a slow card takes more memory. Metric: `outpost_store_backlog_bytes`.
         pub store_backlog_bytes_max: usize = 32 << 20, if Range(1 << 20, 4 << 30), applies Restart;
-        /// Shortest time in milliseconds between two syncs of the store. The messages of that time share one sync, and their
-        /// acknowledgements wait for it. Lower: more wear of a flash card; higher: a client that waits for each
-        /// acknowledgement sends only one message in this time. Metric: `outpost_store_sync_seconds`.
-        pub sync_interval_ms: u64 = 0, if Range(0, 2_000), applies Restart;
         /// Bytes of memory for sessions, queues, buffers, retained messages, shadows and the store's backlog together.
         /// Left out: a quarter of the memory available to the process (the limit of its control group, else the
         /// machine's memory). Lower: publishers are slowed down and messages refused that would fit; higher: the system

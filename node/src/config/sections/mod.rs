@@ -14,4 +14,5 @@ pub mod history;
 pub mod rules;
 pub mod sink;
 pub mod source;
+pub mod store;
 pub mod telemetry;
