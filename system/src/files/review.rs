@@ -132,8 +132,10 @@ fn authority(ca: &X509Certificate<'_>, now_s: i64) -> Option<String> {
             quoted(ca.issuer())
         ));
     }
-    out_of_date(ca, now_s)
-        .map(|why| format!("the CA {name} {why} and is still trusted; renew or remove it"))
+    // A machine without a clock chip starts in the past, and needs its CA to learn the time.
+    let is_early = now_s < ca.validity().not_before.timestamp();
+    let remedy = if is_early { "check this machine's clock" } else { "renew or remove it" };
+    out_of_date(ca, now_s).map(|why| format!("the CA {name} {why} and is still trusted; {remedy}"))
 }
 
 /// Two CAs may have the same name, so the signature counts too.
