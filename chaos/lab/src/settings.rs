@@ -6,7 +6,7 @@
 use toml::{Table, Value};
 
 /// Sections and keys, with dots.
-const TAKEN: [&str; 25] = [
+const TAKEN: [&str; 26] = [
     "cluster.keep_alive_s",
     "cluster.leaf_syncs_max",
     "cluster.leaves_max",
