@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn a_boot_needs_its_id_and_its_uptime() {
         let id = "6f1c2a4e-93b1-4d0a-8000-00000000002a\n";
-        assert_eq!(parse_boot(id, "24456.50 5283.31\n"), Some((1 << 63 | 42, 24_456_500)));
+        assert_eq!(parse_boot(id, "24456.50 5283.31\n"), Some(((1 << 63) + 42, 24_456_500)));
         assert_eq!((parse_boot(id, ""), parse_boot("", "1.00 1.00")), (None, None));
     }
 
