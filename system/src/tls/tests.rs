@@ -71,6 +71,17 @@ fn a_chain_needs_its_ca_and_its_name() {
 }
 
 #[test]
+fn the_own_certificate_is_trusted_on_a_clock_that_is_behind_but_not_after_its_end() {
+    let expired = self_signed(|params| params.not_after = date_time_ymd(2001, 1, 1), &["db"]);
+    let early = self_signed(|params| params.not_before = date_time_ymd(3001, 1, 1), &["db"]);
+    for (own, outcome) in [(early, TRUSTED), (expired, "expired")] {
+        let mut trust = Trust::default();
+        trust.pin(std::slice::from_ref(&own.certificate));
+        check(&trust, &own, "127.0.0.1", outcome);
+    }
+}
+
+#[test]
 fn the_own_certificate_and_its_renewal_are_trusted_at_any_address() {
     let ca = self_signed(|_| {}, &[]);
     let [own, renewed, foreign] =

@@ -79,7 +79,11 @@ impl Verifier {
         let is_among = |all: &[CertificateDer<'_>]| all.iter().any(|one| one[..] == leaf[..]);
         let parsed = x509(leaf);
         if let Some(parsed) = parsed.as_ref().filter(|_| is_among(pinned)) {
-            return Ok(check_dates(parsed, now)?);
+            // This machine has the certificate already, so a start in the future means that its clock is behind.
+            return match check_dates(parsed, now) {
+                Err(CertificateError::NotValidYetContext { .. }) => Ok(()),
+                checked => Ok(checked?),
+            };
         }
         let self_signed = parsed.filter(|one| one.subject().as_raw() == one.issuer().as_raw());
         if let Some(parsed) = self_signed.as_ref().filter(|_| is_among(listed)) {
