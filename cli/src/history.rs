@@ -107,6 +107,9 @@ impl History {
             has_any |= !page.is_empty();
             output::print(&(text + &csv.rows(page)))
         })?;
+        if let Some(remark) = table.as_ref().and_then(Csv::unmarked_times) {
+            eprintln!("outpost: {remark}");
+        }
         let unknown = table.and_then(|csv| csv.unknown_field()).filter(|_| has_any);
         unknown.map_or(Ok(()), |why| {
             Err(Failure::new(one_line(&why)).and("--summary lists the fields"))

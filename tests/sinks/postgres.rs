@@ -23,6 +23,8 @@ const NOBODY: u32 = 65_534;
 async fn each_message_is_one_row_even_without_synchronous_commit() {
     let mut postgres = Postgres::new().await;
     each_message_is_stored_once(&mut postgres).await;
+    let marks = postgres.query("SELECT DISTINCT time_uncertain FROM messages").await;
+    assert_eq!(marks.as_deref(), Ok("f\n"));
     postgres.stop().await;
 }
 

@@ -12,20 +12,26 @@ pub const CSV_COLUMNS_MAX: usize = 64;
 /// A cell that begins with one of these is a formula to some spreadsheet.
 const FORMULA: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
+/// A message with an uncertain time has this field, besides those of its payload.
+const MARK: &str = "time_uncertain";
+
 pub struct Csv {
     fields: Vec<String>,
     columns: BTreeMap<String, usize>,
     /// For each field, whether a message had it.
     is_seen: Vec<bool>,
+    /// Rows with an uncertain time in a file without the column [`MARK`].
+    unmarked: u64,
 }
 
 impl Csv {
     /// Returns the heading too. Without `fields`, the columns are the fields of the first page.
     pub fn begin(fields: &[String], first_page: &[RecordedMessage]) -> (Self, String) {
-        let mut csv = Self { fields: Vec::new(), columns: BTreeMap::new(), is_seen: Vec::new() };
+        let mut csv =
+            Self { fields: Vec::new(), columns: BTreeMap::new(), is_seen: Vec::new(), unmarked: 0 };
         fields.iter().for_each(|field| csv.add_column(field));
         for message in first_page.iter().filter(|_| fields.is_empty()) {
-            values::fields(&message.topic, text_of(message).as_bytes(), &mut |field, _| {
+            fields_of(message, &mut |field, _| {
                 if csv.fields.len() < CSV_COLUMNS_MAX {
                     csv.add_column(field);
                 }
@@ -48,7 +54,8 @@ impl Csv {
         let mut out = String::new();
         for message in messages {
             let mut cells = vec![String::new(); self.fields.len()];
-            values::fields(&message.topic, text_of(message).as_bytes(), &mut |field, json| {
+            self.unmarked += u64::from(is_uncertain(message) && !self.columns.contains_key(MARK));
+            fields_of(message, &mut |field, json| {
                 if let Some(&column) = self.columns.get(field) {
                     self.is_seen[column] = true;
                     let plain = if json == "null" { "" } else { json };
@@ -79,13 +86,31 @@ impl Csv {
         Some(format!("unknown field `{field:.200}`: no message of this time has it"))
     }
 
+    /// A sentence about the rows so far whose uncertain time the file does not show.
+    pub fn unmarked_times(&self) -> Option<String> {
+        let rows = outpost_model::counted(self.unmarked, "row");
+        (self.unmarked > 0)
+            .then(|| format!("the time of {rows} is uncertain; the field `{MARK}` shows which"))
+    }
+
     fn add_column(&mut self, field: &str) {
         if !self.columns.contains_key(field) {
             self.columns.insert(field.to_owned(), self.fields.len());
             self.fields.push(field.to_owned());
-            self.is_seen.push(false);
+            self.is_seen.push(field == MARK);
         }
     }
+}
+
+fn fields_of(message: &RecordedMessage, each: &mut dyn FnMut(&str, &str)) {
+    if is_uncertain(message) {
+        each(MARK, "true");
+    }
+    values::fields(&message.topic, text_of(message).as_bytes(), each);
+}
+
+fn is_uncertain(message: &RecordedMessage) -> bool {
+    message.time_uncertain == Some(true)
 }
 
 fn text_of(message: &RecordedMessage) -> &str {
@@ -168,6 +193,19 @@ mod tests {
             let row = Csv::begin(&[], &page).0.rows(&page);
             assert!(row.ends_with(&format!(",{cell}\r\n")), "{row}");
         }
+    }
+
+    #[test]
+    fn an_uncertain_time_has_a_column_or_a_sentence() {
+        let [known, uncertain] = [None, Some(true)].map(|time_uncertain| {
+            [RecordedMessage { time_uncertain, ..RecordedMessage::default() }]
+        });
+        let (mut csv, heading) = Csv::begin(&[], &uncertain);
+        assert_eq!(heading, "time_utc,topic,client,time_uncertain,payload\r\n");
+        assert!(csv.rows(&uncertain).ends_with(",true,\r\n") && csv.unmarked_times().is_none());
+        let (mut csv, _) = Csv::begin(&[], &known);
+        csv.rows(&uncertain);
+        assert!(csv.unmarked_times().is_some_and(|why| why.contains("1 row is uncertain")));
     }
 
     #[test]

@@ -344,6 +344,8 @@ fn an_uncertain_time_is_marked_in_the_line_the_headers_the_parts_and_the_dead_le
         let request = crate::webhook::Body::Payload.request("n", std::slice::from_ref(&record));
         let header = ("outpost-time-uncertain", "true".to_owned());
         assert_eq!(request.headers.contains(&header), is_time_uncertain);
+        let row = crate::postgres::Columns::of(std::slice::from_ref(&record));
+        assert_eq!(row.time_uncertain, [is_time_uncertain]);
         let part = crate::part::Part::parse("time_uncertain").expect("a part");
         let found = crate::part::Parts::of("n", &record).get(&part).expect("it is there");
         assert_eq!(found.as_str(), is_time_uncertain.to_string());

@@ -125,7 +125,9 @@ impl Export {
         self.after = page.next;
         if self.after.is_none() {
             let unknown = self.csv.unknown_field().filter(|_| !page.messages.is_empty());
-            text.extend(self.remarks.iter().chain(&unknown).map(|remark| self.csv.remark(remark)));
+            let unmarked = self.csv.unmarked_times();
+            let remarks = self.remarks.iter().chain(&unknown).chain(&unmarked);
+            text.extend(remarks.map(|remark| self.csv.remark(remark)));
         }
         text
     }

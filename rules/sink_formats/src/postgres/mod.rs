@@ -16,6 +16,9 @@ const NAME_BYTES: usize = 63;
 /// Fails if `jsonb` cannot hold its parameter. That depends on the server's encoding and version.
 pub const TRY_JSONB: &str = "SELECT $1::jsonb IS NULL";
 
+/// The column for an uncertain time. The tables of earlier releases lack it.
+pub const MARK: &str = "time_uncertain";
+
 /// The quoted name of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table(String);
@@ -37,17 +40,20 @@ impl Table {
     pub fn create(&self) -> String {
         format!(
             "CREATE TABLE IF NOT EXISTS {} (time timestamptz NOT NULL, node text NOT NULL, seq bigint NOT NULL, \
-             topic text NOT NULL, client_id text, payload jsonb, raw bytea, PRIMARY KEY (time, node, seq))",
+             topic text NOT NULL, client_id text, payload jsonb, raw bytea, {MARK} boolean NOT NULL DEFAULT false, \
+             PRIMARY KEY (time, node, seq))",
             self.0
         )
     }
 
     /// Its parameters are the node and the arrays of [`Columns`]. It fails on a table without the key.
-    pub fn insert(&self) -> String {
+    /// `has_mark`: the table has the column [`MARK`].
+    pub fn insert(&self, has_mark: bool) -> String {
+        let mark = if has_mark { format!(", {MARK}") } else { String::new() };
         format!(
-            "INSERT INTO {} (time, node, seq, topic, client_id, payload, raw) \
-             SELECT timestamptz 'epoch' + ms * interval '1 millisecond', $1, seq, topic, client_id, payload::jsonb, raw \
-             FROM unnest($2, $3, $4, $5, $6, $7) AS batch (ms, seq, topic, client_id, payload, raw) \
+            "INSERT INTO {} (time, node, seq, topic, client_id, payload, raw{mark}) \
+             SELECT timestamptz 'epoch' + ms * interval '1 millisecond', $1, seq, topic, client_id, payload::jsonb, raw{mark} \
+             FROM unnest($2, $3, $4, $5, $6, $7, $8) AS batch (ms, seq, topic, client_id, payload, raw, {MARK}) \
              ON CONFLICT (time, node, seq) DO NOTHING",
             self.0
         )
@@ -63,6 +69,7 @@ pub struct Columns<'a> {
     pub payload: Vec<Option<&'a str>>,
     /// Payloads that `jsonb` cannot hold.
     pub raw: Vec<Option<&'a [u8]>>,
+    pub time_uncertain: Vec<bool>,
 }
 
 impl<'a> Columns<'a> {
@@ -76,6 +83,7 @@ impl<'a> Columns<'a> {
             columns.client_id.push(record.client_id.as_deref());
             columns.payload.push(json);
             columns.raw.push(json.is_none().then_some(&record.payload));
+            columns.time_uncertain.push(record.is_time_uncertain);
         }
         columns
     }

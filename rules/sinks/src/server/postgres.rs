@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use outpost_sink_formats::postgres::{
-    self, APPLY_SETTINGS, COLUMN_TYPES, Columns, Host, IS_READ_ONLY, Insert, MAKE_DURABLE,
+    self, APPLY_SETTINGS, COLUMN_TYPES, Columns, Host, IS_READ_ONLY, Insert, MAKE_DURABLE, MARK,
     OwnColumns, PLACE_REPEATS, PLACE_ROWS, TRY_JSONB, Table, TlsMode, UNIQUE_KEYS, UniqueKey, Url,
 };
 use outpost_sink_formats::{Blame, Failure, Record};
@@ -29,6 +29,8 @@ pub(crate) struct Database {
     table: Table,
     /// `None`: the table has the sink's columns.
     own: Option<(OwnColumns, Insert)>,
+    /// The table has the sink's column for an uncertain time.
+    has_mark: bool,
 }
 
 struct Session {
@@ -57,12 +59,14 @@ impl Database {
                 let created = session.transaction(session.client.batch_execute(&create)).await;
                 created.map_err(unavailable)?;
             }
-            return Ok(Self { session, table: table.clone(), own: None });
+            let has_mark = types.is_empty()
+                || types.iter().any(|[name, kind, _]| name == MARK && kind == "bool");
+            return Ok(Self { session, table: table.clone(), own: None, has_mark });
         };
         let columns = columns.clone().with_types(table, &types)?;
         let keys = session.unique_keys(table).await.map_err(unavailable)?;
         let insert = Insert::new(table, &columns, &keys)?;
-        Ok(Self { session, table: table.clone(), own: Some((columns, insert)) })
+        Ok(Self { session, table: table.clone(), own: Some((columns, insert)), has_mark: false })
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -167,7 +171,7 @@ impl Database {
     }
 
     async fn commit_whole(&self, node: &str, columns: &Columns<'_>) -> Result<u64, Failure> {
-        let parameters: [Parameter<'_>; 7] = [
+        let parameters: [Parameter<'_>; 8] = [
             (&node, Type::TEXT),
             (&columns.wall_ms, Type::INT8_ARRAY),
             (&columns.seq, Type::INT8_ARRAY),
@@ -175,8 +179,9 @@ impl Database {
             (&columns.client_id, Type::TEXT_ARRAY),
             (&columns.payload, Type::TEXT_ARRAY),
             (&columns.raw, Type::BYTEA_ARRAY),
+            (&columns.time_uncertain, Type::BOOL_ARRAY),
         ];
-        self.commit(&self.table.insert(), &parameters).await.map_err(failure_of)
+        self.commit(&self.table.insert(self.has_mark), &parameters).await.map_err(failure_of)
     }
 
     /// Returns the statement's number of rows.
