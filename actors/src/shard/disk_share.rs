@@ -24,6 +24,10 @@ const SPARE_PARTS: u64 = 5;
 /// is free: up to 16 MiB of the first level, and four or more flushes.
 const SPARE_BYTES: u64 = 56_000_000;
 
+/// When the files have outgrown their limit by the whole spare space, a new byte displaces so many more. Lower: payloads that
+/// compress less than a full backlog fill the disk; higher: files that are compacted late cost more messages.
+const GIVE_UP_GROWTH: u64 = 24;
+
 /// The room for waiting messages, and the limits that have no configured value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskShare {
@@ -103,9 +107,11 @@ impl DiskUse {
         let space = fill.space_bytes;
         let spare = (space / SPARE_PARTS).max(SPARE_BYTES).min(space / DiskShare::PARTS);
         // New messages may compress less than those that they replace.
-        let is_too_large = fill.used_bytes > space - spare + spare / 4;
-        // At worst, each charged byte has taken a byte of the disk.
-        self.excess = is_too_large.then_some((added_bytes, fill.used_bytes));
+        let over = fill.used_bytes.saturating_sub(space - spare + spare / 4);
+        // At worst, each charged byte has taken a byte of the disk. The oldest messages may free less than the average does, so
+        // the backlogs give up more as the files come closer to the end of the disk.
+        let given_up = added_bytes + scale(added_bytes, over.min(spare), spare / GIVE_UP_GROWTH);
+        self.excess = (over > 0).then_some((given_up, fill.used_bytes));
         let room = self.kept_of(size).saturating_add(fill.charge_until(space - spare));
         room.max(space / DiskShare::PARTS)
     }
@@ -231,8 +237,24 @@ mod tests {
     #[test]
     fn a_backlog_whose_files_still_grow_gives_up_their_growth() {
         let mut known = DiskUse { added_bytes: 70_000, ..DiskUse::default() };
-        assert_eq!(room(&mut known, 200_000_000, 140, 28 * GB), 80 * GB - 200_000);
-        assert_eq!(known.kept_of(40 * GB), 40 * GB - 100_000);
+        assert_eq!(room(&mut known, 200_000_000, 140, 28 * GB), 80 * GB - 2_200_000);
+        assert_eq!(known.kept_of(40 * GB), 40 * GB - 1_100_000);
         assert_eq!(room(&mut known, 200_000_000, 140, 28 * GB), 80 * GB, "no new message");
+    }
+
+    #[test]
+    fn payloads_that_do_not_compress_replace_a_full_backlog_without_filling_the_disk() {
+        for old_each in [30, 120, 300] {
+            let (mut known, mut old, mut new) = (DiskUse::default(), 24 * GB / old_each, 0);
+            while old > 0 {
+                (new, known.added_bytes) = (new + 500, 500 * 400);
+                let bytes = old * old_each + new * 400;
+                assert!(bytes < 28 * GB, "{bytes} bytes behind readings of {old_each}");
+                // The limit is that of the backlog before the new readings.
+                let limit = room(&mut known, old + new - 500, bytes / (old + new), bytes);
+                known.waited_bytes = 0;
+                old = old.min((limit / 400).saturating_sub(new));
+            }
+        }
     }
 }
