@@ -13,9 +13,10 @@ use outpost_flow::backoff::exponential_ms;
 use outpost_flow::liveness::KEEP_ALIVE_MS;
 use outpost_flow::redial::{DIAL_PAUSE_MS_MAX, Demand, Pauses, Redial, Step};
 use outpost_model::NodeId;
+use outpost_system::beat;
 use quinn::ConnectionError;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Sleep, sleep};
 
 pub(crate) use seed::{look_up, seed};
 pub(crate) use seed_table::SEED_ADDRESSES_MAX;
@@ -39,7 +40,7 @@ const SELF_PAUSE: Duration = Duration::from_mins(10);
 /// First and longest pause of an evicted member between dials. A new certificate takes effect after the pause.
 const EVICTED_PAUSES_MS: (u64, u64) = (1_000, 60_000);
 /// Interval at which a task checks the address of its member.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const LOOK_AGAIN: Duration = beat::BEAT;
 /// Attempts through a proxy are this many times rarer, because each is a login and a line in the log of that proxy.
 const PROXY_PAUSE_FACTOR: u64 = 5;
 /// Longest pause of a leaf between dials of a member that refuses it. Shorter: more bytes on a metered line.
@@ -76,11 +77,14 @@ impl Dialler {
 
     async fn keep_link(&self, transport: Transport) {
         while self.is_known() {
-            let changed = self.next_change(LOOK_AGAIN);
+            let changed = self.next_change(beat::sleep(LOOK_AGAIN));
             if self.needs(transport) {
                 self.redial(transport).await;
             } else {
                 changed.await;
+                if !self.needs(transport) {
+                    continue;
+                }
             }
             sleep(SETTLE).await;
         }
@@ -96,7 +100,9 @@ impl Dialler {
         while self.needs(transport) && self.target.addr(context) == addr {
             let polled_ms = now_ms();
             match schedule.poll(self.demand(), polled_ms) {
-                Step::Wait(ms) => self.next_change(Duration::from_millis(ms).min(LOOK_AGAIN)).await,
+                Step::Wait(ms) => {
+                    self.next_change(sleep(Duration::from_millis(ms).min(LOOK_AGAIN))).await
+                }
                 Step::Probe => {
                     let probe_timeout = (began.elapsed() / 8)
                         .min(PROBE_TIME_MAX)
@@ -196,14 +202,14 @@ impl Dialler {
         u64::from(yields) * YIELD_MS + u64::from(is_second) * SECOND_VERSION_MS
     }
 
-    /// Ends when links or findings have changed since this call, or after `limit`.
-    fn next_change(&self, limit: Duration) -> impl Future<Output = ()> {
+    /// Ends when links or findings have changed since this call, or with `limit`.
+    fn next_change(&self, limit: Sleep) -> impl Future<Output = ()> {
         let (mut links, mut findings) = (self.context.links.changes(), self.findings.subscribe());
         async move {
             tokio::select! {
                 _ = links.changed() => {}
                 _ = findings.changed() => {}
-                () = sleep(limit) => {}
+                () = limit => {}
             }
         }
     }
@@ -213,7 +219,7 @@ impl Dialler {
         let Target::Seed { name, addr } = &self.target else { return };
         let mut logged = 0;
         loop {
-            let changed = self.next_change(LOOK_AGAIN);
+            let changed = self.next_change(beat::sleep(LOOK_AGAIN));
             let (report, failures) = self.report();
             if let Some(why) = &report.failure
                 && report.reach == Reach::Unlinked

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use outpost_flow::liveness::{Action, Liveness, SAMPLE_MS, Sample};
 use outpost_membership::Lane;
+use outpost_system::beat::{self, BEAT};
 use quinn::{Connection, ConnectionStats, RecvStream, SendStream, VarInt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use crate::cluster::Context;
 use crate::links::wall_ms;
@@ -33,7 +34,7 @@ pub(crate) async fn run(context: Arc<Context>, link: LinkHandle, connection: Con
     if peer.legacy {
         // Protocol 1 sends its own pings, and its short idle time-out applies to both ends.
         loop {
-            next_sample(&context).await;
+            beat::sleep(BEAT).await;
             meter.record();
         }
     }
@@ -42,14 +43,18 @@ pub(crate) async fn run(context: Arc<Context>, link: LinkHandle, connection: Con
     let mut path = PathWatch::new(&context, &link);
     let (mut settings, mut has_settings) = (pin!(exchange_settings(&connection, own_ms)), false);
     loop {
-        tokio::select! {
-            exchanged = &mut settings, if !has_settings => {
-                let (peer_ms, stream) = exchanged.unzip();
-                liveness.negotiate(own_ms, peer_ms.filter(|ms| *ms > 0));
-                path.use_stream(stream);
-                has_settings = true;
-            }
-            () = next_sample(&context) => {}
+        let ping_at = liveness.rests_until_ms().map(|ms| began + Duration::from_millis(ms));
+        let ping_at = ping_at.filter(|at| path.is_calm() && *at > Instant::now());
+        let exchanged = tokio::select! {
+            exchanged = &mut settings, if !has_settings => Some(exchanged),
+            () = next_sample(&context), if ping_at.is_none() => None,
+            Some(()) = rest(ping_at, &context, &link, &mut path) => None,
+        };
+        if let Some(exchanged) = exchanged {
+            let (peer_ms, stream) = exchanged.unzip();
+            liveness.negotiate(own_ms, peer_ms.filter(|ms| *ms > 0));
+            path.use_stream(stream);
+            has_settings = true;
         }
         let stats = meter.record();
         path.sample(&stats);
@@ -65,7 +70,23 @@ pub(crate) async fn run(context: Arc<Context>, link: LinkHandle, connection: Con
     connection.close(CLOSED_SILENT, b"no answer");
 }
 
-/// All links sample at the same instants, so that an idle node wakes once for all of them.
+/// Waits for the next sample of an idle link. Returns `None` at once when the link has no time for a rest.
+async fn rest(
+    ping_at: Option<Instant>,
+    context: &Context,
+    link: &LinkHandle,
+    path: &mut PathWatch<'_>,
+) -> Option<()> {
+    let until = beat::next(BEAT).min(ping_at?.into());
+    tokio::select! {
+        () = sleep_until(until) => {}
+        () = path.wait_for_note() => {}
+        () = link.shared().traffic.notified() => next_sample(context).await,
+    }
+    Some(())
+}
+
+/// All links sample at the same instants, so that the node wakes once for all of them.
 async fn next_sample(context: &Context) {
     let uptime_ms = context.started.elapsed().as_millis() as u64;
     sleep(Duration::from_millis(SAMPLE_MS - uptime_ms % SAMPLE_MS)).await;

@@ -252,6 +252,7 @@ async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
         let has_circuits = queue.lock().has_circuits();
         let bytes = packer.pack(&frames, has_circuits, now.as_millis() as u64);
         let length = bytes.len();
+        link.shared().traffic.notify_one();
         if stream.write_chunk(compressor.pack(&link, bytes)).await.is_err() {
             return;
         }
@@ -271,7 +272,12 @@ async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
 
 async fn read_lane(context: Arc<Context>, link: LinkHandle, mut stream: RecvStream) {
     let Some(lane) = lane_of(&mut stream).await else { return };
-    let stream = FrameReader { stream, buffer: BytesMut::new(), inflater: Inflater::default() };
+    let stream = FrameReader {
+        link: link.clone(),
+        stream,
+        buffer: BytesMut::new(),
+        inflater: Inflater::default(),
+    };
     let mut arrivals = Arrivals::new(&context, &link, lane);
     let read = read_frames(&context, &link, lane, stream, &mut arrivals).await;
     arrivals.deliver().await;
@@ -370,6 +376,7 @@ async fn lane_of(stream: &mut RecvStream) -> Option<Lane> {
 
 /// Splits a stream into frames with few reads; holds at most one frame and one read.
 struct FrameReader {
+    link: LinkHandle,
     stream: RecvStream,
     buffer: BytesMut,
     inflater: Inflater,
@@ -426,6 +433,7 @@ impl FrameReader {
                 Ok(Some(chunk)) => self.buffer.extend_from_slice(&chunk.bytes),
                 _ => return false,
             }
+            self.link.shared().traffic.notify_one();
         }
         true
     }

@@ -14,6 +14,7 @@ use outpost_membership::wire;
 use outpost_membership::{Lane, PeerFrame};
 use outpost_mesh::{BUNDLED_FRAME_BYTES_MAX, DIRECT, Label, Refused, SendQueue};
 use outpost_model::{NodeId, Share};
+use tokio::sync::Notify;
 
 use crate::circuit::CircuitEnd;
 use crate::config::LinkLimits;
@@ -146,6 +147,8 @@ pub(crate) struct LinkShared {
     /// Random number of the peer's process; 0 when unknown.
     pub(crate) process: AtomicU64,
     pub(crate) path: LinkPath,
+    /// A lane has carried bytes, so the failure detector must not rest.
+    pub(crate) traffic: Notify,
     queues: [LaneQueue; LANES.len()],
 }
 
@@ -179,7 +182,11 @@ impl LinkHandle {
             LaneQueue::new(SendQueue::new(bytes_max, limits.relay_queue_bytes_max))
         });
         let (process, path) = (AtomicU64::new(0), LinkPath::default());
-        Self(Arc::new(LinkShared { peer, connection, counters, process, path, queues }), None)
+        let traffic = Notify::new();
+        Self(
+            Arc::new(LinkShared { peer, connection, counters, process, path, traffic, queues }),
+            None,
+        )
     }
 
     /// Queues a frame in its lane. Never waits.

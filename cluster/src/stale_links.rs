@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_membership::Lane;
-use tokio::time::{sleep, timeout};
+use outpost_system::beat;
+use tokio::time::{sleep, timeout_at};
 
 use crate::cluster::Context;
 use crate::sink::LinkHandle;
@@ -21,7 +22,7 @@ use crate::usage::Transport;
 /// Pauses before the rounds of probes after a start. Later rounds make up for lost packets.
 const ROUNDS_MS: [u64; 3] = [10, 300, 1_000];
 /// Interval of checks for addresses that changed while their link stayed up.
-const STORE_INTERVAL: Duration = Duration::from_secs(2);
+const STORE_INTERVAL: Duration = beat::BEAT;
 /// Least time between two writes of the file.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after an incoming probe, which bounds the cost of forged ones.
@@ -63,7 +64,7 @@ pub(crate) async fn announce_start(context: Arc<Context>, file: PathBuf) {
             stored = current;
             sleep(STORE_PAUSE).await;
         }
-        let _ = timeout(STORE_INTERVAL, changes.changed()).await;
+        let _ = timeout_at(beat::next(STORE_INTERVAL), changes.changed()).await;
     }
 }
 

@@ -271,6 +271,11 @@ impl DiskStore {
         self.writer.stalled()
     }
 
+    /// Like [`DiskStore::stall`], without a lock.
+    pub fn is_stalled(&self) -> bool {
+        self.writer.is_stalled.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// The time that each group commit took, retries included.
     pub fn sync_times(&self) -> Histogram {
         self.writer.sync_times.lock().clone()

@@ -4,6 +4,8 @@
 //! change counts when two polls in a row agree. A file that is being written, or a certificate whose key is still being
 //! copied, is therefore not loaded.
 
+mod poller;
+
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher as _};
 use std::io::{self, Read as _};
@@ -12,9 +14,11 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub use poller::Poller;
+
 /// A change takes effect after one or two intervals. Shorter: an idle node wakes more often, and a writer that pauses
-/// is overtaken.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// is overtaken. Longer: a change takes more than the second that the guides promise.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(450);
 
 /// Files up to this size are also compared by content, because some file systems keep times in whole seconds.
 pub const COMPARED_BYTES: u64 = 64 << 10;

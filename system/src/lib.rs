@@ -4,12 +4,14 @@
 //! |---|---|
 //! | read certificates, keys and secrets | [`files`] |
 //! | load a file again when it changes | [`follow::Follower`] |
+//! | repeat a task without waking an idle node more often | [`beat`] |
 //! | write a file so that a crash leaves the old or the new one | [`replace_file`] |
 //! | decide which TLS servers to trust | [`tls::Trust`] |
 //! | open a TCP connection, directly or through a proxy | [`dial::Dialer`] |
 //! | read the figures of a TCP connection | [`tcp_info`] |
 //! | send HTTP requests | [`http::agent`] |
 
+pub mod beat;
 pub mod dial;
 pub mod files;
 pub mod follow;

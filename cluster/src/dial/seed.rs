@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use outpost_system::beat;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use super::seed_table::Standing;
 use super::target::Target;
@@ -46,7 +47,7 @@ pub(crate) async fn seed(context: Arc<Context>, name: String) {
             looked_up = Some(Instant::now());
         }
         diallers.follow(&context, &name);
-        let _ = timeout(LOOK_AGAIN, link_changes.changed()).await;
+        let _ = timeout_at(beat::next(LOOK_AGAIN), link_changes.changed()).await;
     }
 }
 

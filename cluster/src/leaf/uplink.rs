@@ -9,17 +9,18 @@ use outpost_membership::leaf::placement::Welcome;
 use outpost_membership::leaf::{LEAF_ROW_BYTES_MAX, Leaf};
 use outpost_model::NodeId;
 use outpost_security::identity::Identity;
+use outpost_system::beat;
 use quinn::Connection;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use super::link::{REFUSED_PAUSE, ROW_WAIT, SHARE_WAIT, TURN_WAIT};
 use crate::cluster::Context;
 use crate::{dial, tls};
 
 /// Interval at which a leaf without a link reads the addresses of the members.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const LOOK_AGAIN: Duration = beat::BEAT;
 
 #[derive(Default)]
 pub(crate) struct Uplink {
@@ -82,7 +83,7 @@ pub(crate) async fn dial_hubs(context: Arc<Context>) {
             let task = || tasks.spawn(dial::seed(Arc::clone(&context), name.clone()));
             running.entry(name.clone()).or_insert_with(task);
         }
-        _ = timeout(LOOK_AGAIN, link_changes.changed()).await;
+        _ = timeout_at(beat::next(LOOK_AGAIN), link_changes.changed()).await;
     }
 }
 

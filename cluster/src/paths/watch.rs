@@ -10,6 +10,7 @@
 //! Otherwise a note is [`CALM`] or [`SUSPECT`]. From the first suspicion on, both nodes store their messages for each other, because
 //! heavy loss can end a link before the alarm comes.
 
+use std::future::pending;
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8};
@@ -68,6 +69,8 @@ pub(crate) struct PathWatch<'a> {
     notes: Option<(SendStream, RecvStream)>,
     sent_note: Option<u8>,
     received_note: u8,
+    /// A note that has come between two samples.
+    early_note: Option<u8>,
     /// Packets sent and lost up to the last sample.
     counted: [u64; 2],
     acks: u64,
@@ -110,6 +113,7 @@ impl<'a> PathWatch<'a> {
             notes: None,
             sent_note: None,
             received_note: CALM,
+            early_note: None,
             counted: [0; 2],
             acks: 0,
             own_alarm: None,
@@ -119,6 +123,20 @@ impl<'a> PathWatch<'a> {
 
     pub(crate) fn use_stream(&mut self, notes: Option<(SendStream, RecvStream)>) {
         self.notes = notes;
+    }
+
+    /// Neither end suspects the path, so only traffic or a note can change that.
+    pub(crate) fn is_calm(&self) -> bool {
+        !self.may_change && self.own_alarm.is_none()
+    }
+
+    /// Ends when the peer has sent a note, which the next sample takes. It may be cancelled.
+    pub(crate) async fn wait_for_note(&mut self) {
+        let Some((_, from)) = &mut self.notes else { return pending().await };
+        match from.read_u8().await {
+            Ok(note) => self.early_note = Some(note),
+            Err(_) => pending().await,
+        }
     }
 
     pub(crate) fn sample(&mut self, stats: &ConnectionStats) {
@@ -201,7 +219,8 @@ impl<'a> PathWatch<'a> {
     }
 
     fn read_note(&mut self) -> Option<u8> {
-        let note = at_once(self.notes.as_mut()?.1.read_u8())?.ok()?;
+        let early = self.early_note.take();
+        let note = early.or_else(|| at_once(self.notes.as_mut()?.1.read_u8())?.ok())?;
         self.link.shared().path.peer_sends_notes.store(true, Relaxed);
         Some(note)
     }

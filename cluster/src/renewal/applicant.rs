@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use outpost_model::NodeId;
 use outpost_security::identity::{Identity, IdentityKind};
 use outpost_security::renewal::{self, Need, Refusal};
+use outpost_system::beat;
 use rcgen::KeyPair;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::request::{self, Answer};
 use super::{ALPN, Event, Failure, file, issuer, locked, now_s};
@@ -21,7 +22,7 @@ use crate::sink::CLOSED_SHUTDOWN;
 use crate::{join, proxy};
 
 /// Interval of looks at the clock, which can jump.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const LOOK_AGAIN: Duration = beat::BEAT;
 /// Least time between two attempts, however often links change.
 const SETTLE: Duration = Duration::from_millis(500);
 
@@ -54,7 +55,7 @@ pub(super) async fn run(context: &Arc<Context>) {
             }
             Some(_) => {}
         }
-        let _ = timeout(LOOK_AGAIN, changes.changed()).await;
+        let _ = timeout_at(beat::next(LOOK_AGAIN), changes.changed()).await;
     }
 }
 

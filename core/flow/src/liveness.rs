@@ -1,6 +1,6 @@
 //! Failure detection for one link: pings are frequent around traffic and rare on an idle link.
 //!
-//! The driver passes the link's counters every [`SAMPLE_MS`]. Any packet of the peer counts as an answer, so a ping
+//! The driver passes the link's counters every [`SAMPLE_MS`], and more rarely on an idle link. Any packet of the peer counts as an answer, so a ping
 //! that waits behind a backlog does not end the link.
 
 /// Interval of samples, and of repeated pings.
@@ -102,6 +102,13 @@ impl Liveness {
         if is_ping_due { self.ping(now_ms, deadline_ms) } else { Action::Wait }
     }
 
+    /// The link is idle, and needs no sample before this time unless it gets traffic.
+    pub fn rests_until_ms(&self) -> Option<u64> {
+        let is_idle = self.received_ms > self.traffic_ms + ACTIVE_MS;
+        (is_idle && self.expecting_since_ms.is_none())
+            .then_some(self.received_ms + self.keep_alive_ms)
+    }
+
     fn record(&mut self, sample: Sample, now_ms: u64) {
         let has_received = sample.received != self.last.received;
         if has_received {
@@ -149,6 +156,7 @@ mod tests {
             pair.run(HOUR_MS, None);
             let most = HOUR_MS / interval_ms;
             assert!((most * 9 / 10..=most).contains(&pair.pings), "{settings:?}: {}", pair.pings);
+            assert!(pair.sample_count < 2 * HOUR_MS / 1_000, "{settings:?}: {}", pair.sample_count);
             assert_eq!(pair.closed_ms, [None, None]);
         }
     }
@@ -216,6 +224,7 @@ mod tests {
         loss_percent: u64,
         random: u64,
         pings: u64,
+        sample_count: u64,
         now_ms: u64,
     }
 
@@ -229,6 +238,7 @@ mod tests {
                 loss_percent: 0,
                 random: 1,
                 pings: 0,
+                sample_count: 0,
                 now_ms: 0,
             }
         }
@@ -268,7 +278,14 @@ mod tests {
             }
         }
 
+        /// Like the driver, an idle end samples every two seconds.
         fn sample(&mut self, end: usize) {
+            let rests = self.ends[end].rests_until_ms().is_some_and(|until| self.now_ms < until);
+            let has_traffic = self.samples[end].traffic != self.ends[end].last.traffic;
+            if rests && !has_traffic && self.now_ms % 2_000 >= SAMPLE_MS {
+                return;
+            }
+            self.sample_count += 1;
             match self.ends[end].handle_sample(self.samples[end], self.now_ms) {
                 Action::Wait => {}
                 Action::Ping => self.send(end, Packet::Ping),

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use outpost_actors::tree::TreeMsg;
-use outpost_system::follow::{POLL_INTERVAL, blocking};
 use parking_lot::Mutex;
 use tracing::info;
 
@@ -77,9 +76,9 @@ impl Node {
         }
         self.start_late_children().await;
         let (devices, live) = (self.devices.clone(), self.reloader.live());
-        let problems = self.problems.clone();
+        let (problems, files) = (self.problems.clone(), self.tasks.files());
         self.tasks.start("device-file", move || {
-            devices.clone().follow_file(live.clone(), problems.clone())
+            devices.clone().follow_file(live.clone(), problems.clone(), files.clone())
         });
         self.listeners.let_in();
         self.open_listeners().await;
@@ -193,20 +192,15 @@ impl Node {
         if !has_any && config.cluster.is_none() {
             return;
         }
-        let parts = (self.listeners.clone(), self.cluster.clone());
+        let parts = (self.listeners.clone(), self.cluster.clone(), self.tasks.files());
         self.tasks.start("certificates", move || {
-            let parts = parts.clone();
-            async move {
-                loop {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                    let (listeners, cluster) = parts.clone();
-                    blocking(move || {
-                        listeners.reload_changed();
-                        cluster.reload_changed();
-                    })
-                    .await;
-                }
-            }
+            let (listeners, cluster, files) = parts.clone();
+            let poll = move || {
+                listeners.reload_changed();
+                cluster.reload_changed();
+                false
+            };
+            async move { files.until(poll).await }
         });
     }
 

@@ -10,6 +10,7 @@ use actix_web::HttpRequest;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio_rustls::server::TlsStream;
 
 use crate::mqtt::listen::tls_session::Session;
@@ -31,6 +32,7 @@ pub(super) struct Places {
     limit: usize,
     taken: AtomicUsize,
     reached: Once,
+    came: Notify,
 }
 
 /// Whether three quarters of the connections are taken. Callers that would keep theirs leave the rest to others.
@@ -40,11 +42,24 @@ pub(crate) fn is_crowded(request: &HttpRequest) -> bool {
 
 impl Places {
     pub fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { limit, taken: AtomicUsize::new(0), reached: Once::new() })
+        Arc::new(Self {
+            limit,
+            taken: AtomicUsize::new(0),
+            reached: Once::new(),
+            came: Notify::new(),
+        })
     }
 
     pub fn is_crowded(&self) -> bool {
         self.taken.load(Relaxed) > self.limit - self.limit / 4
+    }
+
+    pub fn is_unused(&self) -> bool {
+        self.taken.load(Relaxed) == 0
+    }
+
+    pub async fn next_connection(&self) {
+        self.came.notified().await;
     }
 }
 
@@ -55,6 +70,7 @@ impl Connection {
                 tracing::warn!("listen.http.connections_max is reached: further connections wait")
             });
         }
+        places.came.notify_waiters();
         Self { stream, places }
     }
 

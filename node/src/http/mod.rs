@@ -17,6 +17,7 @@ pub mod local_token;
 pub mod metrics;
 pub(crate) mod node;
 pub mod policy;
+mod rest;
 mod routes;
 mod server;
 mod transport;

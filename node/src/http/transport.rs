@@ -18,6 +18,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::connection::{Connection, Places, Stream};
+use super::rest::rest_when_unused;
 use super::server::KEEP_ALIVE;
 use crate::mqtt::listen::tls::Tls;
 use crate::mqtt::listen::tls_session;
@@ -74,6 +75,7 @@ impl Transport {
                 (app.clone(), entrance.clone(), server.graceful_shutdown_signal());
             server = server.listen("http", socket, move || {
                 let (entrance, stopping) = (entrance.clone(), stopping.clone());
+                actix_web::rt::spawn(rest_when_unused(Arc::clone(&entrance.places)));
                 let stopped = move || {
                     let stopping = stopping.clone();
                     async move { stopping.notified().await }

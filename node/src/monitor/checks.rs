@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::Shard;
+use outpost_system::beat;
 use tracing::warn;
 
 use super::disk_room;
@@ -62,7 +63,7 @@ impl Checks {
     pub async fn run(mut self) {
         let mut reported = None;
         for round in 1_u64.. {
-            tokio::time::sleep(CHECK_EVERY).await;
+            beat::sleep(CHECK_EVERY).await;
             let synchronized = clock::synchronized_at();
             if synchronized.is_some() && synchronized != reported {
                 let report = self.data_thread.with(Shard::handle_clock_synchronized).await;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use outpost_model::Now;
+use outpost_system::beat::{self, BEAT};
 use tracing::info;
 
 use crate::cluster::links::Links;
@@ -12,9 +12,6 @@ use crate::mqtt::data_thread::DataThreadHandle;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::system::clock::now;
 
-/// Interval between comparisons of the two clocks. Shorter: more wake-ups of an idle node; longer: a corrected clock is
-/// noticed later.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The wall clock was set when it has moved by more than this against the monotonic clock.
 const STEP_MS: u64 = 500;
 /// A step of this size restarts the links, because times sent on them are wrong.
@@ -39,7 +36,7 @@ pub async fn watch(
     links: Links,
 ) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        beat::sleep(BEAT).await;
         let distance_ms = distance(now());
         let before_ms = last.0.swap(distance_ms, Ordering::Relaxed);
         let step_ms = distance_ms.abs_diff(before_ms);

@@ -13,7 +13,8 @@ use std::time::Duration;
 use outpost_flow::Pressure;
 use outpost_flow::shedding::{CpuUse, IDLE_CORES, Shedding, SheddingPolicy, Step, Steps};
 use outpost_store::disk::DiskStore;
-use tokio::time::{sleep, timeout};
+use outpost_system::beat::{self, BEAT};
+use tokio::time::timeout;
 
 use crate::cluster::ClusterPart;
 use crate::config::{Checks, Config, LiveConfig};
@@ -23,9 +24,6 @@ use crate::health::problems::Problems;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::clock;
 use crate::system::cpu::{self, CoreTicks};
-
-/// Shorter: more wake-ups of an idle node; longer: modes begin and end later.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A data thread that is silent for longer does not delay the modes of the disk.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
@@ -77,7 +75,7 @@ impl Modes {
         let mut seen = Seen::default();
         loop {
             self.look(&mut seen).await;
-            sleep(LOOK_EVERY).await;
+            beat::sleep(BEAT).await;
         }
     }
 

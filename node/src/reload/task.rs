@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use outpost_system::follow::{Follower, POLL_INTERVAL};
+use outpost_system::follow::{Follower, POLL_INTERVAL, Poller};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::error;
@@ -34,6 +34,9 @@ struct Task {
     status: watch::Sender<Status>,
     /// Follows the files that differ from those of the last reload.
     follower: Follower<Option<Files>>,
+    /// The last poll has found such files.
+    is_changing: bool,
+    files: Poller,
     program: Program,
 }
 
@@ -58,6 +61,8 @@ impl Reloader {
             live,
             status,
             follower: Follower::default(),
+            is_changing: false,
+            files: tasks.files(),
             program: reloader.program.clone(),
         };
         let shared = Arc::new(tokio::sync::Mutex::new((task, queue)));
@@ -77,7 +82,9 @@ impl Task {
         let mut pushes = self.parts.registry.watch(PUSH_KEY);
         let mut site_pushes = self.parts.registry.watch(outpost_sites::PUSH_ROWS);
         loop {
-            let polls = self.state.lock().has_files() || self.is_behind() || self.has_trial();
+            let is_busy = self.is_changing || self.is_behind() || self.has_trial();
+            let (has_files, state) = (self.state.lock().has_files(), Arc::clone(&self.state));
+            let has_changed = move || state.lock().changed_files().is_some();
             tokio::select! {
                 request = queue.recv() => {
                     let Some(request) = request else { return };
@@ -85,7 +92,8 @@ impl Task {
                 }
                 Ok(()) = pushes.changed() => self.follow_push().await,
                 Ok(()) = site_pushes.changed() => self.follow_push().await,
-                () = tokio::time::sleep(POLL_INTERVAL), if polls => self.poll().await,
+                () = tokio::time::sleep(POLL_INTERVAL), if is_busy => self.poll().await,
+                () = self.files.until(has_changed), if has_files && !is_busy => self.poll().await,
             }
         }
     }
@@ -153,6 +161,7 @@ impl Task {
             self.poll_trial().await;
         }
         let changed = self.blocking(|state, _| state.changed_files()).await.flatten();
+        self.is_changing = changed.is_some();
         let is_due = self.follower.is_due(changed.clone());
         match changed.filter(|_| is_due) {
             Some(files) => _ = self.reload(Trigger::Changed(files)).await,

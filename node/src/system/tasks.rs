@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use outpost_actors::shard::Probe;
 use outpost_actors::tree::{TASK_ROLE, TaskGroup, TreeMsg};
+use outpost_system::follow::Poller;
 use ractor::ActorRef;
 
 type Begin = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
@@ -17,17 +18,23 @@ pub struct Tasks {
     group: TaskGroup,
     /// Called whenever a task wakes. It may panic. For tests only.
     probe: Option<Probe>,
+    files: Poller,
 }
 
 impl Tasks {
     pub fn new(tree: &ActorRef<TreeMsg>, probe: Option<Probe>) -> Self {
-        Self { tree: tree.clone(), group: TaskGroup::default(), probe }
+        Self { tree: tree.clone(), group: TaskGroup::default(), probe, files: Poller::default() }
     }
 
     /// Tasks in the same tree that stop at another time.
     #[must_use]
     pub fn new_group(&self) -> Self {
-        Self::new(&self.tree, self.probe.clone())
+        Self { group: TaskGroup::default(), ..self.clone() }
+    }
+
+    /// The thread on which these tasks poll their files.
+    pub fn files(&self) -> Poller {
+        self.files.clone()
     }
 
     /// Runs a task, and begins it again after a panic. A task that returns has done its work.

@@ -30,9 +30,8 @@ impl Waiting {
         self.groups.is_empty()
     }
 
-    /// Returns whether the writer has to look at its deadline again.
+    /// Returns whether the writer has to wake. A batch that may wait is found in time by the writer's next look at the disk.
     pub(super) fn push(&mut self, batch: Batch, bytes: usize, urgency: Urgency) -> bool {
-        let is_first = self.is_empty();
         self.unmerged_bytes += bytes;
         self.groups.push_back(Group {
             changes: batch.len(),
@@ -40,7 +39,7 @@ impl Waiting {
             count: 1,
             bytes,
         });
-        self.raise(urgency) || is_first
+        self.raise(urgency) && urgency == Urgency::Now
     }
 
     /// Returns whether waiting batches are more urgent than before.
@@ -125,7 +124,7 @@ mod tests {
         let mut waiting = Waiting::default();
         let waits = [Urgency::Lazy, Urgency::Soon, Urgency::Lazy, Urgency::Now]
             .map(|urgency| (push(&mut waiting, put("a", "1"), urgency), waiting.wait()));
-        assert_eq!(waits, [(true, LAZY), (true, SOON), (false, SOON), (true, Duration::ZERO)]);
+        assert_eq!(waits, [(false, LAZY), (false, SOON), (false, SOON), (true, Duration::ZERO)]);
         assert_eq!(waiting.take(usize::MAX).count, 4);
         assert_eq!(waiting.wait(), LAZY);
     }

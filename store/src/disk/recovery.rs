@@ -21,6 +21,13 @@ use crate::{Lsn, Space, Stall};
 /// more data arrives that must wait.
 pub const SPACE_POLL: Duration = Duration::from_millis(500);
 
+/// Interval of those checks while nothing is written and all is well. Lower: an idle node wakes more often; higher: a disk that
+/// another program fills is reported later.
+const IDLE_POLL: Duration = Duration::from_secs(2);
+
+// A batch that may wait does not wake the writer.
+const _: () = assert!(IDLE_POLL.as_millis() < crate::SOON.as_millis());
+
 /// Longest pause between attempts to reopen a failed engine. Lower: a broken disk stays busy; higher: clients are
 /// refused for longer than needed.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -116,6 +123,12 @@ impl<'a> Recovery<'a> {
         } else {
             self.look();
         }
+    }
+
+    /// The time without a write after which [`Self::look`] is due.
+    pub(super) fn look_after(&self) -> Duration {
+        let is_busy = self.reclaim.is_running() || self.searches.is_busy();
+        if self.low || self.broken || is_busy { SPACE_POLL } else { IDLE_POLL }
     }
 
     /// Checks the disk when idle and after writes.

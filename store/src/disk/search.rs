@@ -102,6 +102,11 @@ impl<'a> Searches<'a> {
         Self { suspicion, near, all, near_tables: Vec::new(), must_end, found: Vec::new() }
     }
 
+    /// A search or a repair is due or running.
+    pub(super) fn is_busy(&self) -> bool {
+        self.suspicion.state.lock().is_open || self.all.running.is_some() || !self.found.is_empty()
+    }
+
     /// Collects the results of searches, and starts the next ones.
     pub(super) fn tend(&mut self, engine: &Engine) {
         if self.near.collect(&mut self.found) == Some(false) {

@@ -16,7 +16,7 @@ use parking_lot::{Condvar, Mutex};
 use super::backlog::{Group, Waiting};
 use super::copy::Copying;
 use super::open::Opened;
-use super::recovery::{Recovery, SPACE_POLL};
+use super::recovery::Recovery;
 use super::search::Suspicion;
 use super::view::Skipped;
 use super::{CLOSE_TIMEOUT, Engine, Options, Slot};
@@ -50,6 +50,7 @@ pub(super) struct Writer {
     /// The engine's number for the next batch: all earlier ones are synced.
     pub(super) next_number: AtomicU64,
     stalls: AtomicU64,
+    pub(super) is_stalled: AtomicBool,
     pub(super) delayed: AtomicU64,
     pub(super) sync_times: Mutex<Histogram>,
     /// A read has failed since the last look at `suspicion`.
@@ -69,6 +70,8 @@ pub(super) struct Writer {
 #[derive(Default)]
 struct Backlog {
     waiting: Waiting,
+    /// When the first of the waiting batches has come.
+    since: Option<Instant>,
     /// Bytes in `waiting` and in the group being synced.
     bytes: usize,
     /// The last number assigned.
@@ -94,6 +97,7 @@ impl Writer {
             path,
             next_number: AtomicU64::new(engine.map_or(u64::MAX, |it| it.database.seqno())),
             stalls: AtomicU64::new(0),
+            is_stalled: AtomicBool::new(false),
             delayed: AtomicU64::new(0),
             sync_times: Mutex::default(),
             suspect: AtomicBool::new(false),
@@ -132,6 +136,9 @@ impl Writer {
         backlog.last += 1;
         if frees {
             self.last_freeing.store(backlog.last, Ordering::Relaxed);
+        }
+        if backlog.waiting.is_empty() {
+            backlog.since = Some(Instant::now());
         }
         let is_news = backlog.waiting.push(std::mem::take(batch), bytes, urgency)
             || backlog.bytes >= self.options.group_bytes_max;
@@ -229,9 +236,9 @@ impl Writer {
     pub(super) fn run(&self, slot: &Arc<Slot>) {
         let mut recovery = Recovery::new(self, slot);
         recovery.look_at_space();
-        let (mut earliest, mut first_seen) = (Instant::now(), None);
+        let mut earliest = Instant::now();
         loop {
-            let group = match self.next_group(earliest, &mut first_seen) {
+            let group = match self.next_group(earliest, recovery.look_after()) {
                 Next::Group(group) => group,
                 Next::Look => {
                     if is_poisoned(slot) == Some(false) {
@@ -274,12 +281,8 @@ impl Writer {
 
     pub(super) fn stall(&self, stall: Stall) {
         tracing::error!(full = stall.full, cause = stall.cause, "the store stalls");
-        let is_new = {
-            let mut backlog = self.backlog.lock();
-            let is_new = backlog.stalled.is_none();
-            backlog.stalled = Some(stall.clone());
-            is_new
-        };
+        let is_new = !self.is_stalled.swap(true, Ordering::Relaxed);
+        self.backlog.lock().stalled = Some(stall.clone());
         self.stalls.fetch_add(u64::from(is_new), Ordering::Relaxed);
         self.progress.notify_all();
         self.notify(&StoreEvent::Stalled(stall));
@@ -288,6 +291,7 @@ impl Writer {
     pub(super) fn resume(&self) {
         tracing::warn!("the store writes again; nothing that was acknowledged is missing");
         self.backlog.lock().stalled = None;
+        self.is_stalled.store(false, Ordering::Relaxed);
         self.notify(&StoreEvent::Resumed);
     }
 
@@ -311,17 +315,15 @@ impl Writer {
     }
 
     /// Waits for batches. Unless they fill a group, more are gathered until `earliest`, and while their urgency allows.
-    /// `first_seen` outlasts the checks of the disk in between.
-    fn next_group(&self, earliest: Instant, first_seen: &mut Option<Instant>) -> Next {
-        let look_at = Instant::now() + SPACE_POLL;
+    fn next_group(&self, earliest: Instant, look_after: Duration) -> Next {
+        let look_at = Instant::now() + look_after;
         let mut backlog = self.backlog.lock();
         loop {
             let (mut until, now) = (look_at, Instant::now());
             if !backlog.waiting.is_empty() {
                 let wait = backlog.waiting.wait();
-                let due = earliest.max(*first_seen.get_or_insert(now) + wait);
+                let due = earliest.max(backlog.since.unwrap_or(now) + wait);
                 if backlog.closing || backlog.bytes >= self.options.group_bytes_max || due <= now {
-                    *first_seen = None;
                     return Next::Group(backlog.waiting.take(self.options.group_bytes_max));
                 }
                 until = until.min(due);

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use outpost_security::devices::{DEVICE_FILE_BYTES_MAX, DeviceFile, FileError};
 use outpost_security::text;
-use outpost_system::follow::{Follower, POLL_INTERVAL, blocking};
+use outpost_system::follow::{Follower, Poller, blocking};
 use tracing::info;
 
 use super::Devices;
@@ -49,14 +49,15 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 
 impl Devices {
     /// Follows the file, and lists its error among the problems.
-    pub(crate) async fn follow_file(self, mut live: LiveConfig, problems: Problems) {
+    pub(crate) async fn follow_file(self, mut live: LiveConfig, problems: Problems, files: Poller) {
+        let poll = move || self.poll(&problems);
         loop {
-            let (devices, problems) = (self.clone(), problems.clone());
             let is_set = live.borrow_and_update().security.devices_file.is_some();
-            let has_file = blocking(move || devices.poll(&problems)).await || is_set;
+            let has_file = blocking(poll.clone()).await || is_set;
+            let poll = poll.clone();
             tokio::select! {
                 Ok(()) = live.changed() => {}
-                () = tokio::time::sleep(POLL_INTERVAL), if has_file => {}
+                () = files.until(move || !poll()), if has_file => {}
                 else => return,
             }
         }

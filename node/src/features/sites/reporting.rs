@@ -11,6 +11,7 @@ use outpost_membership::leaf::placement::HUB_PREFIX;
 use outpost_problems::ListedProblem;
 use outpost_sites::{ALARM_ROWS, Drops, REPORT_ROWS, report};
 use outpost_store::{Op, Space, Store as _};
+use outpost_system::beat;
 use tokio::time::sleep;
 
 use super::Sites;
@@ -96,7 +97,7 @@ impl Sites {
 
     async fn backlog_changed(&self, reported: Option<SiteBacklog>) {
         loop {
-            sleep(BACKLOG_LOOK).await;
+            beat::sleep(BACKLOG_LOOK).await;
             if self.next_backlog(reported.clone()).await != reported {
                 return;
             }

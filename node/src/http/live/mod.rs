@@ -19,6 +19,7 @@ use bytes::Bytes;
 use outpost_api::views::NodeList;
 use outpost_flow::shedding::Step;
 use outpost_model::{Meter, Observe};
+use outpost_system::beat;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
@@ -85,7 +86,8 @@ impl Sampler {
             let point = self.live.add_point().await;
             if self.live.readers.count() == 0 {
                 self.state.send_replace(Bytes::new());
-                let _ = timeout_at(began + IDLE_INTERVAL, self.live.reader_came.notified()).await;
+                let _ =
+                    timeout_at(beat::next(IDLE_INTERVAL), self.live.reader_came.notified()).await;
             } else {
                 let nodes = backend.nodes().await;
                 let mut state = outpost_api::to_json(&nodes);
