@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use outpost_model::{NodeId, Now};
+use outpost_model::{NodeId, Now, QoS};
 use outpost_mqtt::packet::ReasonCode;
 use outpost_shadow::{
     Effect, Event, Hub, Output, PeerError, RequestKind, ShadowKey, ShadowsLeft, parse_topic,
@@ -99,6 +99,8 @@ pub struct ShadowDriver {
     last: Lsn,
     /// The store has stopped: updates are refused.
     failed: bool,
+    /// The store takes no write for now.
+    is_stalled: bool,
     actions: VecDeque<Action>,
 }
 
@@ -113,6 +115,7 @@ impl ShadowDriver {
             waiting: VecDeque::new(),
             last: Lsn(0),
             failed: false,
+            is_stalled: false,
             actions: VecDeque::new(),
         }
     }
@@ -164,7 +167,12 @@ impl ShadowDriver {
         }
         let id = self.new_request(Requester::Client { request_id });
         let client = (!client.is_empty()).then(|| client.to_owned());
-        self.hub.handle_request(key, kind, payload, id, client, now);
+        self.serve(key, kind, payload, (id, client), now);
+    }
+
+    /// In a stall, a `get` is answered from the stored row.
+    pub fn set_stalled(&mut self, is_stalled: bool) {
+        self.is_stalled = is_stalled;
     }
 
     /// Takes a request by HTTP. [`Action::HttpResponse`] has the returned number.
@@ -188,7 +196,7 @@ impl ShadowDriver {
         now: Now,
     ) -> u64 {
         let id = self.new_request(Requester::Http);
-        self.hub.handle_request(key, kind, payload, id, Some(client.to_owned()), now);
+        self.serve(key, kind, payload, (id, Some(client.to_owned())), now);
         id
     }
 
@@ -259,6 +267,26 @@ impl ShadowDriver {
 
     pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
+    }
+
+    fn serve(
+        &mut self,
+        key: ShadowKey,
+        kind: RequestKind,
+        payload: &[u8],
+        (id, client): (u64, Option<String>),
+        now: Now,
+    ) {
+        if kind != RequestKind::Get || !self.is_stalled {
+            return self.hub.handle_request(key, kind, payload, id, client, now);
+        }
+        for output in self.hub.get_stored(&key, payload, id, now) {
+            self.output(output);
+        }
+        // A persistent session could not store an answer of QoS 1.
+        if let Some(Action::Publish(answer)) = self.actions.back_mut() {
+            answer.qos = QoS::AtMostOnce;
+        }
     }
 
     /// Joins the hub's commits. A shadow that several of them change is written once.

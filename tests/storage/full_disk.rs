@@ -13,6 +13,8 @@ use crate::support::{http, until, within};
 /// A quarter is the reserve.
 const DISK_MIB: u32 = 28;
 
+const SHADOW: &str = "$aws/things/lamp/shadow";
+
 /// Times the disk is full; more with `OUTPOST_FULL_DISK_CYCLES`.
 fn cycles() -> usize {
     std::env::var("OUTPOST_FULL_DISK_CYCLES").ok().and_then(|n| n.parse().ok()).unwrap_or(3)
@@ -178,6 +180,9 @@ async fn a_node_starts_and_serves_on_a_disk_that_takes_no_write() {
         for n in 0..300 {
             sender.publish("job", &n.to_string(), 1).await;
         }
+        let mut lamp = Client::connect(dev.mqtt, Options::v5("kept lamp").kept(3600)).await;
+        lamp.subscribe(&format!("{SHADOW}/get/+"), 1).await;
+        lamp.publish(&format!("{SHADOW}/update"), r#"{"state":{"desired":{"on":1}}}"#, 1).await;
         // Space that a start frees is filled again before the next.
         for _ in 0..3 {
             if is_killed {
@@ -189,6 +194,18 @@ async fn a_node_starts_and_serves_on_a_disk_that_takes_no_write() {
             dev = Dev::start(&data).await;
             until(status, async || http::get(dev.http, "/healthz").await.1["status"] == status)
                 .await;
+        }
+        // The update cannot be stored, so no answer may show it.
+        lamp = Client::connect(dev.mqtt, Options::v5("kept lamp").kept(3600)).await;
+        let app = Client::connect(dev.mqtt, Options::v5("app")).await;
+        app.publish(&format!("{SHADOW}/update"), r#"{"state":{"desired":{"on":2}}}"#, 0).await;
+        app.publish(&format!("{SHADOW}/get"), "", 1).await;
+        let answer = lamp.next().await.payload;
+        let over_http = http::get(dev.http, "/things/lamp/shadow").await.1;
+        for shadow in [serde_json::from_str(&answer).expect("JSON"), over_http] {
+            let on = &shadow["state"]["desired"]["on"];
+            // A disk that is only below its reserve still writes.
+            assert!(on == 1 || (status == "disk_full" && on == 2), "{shadow}");
         }
         let mut lamp = Client::connect(dev.mqtt, Options::v5("lamp")).await;
         lamp.subscribe("light", 1).await;

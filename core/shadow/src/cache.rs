@@ -196,6 +196,16 @@ impl ShadowCache {
         shadow.map(Arc::new)
     }
 
+    /// The shadow as its row has it, without the changes that wait for the disk.
+    pub fn stored(&self, key: &ShadowKey) -> Option<Arc<Shadow>> {
+        match self.hot.get(key) {
+            Some(hot) if hot.commit > self.synced => {
+                read_row(&self.rows.as_ref()?.read(&row_key(key))?).ok().map(Arc::new)
+            }
+            _ => self.get(key),
+        }
+    }
+
     /// The latest time in a shadow. For one on disk only the beginning of its row is decoded.
     pub fn latest(&self, key: &ShadowKey) -> Option<Hlc> {
         if let Some(hot) = self.hot.get(key) {

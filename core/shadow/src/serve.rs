@@ -55,6 +55,31 @@ impl Hub {
         self.finish();
     }
 
+    /// Answers a `get` while the store takes no write. The answer has the stored shadow, so it need not wait for the disk like the
+    /// outputs of [`Hub::handle_request`].
+    pub fn get_stored(&self, key: &ShadowKey, payload: &[u8], id: u64, now: Now) -> [Output; 2] {
+        let payload = crate::json::without_bom(payload);
+        let outcome = parse_bare(payload, &self.config.limits).and_then(|(token, _)| {
+            let is_known = self.shadows.facts(key).is_some_and(|facts| facts.exists);
+            match (key.wrong_name(), self.shadows.stored(key).filter(|shadow| shadow.exists())) {
+                (Some(why), _) => Err((Reject::new(400, why), token)),
+                (_, Some(shadow)) => Ok(shadow.get_accepted(now.wall_s(), token.as_deref())),
+                _ if is_known || self.is_unknown(key) => {
+                    Err((Reject::new(503, "The node's disk cannot store this shadow now"), token))
+                }
+                _ => Err((not_there(key), token)),
+            }
+        });
+        let (status, tail, body) = match outcome {
+            Ok(body) => (200, "get/accepted", body),
+            Err((reject, token)) => {
+                (reject.code, "get/rejected", reject.message(now.wall_s(), token.as_deref()))
+            }
+        };
+        let reply = Output::Reply { id, status, body: body.clone() };
+        [reply, Output::Publish { topic: key.topic(tail), payload: body, origin: None }]
+    }
+
     /// Makes `node` the home of an existing shadow once the current home agrees. If that is unreachable, nothing
     /// changes and [`Event::HomeNotMoved`] follows.
     pub fn set_home(&mut self, key: ShadowKey, node: NodeId, now: Now) {

@@ -95,7 +95,14 @@ pub(super) fn run(
             count += 1;
             let may_wait = count < REQUESTS_IN_A_BATCH
                 && matches!(command, ShadowCommand::Request(_) | ShadowCommand::Synced);
-            hub.is_memory_measured = false;
+            // The node's own regular questions must not wake the hub again for a measurement.
+            hub.is_memory_measured &= !hub.spec.handle.is_memory_short()
+                && matches!(
+                    command,
+                    ShadowCommand::EndlessExchanges(_)
+                        | ShadowCommand::Stats(_)
+                        | ShadowCommand::Time(_)
+                );
             hub.follow_sites();
             hub.command(command);
             next = if may_wait { commands.try_recv().ok() } else { None };
@@ -208,6 +215,7 @@ impl HubThread {
 
     fn command(&mut self, command: ShadowCommand) {
         let now = now();
+        self.driver.set_stalled(self.spec.store.is_stalled());
         let hub = self.driver.hub_mut();
         let is_leaf = matches!(command, ShadowCommand::LeafUp(..));
         match command {

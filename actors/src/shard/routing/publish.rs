@@ -455,7 +455,13 @@ impl Shard {
             self.replica().retain(&message, connected);
         }
         if let Some(service) = service {
-            self.request(service, &message, from, ack_to);
+            // The acknowledgement of a request waits for all earlier writes, and a read depends on none of them.
+            if self.journal.stalled().is_some() && self.config.reads_shadow(&message.topic) {
+                self.request(service, &message, from, AckTo::None);
+                self.acks.push(ack_to, message.id, ReasonCode::Success);
+            } else {
+                self.request(service, &message, from, ack_to);
+            }
         } else {
             let has_no_subscribers = recipients.is_empty()
                 && self.peers.may_report_no_subscribers(ack_to)
@@ -501,6 +507,7 @@ impl Shard {
         if self.journal.stalled().is_some()
             && !is_will
             && (self.config.service_of(&publish.topic).is_some()
+                && !self.config.reads_shadow(&publish.topic)
                 || self.sessions.needs_disk(publish, ack_to, recipients))
         {
             return Some(ReasonCode::QuotaExceeded);

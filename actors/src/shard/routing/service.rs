@@ -49,6 +49,11 @@ impl ShardConfig {
         matches!(action, "get" | "update" | "delete").then_some(Service::Shadows)
     }
 
+    /// Whether a message on this topic reads a shadow, which needs no write.
+    pub(crate) fn reads_shadow(&self, topic: &str) -> bool {
+        self.service_of(topic) == Some(Service::Shadows) && topic.ends_with("/get")
+    }
+
     /// The reason why only this node publishes on the topic.
     pub(crate) fn owner_refusal(&self, topic: &str) -> Option<&'static str> {
         if self.serves_jobs && is_from_jobs(topic) {
