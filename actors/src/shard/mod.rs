@@ -95,7 +95,7 @@ pub use diagnostics::clients::{
     REFUSALS_SHOWN_MAX, SUBSCRIPTIONS_SHOWN_MAX, SubscriptionInfo,
 };
 pub use diagnostics::connection_watch::{ConnectionChange, Present};
-pub use diagnostics::effects::{Effects, LostStore, StandingQueue};
+pub use diagnostics::effects::{Effects, HeldLink, LostStore, StandingQueue};
 pub use diagnostics::incident::{Incident, IncidentKind};
 pub use diagnostics::interest::InterestStats;
 pub use diagnostics::logins::{ENDED_LOGINS_MAX, Login};
@@ -115,6 +115,7 @@ pub use diagnostics::top_clients::{ClientMeasures, ClientOrder, TopClients};
 pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, TraceTarget};
 pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
 pub use disk_share::DiskShare;
+pub use durability::gathering::HUB_GATHER_MS;
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
 pub use feed::{
@@ -510,6 +511,7 @@ impl Shard {
         self.leaves_timeout();
         self.sessions.expire_full(&mut self.journal, self.now);
         self.journal.sweep_bodies(now.mono_ms);
+        self.journal.end_gathering(now.mono_ms);
         self.outboxes().outboxes_timeout();
         self.sessions.end_silent_waits(&mut self.connections, &mut self.events, self.now);
         self.feed_timeout();
@@ -541,6 +543,7 @@ impl Shard {
         look_at(self.peers.leaves_due_ms());
         look_at(self.sessions.expire_due_ms());
         look_at(self.journal.body_sweep_due_ms());
+        look_at(self.journal.gathering.due_ms());
         look_at(self.peers.feed_due_ms());
         look_at(self.peers.outboxes_due_ms());
         look_at(self.sessions.waits_due_ms());

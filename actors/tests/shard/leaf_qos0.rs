@@ -110,6 +110,55 @@ fn a_subscriber_that_has_stopped_reading_loses_only_its_own_readings() {
 }
 
 #[test]
+fn a_slow_reader_holds_up_others_only_while_the_backlog_becomes_younger() {
+    // The slow reader takes four readings in ten seconds.
+    for (published_every_ms, keeps_up) in [(60_000, true), (100, false)] {
+        let mut world = small_buffers();
+        let [slow, fast] = ["a/#", "a/t"].map(|it| subscriber(&mut world, OLD, it, 0));
+        world.stop_reading(slow);
+        world.unlink(OLD, LEAF);
+        for number in 0..200 {
+            send_all(&mut world, LEAF, "a/t", 0, &[&format!("{number:01000}")]);
+            world.pass(published_every_ms);
+        }
+        world.relink(LEAF, &[OLD]);
+        let (mut got_slow, mut got_fast) = (0, 0);
+        for _ in 0..5 {
+            (0..100).for_each(|_| world.pass(100));
+            got_slow += read_buffer(&mut world, slow).len();
+            got_fast += world.drain(fast).len();
+        }
+        let now = world.now();
+        let held = world.shard_mut(OLD).sample_effects(now).held_links;
+        assert_eq!((got_fast < 200, held.len()), (keeps_up, keeps_up.into()), "{got_fast}");
+        got_slow += read_slowly(&mut world, slow, 10_000).len();
+        got_fast += world.drain(fast).len();
+        let dropped = world.shard(OLD).ledger().dropped[DropReason::SlowClient as usize] as usize;
+        assert_eq!((got_fast, got_slow + dropped, dropped == 0), (200, 200, keeps_up));
+    }
+}
+
+#[test]
+fn an_alarm_passes_a_backlog_that_waits_for_a_reader_and_comes_once() {
+    for readings in [10, 200, 400] {
+        let mut world = small_buffers();
+        let stopped = subscriber(&mut world, OLD, "a/#", 0);
+        let pager = subscriber(&mut world, OLD, "a/alarm", 1);
+        world.stop_reading(stopped);
+        world.unlink(OLD, LEAF);
+        send_all(&mut world, LEAF, "a/t", 0, &vec![&*"x".repeat(1_000); readings]);
+        world.pass(2_000);
+        world.relink(LEAF, &[OLD]);
+        send_all(&mut world, LEAF, "a/alarm", 1, &["live"]);
+        assert_eq!(world.drain(pager), ["live"], "behind {readings}");
+        world.unlink(OLD, LEAF);
+        world.relink(LEAF, &[OLD]);
+        assert_eq!(read_slowly(&mut world, stopped, 1).len(), readings + 1);
+        assert!(world.drain(pager).is_empty());
+    }
+}
+
+#[test]
 fn readings_that_a_full_disk_cannot_take_are_counted() {
     let mut world = fleet();
     let reader = subscriber(&mut world, OLD, "a/#", 1);
@@ -161,15 +210,19 @@ fn keep_readings(world: &mut World, qos: u8) -> Vec<String> {
     readings
 }
 
+fn read_buffer(world: &mut World, client: Client) -> Vec<String> {
+    world.sync();
+    world.read_on(client);
+    world.stop_reading(client);
+    world.read_once(client)
+}
+
 /// The client empties its buffer after each pause, until nothing more comes.
 fn read_slowly(world: &mut World, client: Client, pause_ms: u64) -> Vec<String> {
     let mut got = Vec::new();
     loop {
         world.pass(pause_ms);
-        world.sync();
-        world.read_on(client);
-        world.stop_reading(client);
-        let more = world.read_once(client);
+        let more = read_buffer(world, client);
         if more.is_empty() {
             return got;
         }

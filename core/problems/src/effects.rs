@@ -39,6 +39,20 @@ pub fn standing<'a>(
     shortened(all, "further queues that do not move", "outpost client ls --queued")
 }
 
+/// Takes each node whose backlog waits for a client, that client, and the milliseconds since the first wait.
+pub fn held_links<'a>(
+    links: impl Iterator<Item = (&'a str, &'a str, u64)>,
+    now: Now,
+) -> Vec<ListedProblem> {
+    let remedy = "make that client faster, or let it lose messages with a rule in limits.overload";
+    let describe = |(node, client, for_ms): (&str, &str, u64)| {
+        let cause = format!("reaches all receivers only as fast as {client:?} reads it at QoS 0");
+        let found = problem(Level::Warning, "queues", format!("backlog of {node}"), cause, remedy);
+        ListedProblem { since_wall_ms: Some(now.wall_ms.saturating_sub(for_ms)), ..found }
+    };
+    shortened(links.map(describe).collect(), "further backlogs that wait for a client", remedy)
+}
+
 /// The subject of the problems of clients that are refused.
 pub const CLIENTS: &str = "clients";
 

@@ -13,6 +13,15 @@ pub struct Effects {
     pub standing: Vec<StandingQueue>,
     pub refused: Vec<RefusedSender>,
     pub lost_stores: Vec<LostStore>,
+    pub held_links: Vec<HeldLink>,
+}
+
+/// The backlog of a peer comes only as fast as one client reads it at QoS 0.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldLink {
+    pub node: String,
+    pub client: String,
+    pub for_ms: u64,
 }
 
 /// A peer has come back with another store within the last day.
@@ -47,7 +56,12 @@ enum Queue {
 impl Shard {
     /// The driver calls this every few seconds, because a standstill is found between two calls.
     pub fn sample_effects(&mut self, now: Now) -> Effects {
+        let held_links = self.peers.held_links(now).filter_map(|(id, session, for_ms)| {
+            let client = cut(&self.sessions.get(session)?.client_id).to_string();
+            Some(HeldLink { node: self.peers.name(id), client, for_ms })
+        });
         Effects {
+            held_links: held_links.collect(),
             standing: self.diagnostics.effects.standing(
                 &self.sessions,
                 &self.connections,

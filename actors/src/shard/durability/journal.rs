@@ -12,6 +12,7 @@ use crate::record::{self, DeliveryRecord, WrittenBy};
 use crate::shard::disk_share::DiskUse;
 use crate::shard::durability::bodies::Bodies;
 use crate::shard::durability::body_sweep::BodySweep;
+use crate::shard::durability::gathering::Gathering;
 use crate::shard::durability::row_buffer::{RowBuffer, SMALL_BYTES};
 use crate::shard::durability::summary::{Summary, Trust, is_summary};
 
@@ -54,6 +55,9 @@ pub struct Journal<H> {
     ended_in_stall: usize,
     /// Rows of this turn that no acknowledgement depends on.
     lazy_rows: usize,
+    /// Work in `held` that waits for the end of `gathering`.
+    unhurried: usize,
+    pub(crate) gathering: Gathering,
     bodies: Bodies,
     pub(crate) disk_use: DiskUse,
     pub(super) body_sweep: Option<BodySweep>,
@@ -89,6 +93,8 @@ impl<H> Journal<H> {
             busy: false,
             ended_in_stall: 0,
             lazy_rows: 0,
+            unhurried: 0,
+            gathering: Gathering::default(),
             bodies: Bodies::new(backlog_from),
             disk_use: DiskUse::default(),
             body_sweep: None,
@@ -250,6 +256,20 @@ impl<H> Journal<H> {
         self.held.push(what);
     }
 
+    /// Like [`Journal::hold`], for rows that [`Gathering::add`] has allowed to wait.
+    pub(crate) fn hold_unhurried(&mut self, what: H) {
+        self.held.push(what);
+        self.unhurried += 1;
+    }
+
+    /// Requests the sync of the gathered rows when it is due.
+    pub(crate) fn end_gathering(&mut self, now_ms: u64) {
+        if self.gathering.due_ms().is_some_and(|due_ms| due_ms <= now_ms) {
+            (self.gathering, self.lazy_rows, self.unhurried) = (Gathering::default(), 0, 0);
+            self.or_hurry(false);
+        }
+    }
+
     /// Holds work until all rows so far can be read from the store.
     pub fn hold_for_reading(&mut self, what: H) {
         self.reads.push(what);
@@ -262,6 +282,7 @@ impl<H> Journal<H> {
             !held.is_empty()
         });
         self.held.retain(keep);
+        self.unhurried = 0;
     }
 
     /// Whether any work waits for a sync, or was dropped because the store has failed.
@@ -378,6 +399,8 @@ impl<H> Journal<H> {
                 }
             }
         }
+        let is_urgent = self.is_awaited();
+        self.unhurried = 0;
         let (mut held, reads) = (std::mem::take(&mut self.held), std::mem::take(&mut self.reads));
         if self.synced >= self.last && self.waiting.is_empty() {
             held.extend(reads);
@@ -387,15 +410,19 @@ impl<H> Journal<H> {
         wait.extend(reads);
         if !wait.is_empty() {
             self.waiting.push_back((self.last, wait));
-            if std::mem::take(&mut self.lingers) {
+            if is_urgent && std::mem::take(&mut self.lingers) {
                 self.store.0.hurry();
             }
         }
         free
     }
 
+    fn is_awaited(&self) -> bool {
+        self.held.len() > self.unhurried || !self.reads.is_empty()
+    }
+
     fn urgency(&self) -> Urgency {
-        if !self.held.is_empty() || !self.reads.is_empty() {
+        if self.is_awaited() {
             return Urgency::Now;
         }
         match self.batch.iter().filter(|op| !ends_delivery(op)).take(self.lazy_rows + 1).count() {
@@ -450,99 +477,4 @@ fn only_adds(op: &Op) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Mutex;
-
-    use outpost_store::{Listener, MemoryStore, ReadError, Row};
-
-    use super::*;
-
-    /// Notes how urgent its batches are.
-    struct Watched(MemoryStore, Mutex<Vec<&'static str>>);
-
-    impl Store for Watched {
-        fn submit(&self, batch: Batch) -> Result<Lsn, SubmitError> {
-            self.0.submit(batch)
-        }
-
-        fn offer(&self, batch: &mut Batch, urgency: Urgency) -> Result<Lsn, SubmitError> {
-            self.1.lock().unwrap().push(["now", "soon", "lazy"][urgency as usize]);
-            self.0.offer(batch, urgency)
-        }
-
-        fn hurry(&self) {
-            self.1.lock().unwrap().push("hurry");
-        }
-
-        fn synced(&self) -> Lsn {
-            self.0.synced()
-        }
-
-        fn listen(&self, _: Listener) {}
-
-        fn get(&self, _: Space, _: &[u8]) -> Result<Option<Bytes>, ReadError> {
-            Ok(None)
-        }
-
-        fn scan(&self, _: Space, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, ReadError> {
-            Ok(Vec::new())
-        }
-
-        fn scan_keys(
-            &self,
-            _: Space,
-            _: &[u8],
-            _: &[u8],
-            _: usize,
-        ) -> Result<Vec<Bytes>, ReadError> {
-            Ok(Vec::new())
-        }
-    }
-
-    #[test]
-    fn finished_deliveries_get_no_sync_of_their_own_until_work_waits_for_them() {
-        let store = Arc::new(Watched(MemoryStore::new(7), Mutex::default()));
-        let mut journal = Journal::new(store.clone(), false, 100);
-        journal.delete(Space::Queues, "delivered");
-        journal.commit();
-        journal.hold("a later acknowledgement");
-        journal.commit();
-        journal.delete(Space::Queues, "released");
-        journal.hold("PUBCOMP");
-        journal.commit();
-        journal.delete(Space::Meta, "will");
-        journal.commit();
-        assert_eq!(*store.1.lock().unwrap(), ["soon", "hurry", "now", "now"]);
-    }
-
-    #[test]
-    fn a_lazy_row_waits_as_long_as_the_other_rows_of_its_batch_allow() {
-        let store = Arc::new(Watched(MemoryStore::new(7), Mutex::default()));
-        let mut journal: Journal<()> = Journal::new(store.clone(), false, 100);
-        for other in [None, Some(Space::Meta), Some(Space::Queues)] {
-            journal.put_lazily(Space::Retained, "reading", Bytes::new());
-            other.into_iter().for_each(|space| journal.delete(space, "other"));
-            journal.commit();
-        }
-        assert!(!journal.is_readable());
-        assert_eq!(*store.1.lock().unwrap(), ["lazy", "now", "soon", "hurry"]);
-    }
-
-    #[test]
-    fn two_journals_on_one_store_each_wait_for_their_own_batch() {
-        let store = Arc::new(MemoryStore::new(7));
-        let submit = |name: &'static str| {
-            let mut journal = Journal::new(store.clone(), false, 100);
-            journal.put(Space::Meta, name, Bytes::new());
-            journal.hold(name);
-            assert!(journal.commit().is_empty());
-            journal
-        };
-        let mut first = submit("first");
-        let synced = store.sync_all();
-        let mut second = submit("second");
-        assert_eq!(first.handle_synced(synced), ["first"]);
-        assert!(second.handle_synced(synced).is_empty());
-        assert_eq!(second.handle_synced(store.sync_all()), ["second"]);
-    }
-}
+mod tests;

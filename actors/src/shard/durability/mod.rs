@@ -5,6 +5,7 @@ pub(crate) mod after_sync;
 mod bodies;
 pub(crate) mod body_sweep;
 pub(crate) mod disk_queue;
+pub(crate) mod gathering;
 pub(crate) mod journal;
 pub(crate) mod message_ids;
 pub(crate) mod outage;

@@ -12,8 +12,9 @@ use outpost_problems::effects::{self, Party};
 use outpost_problems::parts::stops_writes;
 use outpost_problems::{Change, Facts, Level, ListedProblem, OwnList};
 use outpost_shadow::ShadowKey;
+use outpost_system::beat;
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::NodeBackend;
@@ -46,7 +47,7 @@ impl NodeBackend {
     /// Gives each problem its start and its log line while nobody asks.
     pub(crate) async fn follow_problems(self: Arc<Self>) {
         loop {
-            sleep(CHECK_EVERY).await;
+            beat::sleep(CHECK_EVERY).await;
             self.own_problems().await;
         }
     }
@@ -119,7 +120,7 @@ async fn answer_of<T>(part: &str, asked: impl Future<Output = T>) -> Result<T, B
 }
 
 fn of_effects(
-    Effects { standing, refused, lost_stores }: &Effects,
+    Effects { standing, refused, lost_stores, held_links }: &Effects,
     now: Now,
 ) -> Vec<ListedProblem> {
     fn party(name: &str, is_node: bool) -> Party<'_> {
@@ -128,8 +129,9 @@ fn of_effects(
     let standing =
         standing.iter().map(|it| (party(&it.receiver, it.is_node), it.messages, it.for_ms));
     let lost = lost_stores.iter().map(|it| (&*it.node, it.is_backup));
-    [effects::standing(standing, now), effects::refused(refused), effects::lost_stores(lost)]
-        .concat()
+    let held = held_links.iter().map(|it| (&*it.node, &*it.client, it.for_ms));
+    let of_queues = [effects::standing(standing, now), effects::held_links(held, now)].concat();
+    [of_queues, effects::refused(refused), effects::lost_stores(lost)].concat()
 }
 
 fn name_of(ShadowKey { thing, name }: ShadowKey) -> String {

@@ -1,6 +1,6 @@
 //! Events from a peer: each is routed once, waits if a local queue is full, and is acknowledged when it is durable.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use outpost_flow::QueueFull;
@@ -8,7 +8,7 @@ use outpost_membership::{EventTarget, PeerFrame};
 use outpost_model::{Message, NodeId, QoS, TopicFilter, topic};
 
 use crate::channel::{Recipient, Source};
-use crate::record::{self, SessionPart};
+use crate::shard::cluster::peers::awaited_readers::Pace;
 use crate::shard::cluster::peers::links::{PEER_WINDOW, STALLED_BYTES_MAX};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::link_waits::is_memory_crowded;
@@ -24,11 +24,23 @@ pub(super) struct Arrived {
     pub(super) is_ahead: bool,
 }
 
+impl Arrived {
+    /// Topics below `$` may carry the entries of feeds.
+    fn is_plain(&self) -> bool {
+        self.target.is_none() && !self.message.topic.starts_with('$')
+    }
+}
+
 /// The receiving side of one link.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     in_order: Incoming,
     ahead: Incoming,
+    pub(super) pace: Pace,
+    /// The numbers of sessions that are too slow for the backlog, each with the time of its last message from that backlog.
+    pub(super) outrun: BTreeMap<u64, u64>,
+    /// An event has passed the stalled ones in this turn.
+    has_passed: bool,
 }
 
 /// The numbered events of one lane.
@@ -40,6 +52,8 @@ struct Incoming {
     /// Events that were routed or were duplicates.
     handled: u64,
     is_ack_due: bool,
+    /// The acknowledgement is for an event whose sync must not wait.
+    is_urgent: bool,
     /// The first so many stalled events came before the hello, and still have the time of the peer's clock.
     early: usize,
 }
@@ -47,6 +61,10 @@ struct Incoming {
 impl Inbox {
     fn lane(&mut self, is_ahead: bool) -> &mut Incoming {
         if is_ahead { &mut self.ahead } else { &mut self.in_order }
+    }
+
+    pub(super) fn stalled(&self) -> impl Iterator<Item = &Arrived> {
+        self.ahead.stalled.iter().chain(&self.in_order.stalled)
     }
 
     fn is_stalled(&self) -> bool {
@@ -102,30 +120,55 @@ impl Peers {
 
     #[inline(never)]
     fn acknowledge_due(&mut self, connections: &mut Connections, journal: &mut ShardJournal) {
+        let rows_before = journal.batch_len();
         self.write_origins(journal);
+        journal.make_lazy(rows_before); // the acknowledgements decide
         while let Some(id) = self.acks_due.pop_first() {
             let Some(peer) = self.all.get_mut(&id) else { continue };
-            let Inbox { in_order, ahead } = &mut peer.inbox;
+            let Inbox { in_order, ahead, has_passed, .. } = &mut peer.inbox;
+            let has_passed = std::mem::take(has_passed);
             let has_overtaken = std::mem::take(&mut ahead.is_ack_due);
             if has_overtaken {
                 let count = ahead.handled;
                 journal.hold(AfterSync::Peer(id, PeerFrame::AheadAck { count }));
             }
             if std::mem::take(&mut in_order.is_ack_due) {
-                let seq = peer.record.events_seen;
+                let (seq, is_urgent) =
+                    (peer.record.events_seen, std::mem::take(&mut in_order.is_urgent));
+                let hold =
+                    if is_urgent { ShardJournal::hold } else { ShardJournal::hold_unhurried };
                 if !ahead.stalled.is_empty() {
                     connections.retry_held_publishes(); // the backlog may have reached them
                 }
                 self.remove_topic_cursors(journal, id, seq);
                 self.write_peer(id, journal);
-                journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq }));
+                hold(journal, AfterSync::Peer(id, PeerFrame::EventAck { seq }));
                 if let Some(release) = self.release_at_once(id, seq) {
-                    journal.hold(AfterSync::Peer(id, release));
+                    hold(journal, AfterSync::Peer(id, release));
                 }
-            } else if has_overtaken && peer.record.last_copy > Some(peer.record.events_seen) {
+            } else if (has_overtaken || has_passed)
+                && peer.record.last_copy > Some(peer.record.events_seen)
+            {
                 self.write_peer(id, journal);
             }
         }
+    }
+
+    /// Whether an event is new, and no earlier message of its topic can be among the stalled events.
+    fn is_next_of_its_topic(&self, id: NodeId, event: &Arrived) -> bool {
+        let (topic, Some(peer)) = (&event.message.topic, self.all.get(&id)) else { return false };
+        let is_new =
+            |it: &Arrived| it.seq > peer.record.events_seen && !peer.ahead.covers(topic, it.seq);
+        let is_part = |it: &Arrived| it.target.as_ref().is_some_and(|it| it.session.is_some());
+        let has_earlier = |lane: &Incoming| {
+            let last = lane.stalled.iter().rfind(|it| it.message.topic == *topic || is_part(it));
+            last.is_some_and(is_new)
+        };
+        is_new(event)
+            && peer.is_compared()
+            && peer.ahead.has_room_for(topic)
+            && !has_earlier(&peer.inbox.in_order)
+            && !has_earlier(&peer.inbox.ahead)
     }
 
     fn incoming(&mut self, id: NodeId, is_ahead: bool) -> Option<&mut Incoming> {
@@ -160,7 +203,7 @@ impl Shard {
         if peer.inbox.lane(event.is_ahead).stalled.is_empty() && self.try_event(id, &event) {
             return Ok(());
         }
-        if self.journal.stalled().is_some() && is_adaptive && !is_early {
+        if is_adaptive && !is_early {
             self.route_past_stalled(id, &event);
         }
         if self.peers.has_leaf_link(id) {
@@ -172,24 +215,25 @@ impl Shard {
         Ok(())
     }
 
-    /// On a full disk, a live message passes the events of other topics that wait for room. The cursor of its topic makes it a
-    /// duplicate in its turn.
+    /// A live message passes the stalled events of other topics: on a full disk, and behind a backlog that waits for a write buffer.
+    /// The cursor of its topic makes the event a duplicate in its turn.
     fn route_past_stalled(&mut self, id: NodeId, event: &Arrived) {
-        let (topic, Some(peer)) = (&event.message.topic, self.peers.all.get(&id)) else { return };
-        let is_new =
-            |it: &Arrived| it.seq > peer.record.events_seen && !peer.ahead.covers(topic, it.seq);
-        let has_earlier = |lane: &Incoming| {
-            lane.stalled.iter().rfind(|it| it.message.topic == *topic).is_some_and(is_new)
+        let Some(peer) = self.peers.all.get(&id) else { return };
+        let may_pass = if self.journal.stalled().is_some() {
+            self.is_live(id, event)
+        } else {
+            peer.inbox.pace.is_held(self.now.mono_ms)
+                && event.is_plain()
+                && !self.is_of_backlog(&event.message)
         };
-        if is_new(event)
-            && peer.ahead.has_room_for(topic)
-            && !has_earlier(&peer.inbox.in_order)
-            && !has_earlier(&peer.inbox.ahead)
-            && self.is_live(id, event)
-            && self.has_room_for(id, event)
-        {
-            self.route_event(id, &Arrived { is_ahead: true, ..event.clone() });
-            self.peers.all.get_mut(&id).into_iter().for_each(|peer| peer.traffic.events_in += 1);
+        if !may_pass {
+            return;
+        }
+        let event = Arrived { is_ahead: true, ..event.clone() };
+        if self.has_room_for(id, &event) && self.peers.is_next_of_its_topic(id, &event) {
+            self.route_event(id, &event);
+            let Some(peer) = self.peers.all.get_mut(&id) else { return };
+            (peer.traffic.events_in, peer.inbox.has_passed) = (peer.traffic.events_in + 1, true);
             self.peers.acks_due.insert(id);
         }
     }
@@ -244,13 +288,21 @@ impl Shard {
         };
         let topic = &event.message.topic;
         let is_new = event.seq > peer.record.events_seen && !peer.ahead.covers(topic, event.seq);
+        let mut is_urgent = true;
         if is_new {
             if (event.is_ahead && !peer.ahead.has_room_for(topic)) || !self.has_room_for(id, event)
             {
                 self.takeover.review_pace();
                 return false;
             }
+            let rows_before = self.journal.batch_len();
             self.route_event(id, event);
+            if self.is_live_reading(id, event)
+                && self.journal.gathering.add(event.message.cost_bytes(), self.now.mono_ms)
+            {
+                self.journal.make_lazy(rows_before);
+                is_urgent = false;
+            }
         } else {
             let evidence =
                 if event.seq > peer.record.events_seen { "topic_cursor" } else { "cursor" };
@@ -271,6 +323,7 @@ impl Shard {
         }
         let lane = peer.inbox.lane(event.is_ahead);
         (lane.handled, lane.is_ack_due) = (lane.handled + 1, true);
+        lane.is_urgent |= is_urgent;
         self.peers.acks_due.insert(id);
         true
     }
@@ -340,6 +393,15 @@ impl Shard {
         !lacks_room || takeover.admit_overfill((id, message.cost_bytes()), sessions, events, *now)
     }
 
+    /// Whether only its leaf waits for the sync of an event.
+    fn is_live_reading(&self, id: NodeId, event: &Arrived) -> bool {
+        let Arrived { message, is_ahead, .. } = event;
+        message.qos == QoS::AtLeastOnce
+            && !(*is_ahead || message.retain || self.is_of_backlog(message))
+            && event.is_plain()
+            && self.peers.is_leaf(id)
+    }
+
     /// For a numbered event. QoS 0 has a number only when the peer has kept it.
     fn is_of_backlog(&self, message: &Message) -> bool {
         let age_ms = self.now.wall_ms.saturating_sub(message.accepted_wall_ms);
@@ -348,14 +410,13 @@ impl Shard {
 
     /// Whether an event writes only its cursor, for which a full disk has its reserve.
     fn is_live(&mut self, id: NodeId, event: &Arrived) -> bool {
-        let Arrived { message, target, .. } = event;
-        // Topics below `$` may carry the entries of feeds.
-        let is_plain = target.is_none() && !message.retain && !message.topic.starts_with('$');
-        is_plain && self.recipients_of(id, event).is_some_and(|it| !self.sessions.has_durable(&it))
+        event.is_plain()
+            && !event.message.retain
+            && self.recipients_of(id, event).is_some_and(|it| !self.sessions.has_durable(&it))
     }
 
     /// `None`: the event is outside the share of its leaf.
-    fn recipients_of(&mut self, id: NodeId, event: &Arrived) -> Option<Vec<Recipient>> {
+    pub(super) fn recipients_of(&mut self, id: NodeId, event: &Arrived) -> Option<Vec<Recipient>> {
         let (message, target) = (&event.message, event.target.as_deref());
         let here = if !self.peers.is_leaf(id) {
             self.receivers_of_event(message, target).0
@@ -365,80 +426,6 @@ impl Shard {
             return None;
         };
         Some(here.recipients.to_vec())
-    }
-
-    /// Whether a held message waits for the receiver that has requested it, which has no room but keeps reading.
-    fn waits_for_heir(&mut self, part: &[u8]) -> bool {
-        let Ok(part) = record::decode::<SessionPart>("session part", part) else { return false };
-        let Some(session) = self.sessions.of_client(&part.client_id) else { return false };
-        let slot = &self.sessions[session];
-        self.takeover.is_of_request(&part, &self.sessions)
-            && (slot.conn.is_some() || self.feeds.contains(session))
-            && self.sessions.is_crowded(slot, &self.budget, &self.config)
-            && self.sessions.makes_link_wait(session, &mut self.events, self.now)
-    }
-
-    /// Whether an event waits for a receiver that has no room but keeps reading. A rule in `limits.queue_full` decides instead.
-    fn waits_for_reader(&mut self, id: NodeId, event: &Arrived) -> bool {
-        if self.config.has_full_policy(&event.message.topic) {
-            return false;
-        }
-        let mut waits = false;
-        for recipient in self.recipients_of(id, event).iter().flatten() {
-            let mut sessions: Vec<u32> = match recipient {
-                Recipient::Feed(session) => vec![*session],
-                _ if event.message.qos == QoS::AtMostOnce => continue,
-                Recipient::Session { session, qos, .. } if *qos > QoS::AtMostOnce => vec![*session],
-                other => self.group_members(other),
-            };
-            let is_reading =
-                |it: &u32| self.feeds.contains(*it) || self.sessions[*it].conn.is_some();
-            sessions.retain(|it| self.sessions.contains(*it) && is_reading(it));
-            let is_crowded = |it: &u32| {
-                self.sessions.is_crowded(&self.sessions[*it], &self.budget, &self.config)
-            };
-            if sessions.iter().all(is_crowded) {
-                for session in sessions {
-                    waits |= self.sessions.makes_link_wait(session, &mut self.events, self.now);
-                }
-            }
-        }
-        waits
-    }
-
-    /// Whether an event of a backlog waits for a client that gets it at QoS 0, and has not read the earlier ones yet. A rule in
-    /// `limits.overload` decides instead.
-    fn waits_for_buffer(&mut self, id: NodeId, event: &Arrived) -> bool {
-        let (message, mut waits) = (&event.message, false);
-        if self.config.overload.iter().any(|(filter, _)| filter.matches(&message.topic)) {
-            return false;
-        }
-        for recipient in self.recipients_of(id, event).iter().flatten() {
-            match recipient {
-                Recipient::Session { session, qos, .. } => {
-                    waits |= message.qos.min(*qos) == QoS::AtMostOnce
-                        && self.buffer_makes_link_wait(*session);
-                }
-                // It may be the turn of any member.
-                other if message.qos == QoS::AtMostOnce => {
-                    for member in self.group_members(other) {
-                        waits |= self.buffer_makes_link_wait(member);
-                    }
-                }
-                _ => {}
-            }
-        }
-        waits
-    }
-
-    /// The sessions of this node in a share group. Other recipients have none.
-    fn group_members(&self, recipient: &Recipient) -> Vec<u32> {
-        let group = match recipient {
-            Recipient::Group(group) => Some(*group),
-            Recipient::ClusterGroup(shared) => shared.here,
-            _ => None,
-        };
-        group.into_iter().flat_map(|it| self.router.members_of(it)).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod absent_interest;
 mod acked;
+mod awaited_readers;
 pub(crate) mod backlog;
 pub(crate) mod barriers;
 mod calls;
