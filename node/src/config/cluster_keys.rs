@@ -56,7 +56,7 @@ section! {
         /// Work that this hub takes from one leaf in a second. A message counts 1, any other frame 10, and each further 1,000
         /// bytes 1 more. Above the limit the hub reads that leaf's link more slowly, and drops nothing. Metric:
         /// `outpost_cluster_leaves_slowed_total`.
-        pub leaf_work_per_s: u64 = 20_000, if Range(100, 100_000_000);
+        pub leaf_work_per_s: u64 = 100_000, if Range(100, 100_000_000);
         /// Links to other members at once. Further members are reached over relays. Leaves do not count.
         /// Metric: `outpost_cluster_handshakes_refused_total`.
         pub links_max: usize = 256, if Range(1, 1_024);
