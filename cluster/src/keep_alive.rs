@@ -77,9 +77,8 @@ async fn rest(
     link: &LinkHandle,
     path: &mut PathWatch<'_>,
 ) -> Option<()> {
-    let until = beat::next(BEAT).min(ping_at?.into());
     tokio::select! {
-        () = sleep_until(until) => {}
+        () = sleep_until(ping_at?.into()) => {}
         () = path.wait_for_note() => {}
         () = link.shared().traffic.notified() => next_sample(context).await,
     }

@@ -441,6 +441,7 @@ impl FrameReader {
 
 async fn read_datagrams(context: Arc<Context>, link: LinkHandle) {
     while let Ok(packet) = link.shared().connection.read_datagram().await {
+        link.shared().traffic.notify_one();
         // An empty datagram is a ping, which QUIC has acknowledged.
         match (packet.is_empty(), link.peer().role.is_member()) {
             (true, _) => {}

@@ -147,7 +147,7 @@ pub(crate) struct LinkShared {
     /// Random number of the peer's process; 0 when unknown.
     pub(crate) process: AtomicU64,
     pub(crate) path: LinkPath,
-    /// A lane has carried bytes, so the failure detector must not rest.
+    /// A lane has carried bytes, or a datagram has come. The failure detector of an idle link waits for this.
     pub(crate) traffic: Notify,
     queues: [LaneQueue; LANES.len()],
 }

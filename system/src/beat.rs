@@ -13,7 +13,7 @@ pub const BEAT: Duration = Duration::from_secs(2);
 
 static FIRST_BEAT: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Sleeps for about `period`: from half of it to one and a half. A loop of such sleeps keeps the period.
+/// Sleeps until the beat that is nearest to `period` from now. A loop of such sleeps keeps the period.
 pub fn sleep(period: Duration) -> Sleep {
     sleep_until(next(period))
 }
@@ -23,10 +23,9 @@ pub fn next(period: Duration) -> Instant {
     *FIRST_BEAT + after(FIRST_BEAT.elapsed(), period)
 }
 
-/// The multiple of `period` that is nearest to one period from now.
 fn after(now: Duration, period: Duration) -> Duration {
-    let periods = (now + period / 2).as_millis() / period.as_millis().max(1) + 1;
-    Duration::from_millis((periods * period.as_millis()) as u64)
+    let beats = (now + period.max(BEAT) + BEAT / 2).as_secs() / BEAT.as_secs();
+    Duration::from_secs(beats * BEAT.as_secs())
 }
 
 #[cfg(test)]

@@ -102,7 +102,7 @@ impl Liveness {
         if is_ping_due { self.ping(now_ms, deadline_ms) } else { Action::Wait }
     }
 
-    /// The link is idle, and needs no sample before this time unless it gets traffic.
+    /// The link is idle, and needs no sample before this time unless it carries data or gets a ping.
     pub fn rests_until_ms(&self) -> Option<u64> {
         let is_idle = self.received_ms > self.traffic_ms + ACTIVE_MS;
         (is_idle && self.expecting_since_ms.is_none())
@@ -156,7 +156,7 @@ mod tests {
             pair.run(HOUR_MS, None);
             let most = HOUR_MS / interval_ms;
             assert!((most * 9 / 10..=most).contains(&pair.pings), "{settings:?}: {}", pair.pings);
-            assert!(pair.sample_count < 2 * HOUR_MS / 1_000, "{settings:?}: {}", pair.sample_count);
+            assert!(pair.sample_count < 50 + 10 * most, "{settings:?}: {}", pair.sample_count);
             assert_eq!(pair.closed_ms, [None, None]);
         }
     }
@@ -225,6 +225,7 @@ mod tests {
         random: u64,
         pings: u64,
         sample_count: u64,
+        is_woken: [bool; 2],
         now_ms: u64,
     }
 
@@ -239,6 +240,7 @@ mod tests {
                 random: 1,
                 pings: 0,
                 sample_count: 0,
+                is_woken: [false; 2],
                 now_ms: 0,
             }
         }
@@ -261,6 +263,7 @@ mod tests {
 
         fn send(&mut self, from: usize, packet: Packet) {
             self.samples[from].traffic += u64::from(packet == Packet::Data);
+            self.is_woken[from] |= packet == Packet::Data;
             self.pings += u64::from(packet == Packet::Ping);
             self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             if (self.random >> 33) % 100 >= self.loss_percent {
@@ -273,16 +276,16 @@ mod tests {
                 self.samples[to].received += 1;
                 self.samples[to].traffic += u64::from(packet == Packet::Data);
                 if packet != Packet::Ack {
+                    self.is_woken[to] = true;
                     self.send(to, Packet::Ack);
                 }
             }
         }
 
-        /// Like the driver, an idle end samples every two seconds.
+        /// Like the driver, an idle end leaves samples out.
         fn sample(&mut self, end: usize) {
             let rests = self.ends[end].rests_until_ms().is_some_and(|until| self.now_ms < until);
-            let has_traffic = self.samples[end].traffic != self.ends[end].last.traffic;
-            if rests && !has_traffic && self.now_ms % 2_000 >= SAMPLE_MS {
+            if !std::mem::take(&mut self.is_woken[end]) && rests {
                 return;
             }
             self.sample_count += 1;

@@ -100,6 +100,7 @@ pub(super) fn run(
                 && matches!(
                     command,
                     ShadowCommand::EndlessExchanges(_)
+                        | ShadowCommand::Quarantined(_)
                         | ShadowCommand::Stats(_)
                         | ShadowCommand::Time(_)
                 );

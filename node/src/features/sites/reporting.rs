@@ -22,7 +22,7 @@ use crate::system::clock;
 const FIRST_LOOK: Duration = Duration::from_millis(250);
 
 /// The longest wait between two looks. An error whose text keeps changing costs one report in this time.
-const LAST_LOOK: Duration = Duration::from_secs(15);
+const LAST_LOOK: Duration = Duration::from_secs(14);
 
 /// The wait between two looks at the outbox alone.
 const BACKLOG_LOOK: Duration = Duration::from_secs(4);
@@ -41,9 +41,15 @@ impl Sites {
         let (mut settings, mut hubs) = (watch("config/"), watch(HUB_PREFIX));
         let mut drops = Drops::new(self.stored_drops().as_deref(), clock::now().mono_ms);
         loop {
-            sleep(FIRST_LOOK).await;
+            // Changes come in bursts.
+            if wait < beat::BEAT {
+                sleep(FIRST_LOOK).await;
+            }
             self.count_drops(&mut drops).await;
-            let Some(problems) = self.leaves.own_problems().await else { continue };
+            let Some(problems) = self.leaves.own_problems().await else {
+                wait = FIRST_LOOK;
+                continue;
+            };
             let mut own = self.own_report(features, &problems).await;
             let reported = self.registry.get(&key).and_then(|row| report::decode(&row).backlog);
             let backlog = self.next_backlog(reported).await;
@@ -54,7 +60,7 @@ impl Sites {
                 _ = self.registry.write(vec![(key.clone(), row)]).await;
             }
             wait = tokio::select! {
-                () = sleep(wait) => LAST_LOOK.min(2 * wait),
+                () = if wait < beat::BEAT { sleep(wait) } else { beat::sleep(wait) } => LAST_LOOK.min(2 * wait),
                 () = self.backlog_changed(backlog) => wait,
                 _ = rules.changed() => FIRST_LOOK,
                 _ = releases.changed() => FIRST_LOOK,
