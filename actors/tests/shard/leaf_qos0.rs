@@ -6,7 +6,7 @@ use outpost_store::{Op, Space, Store as _};
 
 use crate::hub_change::{LEAF, NEW, OLD, THIRD, fleet, send_all, settle, share};
 use crate::leaves::subscriber;
-use crate::world::{Client, World, fleeting, publish};
+use crate::world::{Client, World, fleeting, publish, v5};
 
 #[test]
 fn qos_0_readings_outlast_a_cut_that_is_noticed_late() {
@@ -155,6 +155,45 @@ fn an_alarm_passes_a_backlog_that_waits_for_a_reader_and_comes_once() {
         world.relink(LEAF, &[OLD]);
         assert_eq!(read_slowly(&mut world, stopped, 1).len(), readings + 1);
         assert!(world.drain(pager).is_empty());
+    }
+}
+
+#[test]
+fn alarms_pass_although_live_readings_of_many_topics_wait_for_a_reader() {
+    let mut world = small_buffers();
+    let stopped = subscriber(&mut world, OLD, "a/#", 0);
+    let pager = subscriber(&mut world, OLD, "a/alarm", 1);
+    world.stop_reading(stopped);
+    keep_readings(&mut world, 0);
+    let reading = "x".repeat(4_000);
+    world.unlink(OLD, LEAF);
+    (0..50).for_each(|topic| send_all(&mut world, LEAF, &format!("a/{topic}"), 0, &[&reading]));
+    world.relink(LEAF, &[OLD]);
+    (0..50).for_each(|topic| send_all(&mut world, LEAF, &format!("a/{topic}"), 0, &[&reading]));
+    for alarm in ["first", "second"] {
+        send_all(&mut world, LEAF, "a/alarm", 1, &[alarm]);
+        assert_eq!(world.drain(pager), [alarm]);
+    }
+}
+
+#[test]
+fn a_backlog_waits_for_a_persistent_subscriber_that_has_lately_left() {
+    for (away_ms, late_ms, expected) in
+        [(0, LINK_WAIT_MS_MAX / 2, 200), (0, LINK_WAIT_MS_MAX, 0), (600_000, 0, 0)]
+    {
+        let mut world = small_buffers();
+        subscriber(&mut world, OLD, "a/#", 1);
+        world.restart_alone(OLD, |world| world.crash(OLD));
+        world.pass(away_ms);
+        let other = subscriber(&mut world, OLD, "a/t", 0);
+        keep_readings(&mut world, 0);
+        world.pass(late_ms);
+        let mut got_other =
+            if expected == 0 { read_slowly(&mut world, other, 1) } else { Vec::new() };
+        let logger = world.connect_to(OLD, v5(&format!("reader-{OLD}-a/#")));
+        assert_eq!(read_slowly(&mut world, logger, 1).len(), expected, "{away_ms} {late_ms}");
+        got_other.extend(world.drain(other));
+        assert_eq!(got_other.len(), 200);
     }
 }
 

@@ -17,6 +17,8 @@ const FRESH_EVENTS: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Fresh(usize),
+    /// A fresh topic whose next event has QoS 0. Such events may wait at the peer for a slow client, and must leave room for an alarm.
+    FreshQos0(usize),
     /// It has a cursor. Otherwise a busy topic would starve after a cut, as its queue outgrows the others.
     Ahead(usize),
     Behind(usize),
@@ -32,9 +34,10 @@ pub struct Overtaking {
     ranking: BTreeSet<(Rank, TopicId)>,
     sent: TopicCursors,
     stored: TopicCursors,
-    /// Topic, sequence number and bytes of unacknowledged events.
-    in_flight: VecDeque<(TopicId, u64, usize)>,
+    /// Topic, sequence number and bytes of unacknowledged events, and whether each has QoS 0.
+    in_flight: VecDeque<(TopicId, u64, usize, bool)>,
     in_flight_bytes: usize,
+    qos0_bytes: usize,
     /// Events acknowledged on this link.
     acked: u64,
 }
@@ -61,6 +64,7 @@ impl Overtaking {
         cursors.iter().for_each(|(topic, seq)| self.stored.advance(*topic, *seq));
         let before = std::mem::replace(&mut self.sent, self.stored.clone());
         (self.in_flight, self.in_flight_bytes, self.acked) = (VecDeque::new(), 0, 0);
+        self.qos0_bytes = 0;
         before.iter().chain(cursors.iter().copied()).map(|(topic, _)| topic).collect()
     }
 
@@ -96,7 +100,8 @@ impl Overtaking {
         loop {
             let &(rank, topic) = self.ranking.first()?;
             let (bytes, cursors) = match rank {
-                Rank::Fresh(_) => (window_bytes / 2, TOPIC_CURSORS_MAX),
+                Rank::Fresh(_) => (window_bytes / 2 + self.qos0_bytes, TOPIC_CURSORS_MAX),
+                Rank::FreshQos0(_) => (window_bytes / 2, TOPIC_CURSORS_MAX),
                 _ => (window_bytes / 8, TOPIC_CURSORS_MAX / 2),
             };
             if self.in_flight_bytes > bytes || self.waiting(TopicId::UNKNOWN).next().is_some() {
@@ -110,19 +115,31 @@ impl Overtaking {
         }
     }
 
+    /// The event from [`Overtaking::poll`] has QoS 0. `true`: its topic has moved behind the other fresh ones, so poll again.
+    pub fn defer_qos0(&mut self, topic: TopicId) -> bool {
+        let Some(&Rank::Fresh(waiting)) = self.candidates.get(&topic) else { return false };
+        self.withdraw(topic);
+        self.candidates.insert(topic, Rank::FreshQos0(waiting));
+        self.ranking.insert((Rank::FreshQos0(waiting), topic))
+    }
+
     /// The event from [`Overtaking::poll`] was sent.
-    pub fn handle_sent(&mut self, topic: TopicId, seq: u64, bytes: usize) {
+    pub fn handle_sent(&mut self, topic: TopicId, seq: u64, bytes: usize, is_qos0: bool) {
         self.sent.advance(topic, seq);
-        self.in_flight.push_back((topic, seq, bytes));
+        self.in_flight.push_back((topic, seq, bytes, is_qos0));
+        self.qos0_bytes += if is_qos0 { bytes } else { 0 };
         self.in_flight_bytes += bytes;
         self.nominate(topic);
     }
 
     /// The peer has stored the first `count` overtaking events of this link.
     pub fn handle_ack(&mut self, count: u64) {
-        while let Some((topic, seq, bytes)) = self.in_flight.pop_front_if(|_| self.acked < count) {
+        while let Some((topic, seq, bytes, is_qos0)) =
+            self.in_flight.pop_front_if(|_| self.acked < count)
+        {
             self.acked += 1;
             self.in_flight_bytes -= bytes;
+            self.qos0_bytes -= if is_qos0 { bytes } else { 0 };
             self.stored.advance(topic, seq);
         }
     }
@@ -247,7 +264,7 @@ mod tests {
     fn send(outbox: &mut Overtaking, window_bytes: usize) -> Vec<u64> {
         let mut sent = Vec::new();
         while let Some((topic, seq)) = outbox.poll(0, window_bytes) {
-            outbox.handle_sent(topic, seq, 1);
+            outbox.handle_sent(topic, seq, 1, false);
             sent.push(seq);
         }
         sent

@@ -44,13 +44,18 @@ pub fn held_links<'a>(
     links: impl Iterator<Item = (&'a str, &'a str, u64)>,
     now: Now,
 ) -> Vec<ListedProblem> {
-    let remedy = "make that client faster, or let it lose messages with a rule in limits.overload";
     let describe = |(node, client, for_ms): (&str, &str, u64)| {
         let cause = format!("reaches all receivers only as fast as {client:?} reads it at QoS 0");
+        let remedy =
+            format!("make that client faster, or end it: outpost client kick {}", quoted(client));
         let found = problem(Level::Warning, "queues", format!("backlog of {node}"), cause, remedy);
         ListedProblem { since_wall_ms: Some(now.wall_ms.saturating_sub(for_ms)), ..found }
     };
-    shortened(links.map(describe).collect(), "further backlogs that wait for a client", remedy)
+    shortened(
+        links.map(describe).collect(),
+        "further backlogs that wait for a client",
+        "outpost client ls",
+    )
 }
 
 /// The subject of the problems of clients that are refused.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use outpost_flow::{Budget, Class};
 use outpost_model::Now;
 
+use crate::shard::connection::Connection;
 use crate::shard::memory::{BEHIND_MESSAGES, SHED_DIVISOR};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Events, LogLevel, Sessions, Shard, ShardConfig};
@@ -14,6 +15,10 @@ use crate::shard::{Connections, Events, LogLevel, Sessions, Shard, ShardConfig};
 /// Longest time that a link waits for a receiver that takes nothing. Shorter: a consumer that pauses loses messages; longer:
 /// a stuck consumer holds up the other receivers of the link for longer. `outpost_peers_link_waits_total`
 pub const LINK_WAIT_MS_MAX: u64 = 30_000;
+
+/// A client that has left within this time is expected back. Shorter: a reboot of the hub costs its subscribers a QoS 0 backlog;
+/// longer: more backlogs wait in vain for [`LINK_WAIT_MS_MAX`].
+const LATELY_MS: u64 = 300_000;
 
 const LIMIT: &str = "limits.queue_messages_max, queue_bytes_max or memory_bytes_max";
 const BUFFER_LIMIT: &str = "a sixteenth of limits.write_buffer_bytes_max";
@@ -47,10 +52,17 @@ impl LinkWaits {
 
 impl Shard {
     /// Whether a link should wait before it passes a QoS 0 message to this session. Below a sixteenth of its limit, a write buffer
-    /// drops nothing, however short memory is. The rest of the buffer stays free for live messages.
+    /// drops nothing, however short memory is. The rest of the buffer stays free for live messages. The link also waits for a
+    /// persistent session whose client has lately left, as at a restart of this node.
     pub(crate) fn buffer_makes_link_wait(&mut self, session: u32) -> bool {
-        let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) else {
-            return false;
+        let Some(slot) = self.sessions.get(session) else { return false };
+        let Some(conn) = slot.conn.filter(|_| self.is_welcomed(session)) else {
+            let left_ms = slot.expires_ms.get().map(|at| at.saturating_sub(self.now.mono_ms));
+            let away_ms =
+                left_ms.map_or(0, |ms| (u64::from(slot.expiry_s) * 1_000).saturating_sub(ms));
+            return slot.durable
+                && away_ms < LATELY_MS
+                && self.sessions.link_waits.begin(session, self.now);
         };
         let waits = self.connections.out_len(conn) > self.config.out_bytes_max / SHED_DIVISOR
             && self.sessions.link_waits.begin(session, self.now);
@@ -59,6 +71,12 @@ impl Shard {
             self.events.log_limit(BUFFER_LIMIT, self.sessions.client_id(session), effect, self.now);
         }
         waits
+    }
+
+    /// Whether the client of a session is connected and has got its CONNACK.
+    pub(crate) fn is_welcomed(&self, session: u32) -> bool {
+        let conn = self.sessions.get(session).and_then(|slot| slot.conn);
+        conn.and_then(|conn| self.connections.get(conn)).is_some_and(Connection::is_welcomed)
     }
 
     /// A client has taken bytes of its write buffer, which has `left` bytes now.

@@ -119,14 +119,18 @@ impl Shard {
         for recipient in self.recipients_of(id, event).iter().flatten() {
             match recipient {
                 Recipient::Session { session, qos, .. } => {
-                    let is_qos0 = message.qos.min(*qos) == QoS::AtMostOnce;
+                    // An absent client that subscribes with QoS 0 delays no acknowledged message.
+                    let is_qos0 = message.qos == QoS::AtMostOnce
+                        || (*qos == QoS::AtMostOnce && self.is_welcomed(*session));
                     readers
                         .extend((is_qos0 && self.awaits_buffer(id, *session)).then_some(session));
                 }
                 // It may be the turn of any member.
                 other if message.qos == QoS::AtMostOnce => {
                     let members = self.group_members(other).into_iter();
-                    readers.extend(members.filter(|it| self.awaits_buffer(id, *it)));
+                    readers.extend(
+                        members.filter(|it| self.is_welcomed(*it) && self.awaits_buffer(id, *it)),
+                    );
                 }
                 _ => {}
             }
@@ -134,9 +138,9 @@ impl Shard {
         let peer = self.peers.all.get_mut(&id).filter(|_| !event.is_ahead && !readers.is_empty());
         let age_ms = self.now.wall_ms.saturating_sub(message.accepted_wall_ms);
         let too_slow = peer.map(|it| it.inbox.pace.handle_wait(&readers, age_ms, self.now.mono_ms));
-        if let Some(too_slow) = too_slow.filter(|all| !all.is_empty())
-            && self.holds_up_others(id, &too_slow)
-        {
+        let mut too_slow = too_slow.unwrap_or_default();
+        too_slow.retain(|it| readers.contains(it));
+        if !too_slow.is_empty() && self.holds_up_others(id, &too_slow) {
             readers.retain(|it| !too_slow.contains(it));
             too_slow.into_iter().for_each(|it| self.outrun(id, it));
         }

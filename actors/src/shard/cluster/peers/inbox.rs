@@ -242,12 +242,18 @@ impl Shard {
     pub(crate) fn retry_stalled_events(&mut self) {
         let stalled = self.peers.iter().filter(|(_, peer)| peer.inbox.is_stalled());
         let stalled = stalled.map(|(id, _)| id).chain(self.peers.leaves.stalled.iter().copied());
-        for id in stalled.collect::<Vec<NodeId>>() {
-            for is_ahead in [true, false] {
-                while self.retry_guarded(id, is_ahead) {
+        let stalled: Vec<NodeId> = stalled.collect();
+        // The links share the room in turns, and the events that overtake go first.
+        for is_ahead in [true, false] {
+            let mut turns = VecDeque::from(stalled.clone());
+            while let Some(id) = turns.pop_front() {
+                if self.retry_guarded(id, is_ahead) {
                     self.settle();
+                    turns.push_back(id);
                 }
             }
+        }
+        for id in stalled {
             if self.peers.all.get(&id).is_none_or(|peer| !peer.inbox.is_stalled()) {
                 self.peers.leaves.stalled.remove(&id);
             }

@@ -54,10 +54,11 @@ impl Peer {
             let (topic, seq) = self.overtaking.poll(self.last_sent(), window_bytes)?;
             let may_go =
                 |owed: &Owed| owed.durable && !owed.is_part && owed.bytes <= OVERTAKING_BYTES_MAX;
-            if let Some(owed) = self.find_owed(seq, journal).ok().flatten().filter(may_go) {
-                return Some(owed);
+            match self.find_owed(seq, journal).ok().flatten().filter(may_go) {
+                Some(owed) if owed.is_qos0 && self.overtaking.defer_qos0(topic) => {}
+                Some(owed) => return Some(owed),
+                None => self.overtaking.withdraw(topic),
             }
-            self.overtaking.withdraw(topic);
         }
     }
 
@@ -131,10 +132,10 @@ impl Outboxes<'_> {
     /// Sends one event ahead of the backlog. `None`: nothing can be sent now.
     fn send_ahead(&mut self, id: NodeId) -> Option<()> {
         let now_ms = self.now.mono_ms;
-        let (Owed { topic, seq, .. }, (message, target)) =
+        let (Owed { topic, seq, is_qos0, .. }, (message, target)) =
             self.load_next(id, |peer, size, journal| peer.next_ahead(size, journal, now_ms))?;
         let peer = self.peers.all.get_mut(&id)?;
-        peer.overtaking.handle_sent(topic, seq, message.cost_bytes());
+        peer.overtaking.handle_sent(topic, seq, message.cost_bytes(), is_qos0);
         if let Some(tail) = &peer.tail {
             if seq >= tail.head.from {
                 peer.overtaking.remove(topic, seq);
