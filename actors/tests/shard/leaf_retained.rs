@@ -59,6 +59,24 @@ fn up_goes_both_ways_and_down_only_to_the_leaf() {
 }
 
 #[test]
+fn a_leaf_gets_a_value_back_that_reached_the_hub_but_not_its_own_disk() {
+    let mut world = fleet(|_| {});
+    subscriber(&mut world, HUB, "a/#", 0);
+    retain(&mut world, A, "a/door", "old");
+    retain(&mut world, HUB, "cmd/a/set", "0");
+    settle(&mut world);
+    let sensor = world.connect_to(A, fleeting("sensor"));
+    world.publish(sensor, retained("a/door", "new", 0, 0));
+    world.kill(A);
+    assert_eq!(kept(&mut world, A, "a/door"), ["a/door=old"]);
+    world.relink(HUB, &[A]);
+    settle(&mut world);
+    assert_eq!([HUB, A].map(|node| kept(&mut world, node, "a/door")), [["a/door=new"]; 2]);
+    retain(&mut world, A, "a/door", "newer");
+    assert_eq!([HUB, A].map(|node| kept(&mut world, node, "a/door")), [["a/door=newer"]; 2]);
+}
+
+#[test]
 fn subscribers_get_a_backlog_of_retained_messages_once_and_in_order() {
     for (from, topic) in [(A, "a/t"), (MEMBER, "all/t")] {
         let mut world = fleet(|_| {});

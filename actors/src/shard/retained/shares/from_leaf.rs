@@ -7,6 +7,7 @@
 //! The leaf's entry follows the event, and usually changes nothing. It repairs what no event has brought. If the hub then has
 //! another entry than the leaf, the hub sends its entry again.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use outpost_flow::Budget;
@@ -16,7 +17,7 @@ use outpost_model::{Hlc, LwwEntry, LwwStamp, Message, MessageId, NodeId, Share};
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::room::GROWTH_BYTES;
-use crate::shard::retained::shares::bytes_of;
+use crate::shard::retained::shares::{bytes_of, literal_start};
 use crate::shard::retained::unsettled::Shown;
 use crate::shard::retained::{Kept, Retained};
 use crate::shard::{Clocks, Event, Events, Peers, Replica, ShardConfig, ShardJournal};
@@ -91,6 +92,7 @@ impl Retained {
         clocks: &Clocks,
     ) {
         let is_listing = peers.needs_list(leaf) || has_lost_some;
+        let unsure = self.first_without_entry(leaf);
         let Some(feed) = self.shares.links.get_mut(&leaf) else { return };
         feed.at_hub = LeafState {
             is_greeting_due: true,
@@ -102,7 +104,23 @@ impl Retained {
         };
         if is_listing {
             feed.sent = 0;
+        } else if let Some(first) = unsure {
+            (feed.sent, feed.at_hub.echo_upto) = (feed.sent.min(first - 1), self.map.last_seq());
         }
+    }
+
+    /// The first change that has come from a leaf only as an event. A QoS 0 event leaves the leaf before its sync, so the leaf may
+    /// have lost that value, and gets it back.
+    fn first_without_entry(&self, leaf: NodeId) -> Option<u64> {
+        let filters = self.shares.links.get(&leaf)?.filters.iter();
+        let events = filters.flat_map(|filter| {
+            let start = literal_start(filter);
+            let from = (Bound::Included(start), Bound::Unbounded);
+            let events = self.shares.retained_events.range::<str, _>(from);
+            events.take_while(move |(topic, _)| topic.starts_with(start))
+        });
+        let kept = events.filter(|(topic, id)| id.node == leaf && self.value(topic) == Some(**id));
+        kept.filter_map(|(topic, _)| self.map.seq_of(&**topic)).min()
     }
 
     /// The list ends when no change of the share is left to send.

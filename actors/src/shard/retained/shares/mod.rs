@@ -74,6 +74,11 @@ fn bytes_of(entry: &LwwEntry<Kept>) -> u64 {
     entry.value.as_ref().map_or(0, |kept| kept.0.cost_bytes() as u64)
 }
 
+/// The text with which all topics of a filter begin.
+fn literal_start(filter: &str) -> &str {
+    filter[..filter.find(['+', '#']).unwrap_or(filter.len())].trim_end_matches('/')
+}
+
 fn indexed(map: &LwwMap<Arc<str>, Kept>, topic: &str) -> Option<Indexed> {
     Some((map.seq_of(topic)?, bytes_of(map.entry(topic)?)))
 }
@@ -192,8 +197,7 @@ impl Retained {
         }
         for filter in filters {
             let Some(shared) = shares.by_filter.get_mut(&filter) else { continue };
-            let start =
-                filter[..filter.find(['+', '#']).unwrap_or(filter.len())].trim_end_matches('/');
+            let start = literal_start(&filter);
             let from = map.range::<str, _>((Bound::Included(start), Bound::Unbounded));
             let near = from.map(|(topic, _)| topic).take_while(|topic| topic.starts_with(start));
             let matching = near.filter(|topic| pattern_matches(&filter, topic));
