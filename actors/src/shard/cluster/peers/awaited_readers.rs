@@ -24,6 +24,8 @@ pub(super) struct Pace {
     began: (u64, u64),
     /// For each session, how long the backlog has waited for it since that start.
     waited_ms: BTreeMap<u32, u64>,
+    /// The session with the longest waits in the last comparison.
+    slowest: Option<u32>,
 }
 
 impl Pace {
@@ -49,6 +51,7 @@ impl Pace {
             return Vec::new();
         }
         self.began = (now_ms, age_ms);
+        self.slowest = self.waited_ms.iter().max_by_key(|(_, ms)| **ms).map(|(reader, _)| *reader);
         let is_cause = |waited_ms: u64| age_ms >= first_age_ms && 2 * waited_ms > now_ms - began_ms;
         let all = std::mem::take(&mut self.waited_ms).into_iter();
         all.filter(|(_, waited_ms)| is_cause(*waited_ms)).map(|(reader, _)| reader).collect()
@@ -61,9 +64,8 @@ impl Peers {
         self.every().filter_map(move |(id, peer)| {
             let pace = &peer.inbox.pace;
             let for_ms = now.mono_ms.saturating_sub(pace.waits_ms?.0);
-            let reader = pace.readers.iter().max_by_key(|it| pace.waited_ms.get(it))?;
             let is_held = pace.is_held(now.mono_ms) && peer.inbox.stalled().next().is_some();
-            (is_held && for_ms > LINK_WAIT_MS_MAX).then_some((id, *reader, for_ms))
+            is_held.then_some((id, pace.slowest?, for_ms))
         })
     }
 }
