@@ -97,7 +97,7 @@ pub fn next_backlog(
     let present = present?;
     let figures = |it: &SiteBacklog| [Some(it.messages), it.full_in_s, it.drained_in_s];
     let is_near = |pair: (Option<u64>, Option<u64>)| match pair {
-        (Some(one), Some(other)) => one.abs_diff(other) <= other / 10,
+        (Some(one), Some(other)) => one.abs_diff(other) <= other / 20,
         (one, other) => one == other,
     };
     let stays = |it: &SiteBacklog| figures(it).into_iter().zip(figures(&present)).all(is_near);
@@ -259,12 +259,12 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_is_reported_again_when_a_figure_has_changed_by_a_tenth() {
+    fn a_backlog_is_reported_again_when_a_figure_has_changed_by_a_twentieth() {
         let of =
             |messages, drained_in_s| Some(SiteBacklog { messages, full_in_s: None, drained_in_s });
         let reported = of(1_000, Some(600));
-        assert_eq!(next_backlog(reported.clone(), of(950, Some(570))), reported);
-        for present in [of(890, Some(570)), of(950, Some(500)), of(1_000, None), None] {
+        assert_eq!(next_backlog(reported.clone(), of(960, Some(580))), reported);
+        for present in [of(940, Some(580)), of(960, Some(560)), of(1_000, None), None] {
             assert_eq!(next_backlog(reported.clone(), present.clone()), present);
         }
         let report = SiteReport { backlog: reported, ..SiteReport::default() };

@@ -141,7 +141,7 @@ answers! {
         pub backlog: Option<SiteBacklog>,
     }
 
-    /// The outbox of a site. The site reports again when a figure has changed by a tenth.
+    /// The outbox of a site. The site reports again when a figure has changed by a twentieth.
     pub struct SiteBacklog {
         pub messages: u64,
         /// Seconds until the outbox drops messages, at the present rate. Null unless the backlog grows.
