@@ -211,6 +211,9 @@ spec:
             timeoutSeconds: 3
           livenessProbe:
             httpGet: {path: /livez, port: http, scheme: HTTP}
+            # A slow disk may hold the data thread for some seconds. Four failures in a row take 30 s.
+            periodSeconds: 10
+            failureThreshold: 4
             timeoutSeconds: 3
           # Clients leave at a steady rate, and find the other pods.
           lifecycle:

@@ -1,4 +1,4 @@
-"""A publisher and a subscriber of numbered messages, and the waiting that both checks share."""
+"""A publisher and a subscriber of numbered messages, and the waiting that the checks share."""
 
 import socket
 import time
@@ -38,12 +38,14 @@ def report(faults: list[str]) -> int:
 
 
 class Client:
-    """A client of a node on loopback. It never reconnects, so it sends no message twice."""
+    """A client of a node. Unless a subclass reconnects, it sends no message twice."""
+
+    reconnects = False
 
     def __init__(self, name: str, is_persistent: bool, login: tuple[str, str] | None, ca: Path | None = None) -> None:
         self.name = name
         self.mqtt = paho.Client(
-            CallbackAPIVersion.VERSION2, name, clean_session=not is_persistent, reconnect_on_failure=False
+            CallbackAPIVersion.VERSION2, name, clean_session=not is_persistent, reconnect_on_failure=self.reconnects
         )
         self.mqtt.max_inflight_messages_set(0)
         if login:
@@ -125,7 +127,7 @@ class Subscriber(Client):
         else:
             self.changed += 1
 
-    def judge(self, acknowledged: set[int]) -> list[str]:
+    def judge(self, acknowledged: set[int], needs_order: bool = True) -> list[str]:
         """Prints the counts, and returns the faults. QoS 1 allows repeats."""
         missing = sorted(acknowledged - self.arrivals.keys())
         repeats = self.arrivals.total() - len(self.arrivals)
@@ -138,6 +140,6 @@ class Subscriber(Client):
             faults.append(f"{len(missing)} acknowledged messages are missing, from {missing[0]} to {missing[-1]}")
         if self.changed:
             faults.append(f"{self.changed} payloads were changed")
-        if list(self.arrivals) != sorted(self.arrivals):
+        if needs_order and list(self.arrivals) != sorted(self.arrivals):
             faults.append("the messages arrived out of order")
         return faults

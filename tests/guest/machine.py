@@ -1,4 +1,4 @@
-"""The emulated gateway: its power, its root shell and its log."""
+"""Emulated machines: their power, their root shell and their log."""
 
 import socket
 import subprocess
@@ -7,18 +7,18 @@ from pathlib import Path
 
 from clients import WAIT_S_MAX
 
-# The port on this machine that leads to the guest's port for MQTT with TLS.
+# The port on this machine that leads to the gateway's port for MQTT with TLS.
 MQTT_PORT = 28883
 KERNEL_OPTIONS = (
-    "console=ttyAMA0 panic=-1 "
+    "panic=-1 "
     "systemd.journald.forward_to_console=1 systemd.show_status=0 systemd.log_color=0 "
     f"systemd.default_timeout_start_sec={WAIT_S_MAX}"
 )
 END_MARK = "exit code of the command: "
 
 
-class Machine:
-    """An arm64 machine with one core and 256 MB. The package is its second disk, /dev/vdb."""
+class Guest:
+    """A machine with a system from tests/guest/image. The file `package` is its second disk, /dev/vdb."""
 
     def __init__(self, image: Path, disk: Path, package: Path, log: Path) -> None:
         self.image, self.disk, self.package = image, disk, package
@@ -30,25 +30,20 @@ class Machine:
         create = ["qemu-img", "create", "-q", "-f", "qcow2", "-o", "cluster_size=4096", "-F", "raw", "-b"]
         subprocess.run([*create, image / "disk", disk], check=True)
 
-    def boot(self, clock: str = "utc") -> None:
-        """Returns when the guest has its address. `clock` is the time of the clock chip at the start."""
+    def power_on(self, emulator: str, console: str, hardware: dict[str, list[str]]) -> None:
+        """Returns when the guest has its address. `hardware` has options of QEMU, with a -netdev named lan."""
         near, far = socket.socketpair()
-        options = {
-            "-machine": ["virt"],
-            "-cpu": ["cortex-a53"],
-            "-m": ["256M"],
-            "-rtc": [f"base={clock}"],
+        options = hardware | {
             "-display": ["none"],
             "-serial": ["stdio"],
             "-kernel": [str(self.image / "kernel")],
             "-initrd": [str(self.image / "initrd")],
-            "-append": [KERNEL_OPTIONS],
+            "-append": [f"console={console} {KERNEL_OPTIONS}"],
             # Not NVMe: QEMU's controller ignores "force unit access", so a kill loses the last commit of ext4.
             "-drive": [
                 f"if=virtio,format=qcow2,cache=writeback,file={self.disk}",
                 f"if=virtio,format=raw,readonly=on,file={self.package}",
             ],
-            "-netdev": [f"user,id=lan,ipv6=off,hostfwd=tcp:127.0.0.1:{MQTT_PORT}-:8883"],
             "-chardev": [f"socket,id=shell,fd={far.fileno()}"],
             "-device": [
                 "virtio-net-pci,netdev=lan,romfile=",
@@ -57,7 +52,7 @@ class Machine:
                 "virtserialport,chardev=shell,name=shell",
             ],
         }
-        command = ["qemu-system-aarch64", "-nodefaults", "-no-reboot"]
+        command = [emulator, "-nodefaults", "-no-reboot"]
         command += [word for name, values in options.items() for value in values for word in (name, value)]
         self.note("power on")
         with far:
@@ -92,3 +87,18 @@ class Machine:
         line = f"== {time.monotonic() - self.began:4.0f} s  {text}"
         print(line)
         self.log.write(f"\n{line}\n")
+
+
+class Machine(Guest):
+    """The gateway: an arm64 machine with one core and 256 MB."""
+
+    def boot(self, clock: str = "utc") -> None:
+        """`clock` is the time of the clock chip at the start."""
+        hardware = {
+            "-machine": ["virt"],
+            "-cpu": ["cortex-a53"],
+            "-m": ["256M"],
+            "-rtc": [f"base={clock}"],
+            "-netdev": [f"user,id=lan,ipv6=off,hostfwd=tcp:127.0.0.1:{MQTT_PORT}-:8883"],
+        }
+        self.power_on("qemu-system-aarch64", "ttyAMA0", hardware)

@@ -92,7 +92,7 @@ resources:
 minReadySeconds: 10
 # The time for the drain and the handover of a pod that stops.
 terminationGracePeriodSeconds: 60
-# The time that a probe waits for its answer.
+# The time that a probe waits for its answer. The node itself waits 2 s for its data thread.
 probeTimeoutSeconds: 3
 
 podLabels: {}

@@ -127,6 +127,9 @@ spec:
             timeoutSeconds: {{ .Values.probeTimeoutSeconds }}
           livenessProbe:
             httpGet: {path: /livez, {{ $probe }}}
+            # A slow disk may hold the data thread for some seconds. Four failures in a row take 30 s.
+            periodSeconds: 10
+            failureThreshold: 4
             timeoutSeconds: {{ .Values.probeTimeoutSeconds }}
           # Clients leave at a steady rate, and find the other pods.
           lifecycle:
