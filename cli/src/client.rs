@@ -1,23 +1,29 @@
-//! `outpost client`: the clients of a node, connected or away, and commands for them.
+//! `outpost client`: the clients of a node or a cluster, connected or away, and commands for them.
 
 use clap::{Args, Subcommand};
 use outpost_api::Route;
 use outpost_api::clients::{
-    self, ClientDetail, ClientQuery, ClientsQuery, GetClient, KickClient, KickQuery, ListClients,
-    Refusal,
+    self, ClientDetail, ClientList, ClientQuery, ClientsQuery, GetClient, KickClient, KickQuery,
+    ListClients, Refusal,
+};
+use outpost_api::views::{
+    ClusterClientQuery, ClusterKickQuery, GetClusterClient, KickClusterClient, ListNodeClients,
+    NodeClients, NodeClientsQuery,
 };
 use outpost_node::system::clock::utc;
+use serde_json::{Value, json};
 
 use super::api::{Api, SiteApi};
+use super::client_nodes::{Members, locate};
 use super::failure::Failure;
-use super::output::{self, Paint};
+use super::output::{self, Paint, Say};
 use super::prune::Prune;
 use super::queue::Queue;
 
 /// Entries in one request.
 pub(super) const PAGE: usize = 1_000;
 
-/// See and manage the clients of a node
+/// See and manage the clients of a node or a cluster
 #[derive(Debug, Args)]
 pub struct Client {
     #[command(subcommand)]
@@ -33,7 +39,7 @@ enum Verb {
     Queue(Queue),
 }
 
-/// List clients, connected or away
+/// List clients, connected or away; at a member, those of all members
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  outpost client ls\n  outpost client ls --away --queued\n  outpost client ls --prefix plant- --json | jq '.clients[].client_id'"
@@ -57,6 +63,9 @@ struct Ls {
     /// Only clients with queued messages
     #[arg(long)]
     queued: bool,
+    /// Only clients of this member
+    #[arg(long, value_name = "NAME", conflicts_with = "site")]
+    node: Option<String>,
     /// Clients shown, at most
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     limit: usize,
@@ -73,6 +82,9 @@ struct Ls {
 struct Show {
     /// The client id
     id: String,
+    /// The member or leaf that has the client; left out: any member
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -92,6 +104,9 @@ struct Kick {
     /// End the session too, with its subscriptions and queue
     #[arg(long)]
     end_session: bool,
+    /// The member or leaf that has the clients; left out: any member
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
     #[command(flatten)]
     api: Api,
 }
@@ -108,27 +123,97 @@ impl Client {
     }
 }
 
+/// The clients that `ls` has found.
+#[derive(Default)]
+struct Found {
+    /// Each client with the name of its member, and as its node has sent it.
+    clients: Vec<(clients::Client, Option<String>, Value)>,
+    more: bool,
+    unanswered: Vec<String>,
+}
+
 impl Ls {
     fn run(self) -> Result<(), Failure> {
-        let (api, mut found, mut next) = (self.asked.api(), Vec::new(), Some(0));
-        // The answer of a site must fit its link.
-        let page_max = if api.site.is_some() { 200 } else { PAGE };
-        while let Some(after) = next.filter(|_| found.len() < self.limit) {
-            let query = self.query(after, (self.limit - found.len()).min(page_max));
-            let reply = api.fetch(ListClients::call().query(&query))?;
-            let page = reply.read()?;
-            found.extend(page.clients.into_iter().zip(reply.entries("clients").to_vec()));
+        let (api, mut found) = (self.asked.api(), Found::default());
+        let Members { own, others } = Members::of(&api)?;
+        let shows_nodes = !others.is_empty();
+        let nodes = match &self.node {
+            Some(_) => vec![self.node.clone()],
+            None => others.into_iter().map(Some).chain([own.clone()]).collect(),
+        };
+        for node in nodes {
+            self.gather(&api, node.as_deref(), node == own, &mut found)?;
+        }
+        found.clients.sort_by(|a, b| (&a.0.client_id, &a.1).cmp(&(&b.0.client_id, &b.1)));
+        found.more |= found.clients.len() > self.limit;
+        found.clients.truncate(self.limit);
+        self.print(found, shows_nodes)
+    }
+
+    /// Adds the clients of one node, up to the limit.
+    fn gather(
+        &self,
+        api: &Api,
+        node: Option<&str>,
+        is_own: bool,
+        found: &mut Found,
+    ) -> Result<(), Failure> {
+        // The answer of another node must fit its link.
+        let page_max = if api.site.is_some() || !is_own { 200 } else { PAGE };
+        let (mut count, mut next) = (0, Some(0));
+        while let Some(after) = next.filter(|_| count < self.limit) {
+            let query = self.query(after, (self.limit - count).min(page_max));
+            let (page, as_sent) = if let Some(node) = node.filter(|_| !is_own) {
+                let reply =
+                    api.attempt(ListNodeClients::call().at(node).query(&for_node(query)))?;
+                if reply.status != 200 && self.node.is_none() {
+                    found.unanswered.push(node.to_owned());
+                    return Ok(());
+                }
+                let reply = reply.accepted()?;
+                let NodeClients { clients, next } = reply.read()?;
+                let next = next.and_then(|next| next.parse().ok());
+                (ClientList { clients, next }, reply.entries("clients").to_vec())
+            } else {
+                let reply = api.fetch(ListClients::call().query(&query))?;
+                (reply.read()?, reply.entries("clients").to_vec())
+            };
+            count += page.clients.len();
+            let rows = page.clients.into_iter().zip(as_sent);
+            found.clients.extend(rows.map(|(it, sent)| (it, node.map(str::to_owned), sent)));
             // A loop in the node's answers ends here.
             next = page.next.filter(|next| *next > after);
         }
-        found.sort_by(|a, b| a.0.client_id.cmp(&b.0.client_id));
-        let (clients, as_sent): (Vec<_>, Vec<_>) = found.into_iter().unzip();
+        found.more |= next.is_some();
+        Ok(())
+    }
+
+    fn print(&self, found: Found, shows_nodes: bool) -> Result<(), Failure> {
+        let Found { clients, more, unanswered } = found;
+        if !unanswered.is_empty() {
+            let names = unanswered.join(", ");
+            Say::new(false, false).warn(&format!("the clients of {names} are missing: no answer"));
+        }
         if self.json {
-            let body = serde_json::json!({ "clients": as_sent, "more": next.is_some() });
+            let with_node = |(_, node, mut sent): (_, Option<String>, Value)| {
+                if let (Some(node), Some(fields)) = (node, sent.as_object_mut()) {
+                    fields.insert("node".to_owned(), node.into());
+                }
+                sent
+            };
+            let clients: Vec<_> = clients.into_iter().map(with_node).collect();
+            let body = json!({ "clients": clients, "more": more, "unanswered": unanswered });
             return output::print(&format!("{body:#}\n"));
         }
-        let mut text = table(&clients, Paint::for_stdout());
-        if next.is_some() {
+        let rows = clients.iter().map(|(client, node, _)| row(client, node.as_deref()));
+        let rows = std::iter::once(HEADS.map(str::to_owned)).chain(rows);
+        let mut text = if shows_nodes {
+            output::columns(&rows.collect::<Vec<_>>(), Paint::for_stdout())
+        } else {
+            let without_node = rows.map(|[cells @ .., _]| cells);
+            output::columns(&without_node.collect::<Vec<_>>(), Paint::for_stdout())
+        };
+        if more {
             text.push_str("there may be more (--limit)\n");
         }
         output::print(&text)
@@ -147,37 +232,50 @@ impl Ls {
     }
 }
 
-fn table(clients: &[clients::Client], paint: Paint) -> String {
-    let mut rows = vec![
-        ["CLIENT", "STATE", "MQTT", "ADDRESS", "SUBS", "QUEUED", "IN", "OUT", "DROPPED", "IDLE"]
-            .map(str::to_owned),
-    ];
-    for client in clients {
-        let link = client.connection.as_ref();
-        let of_link = |cell: fn(&clients::Connection) -> String| link.map_or("-".to_owned(), cell);
-        rows.push([
-            client.client_id.clone(),
-            if link.is_some() { "connected" } else { "away" }.to_owned(),
-            of_link(|link| link.gateway.as_ref().unwrap_or(&link.version).clone()),
-            of_link(|link| link.address.clone()),
-            client.subscriptions.to_string(),
-            format!("{}{}", client.queued, if client.full { " full" } else { "" }),
-            of_link(|link| link.publishes_received.iter().sum::<u64>().to_string()),
-            of_link(|link| link.publishes_sent.iter().sum::<u64>().to_string()),
-            client.dropped.values().sum::<u64>().to_string(),
-            of_link(|link| format!("{}s", link.idle_s)),
-        ]);
-    }
-    output::columns(&rows, paint)
+fn for_node(query: ClientsQuery) -> NodeClientsQuery {
+    let ClientsQuery { prefix, connected, user, listener, queued, after, limit } = query;
+    let (prefix, after) = (prefix.unwrap_or_default(), Some(after.to_string()));
+    NodeClientsQuery { prefix, connected, user, listener, queued, after, limit }
+}
+
+const HEADS: [&str; 11] = [
+    "CLIENT", "STATE", "MQTT", "ADDRESS", "SUBS", "QUEUED", "IN", "OUT", "DROPPED", "IDLE", "NODE",
+];
+
+fn row(client: &clients::Client, node: Option<&str>) -> [String; HEADS.len()] {
+    let link = client.connection.as_ref();
+    let of_link = |cell: fn(&clients::Connection) -> String| link.map_or("-".to_owned(), cell);
+    [
+        client.client_id.clone(),
+        if link.is_some() { "connected" } else { "away" }.to_owned(),
+        of_link(|link| link.gateway.as_ref().unwrap_or(&link.version).clone()),
+        of_link(|link| link.address.clone()),
+        client.subscriptions.to_string(),
+        format!("{}{}", client.queued, if client.full { " full" } else { "" }),
+        of_link(|link| link.publishes_received.iter().sum::<u64>().to_string()),
+        of_link(|link| link.publishes_sent.iter().sum::<u64>().to_string()),
+        client.dropped.values().sum::<u64>().to_string(),
+        of_link(|link| format!("{}s", link.idle_s)),
+        node.unwrap_or_default().to_owned(),
+    ]
 }
 
 impl Show {
     fn run(self) -> Result<(), Failure> {
-        let reply = self.api.fetch(GetClient::call().query(&ClientQuery { id: self.id }))?;
-        if self.json {
+        let Self { id, node, json, api } = self;
+        let node = node.map_or_else(|| locate(&api, &id), |node| Ok(Some(node)))?;
+        let reply = match node.clone() {
+            Some(node) => {
+                api.fetch(GetClusterClient::call().query(&ClusterClientQuery { node, id }))?
+            }
+            None => api.fetch(GetClient::call().query(&ClientQuery { id }))?,
+        };
+        if json {
             return reply.print();
         }
-        output::print(&shown(&reply.read()?, Paint::for_stdout()))
+        let paint = Paint::for_stdout();
+        let place = node.map(|node| format!("{:<14} {node}\n", paint.faint("node")));
+        output::print(&(place.unwrap_or_default() + &shown(&reply.read()?, paint)))
     }
 }
 
@@ -274,13 +372,20 @@ pub(super) fn printable(text: &str) -> String {
 impl Kick {
     fn run(self) -> Result<(), Failure> {
         for id in &self.ids {
-            let query =
-                KickQuery { id: id.clone(), end_session: self.end_session, if_away_s: None };
-            let kicked = self.api.call(KickClient::call().query(&query))?;
+            let (api, end_session) = (&self.api, self.end_session);
+            let node = self.node.clone().map_or_else(|| locate(api, id), |node| Ok(Some(node)))?;
+            let place = node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
+            let kicked = if let Some(node) = node {
+                let query = ClusterKickQuery { node, id: id.clone(), end_session };
+                api.call(KickClusterClient::call().query(&query))?
+            } else {
+                let query = KickQuery { id: id.clone(), end_session, if_away_s: None };
+                api.call(KickClient::call().query(&query))?
+            };
             let was = if kicked.disconnected { "cut off" } else { "was away" };
             let session =
                 if kicked.session_ended { "its session has ended" } else { "its session is kept" };
-            output::print(&format!("{id}: {was}; {session}\n"))?;
+            output::print(&format!("{id}: {was}{place}; {session}\n"))?;
         }
         Ok(())
     }

@@ -24,6 +24,7 @@ mod call;
 mod card;
 mod cert;
 mod client;
+mod client_nodes;
 mod cluster;
 #[cfg(feature = "tools")]
 mod completions;

@@ -69,8 +69,15 @@ impl Store {
 
 /// Gives new files to the directory's owner. When root runs this for a service, the node could not read them otherwise.
 pub(super) fn give_back(dir: &Path, owner: (u32, u32)) -> std::io::Result<()> {
+    if !super::service_user::is_root() {
+        return Ok(());
+    }
     for entry in fs::read_dir(dir)? {
         let (entry, (uid, gid)) = (entry?, owner);
+        // At the root of a volume, this folder belongs to the file system.
+        if entry.file_name() == "lost+found" {
+            continue;
+        }
         let found = entry.metadata()?;
         if (found.uid(), found.gid()) != owner {
             std::os::unix::fs::lchown(entry.path(), Some(uid), Some(gid))?;

@@ -230,6 +230,11 @@ impl Cluster {
         (current.tls.identity.not_before_s, current.tls.identity.not_after_s)
     }
 
+    /// Whether every seed has turned out to be this node, which then has no cluster to wait for.
+    pub fn is_its_only_seed(&self) -> bool {
+        self.context.config.seeds.iter().all(|name| self.context.targets.seeds.is_own(name))
+    }
+
     /// Seeds whose last attempt failed, with the reason.
     pub fn failing_seeds(&self) -> BTreeMap<String, String> {
         if self.context.has_uplink() {

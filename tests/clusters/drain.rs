@@ -53,7 +53,10 @@ async fn after_a_leave_the_other_nodes_have_sessions_queues_and_shadow_homes() {
     assert_eq!(http::post(a.http(), LAMP, r#"{"state":{"desired":{"level":9}}}"#).await.0, 503);
     until("all have forgotten it", async || !lists(&b, "a").await && !lists(&c, "a").await).await;
     let status = run(&a, &["status"]).await.stdout;
-    assert!(status.contains("left") && !status.contains("cluster forget"), "{status}");
+    assert!(
+        status.contains("has left the cluster") && !status.contains("cluster forget"),
+        "{status}"
+    );
 
     let a = start(a.stop().await).await;
     assert_eq!(health(&a).await, (503, "left".to_owned()));
@@ -179,11 +182,11 @@ async fn health(at: &Member) -> (u16, String) {
     (code, body["status"].as_str().expect("a status").to_owned())
 }
 
-async fn run(at: &Member, command: &[&str]) -> Finished {
+pub async fn run(at: &Member, command: &[&str]) -> Finished {
     outpost(&[command, &["--url", &format!("http://{}", at.http())]].concat()).await
 }
 
-async fn shown(at: &Member, command: &[&str]) -> String {
+pub async fn shown(at: &Member, command: &[&str]) -> String {
     let done = run(at, command).await;
     assert_eq!(done.code, Some(0), "{done:?}");
     done.stdout

@@ -1,5 +1,6 @@
 //! Several nodes: setting them up, messages and sessions between them, and maintenance.
 
+mod any_member;
 pub mod drain;
 mod enrolment;
 pub mod eviction;
@@ -11,6 +12,7 @@ mod leaf_setup;
 pub mod messages;
 pub mod paths;
 pub mod presence;
+mod probes;
 pub mod protocol_log;
 pub mod proxy;
 pub mod relaying;

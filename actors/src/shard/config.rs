@@ -54,6 +54,8 @@ pub struct ShardConfig {
     pub expects_peers: bool,
     /// The node has no seeds, so it does not expect a link at its first start.
     pub is_founder: bool,
+    /// A store that has left the cluster joins it again at its next start.
+    pub rejoins: bool,
     /// At an orderly stop, another node gets the persistent sessions.
     pub hands_sessions_over: bool,
     /// Topics with a channel at once; the longest unused goes first.
@@ -194,6 +196,7 @@ impl ShardConfig {
             is_site: false,
             expects_peers: false,
             is_founder: false,
+            rejoins: false,
             hands_sessions_over: true,
             channels_max: 65_536,
             outbox_messages_max: 1_000_000,

@@ -52,7 +52,8 @@ pub use bridge::{BRIDGE_STATES_MAX, SessionView};
 pub use clocks::times::MachineClock;
 pub use cluster::leave::{
     Drain, DrainPhase, FORCED_PAUSE_MS_MAX, HANDOVER_BYTES_MAX, HANDOVER_MS_MAX,
-    HANDOVER_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave, Remaining, Wait,
+    HANDOVER_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave, Remaining,
+    Unready, Wait,
 };
 pub use cluster::peers::absent_interest::FixedInterest;
 pub use cluster::peers::backlog::PeerBacklog;

@@ -55,6 +55,7 @@ mod qos2_maintenance;
 mod queues;
 mod quotas;
 mod random;
+mod readiness;
 mod reading_times;
 mod redirect;
 mod refused_messages;

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use outpost_security::eviction::{Eviction, EvictionError};
 use outpost_security::identity::{self, IdentityKind};
 use rcgen::{
-    CertificateRevocationListParams, CrlDistributionPoint, CrlIssuingDistributionPoint, KeyIdMethod,
+    CertificateRevocationListParams, CrlDistributionPoint, CrlIssuingDistributionPoint, Issuer,
+    KeyIdMethod,
 };
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::{BACKDATED, CA_VALID, Ca, CaError, dated, file_error, read_text, save};
+use super::{BACKDATED, CA_VALID, Ca, CaError, ca_params, dated, file_error, read_text, save};
 use crate::tokens::Tokens;
 
 const LISTS_FOLDER: &str = "evicted";
@@ -36,7 +37,9 @@ impl Ca {
             revoked_certs: Vec::new(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        Ok(params.signed_by(&self.issuer)?.pem()?)
+        // Helm cannot give a CA the key usage for lists. Nodes check only the signature.
+        let issuer = Issuer::new(ca_params(&self.cluster), self.issuer.key());
+        Ok(params.signed_by(&issuer)?.pem()?)
     }
 
     /// Records a list of this CA, unless the folder has an equal or later one.

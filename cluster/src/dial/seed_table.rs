@@ -149,6 +149,12 @@ impl SeedTable {
         self.lock().values().any(|seed| seed.addresses.contains_key(&addr))
     }
 
+    /// Whether all addresses of a seed belong to this node.
+    pub(crate) fn is_own(&self, name: &str) -> bool {
+        let is_own = |seed: &Seed| seed.count(Reach::Own) == seed.addresses.len().max(1);
+        self.lock().get(name).is_some_and(is_own)
+    }
+
     pub(super) fn standing(&self, name: &str) -> Standing {
         let standing = |seed: &Seed| Standing {
             linked: seed.count(Reach::Linked),

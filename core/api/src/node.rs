@@ -21,6 +21,31 @@ routes! {
         status: [200, 503],
         tolerant: true,
     }
+    /// Shows whether a load balancer should send clients to this node.
+    /// The status is 503 while `/healthz` fails, until a new member has met its cluster, and while the sessions of a restarted member
+    /// return. A cut does not change the answer.
+    GetReadiness = GET "/readyz" for Anyone {
+        answer: ProbeAnswer,
+        status: [200, 503],
+        tolerant: true,
+    }
+    /// Checks the readiness of the node, by the status alone.
+    CheckReadiness = HEAD "/readyz" for Anyone {
+        status: [200, 503],
+        tolerant: true,
+    }
+    /// Shows whether the node works at all.
+    /// The status is 503 when the data thread does not answer within two seconds. A full disk or a drain does not change the answer.
+    GetLiveness = GET "/livez" for Anyone {
+        answer: ProbeAnswer,
+        status: [200, 503],
+        tolerant: true,
+    }
+    /// Checks the liveness of the node, by the status alone.
+    CheckLiveness = HEAD "/livez" for Anyone {
+        status: [200, 503],
+        tolerant: true,
+    }
     /// Shows all metrics in the text format of Prometheus.
     GetMetrics = GET "/metrics" for Viewer, loopback {
         answer: Text,
@@ -138,6 +163,14 @@ answers! {
         pub status: String,
     }
 
+    pub struct ProbeAnswer {
+        /// `ok`, a `status` of `/healthz`, `new`, `linking`, `sessions_return` or `stalled`.
+        pub status: String,
+        /// The meaning of a status other than `ok`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub cause: Option<String>,
+    }
+
     /// A part of the node that does not work.
     #[derive(Eq)]
     pub struct Problem {
@@ -233,6 +266,20 @@ answers! {
         pub quarantined: u64,
         pub mailbox: u64,
         pub restarts: u64,
+    }
+}
+
+impl ProbeAnswer {
+    pub fn passed() -> Self {
+        Self { status: "ok".to_owned(), cause: None }
+    }
+
+    pub fn failed((status, cause): (&str, &str)) -> Self {
+        Self { status: status.to_owned(), cause: Some(cause.to_owned()) }
+    }
+
+    pub fn is_ok(&self) -> bool {
+        self.status == "ok"
     }
 }
 

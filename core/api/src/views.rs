@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::clients::{Client, ClientDetail, Kicked};
+use crate::clients::{Client, ClientDetail, ClientQuery, Kicked};
 use crate::node::{ActiveMode, Problem};
 use crate::problems::ListedProblem;
 use crate::shadows::{HistoryEntry, HistoryQuery};
@@ -17,6 +17,18 @@ routes! {
     ListClusterClients = GET "/api/v1/cluster/clients" for Viewer {
         query: ClusterClientsQuery,
         answer: ClusterClients,
+    }
+    /// Lists the clients of one member or leaf page by page, in no order.
+    /// The status is 503 when that node does not answer.
+    ListNodeClients = GET "/api/v1/cluster/nodes/{name}/clients" for Viewer {
+        query: NodeClientsQuery,
+        answer: NodeClients,
+        errors: [404],
+    }
+    /// Names the members that have a session of a client.
+    LocateClient = GET "/api/v1/cluster/client/nodes" for Viewer {
+        query: ClientQuery,
+        answer: ClientNodes,
     }
     /// Shows one client of any node.
     GetClusterClient = GET "/api/v1/cluster/client" for Viewer {
@@ -50,6 +62,22 @@ queries! {
         /// Only the clients of this node.
         pub node: Option<String>,
         pub connected: Option<bool>,
+    }
+
+    #[serde(default)]
+    pub struct NodeClientsQuery {
+        /// Only client ids with this prefix.
+        pub prefix: String,
+        pub connected: Option<bool>,
+        pub user: Option<String>,
+        pub listener: Option<String>,
+        /// Only clients with queued messages.
+        pub queued: bool,
+        /// The `next` of the previous page.
+        pub after: Option<String>,
+        /// Left out: 100.
+        #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 200))]
+        pub limit: Option<usize>,
     }
 
     pub struct ClusterKickQuery {
@@ -90,6 +118,19 @@ forms! {
 }
 
 answers! {
+    pub struct NodeClients {
+        pub clients: Vec<Client>,
+        /// The `after` of the next page, which may be empty.
+        pub next: Option<String>,
+    }
+
+    pub struct ClientNodes {
+        /// Whether this node has a session. The other members are not asked then.
+        pub here: bool,
+        pub nodes: Vec<String>,
+        pub unanswered: Vec<String>,
+    }
+
     pub struct NodeList {
         /// Null on a single node.
         pub cluster: Option<String>,

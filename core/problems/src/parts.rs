@@ -24,7 +24,14 @@ const URGENT_BEFORE_S: u64 = 14 * DAY_S;
 /// The entries of `/healthz`. `docs` is the address of the documentation.
 pub fn of_health(health: &Health, docs: &str) -> Vec<ListedProblem> {
     let failed = health.problems.iter().map(|one| failed_part(one, docs));
-    failed.chain(health.modes.iter().filter_map(mode)).chain(store(health)).collect()
+    let modes = health.modes.iter().filter_map(mode);
+    failed.chain(modes).chain(store(health)).chain(departure(health)).collect()
+}
+
+fn departure(health: &Health) -> Option<ListedProblem> {
+    let cause = "this node has left the cluster, and serves no clients";
+    let remedy = "remove the node; or run `outpost drain --stop` and restart it, to join again";
+    (health.status == "left").then(|| problem(Level::Warning, "node", "cluster", cause, remedy))
 }
 
 /// Whether the node stores nothing because of this problem.

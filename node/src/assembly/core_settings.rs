@@ -59,6 +59,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         local_clients: cluster.map(|it| it.local_clients.clone()).unwrap_or_default(),
         expects_peers: cluster.is_some(),
         is_founder: cluster.is_some_and(|it| it.seeds.is_empty()),
+        rejoins: cluster.is_some_and(|it| it.rejoin),
         hands_sessions_over: cluster.is_some_and(|it| it.handover),
         is_site: cluster.is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified()),
         memory_bytes_max: config.limits.memory_budget(),

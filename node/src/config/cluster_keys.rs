@@ -76,6 +76,9 @@ section! {
         /// Hands the persistent sessions to another member at an orderly stop, so that clients find them there. Turn it off
         /// where devices reach only this node and must find their sessions after a start without a link. A site never hands over.
         pub handover: bool = true;
+        /// A node that has finished `outpost drain --leave` joins the cluster again at its next start. For platforms that keep the disk of
+        /// a removed member, and start a member on that disk when the cluster grows. `false`: the node stays out until `outpost drain --stop`.
+        pub rejoin: bool = false;
         /// The cluster's CA certificate (PEM).
         pub ca: Option<PathBuf> = None;
         /// This node's certificate (PEM), issued by that CA.

@@ -17,6 +17,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "leaf_syncs_max = 32",
     "replicated_disk = false",
     "handover = true",
+    "rejoin = false",
     "keep_qos0 = false",
     "hub_time = true",
     "allow_push = []",

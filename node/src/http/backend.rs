@@ -8,7 +8,7 @@ use bytes::Bytes;
 use outpost_actors::shard::{ActorInfo, ClientFilter, Redirect, TraceTarget};
 use outpost_api::cluster::ClusterStatus;
 use outpost_api::config::Reloaded;
-use outpost_api::node::{ActorGroups, Health, Ledger};
+use outpost_api::node::{ActorGroups, Health, Ledger, ProbeAnswer};
 use outpost_api::shadows::{HistoryEntry, ValueOrigin};
 use outpost_api::views::NodeList;
 use outpost_model::{MessageProperties, NodeId, QoS, TopicFilter};
@@ -116,6 +116,16 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Must not wait.
     fn health(&self) -> Health;
+
+    /// Whether a load balancer should send clients here.
+    fn ready(&self) -> BoxFuture<'_, ProbeAnswer> {
+        Box::pin(async { ProbeAnswer::passed() })
+    }
+
+    /// Whether the node works at all.
+    fn alive(&self) -> BoxFuture<'_, ProbeAnswer> {
+        Box::pin(async { ProbeAnswer::passed() })
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

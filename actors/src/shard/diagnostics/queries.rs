@@ -43,6 +43,11 @@ impl Shard {
         )
     }
 
+    /// Whether this node has the session of a client, and not only the rest of one that has moved away.
+    pub fn has_session(&self, client_id: &str) -> bool {
+        self.sessions.of_client(client_id).is_some_and(|it| !self.takeover.is_leaving(it))
+    }
+
     /// Recent refusals of a client, the newest first.
     pub fn refusals_about(&self, client_id: &str) -> Vec<Refusal> {
         self.diagnostics.refusals_about(client_id)

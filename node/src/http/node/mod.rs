@@ -5,6 +5,7 @@ pub(crate) mod drain;
 mod eviction;
 mod forget;
 mod paths;
+mod probes;
 pub(crate) mod problems;
 mod shadow_history;
 mod stats;
@@ -21,7 +22,7 @@ use outpost_actors::shard::{ActorInfo, DrainPhase, LocalPublish};
 use outpost_actors::tree::TreeMsg;
 use outpost_api::cluster::{ClusterStatus, ShadowsQuarantined};
 use outpost_api::config::{Reloaded, ReloadedListener};
-use outpost_api::node::{ActorGroups, Health, Ledger};
+use outpost_api::node::{ActorGroups, Health, Ledger, ProbeAnswer};
 use outpost_api::shadows::{HistoryEntry, ValueOrigin};
 use outpost_api::views::NodeList;
 use outpost_api::{ErrorAnswer, to_json};
@@ -281,6 +282,14 @@ impl Backend for NodeBackend {
                 .collect();
             Reloaded { listeners, config: Some(self.reloader.reload().await.into_api()) }
         })
+    }
+
+    fn ready(&self) -> BoxFuture<'_, ProbeAnswer> {
+        Box::pin(self.readiness())
+    }
+
+    fn alive(&self) -> BoxFuture<'_, ProbeAnswer> {
+        Box::pin(self.liveness())
     }
 
     fn health(&self) -> Health {

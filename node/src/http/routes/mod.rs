@@ -36,6 +36,18 @@ pub(super) fn all(app: &mut web::ServiceConfig) {
             .head(status::healthz)
             .default_service(error::method_not_allowed("GET, HEAD")),
     )
+    .service(
+        web::resource("/readyz")
+            .get(status::readyz)
+            .head(status::readyz)
+            .default_service(error::method_not_allowed("GET, HEAD")),
+    )
+    .service(
+        web::resource("/livez")
+            .get(status::livez)
+            .head(status::livez)
+            .default_service(error::method_not_allowed("GET, HEAD")),
+    )
     .service(web::resource("/metrics").get(status::prometheus).default_service(only_get()))
     .service(web::resource("/api/v1/actors").get(status::actors).default_service(only_get()))
     .service(web::resource("/api/v1/cluster").get(status::cluster).default_service(only_get()))

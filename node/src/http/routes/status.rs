@@ -1,10 +1,12 @@
-//! `/healthz`, `/metrics`, and the node's status: actors, cluster, bridges, stats.
+//! The probes, `/metrics`, and the node's status: actors, cluster, bridges, stats.
 
 use actix_web::HttpResponse;
 use actix_web::web::{Data, Query, ReqData};
 use outpost_api::cluster::GetCluster;
 use outpost_api::config::Reload;
-use outpost_api::node::{ActorList, ActorsQuery, BriefHealth, GetStats, HealthAnswer, ListActors};
+use outpost_api::node::{
+    ActorList, ActorsQuery, BriefHealth, GetStats, HealthAnswer, ListActors, ProbeAnswer,
+};
 
 use crate::http::Caller;
 use crate::http::convert::IntoApi;
@@ -22,6 +24,22 @@ pub(super) async fn healthz(backend: Data<Shared>, caller: ReqData<Caller>) -> H
         Some(_) => HealthAnswer::Full(health),
         None => HealthAnswer::Brief(BriefHealth { status: health.status }),
     })
+}
+
+/// `GET /readyz`.
+pub(super) async fn readyz(backend: Data<Shared>) -> HttpResponse {
+    probed(&backend.ready().await)
+}
+
+/// `GET /livez`.
+pub(super) async fn livez(backend: Data<Shared>) -> HttpResponse {
+    probed(&backend.alive().await)
+}
+
+fn probed(answer: &ProbeAnswer) -> HttpResponse {
+    let mut response =
+        if answer.is_ok() { HttpResponse::Ok() } else { HttpResponse::ServiceUnavailable() };
+    response.json(answer)
 }
 
 /// `GET /api/v1/actors?role=&state=`.

@@ -1,11 +1,14 @@
 //! Routes that sum up the cluster, the actors, the configuration and the access rules.
 
 use actix_web::HttpResponse;
-use actix_web::web::{self, Data, Query, ReqData, ServiceConfig};
+use actix_web::web::{self, Data, Path, Query, ReqData, ServiceConfig};
+use outpost_api::clients::ClientQuery;
 use outpost_api::node::ListActorGroups;
 use outpost_api::shadows::HistoryQuery;
 use outpost_api::tracing::{WatchQuery, WaysQuery};
-use outpost_api::views::{ClusterClientQuery, ClusterClientsQuery, ClusterKickQuery, ListNodes};
+use outpost_api::views::{
+    ClusterClientQuery, ClusterClientsQuery, ClusterKickQuery, ListNodes, NodeClientsQuery,
+};
 use outpost_model::TopicFilter;
 use outpost_shadow::ShadowKey;
 use outpost_telemetry::context::TraceId;
@@ -14,7 +17,7 @@ use outpost_telemetry::ways::{Search, WAYS_MAX};
 use super::admin::checked_limit;
 use crate::http::error::{ApiError, method_not_allowed, within};
 use crate::http::node::views::{
-    ClientSearch, Kick, PEER_HISTORY_MAX, TOP_CLIENTS_MAX, View, WATCH_S_MAX,
+    ClientSearch, Kick, PEER_CLIENTS_MAX, PEER_HISTORY_MAX, TOP_CLIENTS_MAX, View, WATCH_S_MAX,
 };
 use crate::http::server::Shared;
 use crate::http::typed::answer;
@@ -27,6 +30,14 @@ pub(super) fn routes(app: &mut ServiceConfig) {
     app.service(web::resource("/api/v1/cluster/nodes").get(nodes).default_service(only("GET")))
         .service(web::resource("/api/v1/cluster/clients").get(clients).default_service(only("GET")))
         .service(web::resource("/api/v1/cluster/client").get(client).default_service(only("GET")))
+        .service(
+            web::resource("/api/v1/cluster/nodes/{name}/clients")
+                .get(node_clients)
+                .default_service(only("GET")),
+        )
+        .service(
+            web::resource("/api/v1/cluster/client/nodes").get(locate).default_service(only("GET")),
+        )
         .service(
             web::resource("/api/v1/cluster/client/kick").post(kick).default_service(only("POST")),
         )
@@ -72,6 +83,22 @@ async fn clients(backend: Data<Shared>, Query(query): Query<ClusterClientsQuery>
         )));
     }
     show(&backend, View::Clients(search)).await
+}
+
+async fn node_clients(
+    backend: Data<Shared>,
+    name: Path<String>,
+    Query(mut query): Query<NodeClientsQuery>,
+) -> Answer {
+    query.limit = Some(checked_limit(query.limit, PEER_CLIENTS_MAX)?);
+    if query.after.as_ref().is_some_and(|after| after.parse::<usize>().is_err()) {
+        return Err(ApiError::bad_request("after is the `next` of the previous page"));
+    }
+    show(&backend, View::ClientPage { node: name.into_inner(), query }).await
+}
+
+async fn locate(backend: Data<Shared>, Query(query): Query<ClientQuery>) -> Answer {
+    show(&backend, View::Locate(query.id)).await
 }
 
 async fn client(backend: Data<Shared>, Query(query): Query<ClusterClientQuery>) -> Answer {

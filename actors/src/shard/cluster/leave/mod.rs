@@ -12,6 +12,7 @@
 mod expected_links;
 mod heir;
 mod offers;
+mod readiness;
 mod remaining;
 mod restart;
 mod steps;
@@ -24,6 +25,7 @@ use outpost_model::{NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 pub use heir::INHERITED_AT_ONCE_MAX;
+pub use readiness::Unready;
 pub use remaining::{Remaining, Wait};
 pub use restart::{HANDOVER_BYTES_MAX, HANDOVER_MS_MAX, HANDOVER_PAUSE_MS_MAX};
 pub use steps::{FORCED_PAUSE_MS_MAX, LEAVE_WILL_WAIT_MS_MAX};
@@ -89,6 +91,7 @@ pub(crate) struct Departures {
     handover: Option<restart::Handover>,
     pub(crate) expected: expected_links::ExpectedLinks,
     pub(crate) handed_over: take_back::HandedOver,
+    unready: Option<Unready>,
     /// The other nodes that leave.
     inheritances: BTreeMap<NodeId, Inheritance>,
 }
@@ -207,12 +210,17 @@ impl Shard {
     /// Serves clients again and ends a leave. Sessions that have moved stay at the heir until their clients return.
     pub fn stop_drain(&mut self, now: Now) {
         self.set_now(now);
+        self.follow_readiness();
         if self.departures.leaving.take().is_some() {
-            self.journal.delete(Space::Meta, LEAVE_KEY);
-            self.offers().withdraw_departure();
-            self.connections.retry_held_publishes(); // also the events of peers that have waited
+            self.end_leave();
         }
         self.redirect(None, now);
+    }
+
+    fn end_leave(&mut self) {
+        self.journal.delete(Space::Meta, LEAVE_KEY);
+        self.offers().withdraw_departure();
+        self.connections.retry_held_publishes(); // also the events of peers that have waited
     }
 
     /// Reports the data that parts outside the shard have not handed over yet. The driver calls this at intervals,
@@ -227,8 +235,14 @@ impl Shard {
     /// At start: continues a leave, and reads the departures of other nodes.
     pub(crate) fn recover_departures(&mut self) -> Result<(), ReadError> {
         let row = self.journal.store().get(Space::Meta, LEAVE_KEY)?;
+        let mut rejoins = false;
         match row.map(|row| record::decode::<LeaveRecord>("leave", &row)) {
-            Some(Ok(record)) if record.node == self.config.node.0 => self.resume_leave(record),
+            Some(Ok(record)) if record.node == self.config.node.0 => {
+                rejoins = record.has_left && self.config.rejoins;
+                if !rejoins {
+                    self.resume_leave(record);
+                }
+            }
             Some(Err(error)) => {
                 self.events.log(LogLevel::Warn, format!("{error}; this node stays"))
             }
@@ -238,6 +252,12 @@ impl Shard {
         self.offers().recover_offers();
         self.departures.recover_handed_over(&self.cluster_state, &self.config);
         self.recover_forget_orders();
+        if rejoins {
+            let text = "this node has left the cluster, and joins it again (cluster.rejoin)";
+            self.events.log(LogLevel::Info, text.to_owned());
+            self.end_leave();
+        }
+        self.begin_readiness(rejoins);
         Ok(())
     }
 
@@ -252,6 +272,7 @@ impl Shard {
         self.follow_forget_orders();
         self.inherit();
         self.take_sessions_back();
+        self.follow_readiness();
     }
 
     pub(crate) fn departure_timeout(&mut self) {

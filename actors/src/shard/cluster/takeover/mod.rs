@@ -88,6 +88,10 @@ impl Takeover {
         self.migrations.all.contains_key(&session)
     }
 
+    pub(crate) fn sessions_in_move(&self) -> impl Iterator<Item = u32> {
+        self.migrations.all.keys().copied()
+    }
+
     pub(crate) fn absences(&self) -> &Absences {
         &self.absences
     }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use outpost_actors::shard::{ClientFilter, ClientMeasures, ClientOrder, Shard};
 use outpost_api::clients::{Client, ClientDetail, Kicked};
 use outpost_api::views::{
-    ClientSort, ClusterClient, ClusterClients, ClusterClientsQuery, ListedClient, UnlistedClient,
+    ClientNodes, ClientSort, ClusterClient, ClusterClients, ClusterClientsQuery, ListedClient,
+    NodeClients, NodeClientsQuery, UnlistedClient,
 };
 use outpost_model::NodeId;
 use parking_lot::Mutex;
@@ -21,6 +22,9 @@ use crate::system::clock;
 
 /// Clients in the list of all nodes, and in the last list kept of each peer. Higher: more memory, and more bytes on the links.
 pub const TOP_CLIENTS_MAX: usize = 500;
+
+/// Clients in one page of another node's list. Lower: a list takes more requests; higher: a page may not fit the link.
+pub const PEER_CLIENTS_MAX: usize = 200;
 
 /// By node: the time of its last unfiltered list, and that list as JSON, which is smaller than a tree.
 pub(super) type LastClients = Mutex<BTreeMap<String, (u64, String)>>;
@@ -113,6 +117,51 @@ impl NodeBackend {
         ClusterClients { clients, total: all.total, unanswered }
     }
 
+    pub(super) async fn clients_at(
+        &self,
+        node: &str,
+        query: NodeClientsQuery,
+    ) -> Result<NodeClients, AdminError> {
+        self.check_known(node).await?;
+        match self.ask(node, &Query::ClientPage(query)).await {
+            Value::Null => Err(AdminError::Unavailable(format!(
+                "node {node:?} does not answer, or is too old for this request"
+            ))),
+            page => Ok(read(&page)?),
+        }
+    }
+
+    pub(super) async fn own_page(&self, query: NodeClientsQuery) -> Option<NodeClients> {
+        let NodeClientsQuery { prefix, connected, user, listener, queued, after, limit } = query;
+        let after = after.map_or(Ok(0), |after| after.parse()).ok()?;
+        let limit = limit?.min(PEER_CLIENTS_MAX);
+        let filter = ClientFilter { prefix, connected, user, listener, queued, after, limit };
+        let page = self.data_thread.with(move |shard, now| shard.clients(&filter, now));
+        let page = page.await.ok()?.into_api();
+        Some(NodeClients { clients: page.clients, next: page.next.map(|next| next.to_string()) })
+    }
+
+    pub(super) async fn locate(&self, id: String) -> ClientNodes {
+        let query = Query::HasSession(id);
+        if self.ask(&self.name, &query).await == true {
+            return ClientNodes {
+                here: true,
+                nodes: vec![self.name.clone()],
+                ..ClientNodes::default()
+            };
+        }
+        let (answers, unanswered) = self.ask_all(&query).await;
+        let nodes = answers.into_iter().filter(|(_, has_it)| *has_it == true);
+        ClientNodes { here: false, nodes: nodes.map(|(name, _)| name).collect(), unanswered }
+    }
+
+    async fn check_known(&self, node: &str) -> Result<(), AdminError> {
+        if self.links.leaves().is_hub_of(node) || self.node_names().await.contains(node) {
+            return Ok(());
+        }
+        Err(AdminError::NotFound(format!("no node {node:?} is known here")))
+    }
+
     pub(super) async fn client_at(&self, node: &str, id: &str) -> Result<ClientDetail, AdminError> {
         let silence = format!("node {node:?} does not answer");
         Ok(read(&self.about_client(node, id, &Query::Client(id.to_owned()), silence).await?)?)
@@ -146,9 +195,7 @@ impl NodeBackend {
         query: &Query,
         silence: String,
     ) -> Result<Value, AdminError> {
-        if !self.links.leaves().is_hub_of(node) && !self.node_names().await.contains(node) {
-            return Err(AdminError::NotFound(format!("no node {node:?} is known here")));
-        }
+        self.check_known(node).await?;
         match self.ask(node, query).await.get("client") {
             None => Err(AdminError::Unavailable(silence)),
             Some(Value::Null) => {

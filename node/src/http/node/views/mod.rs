@@ -17,7 +17,7 @@ use outpost_api::problems::{ListProblems, ListedProblem};
 use outpost_api::tracing::{ListWays, WatchStarted, WatchWays};
 use outpost_api::views::{
     ClusterHistory, GetClusterClient, GetClusterShadowHistory, KickClusterClient,
-    ListClusterClients, NodeHistory,
+    ListClusterClients, ListNodeClients, LocateClient, NodeClientsQuery, NodeHistory,
 };
 use outpost_model::{MessageId, NodeId};
 use outpost_shadow::ShadowKey;
@@ -25,7 +25,7 @@ use outpost_telemetry::ways::Search;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-pub use clients::{ClientSearch, Kick, TOP_CLIENTS_MAX};
+pub use clients::{ClientSearch, Kick, PEER_CLIENTS_MAX, TOP_CLIENTS_MAX};
 pub use ways::WATCH_S_MAX;
 
 use super::NodeBackend;
@@ -43,6 +43,8 @@ pub const PEER_HISTORY_MAX: usize = 200;
 #[derive(Debug)]
 pub enum View {
     Clients(ClientSearch),
+    ClientPage { node: String, query: NodeClientsQuery },
+    Locate(String),
     Client { node: String, id: String },
     Kick { node: String, kick: Kick },
     History(ShadowKey, usize),
@@ -67,6 +69,8 @@ enum Query {
     Figures,
     Problems,
     Clients(ClientSearch),
+    ClientPage(NodeClientsQuery),
+    HasSession(String),
     Client(String),
     Kick(Kick),
     History { thing: String, name: Option<String>, limit: usize },
@@ -83,6 +87,10 @@ impl NodeBackend {
     pub(super) async fn show(&self, view: View) -> Result<Value, AdminError> {
         Ok(match view {
             View::Clients(search) => value::<ListClusterClients>(&self.all_clients(search).await),
+            View::ClientPage { node, query } => {
+                value::<ListNodeClients>(&self.clients_at(&node, query).await?)
+            }
+            View::Locate(id) => value::<LocateClient>(&self.locate(id).await),
             View::Client { node, id } => {
                 value::<GetClusterClient>(&self.client_at(&node, &id).await?)
             }
@@ -184,6 +192,10 @@ impl NodeBackend {
             }
             Query::Problems => json!(self.own_problems().await),
             Query::Clients(search) => json!(self.own_clients(&search).await?),
+            Query::ClientPage(query) => json!(self.own_page(query).await?),
+            Query::HasSession(id) => {
+                json!(thread.with(move |shard, _| shard.has_session(&id)).await.ok()?)
+            }
             Query::Client(id) => {
                 let client = thread.with(move |shard, now| shard.client(&id, now)).await.ok()?;
                 json!({ "client": client.into_api() })
