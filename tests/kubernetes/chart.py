@@ -189,6 +189,18 @@ def pods_stay_until_their_members_have_left() -> None:
     assert len(items("pvc")) == 5, "a volume was deleted"
 
 
+def helm_goes_on_after_kubectl_scale() -> None:
+    enter_namespace("scaled")
+    run(INSTALL)
+    run("kubectl scale statefulset outpost --replicas=4")
+    run(f"{UPGRADE} --reuse-values --set replicas=4")
+    assert get("service outpost-3-leaves")
+    run("kubectl scale statefulset outpost --replicas=3")
+    refused(f"{UPGRADE} --reuse-values --set replicas=5", "conflict")
+    run(f"{UPGRADE} --reuse-values --set replicas=5 --force-conflicts")
+    assert get("statefulset outpost")["spec"]["replicas"] == 5
+
+
 def the_manifest_applies_over_the_released_one() -> None:
     enter_namespace("released")
     run(f"kubectl apply -f {RELEASED}")
@@ -276,6 +288,7 @@ def main() -> int:
         pods_restart_only_for_settings_that_need_it,
         a_rollout_waits_after_each_pod,
         pods_stay_until_their_members_have_left,
+        helm_goes_on_after_kubectl_scale,
         the_manifest_applies_over_the_released_one,
     ]
     with tempfile.TemporaryDirectory(dir=folder, ignore_cleanup_errors=True) as work:
