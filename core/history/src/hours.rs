@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::bytes::{self, Effort, Put as _, Reader};
+use crate::layout;
 use crate::sealed::Everything;
 use crate::source::{Entry, Source};
 use crate::summary::Summary;
-use crate::values;
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const MINUTE_MS: u64 = 60_000;
@@ -38,19 +38,16 @@ impl<'a> Rows<'a> {
                 let key = (hour(&entries[0]), source.topic.as_str());
                 let (sender, fields) = rows.topics.entry(key).or_insert((source, BTreeMap::new()));
                 *sender = source;
-                for entry in entries {
-                    values::numbers(&source.topic, &entry.payload, &mut |field, value, is_flag| {
-                        let one = Summary::of(entry.wall_ms(), value, is_flag);
-                        if let Some(summary) = fields.get_mut(field) {
-                            summary.merge(&one);
-                        } else if count < SUMMARY_FIELDS_MAX {
-                            fields.insert(field.to_owned(), one);
-                            count += 1;
-                        } else {
-                            rows.left_out += 1;
-                        }
-                    });
-                }
+                layout::summarize(&source.topic, entries, &mut |field, run| {
+                    if let Some(summary) = fields.get_mut(field) {
+                        summary.merge(run);
+                    } else if count < SUMMARY_FIELDS_MAX {
+                        fields.insert(field.to_owned(), *run);
+                        count += 1;
+                    } else {
+                        rows.left_out += run.count;
+                    }
+                });
             }
         }
         rows.topics.retain(|_, (_, fields)| !fields.is_empty());

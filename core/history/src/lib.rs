@@ -16,6 +16,7 @@ mod flood;
 mod gaps;
 mod hours;
 mod last;
+mod layout;
 mod log;
 mod numbers;
 mod pending;
@@ -52,6 +53,9 @@ pub fn exercise(input: &[u8]) {
     let _ = sealed::Index::read(input);
     let _ = hours::read_rows(input, &mut |_| true, &mut |_, _, _| ());
     values::numbers("a", input, &mut |_, _, _| ());
+    let entry = |line: &[u8]| source::Entry { stamp: 0, payload: line.to_vec() };
+    let lines: Vec<_> = input.split(|byte| *byte == b'\n').map(entry).collect();
+    layout::summarize("a", &lines, &mut |_, _| ());
     let text = String::from_utf8_lossy(input);
     let _ = (parse_time_ms(&text, 1), Cursor::parse(&text), Part::from_wire(&text));
     let mut found = Vec::new();

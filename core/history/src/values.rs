@@ -23,7 +23,7 @@ pub(crate) fn fields(topic: &str, payload: &[u8], visit: &mut dyn FnMut(&str, &s
     }
 }
 
-fn fields_of(topic: &str, whole: Text<'_>, visit: &mut dyn FnMut(&str, &str)) {
+pub(crate) fn fields_of<'a>(topic: &str, whole: Text<'a>, visit: &mut dyn FnMut(&str, &'a str)) {
     let Some(text) = (if is_shadow(topic) { whole.get("state") } else { Some(whole) }) else {
         return;
     };
@@ -64,23 +64,28 @@ fn fields_of(topic: &str, whole: Text<'_>, visit: &mut dyn FnMut(&str, &str)) {
     }
 }
 
-/// Visits each field that can be plotted, with its value and whether that is a flag. Many devices put numbers in quotes.
+/// Visits each field that can be plotted, with its value and whether that is a flag.
 pub(crate) fn numbers(topic: &str, payload: &[u8], visit: &mut dyn FnMut(&str, f64, bool)) {
-    let mut take = |field: &str, json: &str| match json.trim_matches('"') {
-        "true" | "on" | "ON" | "On" => visit(field, 1.0, true),
-        "false" | "off" | "OFF" | "Off" => visit(field, 0.0, true),
-        // A leading zero marks a code, such as a serial number.
-        text if matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) => {}
-        text => {
-            if let Some(value) = text.parse().ok().filter(|value: &f64| value.is_finite()) {
-                visit(field, value, false);
-            }
+    let mut take = |field: &str, json: &str| {
+        if let Some((value, is_flag)) = number(json) {
+            visit(field, value, is_flag);
         }
     };
     match Content::of(payload) {
         Some(Content::Json(whole)) => fields_of(topic, whole, &mut take),
         Some(Content::Word(word)) => take(SINGLE, word),
         None => {}
+    }
+}
+
+/// A value that can be plotted, and whether it is a flag. Many devices put numbers in quotes.
+pub(crate) fn number(json: &str) -> Option<(f64, bool)> {
+    match json.trim_matches('"') {
+        "true" | "on" | "ON" | "On" => Some((1.0, true)),
+        "false" | "off" | "OFF" | "Off" => Some((0.0, true)),
+        // A leading zero marks a code, such as a serial number.
+        text if matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) => None,
+        text => text.parse().ok().filter(|it: &f64| it.is_finite()).map(|it| (it, false)),
     }
 }
 
