@@ -61,7 +61,7 @@ async fn each_route_serves_its_role_and_the_higher_ones() {
         );
         assert!(
             policy.role.is_some()
-                || policy.path == "/api/v1/session/provider"
+                || ["/api/v1/session/provider", "/readyz", "/livez"].contains(&policy.path)
                 || ["/healthz", SESSION, "/", "/console/{file:.*}", "/api/v1/openapi.json"]
                     .contains(&policy.path),
             "{policy:?}"

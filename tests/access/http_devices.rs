@@ -83,6 +83,8 @@ async fn a_device_reaches_its_own_topics_until_they_are_revoked() {
             "/",
             "/console/{file:.*}",
             "/healthz",
+            "/readyz",
+            "/livez",
             "/api/v1/openapi.json",
             SESSION,
             "/api/v1/session/provider",

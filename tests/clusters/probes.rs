@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, mpsc};
 
 use outpost_node::Hooks;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use crate::clusters::drain::shown;
 use crate::clusters::messages::{Member, Site, linked, start};
@@ -87,6 +89,20 @@ async fn both_probes_fail_while_the_data_thread_stands_still() {
     assert_eq!(probe(node.http(), "/readyz").await, (503, "stalled".to_owned()));
     drop(release);
     until("the probe passes", async || probe(node.http(), "/livez").await.0 == 200).await;
+    node.stop().await;
+}
+
+/// `option httpchk GET /readyz` of haproxy sends exactly this.
+#[e2e]
+async fn a_probe_needs_no_host() {
+    let node = TestNode::start_with(|_| {}, Hooks::default()).await;
+    for (path, code) in [("/readyz", 200), ("/livez", 200), ("/api/v1/stats", 403)] {
+        let mut socket = TcpStream::connect(node.http()).await.expect("the API listens");
+        socket.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.expect("sent");
+        let mut answer = String::new();
+        socket.read_to_string(&mut answer).await.expect("an answer");
+        assert!(answer.starts_with(&format!("HTTP/1.0 {code} ")), "{path}: {answer}");
+    }
     node.stop().await;
 }
 

@@ -35,7 +35,7 @@ use super::HttpError;
 use super::error::{self, ApiError};
 use super::from_hub::{FromHub, HubCaller};
 use super::local_token::{self, LocalToken};
-use super::policy::CONSOLE_FILES;
+use super::policy::PUBLIC_PATHS;
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
@@ -143,7 +143,7 @@ impl Guard {
             return self.authorize(from_hub.at(policy.as_ref().ok().copied())?, policy);
         }
         if let Ok(policy) = policy
-            && (CONSOLE_FILES.contains(&policy.path)
+            && (PUBLIC_PATHS.contains(&policy.path)
                 || self.node.features.iter().any(|feature| feature.is_public(policy, request)))
         {
             return Ok((Caller::anonymous(address(head)), policy));

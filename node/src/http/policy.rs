@@ -5,8 +5,9 @@ use std::sync::LazyLock;
 use outpost_api::{Callers, Operation, Role};
 pub use outpost_security::api::{ApiRole, Policy};
 
-/// Paths that are equal for every caller. The guard ignores host, origin and credentials there.
-pub const CONSOLE_FILES: [&str; 2] = ["/", "/console/{file:.*}"];
+/// Paths that are equal for every caller. The guard ignores host, origin and credentials there. The health check of a load
+/// balancer often names no host.
+pub const PUBLIC_PATHS: [&str; 4] = ["/", "/console/{file:.*}", "/readyz", "/livez"];
 
 /// It has the routes of the features that this build leaves out too. The router does not know those.
 pub static POLICIES: LazyLock<Vec<Policy>> = LazyLock::new(|| {
