@@ -41,10 +41,10 @@ jobs:
       - run: rustup show active-toolchain || rustup toolchain install
       - uses: Swatinem/rust-cache@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The check against Home Assistant needs a newer Python than Debian has.
+      # The check against Home Assistant needs a newer Python than Debian has, and Debian has no Kubernetes.
       - uses: mamba-org/setup-micromamba@v2
       # All parts but `arm`, which has the next job.
-      - run: .ci/release sweeps io-threads features docs packages chaos clients home-assistant
+      - run: .ci/release sweeps io-threads features docs packages chaos clients home-assistant kubernetes containers
       # Also after a failed check: the packages help to find its cause.
       - if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v4

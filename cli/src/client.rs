@@ -370,23 +370,30 @@ pub(super) fn printable(text: &str) -> String {
 }
 
 impl Kick {
+    /// A client that cannot be kicked does not save the later ones.
     fn run(self) -> Result<(), Failure> {
-        for id in &self.ids {
-            let (api, end_session) = (&self.api, self.end_session);
-            let node = self.node.clone().map_or_else(|| locate(api, id), |node| Ok(Some(node)))?;
-            let place = node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
-            let kicked = if let Some(node) = node {
-                let query = ClusterKickQuery { node, id: id.clone(), end_session };
-                api.call(KickClusterClient::call().query(&query))?
-            } else {
-                let query = KickQuery { id: id.clone(), end_session, if_away_s: None };
-                api.call(KickClient::call().query(&query))?
-            };
-            let was = if kicked.disconnected { "cut off" } else { "was away" };
-            let session =
-                if kicked.session_ended { "its session has ended" } else { "its session is kept" };
-            output::print(&format!("{id}: {was}{place}; {session}\n"))?;
+        let mut failures = self.ids.iter().filter_map(|id| self.kick(id).err()).collect::<Vec<_>>();
+        let last = failures.pop();
+        for failure in failures {
+            Say::new(false, false).warn(&failure.to_string());
         }
-        Ok(())
+        last.map_or(Ok(()), Err)
+    }
+
+    fn kick(&self, id: &str) -> Result<(), Failure> {
+        let (api, end_session) = (&self.api, self.end_session);
+        let node = self.node.clone().map_or_else(|| locate(api, id), |node| Ok(Some(node)))?;
+        let place = node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
+        let kicked = if let Some(node) = node {
+            let query = ClusterKickQuery { node, id: id.to_owned(), end_session };
+            api.call(KickClusterClient::call().query(&query))?
+        } else {
+            let query = KickQuery { id: id.to_owned(), end_session, if_away_s: None };
+            api.call(KickClient::call().query(&query))?
+        };
+        let was = if kicked.disconnected { "cut off" } else { "was away" };
+        let session =
+            if kicked.session_ended { "its session has ended" } else { "its session is kept" };
+        output::print(&format!("{id}: {was}{place}; {session}\n"))
     }
 }

@@ -1,9 +1,13 @@
 //! `outpost client prune`: ends the sessions of clients that have been away for long.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use outpost_actors::ports::{BRIDGE_CLIENTS, FEED_CLIENTS};
 use outpost_api::Route;
-use outpost_api::clients::{Client, ClientsQuery, KickClient, KickQuery, ListClients};
+use outpost_api::clients::{
+    Client, ClientQuery, ClientsQuery, GetClient, KickClient, KickQuery, ListClients,
+};
 use outpost_model::counted;
 
 use crate::api::Api;
@@ -35,7 +39,10 @@ pub(super) struct Prune {
 impl Prune {
     pub(super) fn run(self) -> Result<(), Failure> {
         let (mut sessions, mut messages, mut bytes) = (0, 0, 0);
-        for (client, away_s) in self.stale()? {
+        let mut stale = self.stale()?;
+        self.keep_groups(&mut stale)?;
+        stale.sort_by(|a, b| a.0.client_id.cmp(&b.0.client_id));
+        for (client, away_s) in stale {
             if self.dry_run || self.end(&client)? {
                 let Client { client_id, queued, queued_bytes, .. } = client;
                 let id = client_id.escape_debug();
@@ -49,12 +56,60 @@ impl Prune {
         output::print(&format!("{verb} {sessions} with {messages} ({})\n", size(bytes)))
     }
 
-    /// The clients that fit, with the seconds since they left.
+    /// The clients that fit, with the seconds since they left. The one that has left last comes first.
     fn stale(&self) -> Result<Vec<(Client, u64)>, Failure> {
+        let with_time = |client: Client| {
+            let away_s =
+                u64::from(client.session_expiry_s).saturating_sub(client.session_ends_in_s?);
+            let is_own =
+                [BRIDGE_CLIENTS, FEED_CLIENTS].iter().any(|it| client.client_id.starts_with(it));
+            (away_s >= u64::from(self.away_for) && !is_own).then_some((client, away_s))
+        };
+        let mut found: Vec<_> =
+            self.away(&self.prefix)?.into_iter().filter_map(with_time).collect();
+        found.sort_by_key(|(_, away_s)| *away_s);
+        Ok(found)
+    }
+
+    /// A share group ends with its last session, and loses its backlog. So one session of each group with a backlog stays.
+    fn keep_groups(&self, stale: &mut Vec<(Client, u64)>) -> Result<(), Failure> {
+        let backlogs =
+            self.away(&format!("{FEED_CLIENTS}$share/"))?.into_iter().filter(|it| it.queued > 0);
+        let of_group =
+            |it: Client| Some((it.client_id.strip_prefix(FEED_CLIENTS)?.to_owned(), it.queued));
+        let mut waiting: BTreeMap<String, u32> = backlogs.filter_map(of_group).collect();
+        let mut index = 0;
+        while !waiting.is_empty()
+            && let Some((client, _)) = stale.get(index)
+        {
+            let id = client.client_id.clone();
+            let reply =
+                self.api.attempt(GetClient::call().query(&ClientQuery { id: id.clone() }))?;
+            let filters =
+                if reply.status == 404 { Vec::new() } else { reply.accepted()?.read()?.filters };
+            let groups: Vec<_> =
+                filters.iter().filter_map(|it| waiting.remove_entry(&it.filter)).collect();
+            for (group, queued) in &groups {
+                let (id, group) = (id.escape_debug(), group.escape_debug());
+                let messages = counted(u64::from(*queued), "message");
+                output::print(&format!(
+                    "{id}: kept, because its group {group} has a backlog of {messages}\n"
+                ))?;
+            }
+            if groups.is_empty() {
+                index += 1;
+            } else {
+                stale.remove(index);
+            }
+        }
+        Ok(())
+    }
+
+    fn away(&self, prefix: &str) -> Result<Vec<Client>, Failure> {
         let (mut found, mut next) = (Vec::new(), Some(0));
         while let Some(after) = next {
             let query = ClientsQuery {
-                prefix: Some(self.prefix.clone()),
+                prefix: Some(prefix.to_owned()),
                 connected: Some(false),
                 user: None,
                 listener: None,
@@ -63,17 +118,9 @@ impl Prune {
                 limit: Some(PAGE),
             };
             let page = self.api.call(ListClients::call().query(&query))?;
-            found.extend(page.clients.into_iter().filter_map(|client| {
-                let away_s =
-                    u64::from(client.session_expiry_s).saturating_sub(client.session_ends_in_s?);
-                let is_own = [BRIDGE_CLIENTS, FEED_CLIENTS]
-                    .iter()
-                    .any(|it| client.client_id.starts_with(it));
-                (away_s >= u64::from(self.away_for) && !is_own).then_some((client, away_s))
-            }));
+            found.extend(page.clients);
             next = page.next.filter(|next| *next > after);
         }
-        found.sort_by(|a, b| a.0.client_id.cmp(&b.0.client_id));
         Ok(found)
     }
 

@@ -446,6 +446,10 @@ fn tighten(config: &mut ShardConfig, random: u64) {
     config.queue_messages_max = QUEUE_MESSAGES_MAX;
     config.outbox_messages_max = OUTBOX_MESSAGES_MAX;
     narrow_window(config, random);
+    // Windows that are often full, so that they grow, and share groups have backlogs.
+    if (random / 3).is_multiple_of(2) {
+        (config.session.in_flight_max, config.session.grown_bytes_max) = (2, Some(0));
+    }
 }
 
 /// Two starts in three have a window of a few events, so that topics overtake.

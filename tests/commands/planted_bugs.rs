@@ -37,7 +37,12 @@ async fn each_planted_bug_is_found_by_its_check_and_the_same_run_passes_without(
         assert!(found.iter().any(|it| fits(it, bug)), "{bug:?} is not among {found:#?}");
     }
     // No node has seen the dropped message, so a run that takes a minute has a loss without a problem.
-    let expected = [&expected[..], &[("status", "cloud-subscriber waited for a message")]].concat();
+    // The share group misses that message too, if it had a worker at that time.
+    let consequences = [
+        ("status", "cloud-subscriber waited for a message"),
+        ("delivery", "1 message of cloud/chaos/q1/device-1 never reached $share/lab/"),
+    ];
+    let expected = [&expected[..], &consequences].concat();
     for violation in &found {
         assert!(expected.iter().any(|bug| fits(violation, *bug)), "no bug explains {violation:?}");
     }

@@ -36,3 +36,31 @@ async fn only_sessions_that_are_old_enough_end_and_a_dry_run_ends_none() {
     assert_eq!(connect("database").await.next().await.payload, "7");
     node.stop().await;
 }
+
+#[e2e]
+async fn a_share_group_with_a_backlog_keeps_one_session() {
+    let node = TestNode::start().await;
+    let connect = async |id| Client::connect(node.mqtt(), Options::v5(id).kept(86_400)).await;
+    for id in ["worker-1", "worker-2"] {
+        let client = connect(id).await;
+        client.subscribe("$share/g/jobs", 1).await;
+        client.disconnect().await;
+    }
+    connect("shop").await.publish("jobs", "7", 1).await;
+    let words = ["client", "prune", "--prefix", "worker-", "--away-for", "1s"];
+    let expected =
+        ["kept, because its group $share/g/jobs has a backlog of 1 message", "1 session"];
+    until("both have been away for a second", async || {
+        let listed = at(node.http(), &[&words[..], &["--dry-run"]].concat()).await;
+        expected.iter().all(|it| listed.stdout.contains(it))
+    })
+    .await;
+    expect(&at(node.http(), &words).await, 0, &expected);
+    let mut new = connect("worker-3").await;
+    new.subscribe("$share/g/jobs", 1).await;
+    assert_eq!(new.next().await.payload, "7");
+
+    let kicked = at(node.http(), &["client", "kick", "gone", "worker-3"]).await;
+    expect(&kicked, 1, &["gone", "worker-3: cut off"]);
+    node.stop().await;
+}

@@ -31,7 +31,7 @@ guides! {
     hawkbit esp gateway_updates
     health discovery leaves chaos tutorial
     rules
-    embedding failover seed_names
+    embedding failover seed_names workers
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Settings of a shard.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use outpost_flow::breaker::BreakerPolicy;
 use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull, RestartPolicy};
@@ -56,6 +58,8 @@ pub struct ShardConfig {
     pub is_founder: bool,
     /// A store that has left the cluster joins it again at its next start.
     pub rejoins: bool,
+    /// The filters of the share groups that exist without a member.
+    pub declared_groups: BTreeSet<Arc<str>>,
     /// At an orderly stop, another node gets the persistent sessions.
     pub hands_sessions_over: bool,
     /// Topics with a channel at once; the longest unused goes first.
@@ -197,6 +201,7 @@ impl ShardConfig {
             expects_peers: false,
             is_founder: false,
             rejoins: false,
+            declared_groups: BTreeSet::new(),
             hands_sessions_over: true,
             channels_max: 65_536,
             outbox_messages_max: 1_000_000,

@@ -3,7 +3,7 @@
 //! `tests/shard/heap.rs` compares the charges with the heap. A message that is queued for several clients counts for each.
 
 use outpost_flow::{Budget, Class, Pressure};
-use outpost_mqtt::window::{HOT_BYTES_MAX, HOT_MAX};
+use outpost_mqtt::window::HOT_BYTES_MAX;
 
 #[cfg(debug_assertions)]
 use super::CHECKED_MAX;
@@ -55,6 +55,25 @@ const SLOTS_AT_ONCE: usize = 1 << 16;
 /// From [`Pressure::Shed`] on QoS 0 to a client is dropped when this part of its write buffer is full.
 pub(crate) const SHED_DIVISOR: usize = 16;
 
+/// One grown window may take one part in so many of the budget.
+const WINDOW_SHARE: u64 = 32;
+
+impl ShardConfig {
+    /// Lets the windows of clients grow only as far as the memory allows now.
+    #[inline]
+    pub(crate) fn limit_growth(&mut self, budget: &Budget) {
+        let Some(bytes_max) = &mut self.session.grown_bytes_max else { return };
+        let share = Some(budget.limit_bytes() / WINDOW_SHARE).filter(|bytes| *bytes > 0);
+        let most = share.unwrap_or(u64::MAX).min(self.out_bytes_max as u64);
+        let most = u32::try_from(most).unwrap_or(u32::MAX);
+        *bytes_max = match budget.pressure() {
+            pressure if pressure >= Pressure::Refuse => 0,
+            Pressure::Shed => most / SHED_DIVISOR as u32,
+            _ => most,
+        };
+    }
+}
+
 pub(crate) fn subscription_bytes(filter: &str) -> u64 {
     let text = filter.len() as u64 * if filter.len() > LONG_FILTER_BYTES { 3 } else { 1 };
     let levels = (filter.matches('/').count().max(2) - 1) as u64;
@@ -72,14 +91,14 @@ impl SessionSlot {
         if self.is_unloaded() {
             return 0;
         }
-        let first = if self.queued <= HOT_MAX as u32 {
+        let hot = self.queued.min(self.hot_count());
+        let first = if self.queued == hot {
             self.queued_bytes
         } else {
-            self.queued_bytes / u64::from(self.queued) * HOT_MAX as u64
+            self.queued_bytes / u64::from(self.queued) * u64::from(hot)
         };
         let bound = self.hot_bound().map_or(u64::MAX, |bytes| SMALL_SHARE_BYTES.max(bytes.into()));
-        first.min(bound).min(2 * HOT_BYTES_MAX as u64)
-            + u64::from(self.queued.min(HOT_MAX as u32)) * DELIVERY_BYTES
+        first.min(bound).min(2 * HOT_BYTES_MAX as u64) + u64::from(hot) * DELIVERY_BYTES
     }
 }
 

@@ -27,6 +27,8 @@ use crate::shard::routing::publish::Audience;
 
 mod access;
 mod bridge;
+#[cfg(debug_assertions)]
+mod check;
 mod clocks;
 mod cluster;
 mod config;
@@ -123,6 +125,7 @@ pub use feed::{
     ALARM as ALARM_EVENTS, EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, RULE_FEEDS,
     is_event_topic, is_of_each_node,
 };
+pub use routing::backlogs::{GROUPS_SHOWN_MAX, GroupBacklog};
 pub use routing::publish::LocalPublish;
 pub use routing::recording::{
     Missed, RECORDED_PAYLOAD_BYTES_MAX, RECORDING, RECORDING_BYTES_MAX, Recorded, Recording,
@@ -368,6 +371,7 @@ impl Shard {
         self.follow_disk_share();
         self.settle();
         self.end_departure_turn();
+        self.end_backlog_turn();
         self.end_interest_turn();
         self.replica().pass_due_readings_on();
         self.retained.end_retained_turn(
@@ -388,6 +392,7 @@ impl Shard {
         let (takeover, journal) = (&self.takeover, &mut self.journal);
         self.sessions.overtake(takeover, &mut self.scheduler, journal, &self.budget, now);
         self.memory_use().update_memory_use();
+        self.config.limit_growth(&self.budget);
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         if !self.journal.is_idle() {
             self.clocks.keep_ages(false, &mut self.journal, self.now);
@@ -406,37 +411,6 @@ impl Shard {
         self.router.end_turn();
         #[cfg(debug_assertions)]
         self.check();
-    }
-
-    /// Asserts the invariants of each part between two turns, on at most [`CHECKED_MAX`] entries of
-    /// a table.
-    #[cfg(debug_assertions)]
-    fn check(&self) {
-        assert!(
-            self.scheduler.is_settled(
-                &self.retained,
-                &self.sessions,
-                &self.connections,
-                &self.acks
-            ),
-            "a turn has ended with work left"
-        );
-        self.connections.check();
-        self.scheduler.check();
-        self.clocks.check(self.now);
-        self.sessions.check_links(&self.connections, &self.scheduler);
-        self.sessions.check_budget(&self.connections, self.shadow_queues.bytes(), &self.budget);
-        self.retained.check();
-        self.peers.check();
-        self.cluster_state.check();
-        self.takeover.check_takeover(&self.peers, &self.sessions, &self.connections, &self.config);
-        self.bridges.check_bridges(&self.sessions);
-        self.router.check(&self.sessions, &self.scheduler);
-        self.diagnostics.check(&self.sessions);
-        self.sessions.check(&self.journal);
-        self.journal.check();
-        self.acks.check();
-        self.message_ids.check();
     }
 
     fn commit(&mut self) {
@@ -542,6 +516,7 @@ impl Shard {
         look_at(self.takeover.review_due_ms(self.now));
         look_at(self.peers.custody_due_ms(&self.takeover));
         look_at(self.peers.leaves_due_ms());
+        look_at(self.router.backlogs.due_ms());
         look_at(self.sessions.expire_due_ms());
         look_at(self.journal.body_sweep_due_ms());
         look_at(self.journal.gathering.due_ms());

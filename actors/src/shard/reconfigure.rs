@@ -22,6 +22,7 @@ impl Shard {
         if old.device_topics != self.config.device_topics || old.recorded != self.config.recorded {
             self.router.receivers_changed();
         }
+        self.subscribing().declare_groups();
         self.review_shadow_topics();
         if old.redirect != self.config.redirect {
             self.redirect(self.config.redirect.clone(), now);

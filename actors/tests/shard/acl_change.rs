@@ -108,13 +108,14 @@ fn revoked_subscriptions_stay_and_lose_their_queued_messages() {
     world.publish(boss, publish("open/c", "open/c", 1, 10));
     let reader = world.connect(v5("reader"));
     assert_eq!(world.drain(reader), ["open/a", "open/b", "open/c"]);
-    assert_eq!(revoked(&world), 3, "secret/a, and secret/b by the filter and by the group");
+    assert_eq!(revoked(&world), 2, "secret/a and secret/b");
+    assert_eq!(world.shard(0).stats().queued_for_groups, 1, "the group keeps its own copy");
     world.check_ledgers();
 
     rules.allow_all();
     world.crash(0);
     let reader = world.connect(v5("reader"));
-    assert_eq!(world.drain(reader), Vec::<String>::new(), "dropped messages stay dropped");
+    assert_eq!(world.drain(reader), ["secret/b"], "by the group; dropped messages stay dropped");
     let boss = world.connect(v5("boss"));
     world.publish(boss, publish("secret/d", "allowed again", 1, 11));
     assert_eq!(world.drain(reader), ["allowed again"]);

@@ -3,7 +3,7 @@
 use outpost_actors::ledger::DropReason;
 use outpost_actors::shard::{DiskShare, LINK_WAIT_MS_MAX, Paging, SHARE_WAIT_MS, ShardConfig};
 use outpost_flow::{Class, Pressure};
-use outpost_mqtt::packet::{Connect, Publish};
+use outpost_mqtt::packet::{Ack, Connect, Packet, Publish, ReasonCode};
 use outpost_store::{FaultPlan, Footprint, MemoryStore, Op, Space, Store};
 
 use crate::leaves::{A, HUB, MEMBER, shares};
@@ -176,6 +176,28 @@ fn a_link_waits_for_a_full_queue_whose_client_reads() {
         assert_eq!(stats.ledger.dropped_all(), 0);
         assert!(stats.link_waits > 0);
     }
+}
+
+#[test]
+fn a_client_that_holds_up_a_link_with_its_queue_is_named() {
+    let (mut world, receiver) = with_small_queue(v5("remote"));
+    let held = |world: &mut World| {
+        let now = world.now();
+        let links = world.shard_mut(1).sample_effects(now).held_links;
+        links.into_iter().map(|it| it.client).collect::<Vec<_>>()
+    };
+    assert_eq!(held(&mut world), [""; 0]);
+    world.sync();
+    for packet in world.take(receiver) {
+        let Packet::Publish(publish) = packet else { continue };
+        let id = publish.packet_id.expect("QoS 1");
+        world.pass(LINK_WAIT_MS_MAX / 6);
+        world.send(receiver, Packet::Puback(Ack::new(id, ReasonCode::Success)));
+        world.sync();
+    }
+    assert_eq!(held(&mut world), ["remote"]);
+    assert_eq!(world.drain(receiver), numbers(11, 40));
+    assert_eq!(held(&mut world), [""; 0]);
 }
 
 #[test]

@@ -22,6 +22,8 @@ mod fast_path;
 mod feeds;
 mod forget;
 mod full_queues;
+mod group_backlogs;
+mod growing_windows;
 mod handover;
 mod heap;
 mod held_backlogs;

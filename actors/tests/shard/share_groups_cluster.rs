@@ -1,7 +1,7 @@
 //! Share groups with members on two nodes: each message goes to one member.
 
 use outpost_actors::ledger::DropReason;
-use outpost_mqtt::packet::Publish;
+use outpost_mqtt::packet::{Packet, Publish};
 
 use crate::world::{Client, World, fleeting, publish, v5};
 
@@ -208,29 +208,28 @@ fn a_qos_2_event_repeated_after_a_crash_reaches_the_group_once() {
 
 #[test]
 fn messages_move_once_to_a_member_without_a_durable_session() {
-    let mut world = World::with(1, |_| {});
-    let mut connect = v5("a");
-    connect.session_expiry_s = Some(60);
-    let away = world.connect(connect);
-    world.subscribe(away, SHARED, 2);
-    world.cut(away);
-    let sender = world.connect(v5("s"));
-    (1..=200).for_each(|n| world.publish(sender, publish("jobs", &n.to_string(), 2, n)));
-    world.drain(sender);
+    let mut world = World::with(1, |config| config.session.in_flight_max = 10);
     let kept = world.connect(v5("k"));
     world.subscribe(kept, SHARED, 2);
     world.cut(kept);
+    let sender = world.connect(v5("s"));
+    (1..=200).for_each(|n| world.publish(sender, publish("jobs", &n.to_string(), 2, n)));
+    world.drain(sender);
     let fleeting_one = world.connect(fleeting("f"));
     world.subscribe(fleeting_one, SHARED, 2);
-    world.pass(62_000);
-    sync_one(&mut world, 0); // the session has ended; that its rows move is not on disk yet
-    let mut got = world.peek(fleeting_one);
+    let mut got = world.read_once(fleeting_one);
+    sync_one(&mut world, 0);
+    let releases = world.take(fleeting_one).into_iter().filter_map(|packet| match packet {
+        Packet::Pubrel(ack) => Some(Packet::Pubcomp(ack)),
+        _ => None,
+    });
+    world.send_all(fleeting_one, releases.collect::<Vec<_>>());
+    // The next rows have moved, which is not on disk yet.
+    got.extend(world.peek(fleeting_one));
     world.crash(0);
     let kept = world.connect(v5("k"));
     got.extend(world.drain(kept));
-    // Messages possibly sent to the first member are not reassigned (MQTT-4.8.2-5); the crash lost
-    // the exact set.
-    assert_eq!(sorted(got), (129..=200).collect::<Vec<_>>());
+    assert_eq!(sorted(got), (1..=200).collect::<Vec<_>>());
 }
 
 #[test]

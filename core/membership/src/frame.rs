@@ -102,6 +102,13 @@ pub enum PeerFrame {
     Gaps(crate::receipts::Gaps),
     /// The sender keeps subscriptions in the cluster state. It precedes the hello. Older nodes skip it, and never send it.
     SharesSubscriptions,
+    /// The sender answers a [`GroupNote`]. It precedes the hello, and is repeated at each change. Older nodes skip it, and never send it.
+    SharesBacklogs {
+        /// The sender's store takes no write, so a message of QoS 1 or 2 for a group would wait in the outbox.
+        is_stalled: bool,
+    },
+    /// About the backlog of a share group.
+    Group(GroupNote),
     /// Asks for [`PeerFrame::BarrierPassed`] once the receiver has stored all earlier interest and delivered
     /// everything that waits for the sender. Includes all lower numbers.
     Barrier {
@@ -206,6 +213,8 @@ impl PeerFrame {
             | Self::Hello(_)
             | Self::RuleRoles(_)
             | Self::SharesSubscriptions
+            | Self::SharesBacklogs { .. }
+            | Self::Group(_)
             | Self::InterestAll(_)
             | Self::InterestAdd(_)
             | Self::InterestRemove(_)
@@ -278,6 +287,19 @@ pub struct EventTarget {
     pub hops: u8,
     /// Part of a session that moves to the peer, in the shard's own format; the message is for no subscriber.
     pub session: Option<Bytes>,
+}
+
+/// Frames by which the backlog of a share group finds room at a peer. `group` is the whole filter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GroupNote {
+    /// The sender has messages that no member of its own can take now. The receiver answers once, when it has room.
+    Waiting {
+        group: String,
+        /// A member of the group is connected to the sender.
+        has_member: bool,
+    },
+    /// The sender takes so many messages. 0: it has no member of the group.
+    Room { group: String, count: u32 },
 }
 
 /// A node's interest in a topic filter.

@@ -219,6 +219,8 @@ pub fn crosses(frame: &PeerFrame) -> bool {
         | PeerFrame::MoveDelayed
         | PeerFrame::Gaps(_)
         | PeerFrame::SharesSubscriptions
+        | PeerFrame::SharesBacklogs { .. }
+        | PeerFrame::Group(_)
         | PeerFrame::Barrier { .. }
         | PeerFrame::BarrierPassed { .. }
         | PeerFrame::Custody(_)

@@ -8,6 +8,7 @@
 
 mod custody;
 mod interest;
+mod message;
 mod origin;
 mod overtaking;
 mod retained;
@@ -15,13 +16,14 @@ mod retained;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use bytestring::ByteString;
-use outpost_model::{Hlc, Message, MessageId, MessageProperties, NodeId, QoS, TopicFilter, topic};
+use outpost_model::{Hlc, Message, NodeId, TopicFilter, topic};
 use wincode::config::Configuration;
 use wincode::{SchemaRead, SchemaWrite};
 
+use self::message::{MessageBody, message, message_body};
 use crate::frame::{
-    EVENT_SHARES_MAX, EventTarget, Hello, PeerFrame, PreviousStore, RetainedEntry, StateEntry,
+    EVENT_SHARES_MAX, EventTarget, GroupNote, Hello, PeerFrame, PreviousStore, RetainedEntry,
+    StateEntry,
 };
 
 /// First byte of each frame.
@@ -113,6 +115,9 @@ const STATE_COMPLETE: u8 = 70;
 const MOVE_DELAYED: u8 = 71;
 const GAPS: u8 = 73;
 const SHARES_SUBSCRIPTIONS: u8 = 72;
+const SHARES_BACKLOGS: u8 = 74;
+const GROUP_WAITING: u8 = 75;
+const GROUP_ROOM: u8 = 76;
 const TOPIC_CURSORS: u8 = 24;
 /// Has the versions and bodies of [`EVENT`].
 const EVENT_AHEAD: u8 = 25;
@@ -177,28 +182,6 @@ struct RetainedBody<'a> {
     message: Option<MessageBody<'a>>,
 }
 
-#[derive(SchemaWrite, SchemaRead)]
-struct MessageBody<'a> {
-    node: u64,
-    seq: u64,
-    topic: &'a str,
-    payload: &'a [u8],
-    qos: u8,
-    retain: bool,
-    accepted_wall_ms: u64,
-    expiry_s: Option<u32>,
-    properties: Option<PropertiesBody<'a>>,
-}
-
-#[derive(SchemaWrite, SchemaRead)]
-struct PropertiesBody<'a> {
-    payload_is_utf8: Option<bool>,
-    content_type: Option<&'a str>,
-    response_topic: Option<&'a str>,
-    correlation_data: Option<&'a [u8]>,
-    user: Vec<(&'a str, &'a str)>,
-}
-
 /// Encodes a frame with its header.
 ///
 /// # Errors
@@ -255,6 +238,13 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         PeerFrame::MoveDelayed => raw(MOVE_DELAYED, &[]),
         PeerFrame::Gaps(gaps) => written(GAPS, &(gaps.first, gaps.last, gaps.end)),
         PeerFrame::SharesSubscriptions => raw(SHARES_SUBSCRIPTIONS, &[]),
+        PeerFrame::SharesBacklogs { is_stalled } => written(SHARES_BACKLOGS, is_stalled),
+        PeerFrame::Group(GroupNote::Waiting { group, has_member }) => {
+            written(GROUP_WAITING, &(group.as_str(), *has_member))
+        }
+        PeerFrame::Group(GroupNote::Room { group, count }) => {
+            written(GROUP_ROOM, &(group.as_str(), *count))
+        }
         PeerFrame::Barrier { number } => written(BARRIER, number),
         PeerFrame::BarrierPassed { number } => written(BARRIER_PASSED, number),
         PeerFrame::Custody(note) => custody::encode(note),
@@ -358,6 +348,15 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
             PeerFrame::Gaps(crate::receipts::Gaps { first, last, end })
         }
         SHARES_SUBSCRIPTIONS => PeerFrame::SharesSubscriptions,
+        SHARES_BACKLOGS => PeerFrame::SharesBacklogs { is_stalled: read(kind, body)? },
+        GROUP_WAITING => {
+            let (group, has_member): (&str, _) = read(kind, body)?;
+            PeerFrame::Group(GroupNote::Waiting { group: group.to_owned(), has_member })
+        }
+        GROUP_ROOM => {
+            let (group, count): (&str, _) = read(kind, body)?;
+            PeerFrame::Group(GroupNote::Room { group: group.to_owned(), count })
+        }
         BARRIER => PeerFrame::Barrier { number: read(kind, body)? },
         BARRIER_PASSED => PeerFrame::BarrierPassed { number: read(kind, body)? },
         custody::CUSTODY => return Ok(custody::decode(body)?.map(PeerFrame::Custody)),
@@ -443,28 +442,6 @@ fn written_event(
     written_as(kind, VERSION_SHARED, &SharedEventBody { event, groups, hops: target.hops })
 }
 
-fn message_body<'a>(message: &'a Message, origin: Option<&'a str>) -> MessageBody<'a> {
-    let origin = origin.map(|value| (origin::KEY, value));
-    let properties = message.properties.as_deref().map(|p| PropertiesBody {
-        payload_is_utf8: p.payload_is_utf8,
-        content_type: p.content_type.as_deref(),
-        response_topic: p.response_topic.as_deref(),
-        correlation_data: p.correlation_data.as_deref(),
-        user: p.user.iter().map(|(key, value)| (&**key, &**value)).chain(origin).collect(),
-    });
-    MessageBody {
-        node: message.id.node.0,
-        seq: message.id.seq,
-        topic: &message.topic,
-        payload: &message.payload,
-        qos: message.qos as u8,
-        retain: message.retain,
-        accepted_wall_ms: message.accepted_wall_ms,
-        expiry_s: message.expiry_s,
-        properties,
-    }
-}
-
 fn read<'a, T: SchemaRead<'a, WireConfig, Dst = T>>(
     kind: u8,
     body: &'a [u8],
@@ -529,66 +506,6 @@ fn retained(kind: u8, body: &Bytes) -> Result<PeerFrame, FrameError> {
             message: message.map(Arc::new),
         },
     })
-}
-
-fn message(kind: u8, body: &Bytes, written: MessageBody<'_>) -> Result<Message, FrameError> {
-    let invalid = |field| FrameError::Invalid { kind, field };
-    topic::check_name(written.topic).map_err(|_| invalid("topic"))?;
-    if written.topic.len() > usize::from(u16::MAX) {
-        return Err(invalid("topic"));
-    }
-    let properties = written.properties.map(|p| properties(kind, body, &p)).transpose()?;
-    Ok(Message {
-        id: MessageId { node: NodeId(written.node), seq: written.seq },
-        topic: shared(body, written.topic),
-        payload: body.slice_ref(written.payload),
-        qos: QoS::from_bits(written.qos).ok_or_else(|| invalid("quality of service"))?,
-        retain: written.retain,
-        properties: properties.map(Box::new),
-        accepted_wall_ms: written.accepted_wall_ms,
-        expiry_s: written.expiry_s,
-    })
-}
-
-fn properties(
-    kind: u8,
-    body: &Bytes,
-    written: &PropertiesBody<'_>,
-) -> Result<MessageProperties, FrameError> {
-    let invalid = |field| FrameError::Invalid { kind, field };
-    if written.user.len() > USER_PROPERTIES_MAX + 1 {
-        return Err(invalid("number of user properties"));
-    }
-    if written.response_topic.is_some_and(|topic| topic::check_name(topic).is_err()) {
-        return Err(invalid("response topic"));
-    }
-    let mqtt_string = |text: &str| u16::try_from(text.len()).is_ok();
-    let strings_fit = written.content_type.is_none_or(mqtt_string)
-        && written.response_topic.is_none_or(mqtt_string)
-        && written.user.iter().all(|(key, value)| mqtt_string(key) && mqtt_string(value))
-        && written.correlation_data.is_none_or(|data| u16::try_from(data.len()).is_ok());
-    if !strings_fit {
-        return Err(invalid("length of a property"));
-    }
-    let mut properties = MessageProperties {
-        payload_is_utf8: written.payload_is_utf8,
-        content_type: written.content_type.map(|text| shared(body, text)),
-        response_topic: written.response_topic.map(|text| shared(body, text)),
-        correlation_data: written.correlation_data.map(|data| body.slice_ref(data)),
-        user: written
-            .user
-            .iter()
-            .map(|(key, value)| (shared(body, key), shared(body, value)))
-            .collect(),
-        origin: None,
-        publisher: None,
-    };
-    origin::take(&mut properties).then_some(properties).ok_or(invalid("number of user properties"))
-}
-
-/// A string that shares the bytes of the body.
-fn shared(body: &Bytes, text: &str) -> ByteString {
-    ByteString::try_from(body.slice_ref(text.as_bytes())).expect("it was a str")
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ pub mod alias;
 pub mod codec;
 pub mod error;
 pub mod exercise;
+pub mod growth;
 mod outbound;
 pub mod packet;
 pub mod packet_id_range;
@@ -12,6 +13,7 @@ mod properties;
 pub mod received;
 mod sent_mark;
 pub mod session;
+mod session_limits;
 pub mod window;
 mod wire;
 

@@ -8,7 +8,7 @@ use outpost_model::{Message, QoS};
 
 use crate::packet::PacketId;
 use crate::session::End;
-use crate::window::{Delivery, Queue, SendProgress, Transmit};
+use crate::window::{Delivery, GROWN_HOT_MAX, HOT_MAX, Queue, SendProgress, Transmit};
 
 /// The deliveries of one session. One word while empty, as most sessions are.
 #[derive(Debug, Clone, Default)]
@@ -59,7 +59,26 @@ impl Outbound {
 
     /// First sequence number and count to load from disk, when there is room in memory.
     pub fn wants_load(&self) -> Option<(u64, usize)> {
-        self.0.as_ref()?.wants_load()
+        self.0.as_ref()?.wants_load(HOT_MAX)
+    }
+
+    /// Like [`Outbound::wants_load`], with room for a grown window and as many deliveries behind it.
+    #[inline]
+    pub(crate) fn wants_load_ahead(&self, now_ms: u64) -> Option<(u64, usize)> {
+        let queue = self.0.as_ref().filter(|queue| !queue.cold.is_empty())?;
+        queue.wants_load((2 * queue.growth.size(0, now_ms)).clamp(HOT_MAX, GROWN_HOT_MAX))
+    }
+
+    /// The window that the client has earned, for messages of this size or else for the next one.
+    pub(crate) fn grown(&self, bytes: Option<usize>, now_ms: u64) -> usize {
+        let size = |it: &Queue| it.growth.size(bytes.unwrap_or_else(|| it.next_bytes()), now_ms);
+        self.0.as_deref().map_or(0, size)
+    }
+
+    pub(crate) fn grow(&mut self, acks: u32, bytes_max: u32, now_ms: u64) {
+        if let Some(queue) = &mut self.0 {
+            queue.growth.handle_acks(acks, bytes_max, now_ms);
+        }
     }
 
     /// Adds deliveries loaded from sequence number `from` on; ignored unless the cold range starts there. The new
@@ -206,7 +225,13 @@ impl Outbound {
     /// Removes at most `limit` deliveries in memory with sequence numbers below `upto`. A QoS 2 delivery that may
     /// have been sent stays: both sides use its packet id until the exchange is over.
     pub fn give_up(&mut self, upto: u64, limit: usize) -> Vec<Delivery> {
-        self.0.as_mut().map_or_else(Vec::new, |queue| queue.give_up(upto, limit))
+        self.0.as_mut().map_or_else(Vec::new, |queue| queue.give_up((upto, limit), |_| true))
+    }
+
+    /// Like [`Outbound::give_up`], for the deliveries of one share group.
+    pub fn give_up_shared(&mut self, group: &str, limit: usize) -> Vec<Delivery> {
+        let is_of_group = |delivery: &Delivery| delivery.share.as_deref() == Some(group);
+        self.0.as_mut().map_or_else(Vec::new, |it| it.give_up((u64::MAX, limit), is_of_group))
     }
 
     /// Removes the oldest unsent delivery in memory for which `may_go` is true.

@@ -15,47 +15,13 @@ use crate::packet::{
     Unsubscribe, Version,
 };
 use crate::received::{Novelty, Received, ReceivedId};
+pub use crate::session_limits::SessionLimits;
 use crate::window::{Delivery, Outbound, Transmit};
 use crate::wire::VARINT_MAX;
 
 /// An acknowledgement of the wrong QoS, or out of order (§4.3).
 const WRONG_ANSWER: Effect =
     Effect::Fail(ReasonCode::ProtocolError, "an acknowledgement that does not fit what was sent");
-
-/// Limits of a node for each client. See `docs/reference/limits.md`.
-#[derive(Debug, Clone)]
-pub struct SessionLimits {
-    /// Unacknowledged QoS 1 and 2 publishes of a client. Lower: publishers are slower; higher: more memory per
-    /// client.
-    pub receive_max: u16,
-    /// Unacknowledged deliveries to a client, even if it allows more.
-    pub in_flight_max: u16,
-    /// Largest accepted packet. Announced in CONNACK. 268,435,455 means no limit and is not sent.
-    pub packet_bytes_max: u32,
-    /// Topic aliases a client may use. Each costs the length of its topic in memory.
-    pub topic_alias_max: u16,
-    /// Topic aliases towards a client, if it accepts as many. Lower: more names are sent in full; higher: memory for
-    /// each name.
-    pub topic_alias_out_max: u16,
-    /// Longest keep alive in seconds; a client that asks for more, or for none, gets this. 0: no limit.
-    pub keep_alive_s_max: u16,
-    /// Longest session expiry in seconds. An abandoned session occupies memory until then.
-    pub session_expiry_s_max: u32,
-}
-
-impl Default for SessionLimits {
-    fn default() -> Self {
-        Self {
-            receive_max: 256,
-            in_flight_max: 256,
-            packet_bytes_max: 1024 * 1024,
-            topic_alias_max: 32,
-            topic_alias_out_max: 16,
-            keep_alive_s_max: 0,
-            session_expiry_s_max: 7 * 24 * 3600,
-        }
-    }
-}
 
 /// Actions for the shard, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,7 +84,9 @@ struct Link {
     version: Version,
     /// An excess over the receive maximum is not reported: 3.1.1 has none, mosquitto's bridges ignore it, or it was reported before.
     may_exceed: bool,
-    receive_max: u16,
+    /// The window at the start, and the size up to which it may grow.
+    window_min: u16,
+    window_max: u16,
     /// Boxed: few clients use aliases.
     #[allow(clippy::box_collection, reason = "one word instead of three in every session")]
     aliases: Option<Box<Vec<ByteString>>>,
@@ -127,6 +95,20 @@ struct Link {
 }
 
 impl Link {
+    /// The window for a message of so many bytes, or else for the next one in the queue.
+    fn window(&self, outbound: &Outbound, bytes: Option<usize>, now_ms: u64) -> u16 {
+        outbound.grown(bytes, now_ms).clamp(self.window_min.into(), self.window_max.into()) as u16
+    }
+
+    /// Enough of [`Link::window`] to decide on one more delivery. Most windows are nearly empty.
+    #[inline]
+    fn next_window(&self, outbound: &Outbound, bytes: Option<usize>, now_ms: u64) -> u16 {
+        if outbound.in_flight() < usize::from(self.window_min) {
+            return self.window_min;
+        }
+        self.window(outbound, bytes, now_ms)
+    }
+
     fn settle_one(&mut self) {
         self.unacked = self.unacked.saturating_sub(1);
     }
@@ -176,9 +158,28 @@ impl Session {
     }
 
     /// Whether a QoS 1 delivery with this sequence number would be sent at once.
-    pub fn takes_at_once(&self, seq: u64) -> bool {
-        let takes = |link: &Link| self.outbound.takes_at_once(seq, link.receive_max);
-        self.link.as_ref().is_some_and(takes)
+    pub fn takes_at_once(&self, seq: u64, bytes: usize, now: Now) -> bool {
+        self.link.as_ref().is_some_and(|link| {
+            let window = link.next_window(&self.outbound, Some(bytes), now.mono_ms);
+            self.outbound.takes_at_once(seq, window)
+        })
+    }
+
+    /// The deliveries of this size that the client may have unacknowledged now. 0 while it is away.
+    pub fn window(&self, bytes: usize, now: Now) -> u16 {
+        self.link.as_ref().map_or(0, |link| link.window(&self.outbound, Some(bytes), now.mono_ms))
+    }
+
+    /// The client has completed so many deliveries. They count only if the window was at least half full.
+    #[inline]
+    pub fn handle_acks(&mut self, count: usize, limits: &SessionLimits, now: Now) {
+        let was_in_flight = self.outbound.in_flight() + count;
+        if let Some(link) = &self.link
+            && was_in_flight > usize::from(link.window_min / 2)
+            && link.window_min < link.window_max
+        {
+            self.outbound.grow(count as u32, limits.grown_bytes_max.unwrap_or(0), now.mono_ms);
+        }
     }
 
     /// Whether a packet is the next step of a QoS 2 exchange. A client can send only three such packets for each message.
@@ -205,7 +206,8 @@ impl Session {
         self.link = Some(Link {
             version: connect.version,
             may_exceed: !five || connect.bridge,
-            receive_max: connect.receive_max.unwrap_or(u16::MAX).min(limits.in_flight_max),
+            window_min: limits.window_max(connect).min(limits.in_flight_max),
+            window_max: limits.window_max(connect),
             aliases: None,
             unacked: 0,
         });
@@ -240,10 +242,10 @@ impl Session {
     ) {
         match packet {
             Packet::Publish(publish) => self.handle_publish(publish, None, limits, fx),
-            Packet::Puback(ack) => self.handle_puback(&ack, fx),
+            Packet::Puback(ack) => self.handle_puback(&ack, limits, now, fx),
             Packet::Pubrec(ack) => self.handle_pubrec(&ack, fx),
             Packet::Pubrel(ack) => self.handle_pubrel(&ack, fx),
-            Packet::Pubcomp(ack) => self.handle_pubcomp(&ack, fx),
+            Packet::Pubcomp(ack) => self.handle_pubcomp(&ack, limits, now, fx),
             Packet::Subscribe(subscribe) => fx.push(Effect::Subscribe(subscribe)),
             Packet::Unsubscribe(unsubscribe) => fx.push(Effect::Unsubscribe(unsubscribe)),
             Packet::Pingreq => {
@@ -362,7 +364,9 @@ impl Session {
     /// Sends as many deliveries as the client accepts, and loads more from disk when memory has room.
     pub fn transmit(&mut self, now: Now, fx: &mut Vec<Effect>) {
         let Some(link) = self.link.as_ref() else { return };
-        while let Some(next) = self.outbound.poll_transmit(link.receive_max, now.wall_ms) {
+        while let window = link.next_window(&self.outbound, None, now.mono_ms)
+            && let Some(next) = self.outbound.poll_transmit(window, now.wall_ms)
+        {
             fx.push(match next {
                 Transmit::Publish { delivery, id, dup } => {
                     Effect::Deliver { delivery, id: Some(id), dup }
@@ -373,7 +377,7 @@ impl Session {
                 Transmit::Expired(delivery) => Effect::Done { delivery, end: End::Expired },
             });
         }
-        if let Some((from, count)) = self.outbound.wants_load() {
+        if let Some((from, count)) = self.outbound.wants_load_ahead(now.mono_ms) {
             fx.push(Effect::Load(from, count));
         }
     }
@@ -433,13 +437,14 @@ impl Session {
         });
     }
 
-    fn handle_puback(&mut self, ack: &Ack, fx: &mut Vec<Effect>) {
+    fn handle_puback(&mut self, ack: &Ack, limits: &SessionLimits, now: Now, fx: &mut Vec<Effect>) {
         if self.outbound.contradicts(ack.packet_id, QoS::AtLeastOnce) {
             return fx.push(WRONG_ANSWER);
         }
         if let Some(delivery) = self.outbound.handle_done(ack.packet_id, QoS::AtLeastOnce) {
             let end = if ack.reason.is_error() { End::Refused } else { End::Delivered };
             fx.push(Effect::Done { delivery, end });
+            self.handle_acks(1, limits, now);
         }
     }
 
@@ -478,13 +483,20 @@ impl Session {
         fx.push(Effect::SendDurable(Packet::Pubcomp(Ack::new(id, ReasonCode::Success))));
     }
 
-    fn handle_pubcomp(&mut self, ack: &Ack, fx: &mut Vec<Effect>) {
+    fn handle_pubcomp(
+        &mut self,
+        ack: &Ack,
+        limits: &SessionLimits,
+        now: Now,
+        fx: &mut Vec<Effect>,
+    ) {
         let id = ack.packet_id;
         if self.outbound.contradicts(id, QoS::ExactlyOnce) || self.outbound.awaits_pubrec(id) {
             return fx.push(WRONG_ANSWER);
         }
         if let Some((delivery, end)) = self.outbound.handle_pubcomp(ack.packet_id) {
             fx.push(Effect::Done { delivery, end });
+            self.handle_acks(1, limits, now);
         }
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! Every delivery has a sequence number that its session never reuses, and its packet id is derived from that number.
 //! So a delivery keeps its packet id after a crash without a stored id, and the receiver of a QoS 2 message
-//! recognises the copy. A durable session keeps at most [`HOT_MAX`] deliveries in memory; the rest is on disk only
-//! (`cold`).
+//! recognises the copy. A durable session keeps [`HOT_MAX`] deliveries in memory, and up to [`GROWN_HOT_MAX`] while its window
+//! has grown. The rest is on disk only (`cold`).
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use outpost_model::age_clock::AgeCorrection;
 use outpost_model::{Message, QoS};
 
+use crate::growth::Growth;
 pub use crate::outbound::Outbound;
 use crate::packet::PacketId;
 pub use crate::sent_mark::{SendProgress, SentMark};
@@ -23,6 +24,10 @@ mod renumber;
 /// Deliveries a durable session keeps in memory. Lower: more reads from disk while catching up; higher: more memory
 /// for each offline session with a long queue.
 pub const HOT_MAX: usize = 128;
+
+/// The same while the window of the session has grown. Lower: a distant backend gets fewer messages a second; higher: more
+/// messages are sent again after a reconnect.
+pub const GROWN_HOT_MAX: usize = 2_048;
 
 /// Bytes of these deliveries, above which large messages stay on disk. Lower: fewer pictures are in flight at once;
 /// higher: more memory for each absent receiver of pictures.
@@ -117,6 +122,7 @@ pub(crate) struct Queue {
     cursor: usize,
     /// PUBRELs not yet sent on this connection.
     pubrels_due: usize,
+    pub(crate) growth: Growth,
 }
 
 impl Queue {
@@ -207,10 +213,19 @@ impl Queue {
         }
     }
 
-    pub(crate) fn wants_load(&self) -> Option<(u64, usize)> {
-        let room = HOT_MAX.saturating_sub(self.slots.len() - self.held.min(HELD_MAX));
-        (!self.cold.is_empty() && room > HOT_MAX / 2 && self.hot_bytes() <= HOT_BYTES_MAX / 2)
+    pub(crate) fn wants_load(&self, hot_max: usize) -> Option<(u64, usize)> {
+        let hot = self.slots.len() - self.held.min(HELD_MAX);
+        let room = hot_max.saturating_sub(hot);
+        // The sum would take too long for a grown window. The loader checks the bytes too.
+        let has_bytes = || hot > HOT_MAX / 2 || self.hot_bytes() <= HOT_BYTES_MAX / 2;
+        (!self.cold.is_empty() && room > hot_max / 2 && has_bytes())
             .then_some((self.cold.start, room))
+    }
+
+    /// The payload and the topic of the next delivery to be sent.
+    pub(crate) fn next_bytes(&self) -> usize {
+        let next = self.slots.get(self.cursor).map(|slot| &slot.delivery.message);
+        next.map_or(0, |message| message.topic.len() + message.payload.len())
     }
 
     pub(crate) fn load(
@@ -272,6 +287,7 @@ impl Queue {
         self.cursor = 0;
         self.in_flight = 0;
         self.pubrels_due = 0;
+        self.growth = Growth::default();
         for slot in &mut self.slots {
             match slot.state {
                 State::Sent => slot.state = State::Queued(SendProgress::Sent),
@@ -436,14 +452,18 @@ impl Queue {
         }
     }
 
-    pub(crate) fn give_up(&mut self, upto: u64, limit: usize) -> Vec<Delivery> {
+    pub(crate) fn give_up(
+        &mut self,
+        (upto, limit): (u64, usize),
+        may_go: impl Fn(&Delivery) -> bool,
+    ) -> Vec<Delivery> {
         let mut gone = Vec::new();
         for slot in &mut self.slots {
             if slot.delivery.seq >= upto || gone.len() == limit {
                 break;
             }
-            let sent = !slot.state.is_unsent();
-            if slot.state == State::Done || (sent && slot.delivery.qos == QoS::ExactlyOnce) {
+            let is_begun = !slot.state.is_unsent() && slot.delivery.qos == QoS::ExactlyOnce;
+            if slot.state == State::Done || is_begun || !may_go(&slot.delivery) {
                 continue;
             }
             self.in_flight -= usize::from(slot.state == State::Sent);

@@ -45,9 +45,13 @@ pub fn held_links<'a>(
     now: Now,
 ) -> Vec<ListedProblem> {
     let describe = |(node, client, for_ms): (&str, &str, u64)| {
-        let cause = format!("reaches all receivers only as fast as {client:?} reads it at QoS 0");
-        let remedy =
-            format!("make that client faster, or end it: outpost client kick {}", quoted(client));
+        let cause = format!("reaches all receivers only as fast as {client:?} reads it");
+        // A sink, a bridge or the backlog of a share group has no connection to end.
+        let remedy = if client.starts_with('$') {
+            "make that receiver faster".to_owned()
+        } else {
+            format!("make that client faster, or end it: outpost client kick {}", quoted(client))
+        };
         let found = problem(Level::Warning, "queues", format!("backlog of {node}"), cause, remedy);
         ListedProblem { since_wall_ms: Some(now.wall_ms.saturating_sub(for_ms)), ..found }
     };
@@ -56,6 +60,19 @@ pub fn held_links<'a>(
         "further backlogs that wait for a client",
         "outpost client ls",
     )
+}
+
+/// Takes each share group that has no connected member, with the messages that wait for it at this node.
+pub fn unserved_groups<'a>(groups: impl Iterator<Item = (&'a str, u64)>) -> Vec<ListedProblem> {
+    let describe = |(group, messages): (&str, u64)| {
+        let cause = format!("has {}, and no connected member", counted(messages, "message"));
+        let queue = quoted(&format!("$feed/{group}"));
+        let remedy =
+            format!("start a member; `outpost client queue dump {queue}` shows the messages");
+        problem(Level::Notice, "queues", format!("share group {group:?}"), cause, remedy)
+    };
+    let all = groups.map(describe).collect();
+    shortened(all, "further share groups without a member", "outpost client ls --queued")
 }
 
 /// The subject of the problems of clients that are refused.

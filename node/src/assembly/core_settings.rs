@@ -28,7 +28,9 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         logs_protocol: crate::telemetry::protocol::is_logged(),
         session: SessionLimits {
             receive_max: limits.receive_max,
-            in_flight_max: limits.inflight_max,
+            in_flight_max: limits.first_window(),
+            // The shard sets the bytes at the end of each turn.
+            grown_bytes_max: limits.inflight_max.is_none().then_some(0),
             packet_bytes_max: config.listen.mqtt.packet_max_bytes,
             topic_alias_max: limits.topic_alias_max,
             topic_alias_out_max: limits.topic_alias_out_max,
@@ -60,6 +62,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         expects_peers: cluster.is_some(),
         is_founder: cluster.is_some_and(|it| it.seeds.is_empty()),
         rejoins: cluster.is_some_and(|it| it.rejoin),
+        declared_groups: config.share_group.iter().map(|it| it.filter.as_str().into()).collect(),
         hands_sessions_over: cluster.is_some_and(|it| it.handover),
         is_site: cluster.is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified()),
         memory_bytes_max: config.limits.memory_budget(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use outpost_actors::shard::Redirect;
+use outpost_actors::shard::{NAME_BYTES_MAX, Redirect};
 use outpost_model::topic::check_name;
 use outpost_security::acl::Who;
 use outpost_security::identity;
@@ -313,6 +313,18 @@ impl Checks<'_> {
             if let Err(why) = outpost_model::TopicFilter::new(filter.as_str()) {
                 let key = format!("limits.{list}[{index}].filter");
                 self.wrong(&key, format!("the filter {filter:?} {why}"), "");
+            }
+        }
+        for (index, group) in config.share_group.iter().enumerate() {
+            let (key, text) = (format!("share_group[{index}].filter"), &group.filter);
+            let example = "write it as members subscribe, such as \"$share/workers/jobs/#\"";
+            match outpost_model::TopicFilter::new(text.as_str()) {
+                _ if text.len() > NAME_BYTES_MAX => {
+                    self.wrong(&key, format!("has more than {NAME_BYTES_MAX} bytes"), "");
+                }
+                Ok(filter) if filter.share_group().is_some() => {}
+                Ok(_) => self.wrong(&key, format!("{text:?} names no share group"), example),
+                Err(why) => self.wrong(&key, format!("the filter {text:?} {why}"), example),
             }
         }
         for (index, rule) in config.shadows.policy.iter().enumerate() {

@@ -29,6 +29,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "priority = 0",
     "watch = []",
     "source = []",
+    "share_group = []",
     "values_bytes_max = 33554432",
     "discovery = \"list\"",
     "[fleet]\nlost_after_s = 60\nsteady_after_s = 600\nsilent_after_s_min = 60\nstuck_after_s = 900\nflapping_calm_s = 600\n\
@@ -54,6 +55,7 @@ impl Config {
         // These keys had fixed defaults when the digest was released.
         let mut config = self.clone();
         config.limits.connect_rate_max = Some(self.limits.fixed_connect_rate());
+        config.limits.inflight_max = Some(self.limits.first_window());
         config.limits.connections_max.get_or_insert(16_000);
         // This key had a default of seven days, so seven days and the present default have the same digest.
         if config.limits.session_expiry_s_max == Limits::default().session_expiry_s_max {

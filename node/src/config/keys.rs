@@ -21,6 +21,7 @@ use super::sections::hardware::Hardware;
 use super::sections::heartbeat::Heartbeat;
 use super::sections::history::History;
 use super::sections::rules::{Modules, Rules};
+use super::sections::share_group::ShareGroup;
 use super::sections::sink::Sink;
 use super::sections::source::Source;
 use super::sections::store::Store;
@@ -56,6 +57,8 @@ section! {
         pub sink: Vec<Sink> = Vec::new(), applies Now;
         /// Topics of Kafka whose records become messages.
         pub source: Vec<Source> = Vec::new(), applies Now;
+        /// Share groups whose messages wait while no member is subscribed.
+        pub share_group: Vec<ShareGroup> = Vec::new(), applies Now;
         /// The health of devices: when a device counts as lost, silent, flapping or stuck.
         pub fleet: Fleet = Fleet::default(), applies Now;
         /// Clients and topics that count as devices, with limits of silence and checks.

@@ -76,8 +76,9 @@ section! {
         /// `false`: a queue keeps the order across topics too. Metric: `outpost_mqtt_queued_ahead_total`.
         pub queue_overtaking: bool = true;
         /// Unacknowledged QoS 1 and 2 messages to one client, even if its receive maximum is higher. Lower: each
-        /// message waits for a round trip; higher: more messages are sent again after a reconnect.
-        pub inflight_max: u16 = 64, if Range(1, 65_535), applies Restart;
+        /// message waits for a round trip; higher: more messages are sent again after a reconnect. Left out: 64 at first,
+        /// and then as many as the client has acknowledged in the last fifth of a second, within `write_buffer_bytes_max`.
+        pub inflight_max: Option<u16> = None, if Range(1, 65_535), applies Restart;
         /// Unacknowledged QoS 1 and 2 messages from one client: the receive maximum of CONNACK. Lower: each message
         /// waits for a round trip; higher: more memory for each client. Messages above the limit are accepted. An MQTT 5
         /// connection that exceeds it at QoS 2 is counted once. Metric: `outpost_mqtt_protocol_errors_total`.
@@ -217,6 +218,11 @@ section! {
 }
 
 impl Limits {
+    /// The window with which each client starts.
+    pub fn first_window(&self) -> u16 {
+        self.inflight_max.unwrap_or(64)
+    }
+
     /// The memory budget in bytes. 0 is no limit.
     pub fn memory_budget(&self) -> u64 {
         self.memory_bytes_max.map_or_else(memory::budget_bytes, |bytes| bytes as u64)

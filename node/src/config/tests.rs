@@ -66,7 +66,7 @@ fn later_sources_win() {
     let limits = &config.limits;
     assert_eq!(config.node.name, "file");
     assert_eq!(
-        (limits.inflight_max, limits.queue_messages_max, limits.retained_max),
+        (limits.first_window(), limits.queue_messages_max, limits.retained_max),
         (1, Some(2), 3)
     );
     assert_eq!((limits.sessions_max, limits.topic_alias_max), (4, 5));

@@ -74,7 +74,7 @@ impl Shard {
         }
     }
 
-    fn drop_revoked(&mut self, session: u32, delivery: &Delivery) {
+    pub(crate) fn drop_revoked(&mut self, session: u32, delivery: &Delivery) {
         let exit = self.notes().explain_drop(session, DropReason::Revoked, &delivery.message);
         self.reroute(delivery, false);
         let cost_bytes = delivery.message.cost_bytes() as u64;

@@ -4,6 +4,7 @@ use outpost_model::{Now, TopicFilter};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::ledger::DropReason;
+use crate::ports::FEED_CLIENTS;
 use crate::ports::{Action, Gate, Identity, Standing};
 use crate::shard::access::{Access, Coverage};
 use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard, Subscribing};
@@ -99,7 +100,8 @@ impl Subscribing<'_> {
     /// Moves stored sessions to their mount points. Their subscriptions were checked as they were read.
     pub(crate) fn review_at_start(&mut self) {
         for session in 0..self.sessions.end() {
-            let Some(slot) = self.sessions.get(session).filter(|_| !self.feeds.contains(session))
+            let Some(slot) =
+                self.sessions.get(session).filter(|it| !it.client_id.starts_with(FEED_CLIENTS))
             else {
                 continue;
             };
@@ -115,7 +117,8 @@ impl Subscribing<'_> {
 
     /// Brings the mount point and the subscriptions of a session in line with the rules.
     pub(crate) fn review_rights(&mut self, session: u32) {
-        let Some(slot) = self.sessions.get(session).filter(|_| !self.feeds.contains(session))
+        let Some(slot) =
+            self.sessions.get(session).filter(|it| !it.client_id.starts_with(FEED_CLIENTS))
         else {
             return;
         };

@@ -460,8 +460,7 @@ impl Shard {
         let is_kept = slot.is_kept(expiry_s, now_ms)
             && !slot.owes_qos2()
             && self.journal.is_synced(slot.ids_mark);
-        let in_flight_max = connect.receive_max.unwrap_or(u16::MAX);
-        let in_flight_max = in_flight_max.min(self.config.session.in_flight_max);
+        let in_flight_max = self.config.session.window_max(&connect);
         slot.expiry_kept &= is_kept;
         (slot.conn, slot.kind) = (Some(conn), kind);
         slot.expires_ms = Deadline::NEVER;
@@ -477,6 +476,7 @@ impl Shard {
             self.now,
         );
         self.subscribing().announce_live(session, true);
+        self.note_group_member(session);
         self.arrivals().expect_after_connect(session);
         let age_ms = has_waited.then(|| self.claims().date_connect_back(session)).flatten();
         self.sessions.cancel_wake(session);

@@ -150,8 +150,8 @@ impl Diagnostics {
             info: scheduler.client_info(slot, now, connections),
             filters: filters.collect(),
             will_topic: slot.will.as_ref().map(|t| t.will.topic.to_string()),
-            queue_messages_limit: config.queue_messages_max,
-            queue_bytes_limit: config.queue_bytes_max,
+            queue_messages_limit: slot.queue_limits(config).messages as u32,
+            queue_bytes_limit: slot.queue_limits(config).bytes,
             subscriptions_limit: config.subscriptions_max,
             recent: self.refusals_about(client_id),
         })

@@ -6,7 +6,7 @@ use outpost_model::{NodeId, Now};
 
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Connections, Peers, Scheduler, Sessions, Shard};
+use crate::shard::{Connections, GroupBacklog, Peers, Scheduler, Sessions, Shard};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Effects {
@@ -14,9 +14,11 @@ pub struct Effects {
     pub refused: Vec<RefusedSender>,
     pub lost_stores: Vec<LostStore>,
     pub held_links: Vec<HeldLink>,
+    /// The share groups with messages and without a connected member.
+    pub unserved: Vec<GroupBacklog>,
 }
 
-/// The backlog of a peer comes only as fast as one client reads it at QoS 0.
+/// The backlog of a peer comes only as fast as one receiver reads it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldLink {
     pub node: String,
@@ -60,8 +62,10 @@ impl Shard {
             let client = cut(&self.sessions.get(session)?.client_id).to_string();
             Some(HeldLink { node: self.peers.name(id), client, for_ms })
         });
+        let backlogs = self.group_backlogs().into_iter();
         Effects {
             held_links: held_links.collect(),
+            unserved: backlogs.filter(|it| it.messages > 0 && !it.is_served).collect(),
             standing: self.diagnostics.effects.standing(
                 &self.sessions,
                 &self.connections,

@@ -33,6 +33,9 @@ impl ShardStats {
         meter.set("mqtt.sessions", self.sessions);
         meter.set("mqtt.sessions_connected", self.sessions_connected);
         meter.set("mqtt.subscriptions", self.subscriptions);
+        meter.set("mqtt.queued_for_groups", self.queued_for_groups);
+        let backlogs = self.group_backlogs.iter().map(|it| (&*it.group, it.messages));
+        meter.set_by("mqtt.group_backlog", "group", backlogs);
         meter.set("mqtt.retained", self.retained);
         meter.set("mqtt.retained_tombstones", self.retained_tombstones);
         meter.set("mqtt.retained_tombstones_forgotten_total", self.retained_forgotten);

@@ -74,8 +74,8 @@ impl Why<'_> {
         Some(QueueInfo {
             queued: slot.queued,
             queued_bytes: slot.queued_bytes,
-            messages_limit: self.config.queue_messages_max,
-            bytes_limit: self.config.queue_bytes_max,
+            messages_limit: slot.queue_limits(self.config).messages as u32,
+            bytes_limit: slot.queue_limits(self.config).bytes,
             full: slot.full,
             in_flight: outbound.map_or(0, Outbound::in_flight),
             in_memory: outbound.map_or(0, Outbound::len_hot),
@@ -124,7 +124,7 @@ impl Queues<'_> {
         Some(page.finish())
     }
 
-    pub(super) fn drain(&mut self, session: u32, upto: u64) -> Option<Drained> {
+    pub(crate) fn drain(&mut self, session: u32, upto: u64) -> Option<Drained> {
         let slot = self.sessions.get(session)?;
         let (cell, number) = (slot.cell, slot.number);
         let body = self.scheduler.session_mut(cell)?;

@@ -5,6 +5,7 @@ use outpost_model::NodeId;
 
 use crate::cell::{CellId, MAILBOX_MAX};
 use crate::ledger::Ledger;
+use crate::shard::GroupBacklog;
 use crate::shard::cluster::peers::backlog::PeerBacklog;
 use crate::shard::cluster::peers::custody::CustodyStats;
 use crate::shard::connection::traffic::{ListenerStats, Totals};
@@ -109,6 +110,9 @@ pub struct ShardStats {
     pub queue_marks: u64,
     /// Bytes of queued QoS 1 and 2 deliveries of all sessions.
     pub queued_bytes: u64,
+    /// The part of `queued` that waits in the backlogs of share groups.
+    pub queued_for_groups: u64,
+    pub group_backlogs: Vec<GroupBacklog>,
     /// Whether the node's quota for queues is used up.
     pub node_queue_full: bool,
     /// Watermarks of that quota crossed upwards since the start.
@@ -239,6 +243,8 @@ impl Shard {
         let peers = self.peers.every().map(|(_, peer)| peer);
         ShardStats {
             ledger: self.ledger.clone(),
+            queued_for_groups: self.queued_for_groups(),
+            group_backlogs: self.group_backlogs(),
             ack_latency: self.ack_latency.histogram.clone(),
             delivery_latency: self.delivery_latency.histogram.clone(),
             totals: self.connections.totals().clone(),

@@ -123,10 +123,10 @@ impl Why<'_> {
             }
             Recipient::Group(group) => Receiver {
                 kind: "group",
-                name: self.router.group_name(*group),
+                name: self.router.group_name(*group).to_string(),
                 qos: None,
                 fate: if self.router.is_group_full(*group, self.access, self.sessions) {
-                    "no member has room: one loses its oldest message"
+                    "the backlog of the group is full: it loses its oldest message"
                 } else {
                     "one member gets it"
                 },
@@ -136,7 +136,7 @@ impl Why<'_> {
                 name: shared.name.to_string(),
                 qos: None,
                 fate: if self.room().is_full(recipient) {
-                    "no member has room, here or on another node: one loses its oldest message"
+                    "the backlog of the group is full at each node: it loses its oldest message"
                 } else {
                     "one member gets it, here or on another node"
                 },

@@ -257,7 +257,8 @@ impl Shard {
             AfterSync::Leave { session, step } => self.send_session(session, step),
             AfterSync::Arrive { session, step } => self.open_arrived(session, step),
             AfterSync::Load { session, number, from, count, upto } => {
-                self.load(session, number, from, count, upto)
+                self.load(session, number, from, count, upto);
+                self.router.backlogs.wake_at(self.now.mono_ms);
             }
             AfterSync::Shorten { session, number } => self.shorten_read(session, number),
             AfterSync::Sweep(ended) => self.sweep(ended),

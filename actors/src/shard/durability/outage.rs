@@ -102,6 +102,7 @@ impl Shard {
             );
             self.events.log(LogLevel::Warn, text);
             self.empty_shadow_queues();
+            self.announce_stall();
             self.greet_hub_in_stall();
             self.peers.hub().into_iter().for_each(|hub| self.outboxes().pump(hub));
         }
@@ -113,6 +114,7 @@ impl Shard {
             return;
         }
         self.events.log(LogLevel::Warn, "store.resumed: everything is accepted again".to_owned());
+        self.announce_stall();
         self.peers.write_drops(&mut self.journal);
         self.announcer().announce_held_up();
         self.connections.retry_held_publishes();

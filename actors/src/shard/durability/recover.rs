@@ -100,7 +100,11 @@ impl Shard {
         self.each_row(Space::Sessions, Self::recover_session)?;
         let numbers = self.sessions.iter().map(|(i, s)| (s.number, i)).collect();
         self.recover_subscriptions(&numbers)?;
+        self.subscribing().declare_groups();
         self.recover_queues(&numbers, trust)?;
+        if self.peers.has_new_name(&self.config) {
+            self.router.mark_backlogs_inherited(&self.sessions);
+        }
         self.sessions.skip_packet_ids(
             &self.takeover,
             &self.feeds,
@@ -222,6 +226,9 @@ impl Shard {
         }
         if let Some(feed) = record.feed {
             self.feeds.make_feed(session, feed, &mut self.sessions);
+        }
+        if self.sessions[session].is_backlog() {
+            self.router.adopt_backlog(session, &mut self.sessions);
         }
         if let Some(to) = record.leaves_to {
             self.recover_leaving(session, NodeId(to), record.all_parts_sent == Some(true));

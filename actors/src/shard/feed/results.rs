@@ -71,14 +71,9 @@ impl Why<'_> {
                 format!("the queue of {:?} is full{away}", slot.client_id())
             }
             Recipient::Group(group) => {
-                format!(
-                    "the queues of all members of {:?} are full",
-                    self.router.group_name(*group)
-                )
+                format!("the backlog of {:?} is full", self.router.group_name(*group))
             }
-            Recipient::ClusterGroup(shared) => {
-                format!("the queues of all members of {:?} are full", shared.name)
-            }
+            Recipient::ClusterGroup(shared) => format!("the backlog of {:?} is full", shared.name),
             _ => "the queue for another node is full".into(),
         })
     }

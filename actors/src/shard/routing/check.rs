@@ -40,7 +40,7 @@ impl Router {
             }
             Recipient::Feed(session) => assert!(sessions.contains(*session), "{recipient:?}"),
             Recipient::Group(group) => {
-                assert!(!self.groups.name(*group).is_empty(), "{recipient:?}");
+                assert!(!self.group_name(*group).is_empty(), "{recipient:?}");
             }
             Recipient::ClusterGroup(_)
             | Recipient::Peer { .. }

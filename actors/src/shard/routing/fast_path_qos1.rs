@@ -83,14 +83,13 @@ impl Sessions {
         incoming: &Incoming<'_>,
         connections: &Connections,
         scheduler: &Scheduler,
-        config: &ShardConfig,
+        (config, now): (&ShardConfig, Now),
     ) -> bool {
         let Some(slot) = self.get(session) else { return false };
         let Some(body) = scheduler.session(slot.cell) else { return false };
         let connection = slot.conn.and_then(|conn| connections.get(conn));
-        let Some(connection) = connection.filter(|_| body.takes_at_once(slot.next_seq)) else {
-            return false;
-        };
+        let has_room = body.takes_at_once(slot.next_seq, incoming.plain.frame.len(), now);
+        let Some(connection) = connection.filter(|_| has_room) else { return false };
         let is_same = (connection.version() == Version::V5) == (incoming.version == Version::V5);
         let fits = connection.takes_packet(incoming.plain.frame.len());
         is_same && fits && connection.takes_plain(config.out_bytes_max / SHED_DIVISOR)
@@ -219,6 +218,9 @@ impl Shard {
         if count == 0 {
             return None;
         }
+        if let Some(body) = self.scheduler.session_mut(cell) {
+            body.handle_acks(count, &self.config.session, self.now);
+        }
         if has_next {
             self.send_next(cell);
         }
@@ -262,7 +264,7 @@ impl Shard {
                     &incoming,
                     &self.connections,
                     &self.scheduler,
-                    &self.config,
+                    (&self.config, self.now),
                 )
             {
                 let outgoing =

@@ -1,90 +1,51 @@
-//! Share groups as far as their members are on this node: members take turns (MQTT 5, §4.8.2).
+//! Share groups as far as they are on this node: members take turns (MQTT 5, §4.8.2).
+//!
+//! A group exists while it has a member, or while the configuration declares it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use outpost_model::{Message, QoS, TopicFilter};
+use outpost_model::{QoS, TopicFilter};
 
 use crate::cell::CellId;
 use crate::ports::Gate;
-use crate::shard::{Access, Router, Sessions};
+use crate::shard::routing::Route;
+use crate::shard::{Access, Router, Sessions, Subscribing};
 
-/// The groups with a member here.
 #[derive(Debug, Default)]
 pub(super) struct LocalGroups {
     all: BTreeMap<u32, Group>,
-    /// By share name and topic filter.
-    ids: HashMap<(String, String), u32>,
+    ids: HashMap<Arc<str>, u32>,
     last_id: u32,
 }
 
 #[derive(Debug)]
 struct Group {
-    /// Share name and topic filter.
-    name: (String, String),
+    /// The filter as members write it.
+    name: Arc<str>,
     members: Vec<Member>,
     /// Index of the member that is asked first.
     next: usize,
+    is_declared: bool,
+    /// The last answer of [`Router::is_kept`], with the epoch of the router.
+    kept: Option<(u64, bool)>,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Member {
     pub(super) session: u32,
     pub(super) subscriber: CellId,
-    qos: QoS,
-}
-
-impl Member {
-    pub(super) fn new(session: u32, subscriber: CellId, qos: QoS) -> Self {
-        Self { session, subscriber, qos }
-    }
+    pub(super) qos: QoS,
 }
 
 impl LocalGroups {
-    /// `Some`: the group is new and has this id.
-    pub(super) fn join(&mut self, share: &str, pattern: &str, member: Member) -> Option<u32> {
-        if let Some(id) = self.id(share, pattern) {
-            self.all.entry(id).and_modify(|group| group.members.push(member));
-            return None;
-        }
-        self.last_id += 1;
-        let name = (share.to_owned(), pattern.to_owned());
-        self.ids.insert(name.clone(), self.last_id);
-        self.all.insert(self.last_id, Group { name, members: vec![member], next: 0 });
-        Some(self.last_id)
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
     }
 
-    /// Replaces the subscription of a session that is a member.
-    pub(super) fn change(&mut self, share: &str, pattern: &str, member: &Member) {
-        let group = self.id(share, pattern).and_then(|id| self.all.get_mut(&id));
-        let members = group.into_iter().flat_map(|group| &mut group.members);
-        members.filter(|m| m.session == member.session).for_each(|m| m.clone_from(member));
-    }
-
-    /// `Some`: the group had this id and is gone with its last member.
-    pub(super) fn leave(&mut self, share: &str, pattern: &str, session: u32) -> Option<u32> {
-        let id = self.id(share, pattern)?;
-        let group = self.all.get_mut(&id)?;
-        let index = group.members.iter().position(|m| m.session == session)?;
-        group.members.remove(index);
-        if !group.members.is_empty() {
-            // The next member keeps its turn.
-            group.next = (group.next - usize::from(index < group.next)) % group.members.len();
-            return None;
-        }
-        let group = self.all.remove(&id)?;
-        self.ids.remove(&group.name);
-        Some(id)
-    }
-
-    fn id(&self, share: &str, pattern: &str) -> Option<u32> {
-        self.ids.get(&(share.to_owned(), pattern.to_owned())).copied()
-    }
-
-    /// The filter as members write it.
-    pub(super) fn name(&self, id: u32) -> String {
-        self.all.get(&id).map(Group::filter).unwrap_or_default()
+    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.all.values().map(|group| &group.name)
     }
 
     #[cfg(debug_assertions)]
@@ -97,40 +58,134 @@ impl LocalGroups {
         self.all.values().map(|group| group.members.len()).sum()
     }
 
-    /// Both tables have the same groups, each with a member.
+    /// Both tables have the same groups, each with a member or a declaration.
     #[cfg(debug_assertions)]
     pub(super) fn check(&self) {
         assert_eq!(self.all.len(), self.ids.len(), "share groups and their names");
         for (id, group) in &self.all {
             assert_eq!(self.ids.get(&group.name), Some(id), "share group {:?}", group.name);
-            assert!(group.next < group.members.len(), "next member of {:?}", group.name);
+            assert!(group.is_declared || !group.members.is_empty(), "members of {:?}", group.name);
+            assert!(group.next < group.members.len().max(1), "next member of {:?}", group.name);
             assert!(*id <= self.last_id, "id of {:?}", group.name);
         }
     }
 }
 
-impl Group {
-    fn filter(&self) -> String {
-        format!("$share/{}/{}", self.name.0, self.name.1)
-    }
-}
-
 impl Router {
-    /// The group of a shared filter, when it has members here.
-    pub(super) fn group_of(&self, share: &str) -> Option<u32> {
-        let filter = TopicFilter::new(share.to_owned()).ok()?;
-        self.groups.id(filter.share_group()?, filter.pattern())
+    /// Changes a group, which begins or ends as needed.
+    fn change_group(&mut self, name: &str, change: impl FnOnce(&mut Group)) {
+        let (groups, pattern) = (&mut self.groups, TopicFilter::pattern_of(name));
+        let id = *groups.ids.entry(name.into()).or_insert_with(|| {
+            groups.last_id += 1;
+            self.table.insert(&pattern.into(), Route::Group(groups.last_id));
+            groups.last_id
+        });
+        let group = groups.all.entry(id).or_insert_with(|| Group {
+            name: name.into(),
+            members: Vec::new(),
+            next: 0,
+            is_declared: false,
+            kept: None,
+        });
+        change(group);
+        if group.members.is_empty() && !group.is_declared {
+            groups.all.remove(&id);
+            groups.ids.remove(name);
+            self.table.remove(pattern, &Route::Group(id));
+        }
     }
 
-    pub(crate) fn group_name(&self, id: u32) -> String {
-        self.groups.name(id)
+    pub(super) fn join_group(&mut self, name: &str, member: Member) {
+        self.change_group(name, |group| group.members.push(member));
+    }
+
+    /// Replaces the subscription of a session that is a member.
+    pub(super) fn change_member(&mut self, name: &str, member: &Member) {
+        self.change_group(name, |group| {
+            let same = group.members.iter_mut().filter(|it| it.session == member.session);
+            same.for_each(|it| it.clone_from(member));
+        });
+    }
+
+    pub(super) fn leave_group(&mut self, name: &str, session: u32) {
+        self.change_group(name, |group| {
+            let Some(index) = group.members.iter().position(|it| it.session == session) else {
+                return;
+            };
+            group.members.remove(index);
+            // The next member keeps its turn.
+            group.next =
+                (group.next - usize::from(index < group.next)) % group.members.len().max(1);
+        });
+    }
+
+    /// The group of a shared filter, when it exists here.
+    pub(super) fn group_of(&self, name: &str) -> Option<u32> {
+        self.groups.ids.get(name).copied()
+    }
+
+    pub(crate) fn group_name(&self, id: u32) -> Arc<str> {
+        self.groups.all.get(&id).map(|group| Arc::clone(&group.name)).unwrap_or_default()
+    }
+
+    pub(crate) fn declared_groups(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.groups.all.values().filter(|group| group.is_declared).map(|group| &group.name)
+    }
+
+    pub(super) fn is_declared(&self, id: u32) -> bool {
+        self.groups.all.get(&id).is_some_and(|group| group.is_declared)
     }
 
     pub(crate) fn shared_subscriptions(&self) -> u64 {
         self.groups.members() as u64
     }
 
-    /// Whether a member of the group may read this topic.
+    pub(super) fn member_count(&self, id: u32) -> usize {
+        self.groups.all.get(&id).map_or(0, |group| group.members.len())
+    }
+
+    /// The sessions of a group's members.
+    pub(crate) fn members_of(&self, id: u32) -> impl Iterator<Item = u32> {
+        self.members_in_turn(id).map(|(_, member)| member.session)
+    }
+
+    /// The members with their indexes, from the one that is asked first.
+    pub(super) fn members_in_turn(&self, id: u32) -> impl Iterator<Item = (usize, &Member)> {
+        self.groups.all.get(&id).into_iter().flat_map(|Group { members, next, .. }| {
+            (*next..members.len()).chain(0..*next).map(|index| (index, &members[index]))
+        })
+    }
+
+    /// The member with an index of [`Router::members_in_turn`] gets a message. Returns it with the filter of the group.
+    pub(super) fn take_turn(&mut self, id: u32, index: usize) -> (Member, Arc<str>) {
+        let group = self.groups.all.get_mut(&id).expect("the group has that member");
+        group.next = (index + 1) % group.members.len();
+        (group.members[index].clone(), Arc::clone(&group.name))
+    }
+
+    /// Whether a group is declared, or has a member that takes messages while it is away.
+    pub(super) fn is_kept(
+        &mut self,
+        id: u32,
+        sessions: &Sessions,
+        is_kept_elsewhere: impl FnOnce(&str) -> bool,
+    ) -> bool {
+        let Some(group) = self.groups.all.get_mut(&id) else { return false };
+        if let Some((_, is_kept)) = group.kept.filter(|(epoch, _)| *epoch == self.epoch) {
+            return is_kept;
+        }
+        let keeps = |it: &Member| it.qos > QoS::AtMostOnce && sessions[it.session].durable;
+        let is_kept =
+            group.is_declared || group.members.iter().any(keeps) || is_kept_elsewhere(&group.name);
+        group.kept = Some((self.epoch, is_kept));
+        is_kept
+    }
+
+    pub(crate) fn has_connected(&self, id: u32, access: &Access, sessions: &Sessions) -> bool {
+        self.has_member(id, QoS::AtLeastOnce, true, false, access, sessions)
+    }
+
+    /// Whether a member of the group may read this topic. The messages of a declared group wait for such a member.
     pub(super) fn has_reader(
         &self,
         id: u32,
@@ -139,21 +194,21 @@ impl Router {
         sessions: &Sessions,
         gate: &dyn Gate,
     ) -> bool {
-        let reads = |member: &Member| {
-            !access.is_revoked(member.subscriber)
-                && access.may_receive(member.session, topic, sessions, gate)
-        };
-        self.groups.all.get(&id).is_some_and(|group| group.members.iter().any(reads))
+        self.is_declared(id)
+            || self.members_in_turn(id).any(|(_, member)| {
+                !access.is_revoked(member.subscriber)
+                    && access.may_receive(member.session, topic, sessions, gate)
+            })
     }
 
-    /// Whether every member that could take a QoS 1 or 2 message is full.
+    /// Whether the group takes QoS 1 and 2 messages here, and has no room for one.
     pub(crate) fn is_group_full(&self, id: u32, access: &Access, sessions: &Sessions) -> bool {
         self.has_member(id, QoS::AtLeastOnce, false, false, access, sessions)
-            && !self.has_member(id, QoS::AtLeastOnce, false, true, access, sessions)
+            && !self.has_room(id, sessions)
     }
 
-    /// Whether a group has a member here that takes a message: one that is connected or, unless `connected`, one that is away
-    /// and has messages queued. With `room`, members with a full queue do not count.
+    /// Whether a group takes a message here: for a member that is connected or, unless `connected`, for one that comes later.
+    /// With `room`, a full backlog counts as no.
     pub(super) fn has_member(
         &self,
         id: u32,
@@ -163,73 +218,65 @@ impl Router {
         access: &Access,
         sessions: &Sessions,
     ) -> bool {
-        let group = self.groups.all.get(&id);
-        group.is_some_and(|g| {
-            g.members.iter().any(|m| access.fits_member(m, qos, connected, room, sessions))
-        })
+        let is_awaited = !connected && qos > QoS::AtMostOnce && self.is_declared(id);
+        let fits = |(_, member)| access.fits_member(member, qos, connected, sessions);
+        (is_awaited || self.members_in_turn(id).any(fits)) && (!room || self.has_room(id, sessions))
     }
 
-    /// Whether a message for the group would wait in memory with any of its members.
-    pub(crate) fn is_group_behind(&self, id: u32, sessions: &Sessions) -> bool {
+    fn has_room(&self, id: u32, sessions: &Sessions) -> bool {
         let Some(group) = self.groups.all.get(&id) else { return false };
-        group.members.iter().all(|m| sessions.is_behind(m.session))
+        let takes = |session: u32| !sessions.lacks_room(&sessions[session]);
+        match self.backlogs.waiting(&group.name, sessions) {
+            Some(backlog) => !sessions.lacks_room(backlog),
+            None => !sessions.is_node_queue_full() || self.members_of(id).any(takes),
+        }
     }
 
-    /// The sessions of a group's members.
-    pub(crate) fn members_of(&self, id: u32) -> impl Iterator<Item = u32> {
-        self.groups.all.get(&id).into_iter().flat_map(|group| &group.members).map(|it| it.session)
+    /// The session of a group's backlog.
+    pub(crate) fn backlog_of(&self, id: u32) -> Option<u32> {
+        self.backlogs.session_of(&self.groups.all.get(&id)?.name)
     }
 
-    /// The member of a group that gets a message, and the filter of that group.
-    pub(super) fn take_turn(
-        &mut self,
-        id: u32,
-        message: &Message,
-        access: &Access,
-        sessions: &Sessions,
-        gate: &dyn Gate,
-    ) -> Option<(Member, Arc<str>)> {
-        let group = self.groups.all.get_mut(&id)?;
-        let index = access.next_member(group, message, sessions, gate)?;
-        group.next = (index + 1) % group.members.len();
-        Some((group.members[index].clone(), group.filter().into()))
+    /// Whether a message for the group would wait in memory behind many others.
+    pub(crate) fn is_group_behind(&self, id: u32, sessions: &Sessions) -> bool {
+        self.backlog_of(id).is_some_and(|session| sessions.is_behind(session))
+    }
+}
+
+impl Subscribing<'_> {
+    /// Follows the groups of the configuration. Peers and the hub see a declared group like an absent persistent member.
+    pub(crate) fn declare_groups(&mut self) {
+        let wanted = &self.config.declared_groups;
+        let before: BTreeSet<Arc<str>> = self.router.declared_groups().cloned().collect();
+        let added = wanted.difference(&before).map(|it| (it, true));
+        let removed = before.difference(wanted).map(|it| (it, false));
+        for (name, is_declared) in added.chain(removed) {
+            self.router.change_group(name, |group| group.is_declared = is_declared);
+            self.router.receivers_changed();
+            let (events, now) = (&mut *self.events, self.now);
+            self.peers.announce_interest(name, QoS::ExactlyOnce, true, is_declared, events, now);
+            if is_declared {
+                self.peers.add_cloud_filter(name, events, now);
+            } else {
+                self.peers.remove_cloud_filter(name, now);
+            }
+        }
     }
 }
 
 impl Access {
-    /// Index of the next member: one that is connected and has room, else a durable one with room, else a durable one that
-    /// gives up an older message.
-    fn next_member(
-        &self,
-        group: &Group,
-        message: &Message,
-        sessions: &Sessions,
-        gate: &dyn Gate,
-    ) -> Option<usize> {
-        let count = group.members.len();
-        let find = |connected: bool, room: bool| {
-            let mut turns = (0..count).map(|i| (group.next + i) % count);
-            turns.find(|index| {
-                let member = &group.members[*index];
-                self.fits_member(member, message.qos, connected, room, sessions)
-                    && self.may_receive(member.session, &message.topic, sessions, gate)
-            })
-        };
-        find(true, true).or_else(|| find(false, true)).or_else(|| find(false, false))
-    }
-
-    fn fits_member(
+    /// Whether a member takes a message now or, unless `connected`, when its client is back.
+    pub(super) fn fits_member(
         &self,
         member: &Member,
         qos: QoS,
         connected: bool,
-        room: bool,
         sessions: &Sessions,
     ) -> bool {
         let waits = qos.min(member.qos) > QoS::AtMostOnce;
-        sessions.get(member.session).is_some_and(|s| {
-            let here = s.conn.is_some() || (!connected && s.durable && waits);
-            here && (!room || !sessions.lacks_room(s)) && !self.is_revoked(member.subscriber)
+        sessions.get(member.session).is_some_and(|it| {
+            let is_here = it.conn.is_some() || (!connected && it.durable && waits);
+            is_here && !self.is_revoked(member.subscriber)
         })
     }
 }

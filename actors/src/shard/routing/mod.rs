@@ -1,6 +1,7 @@
 //! Routing: from a PUBLISH to the channel of its topic, and on to every recipient.
 
 pub(crate) mod acl_cache;
+pub(crate) mod backlogs;
 mod channels;
 #[cfg(debug_assertions)]
 mod check;
@@ -51,6 +52,7 @@ pub(crate) struct Router {
     /// The charge of all subscriptions in the memory budget.
     pub(crate) subscription_bytes: u64,
     groups: LocalGroups,
+    pub(crate) backlogs: backlogs::Backlogs,
     /// Subscriptions of the node itself.
     node_filters: Vec<Arc<str>>,
     acl_cache: AclCache,

@@ -4,10 +4,10 @@
 //!  PUBLISH ─▶ nodes with members ─choose─▶ this node: a member
 //!                                     └──▶ a peer, with the names of its groups ─▶ a member
 //!                                                └─ no member left ─▶ another node, or back to the sender, which may know
-//!                                                   other nodes; at most SHARE_HOPS_MAX times
+//!                                                   other nodes; after SHARE_HOPS_MAX times into the backlog
 //! ```
-//! Nodes with a connected member come first, then nodes with a durable member that is away, then nodes without a link. Among
-//! equals the message's number decides, so that each node gets its part.
+//! Nodes with a connected member come first, then nodes with a durable member that is away, then nodes without a link or
+//! with a store that takes no write. Among equals the message's number decides, so that each node gets its part.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,12 +21,10 @@ use crate::ports::Gate;
 use crate::shard::cluster::peers::links::PEER_WINDOW_BYTES;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::routing::channels::Addressed;
-use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{Access, Outboxes, Peers, Room, Router, Sessions, Shard, ShardConfig};
-use crate::subscriber::{Grant, Offer};
 
-/// Times a message is passed on because the node chosen for a share group has no member left. Lower: messages are dropped
-/// although another node has a member; higher: messages of groups with changing members travel longer.
+/// Times a message is passed on because the node chosen for a share group has no member left. Lower: messages wait in a
+/// backlog sooner; higher: messages of groups with changing members travel longer.
 pub const SHARE_HOPS_MAX: u8 = 3;
 
 /// Messages beyond `limits.outbox_messages_max` in an outbox for messages that one peer sent and another gets. The outbox may
@@ -46,7 +44,7 @@ impl Router {
         let is_here = |name: &str| {
             found
                 .iter()
-                .any(|r| matches!(r, Recipient::Group(group) if self.group_name(*group) == name))
+                .any(|r| matches!(r, Recipient::Group(group) if &*self.group_name(*group) == name))
         };
         let former =
             peers.former_recipients(topic, |name| away.contains_key(name) || is_here(name));
@@ -117,11 +115,10 @@ impl Room<'_> {
     /// The best nodes for a message, in order of their ids.
     fn destinations(&self, shared: &ClusterGroup, qos: QoS, room: bool) -> Vec<Destination> {
         let keeps = qos > QoS::AtMostOnce;
-        let peers = |wanted: &dyn Fn(bool, ShareInterest) -> bool| {
+        let peers = |wanted: &dyn Fn(&Peer, ShareInterest) -> bool| {
             let fits = |(id, share): &(NodeId, ShareInterest)| {
                 let peer = self.peers.get(*id)?;
-                let fits =
-                    wanted(peer.is_up(), *share) && !(room && keeps && peer.quota().is_full());
+                let fits = wanted(peer, *share) && !(room && keeps && peer.quota().is_full());
                 fits.then_some((*id, Destination::Peer(*id)))
             };
             shared.away.iter().filter_map(fits).collect::<BTreeMap<_, _>>()
@@ -138,14 +135,15 @@ impl Room<'_> {
             );
             fits.then_some((self.config.node, Destination::Here(group)))
         };
-        let mut found = peers(&|up, share| up && share.live);
+        let takes = |peer: &Peer| peer.is_up() && !(keeps && peer.is_stalled);
+        let mut found = peers(&|peer, share| takes(peer) && share.live);
         found.extend(here(true));
         if found.is_empty() && keeps {
-            found = peers(&|up, share| up && share.durable);
+            found = peers(&|peer, share| takes(peer) && share.durable);
             found.extend(here(false));
         }
         if found.is_empty() && keeps {
-            found = peers(&|_, share| share.durable);
+            found = peers(&|peer, share| share.durable || (peer.is_up() && share.live));
         }
         found.into_values().collect()
     }
@@ -281,6 +279,18 @@ impl Shard {
             if has_no_way && self.outboxes().hold_for_group(&shared.name, message) {
                 continue;
             }
+            // The members move faster than the news of them. The backlog asks a peer before it passes a message on.
+            let has_emptied = self.router.group_of(&shared.name).is_none();
+            if hops > SHARE_HOPS_MAX
+                && chosen.is_some()
+                && has_emptied
+                && message.qos > QoS::AtMostOnce
+            {
+                let is_kept = shared.away.iter().any(|(_, share)| share.durable);
+                self.push_to_backlog(&shared.name, message, true, is_kept);
+                self.run_cells();
+                continue;
+            }
             let to = match chosen {
                 Some(Destination::Peer(peer)) => Some(peer),
                 // No known node has a member. The sender may know more nodes.
@@ -299,22 +309,6 @@ impl Shard {
             self.publish_on(&here, message, None, waits);
         }
         self.span_routed(message, has_receivers);
-    }
-
-    /// Passes a message to one member of a group; `waits` as in [`Outgoing`].
-    pub(crate) fn enqueue_group(&mut self, id: u32, message: &Arc<Message>, waits: bool) {
-        let Some((member, share)) =
-            self.router.take_turn(id, message, &self.access, &self.sessions, &*self.gate)
-        else {
-            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
-        };
-        let offer = Offer { qos: message.qos, retain: message.retain, is_own: false, count: 1 };
-        let Some(Grant { qos, retain, id }) = self.subscriber_turn(member.subscriber, offer) else {
-            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
-        };
-        let id = id.map(u32::from);
-        let outgoing = Outgoing { message, qos, retain, ids: id.as_slice(), waits };
-        self.enqueue(member.session, outgoing, Some(share));
     }
 }
 

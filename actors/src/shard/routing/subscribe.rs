@@ -186,11 +186,9 @@ impl Subscribing<'_> {
         }
         let slot = &mut self.sessions[session];
         slot.subscriptions.insert(Arc::clone(&name), cell);
-        if let Some(group) = filter.share_group() {
-            let member = Member::new(session, cell, options.qos);
-            if let Some(group) = self.router.groups.join(group, filter.pattern(), member) {
-                self.router.table.insert(&filter.pattern().into(), Route::Group(group));
-            }
+        if filter.share_group().is_some() {
+            self.router.join_group(&name, Member { session, subscriber: cell, qos: options.qos });
+            self.router.member_changed(&name, session, slot);
         } else {
             self.router.table.insert(&name, Route::Subscriber(cell));
         }
@@ -222,9 +220,9 @@ impl Subscribing<'_> {
         let Some(cell) = slot.subscriptions.get(name) else { return };
         let Some(subscriber) = self.scheduler.subscriber_mut(cell) else { return };
         let old_qos = subscriber.handle_change(Change { options, id }).qos;
-        if let Some(share) = filter.share_group() {
-            let member = Member::new(session, cell, options.qos);
-            self.router.groups.change(share, filter.pattern(), &member);
+        if filter.share_group().is_some() {
+            self.router
+                .change_member(name, &Member { session, subscriber: cell, qos: options.qos });
         }
         self.router.receivers_changed();
         self.announce_subscription(session, name, options.qos, true);
@@ -244,10 +242,8 @@ impl Subscribing<'_> {
         self.retained.cancel_replay(session, filter);
         if let Ok(parsed) = TopicFilter::new(filter) {
             self.diagnostics.count_sys_subscription(parsed.pattern(), false);
-            if let Some(group) = parsed.share_group() {
-                if let Some(group) = self.router.groups.leave(group, parsed.pattern(), session) {
-                    self.router.table.remove(parsed.pattern(), &Route::Group(group));
-                }
+            if parsed.share_group().is_some() {
+                self.router.leave_group(filter, session);
             } else {
                 self.router.table.remove(parsed.pattern(), &Route::Subscriber(cell));
             }

@@ -12,7 +12,7 @@ use crate::channel::Destination;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
-use crate::shard::durability::disk_queue::seq_of;
+use crate::shard::durability::disk_queue::{DiskQueue, seq_of};
 use crate::shard::durability::summary::Summary;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::{LogLevel, Shard};
@@ -52,6 +52,9 @@ impl Shard {
         self.sessions.remove_from_index(&slot.client_id, session);
         self.diagnostics.note_login_ended(&slot, &self.clocks, self.now);
         self.takeover.forget(session);
+        if let Some(name) = slot.backlog_of() {
+            self.router.forget_backlog(name);
+        }
         self.access.set_device_roles(session, None);
         if is_outlived {
             self.forget_removed_device(&slot.client_id);
@@ -97,6 +100,10 @@ impl Shard {
             if !(sent && delivery.qos == QoS::ExactlyOnce) {
                 self.reroute(&delivery, true);
             }
+        }
+        for (message, seq) in slot.group_rows() {
+            DiskQueue::Session(slot.number).delete(seq, &mut self.journal);
+            self.journal.release_body(message);
         }
     }
 

@@ -13,6 +13,7 @@ use outpost_mqtt::window::Delivery;
 use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
+use crate::ports::FEED_CLIENTS;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
@@ -119,7 +120,7 @@ impl Sessions {
         more: u32,
         config: &ShardConfig,
     ) -> bool {
-        let limits = config.queue_limits();
+        let limits = slot.queue_limits(config);
         let limits = larger(limits, self.full_queues.raised.sessions.get(&slot.number));
         u64::from(slot.queued + more) > limits.messages
             || slot.queued_bytes + u64::from(more) > limits.bytes
@@ -172,6 +173,25 @@ impl Sessions {
         self.take_from_node_queue(0, 0, connections, events, config);
     }
 
+    /// Lets a queue be as long as the queues of so many sessions together.
+    pub(crate) fn widen_queue(
+        &mut self,
+        session: u32,
+        width: usize,
+        connections: &mut Connections,
+        config: &ShardConfig,
+    ) {
+        let before = self[session].queue_limits(config);
+        self[session].widen(width.try_into().unwrap_or(u32::MAX));
+        let slot = &self[session];
+        if slot.full && slot.queue_limits(config) != before && !self.is_over_quota(slot, 1, config)
+        {
+            self[session].full = false;
+            self.full -= 1;
+            connections.retry_held_publishes();
+        }
+    }
+
     pub(crate) fn outbox_room(
         &mut self,
         id: NodeId,
@@ -211,11 +231,11 @@ impl Sessions {
             return;
         }
         let text = format!(
-            "queue.full: {} messages, {} bytes wait for client {:?} (limits.queue_messages_max = {}, queue_bytes_max = {}): \
+            "queue.full: {} messages, {} bytes wait for {} (limits.queue_messages_max = {}, queue_bytes_max = {}): \
              from now on it loses its oldest messages, or what limits.queue_full says",
             slot.queued,
             slot.queued_bytes,
-            slot.client_id,
+            slot.receiver(),
             config.queue_messages_max,
             config.queue_bytes_max,
         );
@@ -308,7 +328,7 @@ impl Queues<'_> {
     /// instead.
     pub(crate) fn make_room(&mut self, session: u32, topic: &str) -> bool {
         let slot = &self.sessions.slots[session as usize];
-        let (number, limits) = (slot.number, self.config.queue_limits());
+        let (number, limits) = (slot.number, slot.queue_limits(self.config));
         if u64::from(slot.queued) <= limits.messages && slot.queued_bytes <= limits.bytes {
             self.sessions.full_queues.raised.sessions.remove(&number);
         }
@@ -325,7 +345,7 @@ impl Queues<'_> {
             QueueFull::DropNew => false,
             // Publishers on this node were refused. Messages that other nodes have acknowledged are kept.
             QueueFull::Refuse => true,
-            QueueFull::EndSession if self.feeds.contains(session) => false,
+            QueueFull::EndSession if slot.client_id.starts_with(FEED_CLIENTS) => false,
             QueueFull::EndSession => {
                 self.sessions.full_queues.ending.insert((session, number));
                 false

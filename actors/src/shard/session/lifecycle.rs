@@ -201,6 +201,7 @@ impl Shard {
         slot.conn = None;
         self.forget_asked(session);
         self.subscribing().announce_live(session, false);
+        self.note_group_member(session);
         self.connections.count_disconnected();
         self.diagnostics.send_connection_change(session, false, &self.sessions);
         self.signing().sign_closed(session, conn);

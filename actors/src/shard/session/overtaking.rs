@@ -189,6 +189,7 @@ impl Sessions {
             overtaking.indexes.entry(session).or_insert_with(|| Some(new()));
         }
         let is_feed = slot.client_id.starts_with(FEED_CLIENTS);
+        let has_gaps = !is_feed || slot.is_backlog();
         let is_backlog = (slot.conn.is_some() || is_feed) && slot.queued >= OVERTAKEN_FROM;
         let noted = overtaking.change(session, |index| {
             index.topics.push((hash_of(topic), topic), seq, is_backlog.then_some(now.mono_ms));
@@ -207,7 +208,7 @@ impl Sessions {
             };
             events.log_limit(limit, self.client_id(largest), effect, now);
         }
-        for _ in (0..GAP).filter(|_| needs_gap && !is_feed) {
+        for _ in (0..GAP).filter(|_| needs_gap && has_gaps) {
             self[session].next_seq = self.next_seq(session, takeover) + 1;
         }
     }
@@ -232,7 +233,10 @@ impl Sessions {
         let drops_in_memory =
             budget.limit_bytes() > 0 && budget.used(Class::Queues) > budget.limit_bytes() / 8 * 3;
         for session in std::mem::take(&mut self.overtaking.waiting) {
-            let Some(slot) = self.get(session).filter(|slot| slot.conn.is_some()) else { continue };
+            let Some(slot) = self.get(session).filter(|it| it.conn.is_some() || it.is_backlog())
+            else {
+                continue;
+            };
             let may_move = if slot.durable { is_readable } else { !drops_in_memory }
                 && !(slot.full || self.is_node_queue_full() || takeover.is_migrating(session));
             let is_due = self.overtaking.change(session, |index| index.topics.is_due(now.mono_ms));

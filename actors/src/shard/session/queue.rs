@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use outpost_flow::Budget;
+use outpost_flow::{Budget, QuotaLimits};
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::received::ReceivedId;
@@ -203,8 +203,6 @@ impl Queues<'_> {
         exit: Exit,
     ) {
         self.ledger.count_exit(exit);
-        let (messages_max, bytes_max) =
-            (self.config.queue_messages_max, self.config.queue_bytes_max);
         let Some(slot) = self.sessions.slots.get_mut(session as usize) else { return };
         slot.queued = slot.queued.saturating_sub(1);
         slot.queued_bytes = slot.queued_bytes.saturating_sub(cost_bytes);
@@ -215,8 +213,9 @@ impl Queues<'_> {
         }
         // An eighth must be free first, so that publishers are not woken for each message.
         if slot.full
-            && slot.queued <= messages_max.saturating_sub((messages_max / 8).max(1))
-            && slot.queued_bytes <= bytes_max - bytes_max / 8
+            && let QuotaLimits { messages, bytes } = slot.queue_limits(self.config)
+            && u64::from(slot.queued) <= messages.saturating_sub((messages / 8).max(1))
+            && slot.queued_bytes <= bytes - bytes / 8
         {
             slot.full = false;
             self.sessions.full -= 1;
@@ -242,6 +241,9 @@ impl Queues<'_> {
             DiskQueue::Session(slot.number).delete(seq, self.journal);
             self.journal.release_body(message);
             self.sessions.note_queue_changed(session);
+        } else if let Some(seq) = slot.take_group_row(message) {
+            DiskQueue::Session(slot.number).delete(seq, self.journal);
+            self.journal.release_body(message);
         }
     }
 }
@@ -302,15 +304,22 @@ impl Shard {
         }
         let seq = self.sessions.next_seq(session, &self.takeover);
         let slot = &mut self.sessions[session];
+        if let Some(name) = share.as_ref().filter(|_| slot.conn.is_none()) {
+            self.router.member_changed(name, session, slot); // it has come from the former node of the session
+        }
         let delivery = outgoing.to_delivery(seq, share);
         slot.next_seq += 1;
         slot.note_qos(delivery.qos);
         let cost_bytes = delivery.message.cost_bytes() as u64;
         let is_cold =
             cost_bytes > SMALL_MESSAGE_BYTES && slot.durable && slot.leaves_on_disk(&self.budget);
-        let windows = match slot.conn {
-            Some(_) => slot.queued / u32::from(self.config.session.in_flight_max.max(1)),
-            None => 0,
+        let window_min = self.config.session.in_flight_max.max(1);
+        let windows = if slot.conn.is_some() && slot.queued >= window_min.into() {
+            let bytes = delivery.message.payload.len();
+            let window = self.scheduler.session(cell).map_or(0, |it| it.window(bytes, self.now));
+            slot.queued / u32::from(window.max(window_min))
+        } else {
+            0
         };
         self.sessions.behind.deliveries += u64::from(windows > 0);
         self.sessions.behind.windows += u64::from(windows);
@@ -341,14 +350,15 @@ impl Shard {
             let (number, upto) = (self.sessions[session].number, delivery.seq + 1);
             self.journal.hold(AfterSync::Rows { session, number, upto });
         }
-        self.send(
-            cell,
-            if is_cold {
-                SessionMsg::Stored(seq)
-            } else {
-                SessionMsg::Deliver { delivery, durable, waits }
-            },
-        );
+        // A backlog sends nothing, and may get more than a mailbox takes: the whole window of a member that has ended.
+        let slot = &self.sessions[session];
+        let is_backlog = slot.conn.is_none() && slot.is_backlog();
+        match is_backlog.then(|| self.scheduler.session_mut(cell)).flatten() {
+            Some(body) if is_cold => body.outbound.push_cold(seq),
+            Some(body) => body.outbound.push(delivery, durable, waits),
+            None if is_cold => self.send(cell, SessionMsg::Stored(seq)),
+            None => self.send(cell, SessionMsg::Deliver { delivery, durable, waits }),
+        }
         if self.sessions.are_queues_too_long(&self.config) {
             self.queues().shorten_longest();
         }
@@ -406,10 +416,16 @@ impl Shard {
     }
 
     /// Loads deliveries from disk, for which the session's cell has room.
-    pub(crate) fn want_load(&mut self, session: u32, from: u64, count: usize) {
+    pub(crate) fn want_load(&mut self, session: u32, from: u64, mut count: usize) {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         if slot.loading() == Some(from) {
             return;
+        }
+        if count > HOT_MAX / 2 && slot.owes_qos2() {
+            // A start looks for sent QoS 2 deliveries only among the first rows, so such a queue has no grown window.
+            let body = self.scheduler.session(slot.cell);
+            let Some((_, room)) = body.and_then(|body| body.outbound.wants_load()) else { return };
+            count = count.min(room);
         }
         let hot_bytes = self.scheduler.hot_bytes(slot);
         if hot_bytes as u64 > share_bytes(&self.budget) / 2 {
@@ -535,6 +551,8 @@ impl Shard {
             self.sessions[session].set_loading(Some(from));
         }
         self.sessions[session].set_unloaded(false);
+        let hot = self.scheduler.session(cell).map_or(0, |body| body.outbound.len_hot());
+        self.sessions[session].set_hot_count(hot + loaded.len());
         self.sessions[session].set_hot_bound((hot_bytes + bytes).try_into().ok());
         self.sessions.charge_queue(session, &mut self.budget);
         self.send(cell, SessionMsg::Loaded { from, rows: loaded, next, open });
@@ -544,23 +562,26 @@ impl Shard {
     /// Loads deliveries that an earlier process may have sent, which rows do not record. `false`
     /// when the disk cannot be read now.
     pub(crate) fn load_possibly_sent(&mut self, session: u32) -> bool {
-        let slot = &self.sessions[session];
-        let (number, upto) = (slot.number, slot.next_seq);
-        let Some(body) = self.scheduler.session(slot.cell) else { return true };
-        let from = body.outbound.cold().start;
-        if !slot.sent().concerns(from) {
-            return true;
+        let mut last = None;
+        loop {
+            let Some(slot) = self.sessions.get(session) else { return true };
+            let (number, upto, sent) = (slot.number, slot.next_seq, slot.sent());
+            let Some(body) = self.scheduler.session(slot.cell) else { return true };
+            let from = body.outbound.cold().start;
+            if !sent.concerns(from) || (last.is_some() && self.takeover.is_migrating(session)) {
+                return true;
+            }
+            // A grown window takes several pages. One that was cut short ends the loading.
+            let hot = body.outbound.len_hot();
+            let is_stuck = last.is_some_and(|last| hot < last + HOT_MAX || from >= sent.below);
+            if is_stuck || !self.journal.is_readable() {
+                return false;
+            }
+            last = Some(hot);
+            self.sessions[session].set_loading(Some(from));
+            self.load(session, number, from, HOT_MAX, upto);
+            self.run_cells();
         }
-        if !self.journal.is_readable() {
-            return false;
-        }
-        self.sessions[session].set_loading(Some(from));
-        self.load(session, number, from, HOT_MAX, upto);
-        self.run_cells();
-        let Some(slot) = self.sessions.get(session) else { return true };
-        let body = self.scheduler.session(slot.cell);
-        self.takeover.is_migrating(session)
-            || body.is_none_or(|body| !slot.sent().concerns(body.outbound.cold().start))
     }
 
     /// Shortens a queue whose rows can be read now.

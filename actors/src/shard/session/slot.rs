@@ -1,23 +1,25 @@
 //! The slot of a session. A shard may have a million of them, so rarely used fields stand in a box.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use outpost_model::{QoS, Role};
+use outpost_flow::QuotaLimits;
+use outpost_model::{MessageId, QoS, Role};
 use outpost_mqtt::packet::Will;
-use outpost_mqtt::window::SentMark;
+use outpost_mqtt::window::{HOT_MAX, SentMark};
 
 use crate::cell::CellId;
-use crate::ports::{Credential, Identity};
+use crate::ports::{Credential, FEED_CLIENTS, Identity};
 use crate::questions::is_asked;
 use crate::record::RightsRecord;
 use crate::shard::ConnId;
-use crate::shard::Mount;
 use crate::shard::bridge::Kind;
 use crate::shard::diagnostics::refusals::SessionDrops;
 use crate::shard::session::full_queue::OldestRows;
 use crate::shard::session::qos0_buffer::Qos0Buffer;
 use crate::shard::session::subscriptions::Subscriptions;
+use crate::shard::{Mount, ShardConfig};
 
 /// A time of the monotonic clock in milliseconds, or never. One word, where an `Option` takes two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +62,12 @@ struct Extras {
     is_from_other_backup: bool,
     is_unloaded: bool,
     hot_bound: Option<u32>,
+    hot_count: u16,
+    /// The limits of the queue count so many times. 0 is once.
+    width: u32,
+    /// The rows of a session that is not durable: messages of share groups, with the sequence numbers of their rows.
+    #[allow(clippy::box_collection, reason = "one word instead of three")]
+    group_rows: Option<Box<BTreeSet<(MessageId, u64)>>>,
     rights: Option<Box<Rights>>,
 }
 
@@ -277,6 +285,68 @@ impl SessionSlot {
     pub(crate) fn set_hot_bound(&mut self, bytes: Option<u32>) {
         if bytes.is_some() || self.extras.is_some() {
             self.extras.get_or_insert_default().hot_bound = bytes;
+        }
+    }
+
+    /// The filter of the share group whose backlog this session holds.
+    pub(crate) fn backlog_of(&self) -> Option<&str> {
+        self.client_id.strip_prefix(FEED_CLIENTS).filter(|name| name.starts_with("$share/"))
+    }
+
+    /// The client or the share group, for the log.
+    pub(crate) fn receiver(&self) -> String {
+        match self.backlog_of() {
+            Some(name) => format!("share group {name:?}"),
+            None => format!("client {:?}", self.client_id),
+        }
+    }
+
+    pub(crate) fn is_backlog(&self) -> bool {
+        self.backlog_of().is_some()
+    }
+
+    pub(crate) fn queue_limits(&self, config: &ShardConfig) -> QuotaLimits {
+        let width = u64::from(self.extras.as_ref().map_or(1, |extras| extras.width.max(1)));
+        let QuotaLimits { messages, bytes } = config.queue_limits();
+        let messages = messages.saturating_mul(width).min(messages.max(u64::from(u32::MAX / 2)));
+        QuotaLimits { messages, bytes: bytes.saturating_mul(width) }
+    }
+
+    /// The limits never shrink, because that would drop messages just when members leave.
+    pub(crate) fn widen(&mut self, width: u32) {
+        let extras = self.extras.get_or_insert_default();
+        extras.width = extras.width.max(width);
+    }
+
+    pub(crate) fn add_group_row(&mut self, message: MessageId, seq: u64) {
+        self.extras
+            .get_or_insert_default()
+            .group_rows
+            .get_or_insert_default()
+            .insert((message, seq));
+    }
+
+    /// The sequence number of a row of this message, which is then forgotten.
+    #[inline]
+    pub(crate) fn take_group_row(&mut self, message: MessageId) -> Option<u64> {
+        let rows = self.extras.as_mut()?.group_rows.as_mut()?;
+        let row = *rows.range((message, 0)..=(message, u64::MAX)).next()?;
+        rows.remove(&row);
+        Some(row.1)
+    }
+
+    pub(crate) fn group_rows(&self) -> impl Iterator<Item = (MessageId, u64)> {
+        self.extras.iter().flat_map(|it| &it.group_rows).flat_map(|rows| rows.iter().copied())
+    }
+
+    /// A durable session has at most so many deliveries in memory.
+    pub(crate) fn hot_count(&self) -> u32 {
+        self.extras.as_ref().map_or(0, |extras| extras.hot_count.into()).max(HOT_MAX as u32)
+    }
+
+    pub(crate) fn set_hot_count(&mut self, count: usize) {
+        if count > HOT_MAX || self.extras.is_some() {
+            self.extras.get_or_insert_default().hot_count = count.try_into().unwrap_or(u16::MAX);
         }
     }
 

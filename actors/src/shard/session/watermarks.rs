@@ -114,9 +114,8 @@ impl Sessions {
     /// The queue is above a mark, or at least half full. All marks are above the half.
     #[inline(never)]
     fn mark_long_queue(&mut self, session: u32, events: &mut Events, config: &ShardConfig) {
-        let (messages_max, bytes_max) =
-            (u64::from(config.queue_messages_max), config.queue_bytes_max);
         let slot = &mut self[session];
+        let QuotaLimits { messages: messages_max, bytes: bytes_max } = slot.queue_limits(config);
         let percent = (u64::from(slot.queued) * 100 / messages_max.max(1))
             .max(slot.queued_bytes.saturating_mul(100) / bytes_max.max(1));
         let reached = MARKS.iter().filter(|mark| percent >= **mark).count() as u8;
@@ -126,8 +125,10 @@ impl Sessions {
             return;
         }
         let text = format!(
-            "client {:?}: {} messages, {} bytes queued, {percent} % of its quota",
-            slot.client_id, slot.queued, slot.queued_bytes
+            "{}: {} messages, {} bytes queued, {percent} % of its quota",
+            slot.receiver(),
+            slot.queued,
+            slot.queued_bytes
         );
         if level == 0 {
             self.watermarks.high -= 1;

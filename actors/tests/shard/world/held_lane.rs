@@ -82,7 +82,9 @@ impl World {
     }
 
     pub(super) fn transmit(&mut self, from: usize, to: usize, frame: PeerFrame) {
-        if self.links.is_mixed && frame == PeerFrame::SharesSubscriptions {
+        if self.links.is_mixed
+            && matches!(frame, PeerFrame::SharesSubscriptions | PeerFrame::SharesBacklogs { .. })
+        {
             return;
         }
         if let Some(delayed) = &mut self.links.delayed {

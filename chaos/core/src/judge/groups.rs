@@ -1,12 +1,15 @@
 //! The checks of delivery and once for share groups. The members of a group count as one receiver.
+//!
+//! A member with a persistent session need not come back: its messages are owed to the other members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::case::{Case, Message};
 use super::faults::span;
+use super::missing::Drops;
 use super::owed::{Debt, Delivery, Term};
-use super::{Check, Verdict, Violation};
-use crate::record::{Arrival, ClientIndex, Subscription};
+use super::{Check, Excuse, Verdict, Violation};
+use crate::record::{Arrival, ClientIndex, Connection, Subscription};
 use crate::timeline::Micros;
 
 pub(super) fn check(case: &Case, verdict: &mut Verdict) {
@@ -23,6 +26,7 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     }
     for (filter, members) in &groups {
         let group = Subscription { filter: (*filter).to_owned(), ..Subscription::default() };
+        let mut drops = Drops::of(case);
         for (index, stream) in
             case.record.streams.iter().enumerate().filter(|it| group.matches(&it.1.topic))
         {
@@ -42,7 +46,14 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
                         .collect()
                 };
                 match arrivals.get(&number).map(Vec::as_slice) {
-                    None if is_meant && is_owed(case, message, &all()) => missing.push(number),
+                    None if is_meant && is_owed(case, message, &all()) => {
+                        let nodes = case.faults.members | message.origins;
+                        if drops.take(nodes, message.sent.at) {
+                            verdict.excuse(Check::Delivery, Excuse::Limit);
+                        } else {
+                            missing.push(number);
+                        }
+                    }
                     Some(copies @ [_, _, ..]) if is_once(message, &all(), copies) => {
                         repeated.push(number)
                     }
@@ -104,7 +115,8 @@ fn is_owed(case: &Case, message: &Message, members: &[Delivery]) -> bool {
 fn is_once(message: &Message, members: &[Delivery], copies: &[&Arrival]) -> bool {
     let times: BTreeSet<Micros> = copies.iter().map(|it| it.at).collect();
     let is_steady = |member: &Delivery| {
-        member.client.connections.last().is_some_and(|it| it.opened < message.sent.at)
+        let stays = |it: &Connection| it.ended.is_none_or(|ended| ended < message.sent.at);
+        member.client.connections.last().is_some_and(|it| it.opened < message.sent.at && stays(it))
             && member.terms.iter().all(|it| it.ended < message.sent.at || it.ended == Micros::MAX)
             && !member.case.faults.disturb(member.case.faults.members, member.life(Micros::MAX))
     };

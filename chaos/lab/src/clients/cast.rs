@@ -10,6 +10,7 @@
 //! | `NODE-operator` | each node | writes shadows by HTTP |
 //! | `roamer-N` | the members | moves with its persistent session, its will and its shadow |
 //! | `commuter-N` | the members, in a long run | reads like a roamer, and moves only between the faults |
+//! | `worker-N-M` | the members | is in a share group with a persistent session, and is soon replaced by a worker with another name |
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,6 +32,9 @@ const ROAMERS: usize = 2;
 /// The contract promises a roamer little while faults follow each other. So long runs also have clients that move in between.
 const COMMUTERS: usize = 8;
 const LONG_RUN: Duration = Duration::from_mins(3);
+const WORKERS: usize = 2;
+const WORKER_STAYS_MS: (u64, u64) = (2_000, 15_000);
+const WORKER_GAP_MS: (u64, u64) = (100, 4_000);
 /// The pace of pumps and roamers.
 const TICK: Duration = Duration::from_millis(500);
 const OPERATOR_PAUSE_MS: (u64, u64) = (500, 2_500);
@@ -153,6 +157,10 @@ impl Cast<'_> {
             };
             let commuter = client(name, number % members, true, &["+/chaos/q1/+", "+/chaos/q2/+"]);
             self.connect(Client { roams: true, ..commuter }, false, Some(habit))?;
+        }
+        for number in 1..=WORKERS {
+            let (book, dice) = (Arc::clone(self.book), Dice::new(self.dice.next_u64()));
+            self.tasks.spawn(deploy_workers(book, self.view.clone(), number, dice));
         }
         Ok(())
     }
@@ -281,6 +289,24 @@ fn client(name: String, node: NodeIndex, is_persistent: bool, filters: &[&str]) 
 fn key(book: &Book) -> Option<(String, bool)> {
     let number = book.clock.now() / KEY_LASTS % KEYS;
     (book.phase() == Phase::Work).then(|| (format!("k{number}"), number % 4 == 3))
+}
+
+/// Replaces a worker again and again, as a deployment replaces a pod. The last one stays.
+async fn deploy_workers(book: Arc<Book>, view: View, number: usize, mut dice: Dice) {
+    let members = members(&view.scenario);
+    for generation in 1_u64.. {
+        let (name, first) =
+            (format!("worker-{number}-{generation}"), dice.below(members as u64) as usize);
+        let worker =
+            Client { roams: true, ..client(name, first, true, &["$share/lab/+/chaos/q1/+"]) };
+        let nodes = (0..members).map(|step| (first + step) % members);
+        let places = nodes.map(|node| (node, view.nodes[node].mqtt)).collect();
+        let (session, _) =
+            Session::new(&book, worker, places, false, None, Dice::new(dice.next_u64()));
+        let mut draw = |(least, most)| Duration::from_millis(dice.between(least, most));
+        session.run_once(draw(WORKER_STAYS_MS)).await;
+        sleep(draw(WORKER_GAP_MS)).await;
+    }
 }
 
 async fn operate(

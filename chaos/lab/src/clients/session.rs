@@ -65,6 +65,8 @@ pub struct Session {
     /// The client library has ended the connection with an error.
     has_failed: bool,
     habit: Option<Habit>,
+    /// The length of a connection, for a client that does not come back.
+    serves: Option<Duration>,
     dice: Dice,
 }
 
@@ -112,6 +114,7 @@ impl Session {
                 is_subscribed: false,
                 has_failed: false,
                 habit,
+                serves: None,
                 dice,
             },
             link,
@@ -136,6 +139,17 @@ impl Session {
                 let step = if self.dice.below(4) == 0 { 0 } else { 1 + self.dice.below(others) };
                 place = (place + step as usize) % self.places.len();
             }
+        }
+    }
+
+    /// Tries all places in turn, like a load balancer, until one connection has lasted for so long. Then the client is gone for good.
+    pub async fn run_once(mut self, serves: Duration) {
+        self.serves = Some(serves);
+        for place in (0..self.places.len()).cycle() {
+            if Box::pin(self.visit(place)).await {
+                return;
+            }
+            sleep(RECONNECT_PAUSE).await;
         }
     }
 
@@ -242,12 +256,13 @@ impl Session {
     /// Returns the failure that has ended the connection, or `None` when it is time to leave.
     async fn serve(&mut self, node: NodeIndex) -> Option<String> {
         let book = Arc::clone(&self.link.book);
-        let leaves = self.habit.clone().map(|habit| Instant::now() + self.draw(&habit.stays_ms));
+        let stays = self.habit.clone().map(|habit| self.draw(&habit.stays_ms)).or(self.serves);
+        let leaves = stays.map(|stays| Instant::now() + stays);
         let habit = self.habit.clone();
         let is_time = || {
             leaves.is_some_and(|at| at <= Instant::now())
                 && book.phase() == Phase::Work
-                && habit.as_ref().is_some_and(Habit::may_move)
+                && habit.as_ref().is_none_or(Habit::may_move)
         };
         while !is_time() {
             let event = {

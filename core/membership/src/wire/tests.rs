@@ -1,5 +1,7 @@
 //! The bytes of frames, and rejected input.
 
+use outpost_model::{MessageId, MessageProperties, QoS};
+
 use super::interest::InterestBody;
 use super::*;
 use crate::frame::{Interest, InterestSync, NodeFilters};
@@ -143,6 +145,9 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::Shadow(Bytes::from_static(b"opaque")),
         PeerFrame::RuleRoles(Bytes::new()),
         PeerFrame::SharesSubscriptions,
+        PeerFrame::SharesBacklogs { is_stalled: true },
+        PeerFrame::Group(GroupNote::Waiting { group: "$share/g/a".into(), has_member: true }),
+        PeerFrame::Group(GroupNote::Room { group: "$share/g/a".into(), count: 64 }),
         PeerFrame::Query(Bytes::from_static(b"{}")),
         PeerFrame::Firmware(Bytes::from_static(b"chunk")),
         PeerFrame::Health(Bytes::from_static(b"report")),

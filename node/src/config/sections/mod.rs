@@ -12,6 +12,7 @@ pub mod hardware;
 pub mod heartbeat;
 pub mod history;
 pub mod rules;
+pub mod share_group;
 pub mod sink;
 pub mod source;
 pub mod store;

@@ -120,7 +120,7 @@ async fn answer_of<T>(part: &str, asked: impl Future<Output = T>) -> Result<T, B
 }
 
 fn of_effects(
-    Effects { standing, refused, lost_stores, held_links }: &Effects,
+    Effects { standing, refused, lost_stores, held_links, unserved }: &Effects,
     now: Now,
 ) -> Vec<ListedProblem> {
     fn party(name: &str, is_node: bool) -> Party<'_> {
@@ -131,7 +131,8 @@ fn of_effects(
     let lost = lost_stores.iter().map(|it| (&*it.node, it.is_backup));
     let held = held_links.iter().map(|it| (&*it.node, &*it.client, it.for_ms));
     let of_queues = [effects::standing(standing, now), effects::held_links(held, now)].concat();
-    [of_queues, effects::refused(refused), effects::lost_stores(lost)].concat()
+    let unserved = effects::unserved_groups(unserved.iter().map(|it| (&*it.group, it.messages)));
+    [of_queues, unserved, effects::refused(refused), effects::lost_stores(lost)].concat()
 }
 
 fn name_of(ShadowKey { thing, name }: ShadowKey) -> String {

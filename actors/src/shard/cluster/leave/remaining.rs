@@ -116,6 +116,7 @@ impl Peers {
         let own = sessions.iter().filter_map(|(_, slot)| {
             let id = &slot.client_id;
             let (kind, receiver) = match id.strip_prefix(FEED_CLIENTS) {
+                Some(group) if slot.is_backlog() => ("group", format!("share group {group}")),
                 Some(feed) => ("feed", feed.replacen('/', " ", 1)),
                 None => ("bridge", format!("bridge {}", id.strip_prefix(BRIDGE_CLIENTS)?)),
             };

@@ -197,7 +197,7 @@ impl Offers<'_> {
             remaining =
                 self.cluster_state.client_ids_of(self.config.node).filter(is_coming).count() as u64;
         }
-        (sessions, remaining)
+        (sessions, remaining + self.backlogs_to_hand_over())
     }
 
     fn end_handover(&mut self, staying: u64) {

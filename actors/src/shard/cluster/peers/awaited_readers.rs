@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use outpost_model::{NodeId, Now, QoS};
 
-use crate::channel::Recipient;
+use crate::channel::{ClusterGroup, Recipient};
 use crate::record::{self, SessionPart};
 use crate::shard::cluster::peers::inbox::Arrived;
 use crate::shard::session::link_waits::LINK_WAIT_MS_MAX;
 use crate::shard::{LogLevel, Peers, Shard};
 
-/// The progress of a backlog that waits for write buffers.
+/// The progress of a backlog that waits for receivers.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     /// The first and the last wait, with no long pause between any two.
@@ -29,7 +29,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Whether the backlog has lately waited for a write buffer.
+    /// Whether the backlog has lately waited.
     pub(super) fn is_held(&self, now_ms: u64) -> bool {
         self.waits_ms.is_some_and(|(_, last_ms)| now_ms < last_ms + LINK_WAIT_MS_MAX)
     }
@@ -59,13 +59,14 @@ impl Pace {
 }
 
 impl Peers {
-    /// Each link whose backlog has waited for write buffers for longer than [`LINK_WAIT_MS_MAX`], with the session and the time.
+    /// Each link whose backlog has waited for a receiver for longer than [`LINK_WAIT_MS_MAX`], with the session and the time.
     pub(crate) fn held_links(&self, now: Now) -> impl Iterator<Item = (NodeId, u32, u64)> {
         self.every().filter_map(move |(id, peer)| {
-            let pace = &peer.inbox.pace;
-            let for_ms = now.mono_ms.saturating_sub(pace.waits_ms?.0);
-            let is_held = pace.is_held(now.mono_ms) && peer.inbox.stalled().next().is_some();
-            is_held.then_some((id, pace.slowest?, for_ms))
+            peer.inbox.stalled().next()?;
+            [&peer.inbox.pace, &peer.inbox.queue_pace].into_iter().find_map(|pace| {
+                let for_ms = now.mono_ms.saturating_sub(pace.waits_ms?.0);
+                pace.is_held(now.mono_ms).then_some((id, pace.slowest?, for_ms))
+            })
         })
     }
 }
@@ -87,27 +88,38 @@ impl Shard {
         if self.config.has_full_policy(&event.message.topic) {
             return false;
         }
-        let mut waits = false;
+        let mut readers = Vec::new();
         for recipient in self.recipients_of(id, event).iter().flatten() {
             let mut sessions: Vec<u32> = match recipient {
                 Recipient::Feed(session) => vec![*session],
                 _ if event.message.qos == QoS::AtMostOnce => continue,
                 Recipient::Session { session, qos, .. } if *qos > QoS::AtMostOnce => vec![*session],
-                other => self.group_members(other),
+                Recipient::Group(group)
+                | Recipient::ClusterGroup(ClusterGroup { here: Some(group), .. })
+                    if self.router.has_connected(*group, &self.access, &self.sessions) =>
+                {
+                    self.router.backlog_of(*group).into_iter().collect()
+                }
+                _ => continue,
             };
-            let is_reading =
-                |it: &u32| self.feeds.contains(*it) || self.sessions[*it].conn.is_some();
+            let is_reading = |it: &u32| {
+                let slot = &self.sessions[*it];
+                slot.conn.is_some() || self.feeds.contains(*it) || slot.is_backlog()
+            };
             sessions.retain(|it| self.sessions.contains(*it) && is_reading(it));
             let is_crowded = |it: &u32| {
                 self.sessions.is_crowded(&self.sessions[*it], &self.budget, &self.config)
             };
             if sessions.iter().all(is_crowded) {
-                for session in sessions {
-                    waits |= self.sessions.makes_link_wait(session, &mut self.events, self.now);
-                }
+                sessions
+                    .retain(|it| self.sessions.makes_link_wait(*it, &mut self.events, self.now));
+                readers.extend(sessions);
             }
         }
-        waits
+        if let Some(peer) = self.peers.all.get_mut(&id).filter(|_| !readers.is_empty()) {
+            peer.inbox.queue_pace.handle_wait(&readers, 0, self.now.mono_ms);
+        }
+        !readers.is_empty()
     }
 
     /// Whether an event of a backlog waits for a client that gets it at QoS 0, and has not read the earlier ones yet. A rule in

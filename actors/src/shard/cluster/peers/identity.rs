@@ -122,6 +122,14 @@ impl Peers {
         named.is_some_and(|named| since(then) > since(named as u8))
     }
 
+    /// Whether the store from which this one was copied is linked.
+    pub(crate) fn has_linked_original(&self) -> bool {
+        self.identity.earlier.iter().any(|one| {
+            let peer = self.get(NodeId(one.node)).filter(|it| it.has_sent_interest());
+            peer.is_some_and(|it| it.record.store_id == one.store_id)
+        })
+    }
+
     /// Whether the node whose disk this was is a peer.
     fn has_first_node(&self) -> bool {
         self.identity.earlier.iter().any(|one| self.contains(NodeId(one.node)))

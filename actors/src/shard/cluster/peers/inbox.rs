@@ -37,6 +37,8 @@ pub(super) struct Inbox {
     in_order: Incoming,
     ahead: Incoming,
     pub(super) pace: Pace,
+    /// The same for the waits for queues, which end only with a silent receiver.
+    pub(super) queue_pace: Pace,
     /// The numbers of sessions that are too slow for the backlog, each with the time of its last message from that backlog.
     pub(super) outrun: BTreeMap<u64, u64>,
     /// An event has passed the stalled ones in this turn.

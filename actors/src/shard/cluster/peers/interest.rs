@@ -216,6 +216,9 @@ impl Subscribing<'_> {
         for filter in self.router.node_filters() {
             interest.add(filter, false);
         }
+        for filter in self.router.declared_groups() {
+            interest.add(filter, true);
+        }
         for (_, slot) in self.sessions.iter().filter(|(session, _)| !self.feeds.is_local(*session))
         {
             for (filter, cell) in slot.subscriptions.iter() {

@@ -222,6 +222,7 @@ impl Shard {
             .into_iter()
             .for_each(|frame| self.peers.send_to_peer(id, frame, &mut self.events));
         self.peers.send_to_peer(id, PeerFrame::SharesSubscriptions, &mut self.events);
+        self.announce_backlogs(id);
         self.peers.send_gaps(id, &mut self.events);
         self.peers.send_to_peer(id, PeerFrame::Hello(hello), &mut self.events);
         self.peers.send_roles(id, &mut self.events, &self.config);
@@ -331,6 +332,7 @@ impl Shard {
                 | PeerFrame::TopicCursors(_)
                 | PeerFrame::Gaps(_)
                 | PeerFrame::SharesSubscriptions
+                | PeerFrame::SharesBacklogs { .. }
         );
         if !peer.phase.has_received_hello() && !is_handshake && frame.lane() == Lane::Control {
             return Err("a control frame before its hello".to_owned());
@@ -423,6 +425,10 @@ impl Shard {
             PeerFrame::State { feed_seq, entry } => self.peer_state(id, feed_seq, entry)?,
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
             PeerFrame::SharesSubscriptions => peer.shares_subscriptions = true,
+            PeerFrame::SharesBacklogs { is_stalled } => {
+                (peer.shares_backlogs, peer.is_stalled) = (true, is_stalled);
+            }
+            PeerFrame::Group(note) => self.peer_group_note(id, note),
             PeerFrame::Gaps(gaps) => peer.gaps = Some(gaps),
             PeerFrame::MoveDelayed => peer.progress.handle_report(self.now),
             PeerFrame::StateComplete => {

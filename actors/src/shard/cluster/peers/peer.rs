@@ -65,6 +65,10 @@ pub(crate) struct Peer {
     pub(super) supports_state: bool,
     /// The peer has announced on this link that it keeps subscriptions in the cluster state.
     pub(super) shares_subscriptions: bool,
+    /// The peer has announced on this link that it answers a [`outpost_membership::frame::GroupNote`].
+    pub(crate) shares_backlogs: bool,
+    /// The peer has announced on this link that its store takes no write.
+    pub(crate) is_stalled: bool,
     /// The peer's hello named this node's present store.
     pub(super) has_our_store_id: bool,
     /// The last hello has named an id that this store had before a restore.
@@ -141,7 +145,7 @@ impl Peer {
         (self.reported_cursors, self.has_transient_in_flight) = (None, false);
         self.retained.begin_link(relayed);
         self.earlier.clear();
-        self.gaps = None;
+        (self.gaps, self.shares_backlogs, self.is_stalled) = (None, false, false);
     }
 
     pub(crate) fn phase(&self) -> LinkPhase {

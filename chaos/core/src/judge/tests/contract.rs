@@ -129,6 +129,23 @@ fn a_share_group_gets_each_message_once() {
 }
 
 #[test]
+fn the_messages_of_a_member_that_has_gone_are_owed_to_its_share_group_and_may_repeat_at_qos_1() {
+    for (second, lost) in [(&[1, 2][..], 0), (&[1], 1)] {
+        let mut run = flow(&[0, 1]);
+        run.record.arrivals.iter_mut().for_each(|it| it.qos = 1);
+        run.record.streams[0].sent.iter_mut().for_each(|it| it.qos = 1);
+        run.record.streams[0].qos = 1;
+        let gone = &mut run.record.clients[SUBSCRIBER];
+        gone.subscriptions[0].filter = "$share/g/#".to_owned();
+        gone.connections[0].ended = Some(s(200));
+        let other = run.client("other", C, &["$share/g/#"]);
+        run.arrive_in_time(0, other, second);
+        run.expect(Check::Delivery, lost, &[]);
+        run.expect(Check::Once, 0, &[]);
+    }
+}
+
+#[test]
 fn a_rule_gets_each_message_once_through_a_crash() {
     for (numbers, wrong) in [(&[0, 1, 2][..], 0), (&[0, 2], 1), (&[0, 1, 1, 2], 1)] {
         let mut run = flow(&[]);

@@ -46,6 +46,12 @@ impl Peers {
         custody.wake_at(from_ms);
     }
 
+    /// A node whose lost store had a member of a group, while its messages are held.
+    pub(crate) fn former_with_group(&self, group: &str, now: Now) -> Option<NodeId> {
+        let mut held = self.custody.former.iter().filter(|(_, it)| now.mono_ms < it.until_ms);
+        held.find(|(_, it)| it.interest.share(group).is_some()).map(|(id, _)| *id)
+    }
+
     pub(crate) fn end_stranded(&mut self, id: NodeId) {
         self.custody.stranded.remove(&id);
     }
@@ -107,10 +113,8 @@ impl Outboxes<'_> {
     /// Holds a message that has found no member of its group, if a lost store had one. A backup sends such a message back until it has
     /// built that member's session again.
     pub(crate) fn hold_for_group(&mut self, group: &str, message: &Message) -> bool {
-        let mut all = self.peers.custody.former.iter();
-        let found = all
-            .find(|(_, it)| it.interest.share(group).is_some() && self.now.mono_ms < it.until_ms);
-        let Some((&id, _)) = found.filter(|_| message.qos > QoS::AtMostOnce) else { return false };
+        let found = self.peers.former_with_group(group, self.now);
+        let Some(id) = found.filter(|_| message.qos > QoS::AtMostOnce) else { return false };
         let copy = Message { id: self.message_ids.next(self.journal), ..message.clone() };
         let target = EventTarget { groups: vec![group.to_owned()], hops: 1, session: None };
         self.hold_new(id, Some(Arc::new(target)), &copy);

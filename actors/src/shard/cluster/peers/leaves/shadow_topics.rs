@@ -174,6 +174,7 @@ impl Shard {
         }
         let of_sessions = self.sessions.iter().flat_map(|(_, slot)| slot.subscriptions.iter());
         let own = of_sessions.map(|(filter, _)| filter).chain(self.router.node_filters());
+        let own = own.chain(self.router.declared_groups());
         let filters = own
             .map(|filter| &**filter)
             .chain(self.config.recorded.iter().map(TopicFilter::as_str))

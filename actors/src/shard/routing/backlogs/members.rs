@@ -1,0 +1,210 @@
+//! The members of a share group at this node: which one has room, and the messages that absent ones give back.
+
+use std::sync::Arc;
+
+use outpost_flow::Pressure;
+use outpost_model::{Message, QoS};
+use outpost_mqtt::window::{Delivery, SendProgress};
+
+use crate::ledger::DropReason;
+use crate::shard::Shard;
+use crate::shard::memory::{BEHIND_MESSAGES, SHED_DIVISOR};
+use crate::shard::routing::backlogs::MOVED_AT_ONCE;
+use crate::shard::routing::deliver::Outgoing;
+use crate::shard::routing::local_groups::Member;
+use crate::subscriber::{Grant, Offer};
+
+/// Pause before a backlog looks at the write buffers of members with QoS 0 again. Sockets are written after the end of a turn.
+const BUFFER_PAUSE_MS: u64 = 10;
+
+/// Messages of a backlog that a member with QoS 0 counts as having room for.
+const QOS_0_ROOM: u32 = 64;
+
+/// The member whose turn it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pick {
+    /// Its index in the group.
+    Member(usize),
+    NoRoom,
+    /// Some members have room, but no right to the topic.
+    Forbidden,
+}
+
+impl Shard {
+    /// The next member in turn that has room. A member with QoS 0 has no window: it takes each new message, and a backlog as
+    /// fast as it reads.
+    pub(super) fn pick_member(&self, id: u32, message: &Message, is_of_backlog: bool) -> Pick {
+        let (mut pick, bytes) = (Pick::NoRoom, message.topic.len() + message.payload.len());
+        for (index, member) in self.router.members_in_turn(id) {
+            let has_room = if message.qos.min(member.qos) == QoS::AtMostOnce && !is_of_backlog {
+                self.access.fits_member(member, message.qos, true, &self.sessions)
+            } else {
+                self.room_of(member, bytes) > 0
+            };
+            if has_room && self.may_read(member, message) {
+                return Pick::Member(index);
+            }
+            pick = if has_room { Pick::Forbidden } else { pick };
+        }
+        pick
+    }
+
+    /// The messages of this size that a member can take now.
+    pub(super) fn room_of(&self, member: &Member, bytes: usize) -> u32 {
+        let slot = &self.sessions[member.session];
+        let Some(conn) = slot.conn.filter(|_| !self.access.is_revoked(member.subscriber)) else {
+            return 0;
+        };
+        let Some(body) = self.scheduler.session(slot.cell) else { return 0 };
+        if member.qos == QoS::AtMostOnce {
+            let has_read =
+                self.connections.out_len(conn) <= self.config.out_bytes_max / SHED_DIVISOR;
+            return if has_read && body.is_connected() { QOS_0_ROOM } else { 0 };
+        }
+        if self.sessions.lacks_room(slot) || !self.scheduler.has_room(slot.cell) {
+            return 0;
+        }
+        // While memory is short, a longer queue would drop messages.
+        let most =
+            if self.budget.pressure() >= Pressure::Refuse { BEHIND_MESSAGES } else { u32::MAX };
+        u32::from(body.window(bytes, self.now)).min(most).saturating_sub(slot.queued)
+    }
+
+    fn may_read(&self, member: &Member, message: &Message) -> bool {
+        self.access.may_receive(member.session, &message.topic, &self.sessions, &*self.gate)
+    }
+
+    /// Whether a message may wait: the group is declared, or a member can take the message later.
+    pub(super) fn is_awaited(&self, id: u32, message: &Message) -> bool {
+        self.router.is_declared(id)
+            || self.router.members_in_turn(id).any(|(_, member)| {
+                self.access.fits_member(member, message.qos, false, &self.sessions)
+                    && self.may_read(member, message)
+            })
+    }
+
+    /// Whether the messages of a group belong on disk.
+    pub(super) fn is_kept(&mut self, id: u32) -> bool {
+        let (sessions, peers) = (&self.sessions, &self.peers);
+        self.router.is_kept(id, sessions, |name| {
+            peers.iter().any(|(_, it)| it.interest().share(name).is_some_and(|it| it.durable))
+        })
+    }
+
+    pub(super) fn hand_to_member(
+        &mut self,
+        id: u32,
+        index: usize,
+        message: &Arc<Message>,
+        waits: bool,
+    ) {
+        let (Member { session, subscriber, .. }, name) = self.router.take_turn(id, index);
+        let offer = Offer { qos: message.qos, retain: message.retain, is_own: false, count: 1 };
+        let Some(Grant { qos, retain, id: tag }) = self.subscriber_turn(subscriber, offer) else {
+            return self.notes().drop_unrouted(message, DropReason::Offline, 1);
+        };
+        let tag = tag.map(u32::from);
+        let outgoing = Outgoing { message, qos, retain, ids: tag.as_slice(), waits };
+        let (seq, is_clean) = (self.sessions[session].next_seq, !self.sessions[session].durable);
+        self.enqueue(session, outgoing, Some(Arc::clone(&name)));
+        let is_queued = self.sessions.get(session).is_some_and(|slot| slot.next_seq > seq);
+        // A start finds this row without a session, and gives the message back to the group. It must not do so at QoS 2.
+        if is_clean && is_queued && qos == QoS::AtLeastOnce && self.is_kept(id) {
+            self.write_delivery(
+                session,
+                &outgoing.to_delivery(seq, Some(name)),
+                SendProgress::Sent,
+            );
+            self.journal.need_body(message);
+            self.sessions[session].add_group_row(message.id, seq);
+        }
+    }
+
+    /// Gives the members here as much of the backlog as their windows take.
+    pub(super) fn feed_members(&mut self, name: &Arc<str>, id: u32) {
+        let Some(session) = self.router.backlogs.session_of(name) else { return };
+        // A stop waits until the windows are empty, and a backlog on disk loses nothing by that.
+        if self.stopping.is_some() && self.sessions[session].durable {
+            return;
+        }
+        let pick = |shard: &Self, message: &Message| match shard.pick_member(id, message, true) {
+            Pick::Member(index) => Ok(Some(Some(index))),
+            Pick::Forbidden => Ok((!shard.is_awaited(id, message)).then_some(None)),
+            Pick::NoRoom => Err(()),
+        };
+        let mut moved = 0;
+        while moved < MOVED_AT_ONCE
+            && self.router.backlogs.session_of(name) == Some(session)
+            && let Some((delivery, index)) = self.take_from_backlog(session, pick)
+        {
+            moved += 1;
+            let Some(index) = index else {
+                self.drop_revoked(session, &Delivery { share: Some(Arc::clone(name)), ..delivery });
+                continue;
+            };
+            // A QoS 2 message is sent after the sync that deletes its old row. Otherwise a crash could give it to two members.
+            self.move_delivery(session, &delivery, |it| {
+                it.hand_to_member(id, index, &delivery.message, true);
+            });
+        }
+        if moved > 0 {
+            self.router.backlogs.note_feed(name);
+        }
+        let has_more = self.router.backlogs.waiting(name, &self.sessions).is_some();
+        if moved == MOVED_AT_ONCE {
+            self.router.backlogs.wake_at(self.now.mono_ms);
+        } else if has_more && self.router.members_in_turn(id).any(|it| it.1.qos == QoS::AtMostOnce)
+        {
+            self.router.backlogs.wake_at(self.now.mono_ms + BUFFER_PAUSE_MS);
+        } else if !has_more && moved > 0 && self.sessions.is_node_queue_full() {
+            self.connections.retry_held_publishes();
+        }
+    }
+
+    /// Moves the messages in the windows of absent members to the backlog. A QoS 2 message whose delivery may have begun stays
+    /// (MQTT-4.8.2-4).
+    pub(super) fn reclaim_from_absent(&mut self, name: &Arc<str>) {
+        let absent = self.router.backlogs.all.get(name).map(|it| it.absent.clone());
+        let mut budget = MOVED_AT_ONCE;
+        for (session, number) in absent.unwrap_or_default() {
+            if self.reclaim(name, (session, number), &mut budget) {
+                self.router.backlogs.activate(name).absent.remove(&(session, number));
+            }
+            if budget == 0 {
+                return self.router.backlogs.wake_at(self.now.mono_ms);
+            }
+        }
+    }
+
+    /// Returns whether the session has nothing more to give. An earlier release may have left a long queue.
+    fn reclaim(
+        &mut self,
+        name: &Arc<str>,
+        (session, number): (u32, u64),
+        budget: &mut usize,
+    ) -> bool {
+        while *budget > 0 {
+            let slot = self.sessions.slot_of(session, number);
+            let Some(slot) = slot.filter(|it| it.conn.is_none() && it.queued > 0) else {
+                return true;
+            };
+            let cell = slot.cell;
+            let is_full =
+                self.router.backlogs.waiting(name, &self.sessions).is_some_and(|it| it.full);
+            if is_full || self.takeover.is_migrating(session) || !self.load_ahead(session) {
+                return false;
+            }
+            let Some(body) = self.scheduler.session_mut(cell) else { return false };
+            let Some(delivery) = body.outbound.give_up_shared(name, 1).pop() else { return true };
+            let backlog = self.open_backlog(name, true);
+            if !self.sessions[backlog].durable {
+                self.keep_on_disk(backlog);
+            }
+            self.move_delivery(session, &delivery, |it| {
+                it.push_to_backlog(name, &delivery.message, true, true);
+            });
+            *budget -= 1;
+        }
+        false
+    }
+}

@@ -1,0 +1,257 @@
+//! The backlogs of share groups. A message of QoS 1 or 2 belongs to its group until the window of a member has room.
+//!
+//! ```text
+//!  message ─▶ a connected member with room in its window
+//!     │                        ▲
+//!     └─ there is none ─▶ backlog ─▶ a peer whose members have room (exchange.rs)
+//!                              ▲
+//!     the window of an absent member, when the group has a connected one
+//! ```
+//! Each node has its own backlog of a group. The backlog is the queue of a session that never has a connection, so it has the
+//! limits, policies and rows of any other queue (queue.rs).
+
+mod exchange;
+mod members;
+mod queue;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use outpost_model::{Message, NodeId, QoS};
+
+use crate::ledger::DropReason;
+use crate::shard::cluster::leave::DrainPhase;
+use crate::shard::routing::backlogs::exchange::{Ask, Offer};
+use crate::shard::routing::backlogs::members::Pick;
+use crate::shard::session::slot::SessionSlot;
+use crate::shard::{Router, Sessions, Shard};
+
+/// Messages that one group moves in one turn. Fewer: more turns for a long backlog; more: other clients wait longer.
+const MOVED_AT_ONCE: usize = 2_048;
+
+/// Groups whose backlogs have a metric of their own, the longest ones. The sum covers all.
+pub const GROUPS_SHOWN_MAX: usize = 256;
+
+/// The backlogs, by the filter of their group.
+#[derive(Debug, Default)]
+pub(crate) struct Backlogs {
+    all: BTreeMap<Arc<str>, Backlog>,
+    /// The groups that are looked at when a turn ends. The others rest until a member or a peer changes.
+    active: BTreeSet<Arc<str>>,
+    seen: Situation,
+    /// An active group needs a turn at this time.
+    due_ms: Option<u64>,
+    /// Counts the times that a backlog has given messages to members here.
+    feeds: u64,
+}
+
+#[derive(Debug, Default)]
+struct Backlog {
+    /// The session with the queue, once a message has had to wait.
+    session: Option<u32>,
+    /// [`Backlogs::feeds`] when this backlog has last done so.
+    last_feed: u64,
+    /// The group has had a member at some node since the start. Only such a group can end with its last member.
+    has_had_member: bool,
+    /// The store has got a new name at this start, and had the deliveries below this number before.
+    inherited_below: Option<u64>,
+    /// Index and number of the sessions of absent clients that may hold messages of the group.
+    absent: BTreeSet<(u32, u64)>,
+    /// The peers that this node wants to pass messages to, with the number of the link.
+    asks: BTreeMap<NodeId, (u64, Ask)>,
+    /// The peers that want to pass messages to this node.
+    offers: BTreeMap<NodeId, Offer>,
+}
+
+/// The state of the node that all groups depend on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Situation {
+    epoch: u64,
+    /// The node hands its sessions over or leaves, so its backlogs go to any peer with the group.
+    gives_away: bool,
+    is_stopping: bool,
+    is_stalled: bool,
+}
+
+/// The backlog of one group at this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupBacklog {
+    /// The filter as members write it.
+    pub group: String,
+    pub messages: u64,
+    /// A member is connected, here or at a linked peer.
+    pub is_served: bool,
+}
+
+impl Backlogs {
+    /// The entry of a group, which is looked at when the turn ends.
+    fn activate(&mut self, name: &Arc<str>) -> &mut Backlog {
+        if !self.active.contains(name) {
+            self.active.insert(Arc::clone(name));
+        }
+        self.all.entry(Arc::clone(name)).or_default()
+    }
+
+    fn note_feed(&mut self, name: &Arc<str>) {
+        self.feeds += 1;
+        self.activate(name).last_feed = self.feeds;
+    }
+
+    pub(crate) fn session_of(&self, name: &str) -> Option<u32> {
+        self.all.get(name)?.session
+    }
+
+    /// The session of a backlog that has messages.
+    pub(super) fn waiting<'a>(
+        &self,
+        name: &str,
+        sessions: &'a Sessions,
+    ) -> Option<&'a SessionSlot> {
+        sessions.get(self.session_of(name)?).filter(|slot| slot.queued > 0)
+    }
+
+    pub(crate) fn wake_at(&mut self, due_ms: u64) {
+        if !self.active.is_empty() {
+            self.due_ms = Some(self.due_ms.map_or(due_ms, |before| before.min(due_ms)));
+        }
+    }
+
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        self.due_ms
+    }
+}
+
+impl Router {
+    /// The client of a member has connected or left, or the session of an absent one has subscribed or got a message.
+    pub(crate) fn member_changed(&mut self, name: &Arc<str>, session: u32, slot: &SessionSlot) {
+        if slot.conn.is_none() && slot.durable {
+            self.backlogs.activate(name).absent.insert((session, slot.number));
+        } else if self.backlogs.all.contains_key(name) {
+            self.backlogs.activate(name);
+        }
+    }
+}
+
+impl Shard {
+    /// Passes a message to one member of a group, or to its backlog; `waits` as in [`super::deliver::Outgoing`].
+    pub(crate) fn enqueue_group(&mut self, id: u32, message: &Arc<Message>, waits: bool) {
+        let name = self.router.group_name(id);
+        let may_wait = message.qos > QoS::AtMostOnce;
+        let is_first = !may_wait || self.router.backlogs.waiting(&name, &self.sessions).is_none();
+        if is_first && let Pick::Member(index) = self.pick_member(id, message, false) {
+            self.hand_to_member(id, index, message, waits);
+        } else if may_wait && self.is_awaited(id, message) {
+            self.push_to_backlog(&name, message, waits, false);
+        } else {
+            self.notes().drop_unrouted(message, DropReason::Offline, 1);
+        }
+    }
+
+    /// The client of a session has connected or left.
+    pub(crate) fn note_group_member(&mut self, session: u32) {
+        if self.router.groups.is_empty() && self.peers.is_empty() {
+            return;
+        }
+        let slot = &self.sessions[session];
+        let filters = slot.subscriptions.iter().map(|(filter, _)| filter);
+        // A client may unsubscribe first, and then leave with a full window.
+        let body = self.scheduler.session(slot.cell).filter(|_| slot.durable);
+        let held =
+            body.iter().flat_map(|it| it.outbound.iter()).filter_map(|it| it.0.share.as_ref());
+        for name in filters.filter(|it| it.starts_with("$share/")).chain(held) {
+            self.router.member_changed(name, session, slot);
+        }
+    }
+
+    /// Moves the messages of groups as far as there is room. Between two turns, when the mailboxes are empty.
+    #[inline]
+    pub(crate) fn end_backlog_turn(&mut self) {
+        if !self.router.backlogs.all.is_empty() {
+            self.serve_backlogs();
+        }
+    }
+
+    #[inline(never)]
+    fn serve_backlogs(&mut self) {
+        let gives_away =
+            self.departures.hands_over() || self.departures.drain_phase() >= DrainPhase::Moving;
+        let now = Situation {
+            epoch: self.router.epoch,
+            gives_away,
+            is_stopping: self.stopping.is_some(),
+            is_stalled: self.journal.stalled().is_some(),
+        };
+        let backlogs = &mut self.router.backlogs;
+        backlogs.due_ms = None;
+        if std::mem::replace(&mut backlogs.seen, now) != now {
+            backlogs.active = backlogs.all.keys().cloned().collect();
+            backlogs.all.values_mut().for_each(Backlog::forget_refusals);
+        }
+        // A client may be a member of several groups. These take turns in filling its window.
+        let mut in_turn: Vec<_> = backlogs.active.iter().cloned().collect();
+        in_turn.sort_by_key(|name| backlogs.all.get(name).map(|it| it.last_feed));
+        for name in in_turn {
+            if !self.serve_backlog(&name) {
+                self.router.backlogs.active.remove(&name);
+            }
+        }
+        self.settle();
+    }
+
+    /// Returns whether the group stays active.
+    fn serve_backlog(&mut self, name: &Arc<str>) -> bool {
+        let group = self.router.group_of(name);
+        let is_here =
+            group.is_some_and(|id| self.router.has_connected(id, &self.access, &self.sessions));
+        let is_served = is_here || self.peers.serves_group(name);
+        self.review_backlog(name, group);
+        if !self.drop_inherited(name) {
+            return true;
+        }
+        if is_served {
+            self.reclaim_from_absent(name);
+        }
+        if let Some(id) = group.filter(|_| is_here) {
+            self.feed_members(name, id);
+        }
+        self.pass_to_peers(name, is_here);
+        self.answer_offers(name, group);
+        let backlogs = &mut self.router.backlogs;
+        let has_messages = backlogs.waiting(name, &self.sessions).is_some();
+        let Some(it) = backlogs.all.get_mut(name) else { return false };
+        it.absent.retain(|(session, number)| {
+            let slot = self.sessions.get(*session).filter(|slot| slot.number == *number);
+            slot.is_some_and(|slot| slot.conn.is_none() && slot.queued > 0)
+        });
+        let is_active = (has_messages && (is_served || backlogs.seen.gives_away))
+            || (is_served && !it.absent.is_empty())
+            || (is_here && !it.offers.is_empty());
+        if it.session.is_none() && it.absent.is_empty() && it.offers.is_empty() {
+            backlogs.all.remove(name);
+        }
+        is_active
+    }
+
+    /// The backlog of each group with a member, a declaration or messages here, the longest first.
+    pub fn group_backlogs(&self) -> Vec<GroupBacklog> {
+        let Router { groups, backlogs, .. } = &self.router;
+        let with_queue = backlogs.all.iter().filter(|it| it.1.session.is_some()).map(|it| it.0);
+        let names: BTreeSet<&Arc<str>> = groups.names().chain(with_queue).collect();
+        let length = |name| backlogs.waiting(name, &self.sessions).map_or(0, |slot| slot.queued);
+        let mut all: Vec<_> = names.into_iter().map(|name| (length(name), name)).collect();
+        all.sort_by_key(|(messages, _)| std::cmp::Reverse(*messages));
+        let describe = |(messages, name): (u32, &Arc<str>)| {
+            let group = self.router.group_of(name);
+            let is_here =
+                group.is_some_and(|id| self.router.has_connected(id, &self.access, &self.sessions));
+            let is_served = is_here || self.peers.serves_group(name);
+            GroupBacklog { group: name.to_string(), messages: messages.into(), is_served }
+        };
+        all.into_iter().take(GROUPS_SHOWN_MAX).map(describe).collect()
+    }
+
+    pub(crate) fn queued_for_groups(&self) -> u64 {
+        let sessions = self.router.backlogs.all.values().filter_map(|it| it.session);
+        sessions.map(|session| u64::from(self.sessions[session].queued)).sum()
+    }
+}

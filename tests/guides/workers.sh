@@ -1,0 +1,5 @@
+# shellcheck shell=bash
+shown share_group >outpost.toml
+run 'group_backlog' 'group="\$share/billing/orders/#"\} 300'
+run '-C 300'
+diff <(seq 1 300) "$OUT"
