@@ -271,7 +271,7 @@ def mounted_secrets() -> set[str]:
 
 
 def template() -> control_plane.Json:
-    return get("statefulset outpost")["spec"]["template"]
+    return dict(get("statefulset outpost")["spec"]["template"])
 
 
 def main() -> int:

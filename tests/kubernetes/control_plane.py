@@ -49,11 +49,11 @@ def refused(command: str, reason: str, text: str | None = None) -> None:
 
 def get(what: str) -> Json:
     """An object or a list; empty when the object does not exist."""
-    return json.loads(run(f"kubectl get {what} --ignore-not-found -o json") or "{}")
+    return dict(json.loads(run(f"kubectl get {what} --ignore-not-found -o json") or "{}"))
 
 
 def items(what: str) -> list[Json]:
-    return get(what).get("items", [])
+    return list(get(what).get("items", []))
 
 
 def create(kind: str, name: str, version: str = "v1", **fields: object) -> None:

@@ -174,9 +174,8 @@ class Stories:
         hosts = [f"outpost-{ordinal}.outpost-peers.{DOMAIN}" for ordinal in range(3)]
         old, pods = {host: ssl.get_server_certificate((host, 8883)) for host in hosts}, uids()
         self.guest.run(f"date --set '{DAYS_LATER} days'")
-        for host in hosts:
-            wait_for(f"the listener of {host}", lambda at=host: ssl.get_server_certificate((at, 8883)) != old[at], 5)
-            wait_for(f"the renewal of {host}", lambda at=host: metric(at, "outpost_renewal_renewed_total") > 0, 5)
+        wait_for("the listeners", lambda: all(ssl.get_server_certificate((at, 8883)) != old[at] for at in hosts), 5)
+        wait_for("the members", lambda: all(metric(at, "outpost_renewal_renewed_total") > 0 for at in hosts), 5)
         self.wait_for_members(3)
         assert uids() == pods, "a pod was replaced"
 
