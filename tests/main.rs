@@ -11,6 +11,7 @@ mod clusters;
 mod commands;
 mod config;
 mod console;
+mod embedding;
 mod firmware;
 mod fleet;
 mod gateways;

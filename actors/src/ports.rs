@@ -11,7 +11,7 @@ use outpost_model::Role;
 
 use crate::questions::{AccessQuestion, Later, LoginAnswer, LoginQuestion, Question, Verdict};
 
-/// Name of the listener for this node's own bridges, which connect through memory. No other listener may have it.
+/// Name of the listener for this node's own bridges and actors, which connect through memory. No other listener may have it.
 pub const BRIDGE_LISTENER: &str = "$bridge";
 
 /// Prefix of the client ids of this node's own bridges. Other clients may not use it.
@@ -20,9 +20,12 @@ pub const BRIDGE_CLIENTS: &str = "$bridge/";
 /// Prefix of the client ids of feeds. No connection may use it.
 pub const FEED_CLIENTS: &str = "$feed/";
 
-/// Whether a client id belongs to a bridge or a feed, whose sessions stay on their node.
+/// Prefix of the client ids of the mailboxes of an embedding program. Other clients may not use it.
+pub const ACTOR_CLIENTS: &str = "$actor/";
+
+/// Whether a client id belongs to a bridge, a feed or an actor, whose sessions stay on their node.
 pub fn is_bound_to_node(client_id: &str) -> bool {
-    client_id.starts_with(BRIDGE_CLIENTS) || client_id.starts_with(FEED_CLIENTS)
+    [BRIDGE_CLIENTS, FEED_CLIENTS, ACTOR_CLIENTS].iter().any(|it| client_id.starts_with(it))
 }
 
 /// Origin of a connection, known before its first byte.

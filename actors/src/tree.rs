@@ -22,7 +22,7 @@ use tracing::{error, info, warn};
 
 use crate::outages::Outages;
 use crate::shard::ActorInfo;
-pub use task::{TASK_ROLE, TaskGroup};
+pub use task::{Life, TASK_ROLE, TaskGroup};
 
 /// Reason of a child that was stopped on purpose. Any other end is a failure.
 pub const STOPPED: &str = "stop";
@@ -53,6 +53,8 @@ pub enum TreeMsg {
     Add(ChildSpec),
     /// From a reload: the children of this role are now these. A child whose name stays keeps running.
     Replace(&'static str, Vec<ChildSpec>),
+    /// From an embedding program: the child of this role and name stops, and does not start again.
+    Remove(&'static str, String),
     /// From the HTTP interface: the children and their state.
     List(RpcReplyPort<Vec<ActorInfo>>),
 }
@@ -126,6 +128,7 @@ impl Actor for Tree {
             TreeMsg::Timeout(index) => state.handle_timeout(&myself, index),
             TreeMsg::Add(spec) => state.add(&myself, spec),
             TreeMsg::Replace(role, specs) => state.replace(&myself, role, specs),
+            TreeMsg::Remove(role, name) => state.remove(role, |other| other == name),
             // The caller may be gone, which must not fail the supervisor.
             TreeMsg::List(reply) => drop(reply.send(state.list())),
         }
@@ -168,15 +171,18 @@ impl TreeState {
     }
 
     fn replace(&mut self, myself: &ActorRef<TreeMsg>, role: &'static str, specs: Vec<ChildSpec>) {
-        let is_gone = |_: &usize, child: &mut Child| {
-            child.spec.role == role && specs.iter().all(|spec| spec.name != child.spec.name)
-        };
+        self.remove(role, |name| specs.iter().all(|spec| spec.name != name));
+        specs.into_iter().for_each(|spec| self.add(myself, spec));
+    }
+
+    fn remove(&mut self, role: &'static str, is_gone: impl Fn(&str) -> bool) {
+        let is_gone =
+            |_: &usize, child: &mut Child| child.spec.role == role && is_gone(&child.spec.name);
         for (index, child) in self.children.extract_if(.., is_gone) {
             self.by_actor.retain(|_, other| *other != index);
             self.outages.end(role, &child.spec.name);
             child.actor.inspect(|actor| actor.stop(Some(STOPPED.to_owned())));
         }
-        specs.into_iter().for_each(|spec| self.add(myself, spec));
     }
 
     fn start_child(&self, myself: &ActorRef<TreeMsg>, index: usize) {

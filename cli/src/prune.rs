@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use outpost_actors::ports::{BRIDGE_CLIENTS, FEED_CLIENTS};
+use outpost_actors::ports::{FEED_CLIENTS, is_bound_to_node};
 use outpost_api::Route;
 use outpost_api::clients::{
     Client, ClientQuery, ClientsQuery, GetClient, KickClient, KickQuery, ListClients,
@@ -61,8 +61,7 @@ impl Prune {
         let with_time = |client: Client| {
             let away_s =
                 u64::from(client.session_expiry_s).saturating_sub(client.session_ends_in_s?);
-            let is_own =
-                [BRIDGE_CLIENTS, FEED_CLIENTS].iter().any(|it| client.client_id.starts_with(it));
+            let is_own = is_bound_to_node(&client.client_id);
             (away_s >= u64::from(self.away_for) && !is_own).then_some((client, away_s))
         };
         let mut found: Vec<_> =

@@ -2,21 +2,44 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 
 use outpost_node::Hooks;
 use outpost_node::config::{Config, Sources};
+use outpost_node::feature::{Context, Feature};
+use parking_lot::Mutex;
+use tempfile::TempDir;
 
-use crate::{Client, Error};
-
-type Begin = Box<dyn Fn(Client) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+use crate::actor::{Actors, Function, Spec};
+use crate::{Actor, Client, Error, Mailbox};
 
 /// The configuration, actors and drivers of a node that has not started yet.
+///
+/// ```
+/// # #[tokio::main] async fn main() -> Result<(), outpost::Error> {
+/// let node = outpost::Node::builder()
+///     .defaults("limits.connections_max = 100")
+///     .set("node.name", "pump-house")
+///     .temporary()
+///     .actor("logger", |client| async move {
+///         let Ok(mut all) = client.subscribe("#").await else { return };
+///         while let Some(message) = all.next().await {
+///             println!("{}", message.topic());
+///         }
+///     })
+///     .start()
+///     .await?;
+/// assert!(node.mqtt_address().is_some() && node.http_address().is_some());
+/// node.stop().await;
+/// # Ok(()) }
+/// ```
 #[derive(Default)]
 #[must_use]
 pub struct Builder {
     sources: Sources,
-    actors: Vec<(String, Begin)>,
+    is_temporary: bool,
+    actors: Vec<Spec>,
+    functions: Vec<Function>,
 }
 
 impl Builder {
@@ -38,51 +61,122 @@ impl Builder {
         self
     }
 
+    /// Makes a node for a test: it listens on free ports of loopback, and its data is deleted when it stops.
+    pub fn temporary(mut self) -> Self {
+        self.is_temporary = true;
+        self.set("listen.mqtt.bind", "127.0.0.1:0").set("listen.http.bind", "127.0.0.1:0")
+    }
+
     /// Adds a driver that `[[hardware.device]]` can name. It replaces a built-in driver of the same name.
     #[cfg(feature = "hardware")]
     pub fn driver(mut self, driver: crate::driver::DriverSpec) -> Self {
-        self.sources.drivers.push(std::sync::Arc::new(driver));
+        self.sources.drivers.push(Arc::new(driver));
         self
     }
 
-    /// Adds a supervised actor. The node calls `run` again after its future has panicked or returned.
+    /// Adds an [`Actor`]. The node calls `make` at the start, and again after each failure of the actor.
+    ///
+    /// The name has 1 to 128 of `a-z A-Z 0-9 _ - .`, and identifies the mailbox over restarts of the program. The mailbox opens and
+    /// [`Actor::start`] runs before the node lets devices in. The node waits up to 5 s for each of the two.
+    pub fn spawn<A: Actor>(
+        mut self,
+        name: &str,
+        mailbox: Mailbox,
+        make: impl Fn() -> A + Send + Sync + 'static,
+    ) -> Self {
+        self.actors.push(Spec::new(name, mailbox, make));
+        self
+    }
+
+    /// Adds a supervised function without a mailbox. The node calls `run` again after its future has panicked or returned.
     pub fn actor<F>(mut self, name: &str, run: impl Fn(Client) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.actors.push((name.to_owned(), Box::new(move |client| Box::pin(run(client)))));
+        self.functions.push((name.to_owned(), Box::new(move |client| Box::pin(run(client)))));
         self
     }
 
     /// Starts the node on the current tokio runtime. Devices are served when this returns.
-    pub async fn start(self) -> Result<Node, Error> {
-        let config = Config::load(&self.sources).map_err(|why| Error::Config(why.to_string()))?;
-        let payload_bytes_max = config.listen.mqtt.packet_max_bytes as usize;
-        let running = outpost_node::Node::start_from(config, self.sources, Hooks::default());
-        let running = running.await.map_err(|why| Error::Start(why.to_string()))?;
-        let client = Client::new(running.data_thread().clone(), payload_bytes_max);
-        for (name, run) in self.actors {
-            let client = client.clone();
-            running.supervise(name, move || run(client.clone()));
+    pub async fn start(mut self) -> Result<Node, Error> {
+        let folder = self.is_temporary.then(tempfile::tempdir).transpose();
+        let folder =
+            folder.map_err(|why| Error::Start(format!("cannot make a temporary folder: {why}")))?;
+        if let Some(folder) = &folder {
+            self = self.set("node.data_dir", &folder.path().join("data").to_string_lossy());
         }
-        Ok(Node { running, client })
+        let config = Config::load(&self.sources).map_err(|why| Error::Config(why.to_string()))?;
+        let (parts, built) = (Mutex::new((self.actors, self.functions)), Arc::new(OnceLock::new()));
+        let of_hook = Arc::clone(&built);
+        let program = move |node: &Context<'_>| -> Arc<dyn Feature> {
+            let (actors, functions) = std::mem::take(&mut *parts.lock());
+            of_hook.get_or_init(|| Actors::new(node, actors, functions)).clone()
+        };
+        let mut hooks = Hooks::default();
+        hooks.program = Some(Arc::new(program));
+        let running = outpost_node::Node::start_from(config, self.sources, hooks);
+        let running = running.await.map_err(|why| Error::Start(why.to_string()))?;
+        let actors = Arc::clone(built.get().expect("a node that has started has built its features"));
+        let node = Node { running, actors, _folder: folder };
+        match node.actors.failure.get().cloned() {
+            None => Ok(node),
+            Some(error) => {
+                node.stop().await;
+                Err(error)
+            }
+        }
     }
 }
 
 /// A running node. End it with [`Node::stop`]: dropping it neither closes its ports nor releases its data folder.
+///
+/// ```
+/// use outpost::{Actor, BoxError, Context, Mailbox, Node};
+///
+/// struct Doubler;
+///
+/// impl Actor for Doubler {
+///     type Message = i32;
+///
+///     async fn handle(&mut self, number: i32, context: &Context) -> Result<(), BoxError> {
+///         Ok(context.reply(&(2 * number)).await?)
+///     }
+/// }
+///
+/// # #[tokio::main] async fn main() -> Result<(), BoxError> {
+/// let node = Node::builder().temporary().start().await?;
+/// node.spawn("doubler", Mailbox::new("double"), || Doubler).await?;
+/// let doubled: i32 = node.client().request("double", &21, std::time::Duration::from_secs(60)).await?;
+/// assert_eq!(doubled, 42);
+/// node.stop().await;
+/// # Ok(()) }
+/// ```
 #[must_use]
 pub struct Node {
     running: outpost_node::Node,
-    client: Client,
+    actors: Arc<Actors>,
+    _folder: Option<TempDir>,
 }
 
 impl Node {
+    /// Begins with the default configuration: loopback only, and the data in `./outpost-data`.
     pub fn builder() -> Builder {
         Builder::default()
     }
 
+    /// The client of the program.
     pub fn client(&self) -> &Client {
-        &self.client
+        &self.actors.client
+    }
+
+    /// Like [`Builder::spawn`], for a node that runs. Returns when the mailbox collects messages.
+    pub async fn spawn<A: Actor>(
+        &self,
+        name: &str,
+        mailbox: Mailbox,
+        make: impl Fn() -> A + Send + Sync + 'static,
+    ) -> Result<(), Error> {
+        self.actors.spawn(None, Spec::new(name, mailbox, make)).await
     }
 
     /// The address of the first open MQTT listener.
@@ -90,12 +184,14 @@ impl Node {
         self.running.mqtt_addr()
     }
 
+    /// The address of the HTTP API, if it is open.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.running.http_addr()
     }
 
-    /// Disconnects the clients, ends the actors and closes the store.
+    /// Stops the actors in order, while the node still serves. Then disconnects the clients and closes the store.
     pub async fn stop(self) {
+        self.actors.stop_all().await;
         self.running.shutdown().await;
     }
 }

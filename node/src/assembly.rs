@@ -30,7 +30,7 @@ use crate::cluster::leaves::{Follower, LeafAdmin, own_row};
 use crate::cluster::links::Links;
 use crate::cluster::peers::Peers;
 use crate::config::{Config, Sources};
-use crate::feature::{Context, Features};
+use crate::feature::{Context, Features, Program};
 use crate::health::problems::Problems;
 use crate::health::retry::Starting;
 use crate::http::node::admin::AdminAccess;
@@ -69,9 +69,10 @@ pub enum StartError {
     Part(String),
 }
 
-/// Hooks for tests.
+/// Hooks for tests, and for an embedding program.
 #[derive(Clone, Default)]
 pub struct Hooks {
+    pub program: Option<Program>,
     /// Called at every turn of a cell, and whenever a task of the node wakes. It may panic.
     pub probe: Option<Probe>,
     /// The boards of the devices. Keep a clone to press simulated buttons.
@@ -308,14 +309,6 @@ impl Node {
     /// Declares that the process runs only this node, so that the CPU time of all threads counts as the node's load.
     pub fn own_process(&self) {
         self.owns_process.store(true, Ordering::Relaxed);
-    }
-
-    /// Runs a task of an embedding program until the node stops. The task begins again after it has panicked or returned.
-    pub fn supervise<F>(&self, name: String, begin: impl Fn() -> F + Send + Sync + 'static)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.tasks.start_endless("application", name, begin);
     }
 
     /// Stops the node. Acknowledged messages are on disk already.

@@ -142,6 +142,12 @@ pub trait Feature: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Runs after the late children have started, and before devices may connect. The feature may keep `tree`, to add and remove
+    /// children at any time.
+    fn add_children(&self, _tree: &ActorRef<TreeMsg>) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+
     /// Takes the configuration of a reload, before the reload returns. `None`: the shard is restarting, and the call will
     /// be repeated. The feature may replace its children in `tree`.
     fn reconfigure<'a>(
@@ -150,6 +156,11 @@ pub trait Feature: Send + Sync + 'static {
         _tree: &'a ActorRef<TreeMsg>,
     ) -> BoxFuture<'a, Option<()>> {
         Box::pin(ready(Some(())))
+    }
+
+    /// Completes the entries of its children among those of the supervision tree, for the list of actors.
+    fn describe<'a>(&'a self, _children: &'a mut [ActorInfo]) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
     }
 
     /// Actors below its children, for the list of actors.
@@ -250,5 +261,8 @@ pub trait Feature: Send + Sync + 'static {
         Vec::new()
     }
 }
+
+/// Builds the feature with the actors of an embedding program.
+pub type Program = Arc<dyn Fn(&Context<'_>) -> Arc<dyn Feature> + Send + Sync>;
 
 pub type Features = Arc<[Arc<dyn Feature>]>;

@@ -31,7 +31,7 @@ guides! {
     hawkbit esp gateway_updates
     health discovery leaves chaos tutorial
     rules
-    embedding failover seed_names workers
+    actors embedding failover seed_names workers
 }
 
 #[test]

@@ -17,6 +17,8 @@ use crate::support::{http, until};
 #[derive(Default)]
 struct Bomb {
     armed: AtomicBool,
+    /// Each panic disarms it.
+    is_single: bool,
     went_off: AtomicU64,
 }
 
@@ -26,6 +28,7 @@ impl Bomb {
         Hooks {
             probe: Some(Arc::new(move |its_role, its_name| {
                 if its_role == role && its_name == name && bomb.armed.load(Ordering::SeqCst) {
+                    bomb.armed.fetch_and(!bomb.is_single, Ordering::SeqCst);
                     bomb.went_off.fetch_add(1, Ordering::SeqCst);
                     panic!("the sensor of {name} has lost its mind");
                 }
@@ -97,6 +100,47 @@ async fn a_session_that_panics_costs_its_own_connection_and_no_message() {
         "{found}"
     );
     node.stop().await;
+}
+
+/// The judge counts at the subscriber. Each publish that follows a panic comes on a new connection.
+#[e2e]
+async fn a_panic_after_a_journal_write_disconnects_all_clients_and_loses_no_acknowledged_message() {
+    for (stage, qos) in [("written", 1), ("written", 2), ("committed", 1), ("committed", 2)] {
+        let bomb = Arc::new(Bomb { is_single: true, ..Bomb::default() });
+        let node = TestNode::start_with(|_| {}, bomb.hooks("journal", stage)).await;
+        let mut device = come_back(node.mqtt(), "device").await;
+        device.subscribe("job", qos).await;
+        let (mut acknowledged, mut received) = (Vec::new(), Vec::new());
+        for round in 0..3 {
+            let publisher = come_back(node.mqtt(), &format!("publisher-{round}")).await;
+            let bystander = Client::connect(node.mqtt(), Options::v5("bystander")).await;
+            for number in 0.. {
+                bomb.armed.fetch_or(number == 5, Ordering::SeqCst);
+                let job = format!("{round}-{number}");
+                if publisher.try_publish("job", &job, qos).await.is_err() {
+                    break;
+                }
+                acknowledged.push(job);
+            }
+            bystander.ended().await;
+            device.ended().await;
+            received.extend(device.received());
+            device = come_back(node.mqtt(), "device").await;
+            assert!(device.session_present, "{stage}: the session is on disk");
+        }
+        come_back(node.mqtt(), "last").await.publish("job", "last", qos).await;
+        while received.last().is_none_or(|it| it.payload != "last") {
+            received.push(device.next().await);
+        }
+        for job in &acknowledged {
+            let copies: Vec<_> = received.iter().filter(|it| it.payload == *job).collect();
+            assert!(!copies.is_empty(), "{stage}: {job} is lost");
+            assert!(copies[1..].iter().all(|it| it.dup), "{stage}: {job} came again as new");
+        }
+        assert_eq!(bomb.went_off.load(Ordering::SeqCst), 3);
+        assert_eq!(actor(node.http(), "shard", "shard-0").await["restarts"], 3);
+        node.stop().await;
+    }
 }
 
 #[e2e]

@@ -2,7 +2,6 @@
 
 pub mod actors;
 pub mod degraded;
-pub mod embedded;
 pub mod http_api;
 pub mod large_messages;
 pub mod ledger;

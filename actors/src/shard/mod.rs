@@ -202,7 +202,7 @@ impl ConnId {
 }
 
 /// Called with role and name of a cell before each of its turns, and with `link` and a peer's name before each frame. A panic
-/// in the probe is one of that cell or link. For tests only.
+/// in the probe is one of that cell or link. It is also called with `journal` after rows were `written` and `committed`. For tests only.
 pub type Probe = Arc<dyn Fn(&str, &str) + Send + Sync>;
 
 /// One shard, without threads, sockets or a clock of its own. Its driver goes round in turns:
@@ -406,7 +406,11 @@ impl Shard {
                 &self.acks,
             )
         {
+            let has_rows = self.journal.batch_len() > 0;
             self.commit();
+            if has_rows {
+                self.scheduler.probe_journal("committed");
+            }
         }
         self.router.end_turn();
         #[cfg(debug_assertions)]

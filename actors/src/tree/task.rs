@@ -1,19 +1,22 @@
 //! Tasks as children of the supervision tree. The actor of a task fails when the task ends, and the tree starts both again.
 
-use std::future::pending;
+use std::future::{pending, ready};
 use std::pin::Pin;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinError};
 
 use super::{ChildSpec, StartChild};
 use crate::cell::panic_text;
 
 /// The role of a task that has no role of its own.
 pub const TASK_ROLE: &str = "task";
+
+/// A task that has started. Its result is the cause of its failure.
+pub type Life = Pin<Box<dyn Future<Output = String> + Send>>;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 type Begin = Arc<dyn Fn() -> Task + Send + Sync>;
@@ -27,6 +30,26 @@ impl ChildSpec {
         F: Future<Output = ()> + Send + 'static,
     {
         supervised(name.into(), Arc::new(move || Box::pin(begin())))
+    }
+
+    /// A task whose start takes time and can fail. The child counts as down until `start` has succeeded.
+    pub fn with_start<F>(
+        role: &'static str,
+        name: &str,
+        start: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Life, String>> + Send + 'static,
+    {
+        let start: StartChild = Arc::new(move |supervisor| {
+            let started = tokio::spawn(start());
+            Box::pin(async move {
+                let life = started.await.map_err(cause_of)??;
+                let spawned = Actor::spawn_linked(None, TaskActor, life, supervisor).await;
+                spawned.map(|(actor, _)| actor.get_cell()).map_err(|error| error.to_string())
+            })
+        });
+        Self { role, name: name.to_owned(), start }
     }
 
     /// Lists the child under a role of its own, such as `bridge`.
@@ -89,14 +112,21 @@ impl TaskGroup {
 }
 
 fn supervised(name: String, begin: Begin) -> ChildSpec {
-    let start: StartChild = Arc::new(move |supervisor| {
+    ChildSpec::with_start(TASK_ROLE, &name, move || {
         let begin = Arc::clone(&begin);
-        Box::pin(async move {
-            let started = Actor::spawn_linked(None, TaskActor, begin, supervisor).await;
-            started.map(|(actor, _)| actor.get_cell()).map_err(|error| error.to_string())
-        })
-    });
-    ChildSpec { role: TASK_ROLE, name, start }
+        let life: Life = Box::pin(async move {
+            begin().await;
+            ENDED.to_owned()
+        });
+        ready(Ok(life))
+    })
+}
+
+const ENDED: &str = "the task ended";
+
+fn cause_of(error: JoinError) -> String {
+    let panicked = |panic: Box<_>| format!("the task panicked: {}", panic_text(&*panic));
+    error.try_into_panic().map_or_else(|_| ENDED.to_owned(), panicked)
 }
 
 struct TaskActor;
@@ -116,22 +146,17 @@ impl Drop for Running {
 impl Actor for TaskActor {
     type Msg = Ended;
     type State = Running;
-    type Arguments = Begin;
+    type Arguments = Life;
 
     async fn pre_start(
         &self,
         myself: ActorRef<Ended>,
-        begin: Begin,
+        life: Life,
     ) -> Result<Running, ActorProcessingErr> {
-        let task = tokio::spawn(async move { begin().await });
+        let task = tokio::spawn(life);
         let running = Running(task.abort_handle());
         tokio::spawn(async move {
-            let cause = match task.await {
-                Err(error) if error.is_panic() => {
-                    format!("the task panicked: {}", panic_text(&*error.into_panic()))
-                }
-                _ => "the task ended".to_owned(),
-            };
+            let cause = task.await.unwrap_or_else(cause_of);
             // The actor may have been stopped.
             let _ = myself.cast(Ended(cause));
         });

@@ -230,6 +230,9 @@ answers! {
         /// Any other payload.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub payload_hex: Option<String>,
+        /// The user properties of MQTT 5, each as its name and its value.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub user_properties: Vec<(String, String)>,
     }
 
     pub struct QueueDrained {

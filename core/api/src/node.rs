@@ -238,7 +238,7 @@ answers! {
         /// `running`, `hibernated`, `restarting` or `quarantined`.
         pub state: String,
         pub mailbox: usize,
-        /// 0 when the mailbox has no limit of its own.
+        /// 0 when the actor has no mailbox, or one without a limit of its own.
         pub mailbox_max: usize,
         pub restarts: u64,
         /// The last failure.

@@ -42,7 +42,7 @@ pub fn unknown(part: &str, why: &str) -> ListedProblem {
 }
 
 /// The first problems, and one entry named `part` for the rest.
-fn shortened(mut all: Vec<ListedProblem>, part: &str, remedy: &str) -> Vec<ListedProblem> {
+pub fn shortened(mut all: Vec<ListedProblem>, part: &str, remedy: &str) -> Vec<ListedProblem> {
     let rest = all.split_off(all.len().min(SINGLY_LISTED_MAX));
     if let Some(worst) = rest.iter().max_by_key(|one| one.level) {
         all.push(problem(worst.level, &worst.subject, part, rest.len().to_string(), remedy));

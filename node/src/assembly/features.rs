@@ -70,7 +70,7 @@ impl Builder {
     /// Starts nothing yet. The features are prepared, started and stopped in this order. `Err`: the node does not start.
     #[cfg_attr(
         not(feature = "hardware"),
-        expect(unused_variables, reason = "only hardware has hooks")
+        expect(unused_variables, reason = "only hardware has sources of its own")
     )]
     #[allow(
         clippy::vec_init_then_push,
@@ -134,6 +134,7 @@ impl Builder {
         }
         all.push(Arc::new(features::devices::DevicesFeature::new(node)));
         all.push(Arc::new(features::device_health::DeviceHealthFeature::new(node)));
+        all.extend(hooks.program.iter().map(|build| build(node)));
         let backups = features::backup::Backups::new(node, &all);
         all.push(Arc::new(backups));
         let sites = features::sites::SitesFeature::new(node, &all);

@@ -214,6 +214,9 @@ impl Node {
                 }
             }
         }
+        for feature in &*self.features {
+            feature.add_children(&self.tree).await;
+        }
     }
 
     /// Opens the listeners whose port, address or certificate was missing, now or later.

@@ -73,7 +73,7 @@ structs! {
     } { next_seq => next_place: next_seq };
     shard::QueuePage => clients::QueuedMessages { messages, next };
     shard::QueuedMessage => clients::QueuedMessage {
-        state, topic, qos, retain, accepted_wall_ms, expires_in_s, payload, payload_hex
+        state, topic, qos, retain, accepted_wall_ms, expires_in_s, payload, payload_hex, user_properties
     } { seq => place: seq };
     shard::Drained => clients::QueueDrained { drained, again_upto };
 

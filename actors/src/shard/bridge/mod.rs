@@ -16,6 +16,7 @@ use outpost_model::{Message, MessageProperties, Now, QoS};
 use outpost_mqtt::packet::{Connect, PacketId, Publish, ReasonCode, SubscribeOptions, Version};
 
 use crate::ledger::DropReason;
+use crate::ports::ACTOR_CLIENTS;
 use crate::shard::bridge::loop_detection::LoopDetection;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
@@ -32,7 +33,7 @@ pub(crate) enum Kind {
     Client,
     /// The bridge of another broker.
     Foreign,
-    /// A bridge of this node.
+    /// A bridge of this node, or the mailbox of an actor.
     Own,
 }
 
@@ -199,7 +200,7 @@ impl Sessions {
         now: Now,
     ) -> Option<MessageProperties> {
         let slot = self.get(session)?;
-        if slot.kind == Kind::Client {
+        if slot.kind == Kind::Client || slot.client_id.starts_with(ACTOR_CLIENTS) {
             return None;
         }
         let own = config.broker_name();

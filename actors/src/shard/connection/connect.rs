@@ -7,7 +7,7 @@ use outpost_mqtt::packet::{Connack, Connect, ReasonCode, Version};
 use outpost_mqtt::session::keep_alive_override;
 
 use crate::ports::{
-    Action, Admission, BRIDGE_CLIENTS, Credentials, FEED_CLIENTS, Gate, Identity, Standing,
+    Action, Admission, Credentials, FEED_CLIENTS, Gate, Identity, Standing, is_bound_to_node,
 };
 use crate::session::SessionMsg;
 use crate::shard::access::mount::mounted_name;
@@ -102,7 +102,7 @@ impl Shard {
             connect.client_id = ByteString::from(&*connect.client_id);
         }
         if connect.client_id.starts_with(FEED_CLIENTS)
-            || (connect.client_id.starts_with(BRIDGE_CLIENTS) && !self.connections.is_own(conn))
+            || (is_bound_to_node(&connect.client_id) && !self.connections.is_own(conn))
         {
             return self.reject(conn, &connect, Cause::NotAuthorized);
         }

@@ -6,7 +6,7 @@ use outpost_model::Now;
 use outpost_mqtt::packet::Version;
 
 use crate::ledger::DropReason;
-use crate::ports::{BRIDGE_CLIENTS, FEED_CLIENTS};
+use crate::ports::is_bound_to_node;
 use crate::shard::diagnostics::refusals::Refusal;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Diagnostics, Scheduler, Sessions, ShardConfig};
@@ -192,7 +192,7 @@ impl Sessions {
     }
 
     pub(crate) fn is_away_for(&self, client_id: &str, away_s: u64, now: Now) -> bool {
-        let is_own = [BRIDGE_CLIENTS, FEED_CLIENTS].iter().any(|it| client_id.starts_with(it));
+        let is_own = is_bound_to_node(client_id);
         let slot = self.of_client(client_id).map(|session| &self[session]);
         slot.filter(|slot| slot.conn.is_none() && !is_own).is_some_and(|slot| {
             let left_s = slot.expires_ms.get().map(|ms| ms.saturating_sub(now.mono_ms) / 1000);

@@ -16,7 +16,8 @@ use crate::shard::diagnostics::trace::{TraceInfo, TraceTarget};
 use crate::shard::diagnostics::why::{Source, SourceWhy, TopicWhy};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::recording::Recording;
-use crate::shard::{
+use crate::shard::routing::deliver::Outgoing;
+use crate::shard::{LocalPublish, 
     ActorInfo, ClientDetail, ClientFilter, ClientOrder, ClientPage, ConnectionChange, DrainPhase,
     ListenerStats, Login, Present, Refusal, RetainedInfo, RetainedPage, Shard, Throughput,
     TopClients,
@@ -238,6 +239,17 @@ impl Shard {
     pub fn queue_page(&mut self, client_id: &str, after: u64, now: Now) -> Option<QueuePage> {
         self.set_now(now);
         self.queues().queue_page(client_id, after, now)
+    }
+
+    /// Appends a message to the queue of one session, whatever its subscriptions. `false`: the client has no session.
+    pub fn queue_for(&mut self, client_id: &str, local: LocalPublish, now: Now) -> bool {
+        self.set_now(now);
+        let Some(session) = self.sessions.of_client(client_id) else { return false };
+        let message = &self.message_ids.unrouted(local, &mut self.journal, &mut self.ledger, self.now);
+        let outgoing = Outgoing { message, qos: message.qos, retain: false, ids: &[], waits: false };
+        self.enqueue_here(session, outgoing, None);
+        self.settle();
+        true
     }
 
     /// Drops queued deliveries with sequence numbers below `upto`, at most

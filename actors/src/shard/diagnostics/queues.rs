@@ -50,6 +50,7 @@ pub struct QueuedMessage {
     pub payload: Option<String>,
     /// Any other payload, in hexadecimal.
     pub payload_hex: Option<String>,
+    pub user_properties: Vec<(String, String)>,
 }
 
 /// A page of a queue, in order.
@@ -214,6 +215,7 @@ impl Page {
         let message = &delivery.message;
         self.bytes += message.payload.len();
         let payload = std::str::from_utf8(&message.payload).map(ToOwned::to_owned);
+        let user = message.properties.iter().flat_map(|properties| &properties.user);
         self.messages.push(QueuedMessage {
             seq: delivery.seq,
             state,
@@ -224,6 +226,7 @@ impl Page {
             expires_in_s: message.expiry_left_s(clocks.time(now).wall_ms),
             payload_hex: payload.is_err().then(|| hex::encode(&message.payload)),
             payload: payload.ok(),
+            user_properties: user.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         });
     }
 

@@ -216,7 +216,8 @@ impl Scheduler {
             name,
             state,
             mailbox: usize::from(waiting),
-            mailbox_max: usize::from(MAILBOX_MAX),
+            // Channels and subscribers answer at once.
+            mailbox_max: if role == "session" { usize::from(MAILBOX_MAX) } else { 0 },
             restarts,
             cause: self.last_cause(id).map(ToOwned::to_owned),
             detail: sessions.detail(id, self),

@@ -59,7 +59,7 @@ impl Sessions {
 
 impl MessageIds {
     /// Accepts a message that only feeds receive.
-    pub(super) fn unrouted(
+    pub(crate) fn unrouted(
         &mut self,
         local: LocalPublish,
         journal: &mut ShardJournal,

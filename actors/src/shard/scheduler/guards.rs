@@ -19,6 +19,11 @@ use crate::shard::connection::Connection;
 use crate::shard::{ConnId, Scheduler, Shard};
 
 impl Scheduler {
+    /// Lets a test plant a panic while rows are `written` to the batch, or `committed` and not synced yet.
+    pub(crate) fn probe_journal(&self, stage: &str) {
+        self.probe.as_ref().inspect(|probe| probe("journal", stage));
+    }
+
     fn abandon_turn(&mut self) {
         self.in_turn = false;
         self.effects.clear();
@@ -43,7 +48,15 @@ impl Shard {
         session: u32,
         step: impl FnOnce(&mut Self) -> T,
     ) -> Option<T> {
-        self.guard(step).map_err(|panic| self.fail_session(session, &panic)).ok()
+        let probed = |shard: &mut Self| {
+            let rows = shard.journal.batch_len();
+            let result = step(shard);
+            if shard.scheduler.is_probed() && shard.journal.batch_len() != rows {
+                shard.scheduler.probe_journal("written");
+            }
+            result
+        };
+        self.guard(probed).map_err(|panic| self.fail_session(session, &panic)).ok()
     }
 
     /// Like [`Shard::guard_effect`], for a step that writes no rows.

@@ -350,9 +350,10 @@ impl NodeBackend {
             cause: None,
             detail: String::new(),
         };
-        let heavy = ractor::call!(self.tree, TreeMsg::List).unwrap_or_default();
+        let mut heavy = ractor::call!(self.tree, TreeMsg::List).unwrap_or_default();
         let mut of_features = Vec::new();
         for feature in &*self.features {
+            feature.describe(&mut heavy).await;
             of_features.extend(feature.actors().await);
         }
         let mut listeners = self.listeners.actors(SHARD);

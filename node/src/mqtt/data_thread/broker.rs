@@ -25,6 +25,19 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 /// The shard's name in errors.
 const WHO: &str = "this node";
 
+impl DataThreadHandle {
+    /// Like [`Broker::subscribe`]. `None`: the node has [`LOCAL_SUBSCRIPTIONS_MAX`](super::LOCAL_SUBSCRIPTIONS_MAX) such subscriptions.
+    pub async fn try_subscribe(
+        &self,
+        filter: TopicFilter,
+        messages_max: usize,
+    ) -> Result<Option<mpsc::Receiver<Arc<Message>>>, Unavailable> {
+        let (to_client, messages) = mpsc::channel(messages_max);
+        let is_added = self.ask(|reply| Command::Subscribe(filter, to_client, reply)).await?;
+        Ok(is_added.then_some(messages))
+    }
+}
+
 impl Broker for DataThreadHandle {
     fn publish(&self, message: LocalPublish) -> Answer<'_, ReasonCode> {
         Box::pin(self.ask(|receipt| Command::Publish(message, Some(receipt))))
@@ -39,11 +52,7 @@ impl Broker for DataThreadHandle {
         filter: TopicFilter,
         messages_max: usize,
     ) -> Answer<'_, mpsc::Receiver<Arc<Message>>> {
-        Box::pin(async move {
-            let (to_client, messages) = mpsc::channel(messages_max);
-            self.send(Command::Subscribe(filter, to_client)).await?;
-            Ok(messages)
-        })
+        Box::pin(async move { self.try_subscribe(filter, messages_max).await?.ok_or(Unavailable) })
     }
 
     fn attach(&self, origin: Origin) -> Answer<'_, Attached> {

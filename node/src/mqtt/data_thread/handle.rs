@@ -62,8 +62,8 @@ pub enum Command {
     PeerDown(NodeId),
     /// From a link: frames arrived. The permit is their place in this queue.
     PeerFrames(NodeId, Vec<PeerFrame>, OwnedSemaphorePermit),
-    /// From the node itself: deliver matching messages to this channel.
-    Subscribe(TopicFilter, mpsc::Sender<Arc<Message>>),
+    /// From the node itself: deliver matching messages to this channel. The answer is `false` at the limit of such subscriptions.
+    Subscribe(TopicFilter, mpsc::Sender<Arc<Message>>, oneshot::Sender<bool>),
     /// From the HTTP API: copy matching messages while the tail exists.
     Tail(Weak<super::tail::Tail>),
     /// From the node itself: a listener opened after the start.

@@ -10,8 +10,8 @@ use tracing::warn;
 
 use super::tail::Tail;
 
-/// Subscriptions of the node itself (hardware, tests).
-pub(super) const LOCAL_SUBSCRIPTIONS_MAX: usize = 4_096;
+/// Subscriptions of the node itself, for wired devices and for `Client::subscribe` of an embedding program. A further one is an error.
+pub const LOCAL_SUBSCRIPTIONS_MAX: usize = 4_096;
 
 type Channel = mpsc::Sender<Arc<Message>>;
 
@@ -25,16 +25,19 @@ pub(super) struct LocalSubscriptions {
 }
 
 impl LocalSubscriptions {
-    pub(super) fn add(&mut self, filter: TopicFilter, channel: Channel, shard: &mut Shard) {
+    /// `false`: the limit is reached.
+    pub(super) fn add(&mut self, filter: TopicFilter, channel: Channel, shard: &mut Shard) -> bool {
         self.remove_closed(shard);
         if self.by_number.len() >= LOCAL_SUBSCRIPTIONS_MAX {
-            return warn!(
-                "refused the node's own subscription to {filter}: the limit is {LOCAL_SUBSCRIPTIONS_MAX}"
+            warn!(
+                "refused the node's own subscription to {filter}: LOCAL_SUBSCRIPTIONS_MAX is {LOCAL_SUBSCRIPTIONS_MAX}"
             );
+            return false;
         }
         shard.subscribe_local(&filter, self.next_number);
         self.by_number.insert(self.next_number, (filter, channel));
         self.next_number = self.next_number.wrapping_add(2);
+        true
     }
 
     /// The HTTP API limits their number.

@@ -422,8 +422,9 @@ impl DataThread {
                     }
                 }
             }
-            Command::Subscribe(filter, channel) => {
-                self.local.borrow_mut().add(filter, channel, &mut self.shard.borrow_mut());
+            Command::Subscribe(filter, channel, reply) => {
+                let shard = &mut self.shard.borrow_mut();
+                _ = reply.send(self.local.borrow_mut().add(filter, channel, shard));
             }
             Command::Tail(tail) => {
                 self.local.borrow_mut().add_tail(tail, &mut self.shard.borrow_mut())

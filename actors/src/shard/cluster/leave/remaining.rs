@@ -2,7 +2,7 @@
 
 use outpost_model::{NodeId, Now, counted};
 
-use crate::ports::{BRIDGE_CLIENTS, FEED_CLIENTS, is_bound_to_node};
+use crate::ports::{ACTOR_CLIENTS, BRIDGE_CLIENTS, FEED_CLIENTS, is_bound_to_node};
 use crate::shard::cluster::leave::DrainPhase;
 use crate::shard::cluster::leave::steps::{LEAVE_WILL_WAIT_MS_MAX, Leaving};
 use crate::shard::cluster::peers::peer::Peer;
@@ -110,7 +110,7 @@ impl Peers {
         })
     }
 
-    /// The outboxes for the selected peers, and the queues of sinks, rules and bridges.
+    /// The outboxes for the selected peers, and the queues of sinks, rules, bridges and actors.
     fn queue_waits(&self, is_selected: impl Fn(NodeId) -> bool, sessions: &Sessions) -> Vec<Wait> {
         let peers = self.ids().filter(|id| is_selected(*id));
         let own = sessions.iter().filter_map(|(_, slot)| {
@@ -118,6 +118,7 @@ impl Peers {
             let (kind, receiver) = match id.strip_prefix(FEED_CLIENTS) {
                 Some(group) if slot.is_backlog() => ("group", format!("share group {group}")),
                 Some(feed) => ("feed", feed.replacen('/', " ", 1)),
+                None if id.starts_with(ACTOR_CLIENTS) => ("actor", id[1..].replacen('/', " ", 1)),
                 None => ("bridge", format!("bridge {}", id.strip_prefix(BRIDGE_CLIENTS)?)),
             };
             Wait::counted(kind, slot.queued.into(), "message", &format!("for {receiver}"))

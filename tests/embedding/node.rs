@@ -1,15 +1,14 @@
-//! A node inside a program, through the crate `outpost`.
+//! Drivers, supervised functions and the client of a program.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use outpost::driver::{
     Driver, DriverError, DriverSpec, Open, PortKind, Readings, Resource, ValueType,
 };
-use outpost::{Builder, Error, Node};
+use outpost::Error;
 
-use crate::support::outpost::command;
+use super::{ask, builder};
 use crate::support::{until, within};
 
 const COUNTER: DriverSpec = DriverSpec {
@@ -30,19 +29,6 @@ impl Driver for Steps {
         readings.push("count", self.0);
         Ok(())
     }
-}
-
-fn builder(folder: &Path) -> Builder {
-    Node::builder()
-        .set("node.data_dir", &folder.join("data").display().to_string())
-        .set("listen.mqtt.bind", "127.0.0.1:0")
-        .set("listen.http.bind", "127.0.0.1:0")
-}
-
-async fn ask(node: &Node, words: &[&str]) -> String {
-    let url = format!("http://{}", node.http_address().unwrap());
-    let output = command().args(words).args(["--url", &url]).output().await.unwrap();
-    String::from_utf8(output.stdout).unwrap()
 }
 
 #[e2e]

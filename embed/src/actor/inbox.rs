@@ -1,0 +1,223 @@
+//! The reading end of a mailbox. It outlives the lives of its actor, and keeps the first message until that message is acknowledged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytestring::ByteString;
+use futures_util::future::BoxFuture;
+use outpost_actors::shard::LocalPublish;
+use outpost_mqtt::packet::PacketId;
+use outpost_node::mqtt::data_thread::Command;
+use parking_lot::Mutex;
+use serde_json::json;
+use tracing::warn;
+
+use super::attempts::{Attempts, digest};
+use crate::session::{Session, SessionError};
+use crate::{Client, Mailbox, Message, Shadow};
+
+/// The pause after the node has refused a mailbox, for example because its disk is full.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Added to the client id of a mailbox, for the session that keeps the messages which were set aside.
+pub(super) const ASIDE: &str = ":aside";
+
+/// The user property of a message that was set aside.
+pub(super) const REASON_PROPERTY: &str = "set-aside";
+
+/// A reason may quote a payload of megabytes.
+const REASON_BYTES: usize = 512;
+
+pub(super) struct Inbox {
+    client: Client,
+    mailbox: Arc<Mailbox>,
+    session: Option<Session>,
+    /// Kept here, so that a timer of the actor does not cancel an attempt to open the session.
+    opening: Option<BoxFuture<'static, Result<Session, SessionError>>>,
+    /// The reason why the session is not open, for the list of problems.
+    trouble: Arc<Mutex<Option<String>>>,
+    has_opened: bool,
+    first: Option<First>,
+    attempts: Attempts,
+}
+
+/// The message that the actor works on.
+struct First {
+    message: Message,
+    packet_id: Option<PacketId>,
+    digest: u64,
+    /// The node may have sent the message before, so it may have ended the process.
+    is_repeat: bool,
+    attempts: u32,
+    /// The reason, once the message is to be set aside.
+    given_up: Option<String>,
+}
+
+impl Inbox {
+    /// The name of `client` is the client id of the mailbox.
+    pub(super) fn new(
+        client: Client,
+        mailbox: Arc<Mailbox>,
+        attempts: Attempts,
+        trouble: Arc<Mutex<Option<String>>>,
+    ) -> Self {
+        let (session, opening, first) = (None, None, None);
+        Self { client, mailbox, session, opening, trouble, has_opened: false, first, attempts }
+    }
+
+    /// One attempt to open the session, unless it is open. Dropping the future leaves the attempt to the next call.
+    pub(super) async fn open(&mut self) -> Result<&mut Session, SessionError> {
+        if self.session.is_none() {
+            let pause = if self.trouble.lock().is_some() { RETRY_AFTER } else { Duration::ZERO };
+            let (client, mailbox, is_first) = (&self.client, &self.mailbox, !self.has_opened);
+            let attempt = || Box::pin(open(client.clone(), Arc::clone(mailbox), pause, is_first)) as _;
+            let opened = self.opening.get_or_insert_with(attempt).await;
+            self.opening = None;
+            *self.trouble.lock() = opened.as_ref().err().map(ToString::to_string);
+            self.session = Some(opened?);
+            self.has_opened = true;
+        }
+        Ok(self.session.as_mut().expect("it was just opened"))
+    }
+
+    /// Waits until there is a first message. Dropping the future loses none.
+    pub(super) async fn wait(&mut self) {
+        while self.first.is_none() {
+            let Ok(session) = self.open().await else { continue };
+            match session.next().await {
+                Ok(publish) => {
+                    let (packet_id, is_repeat) = (publish.packet_id, publish.dup);
+                    let digest = digest(&publish);
+                    let attempts = if is_repeat { self.attempts.of(digest) } else { 0 };
+                    let message = Message::of_packet(publish);
+                    self.first =
+                        Some(First { message, packet_id, digest, is_repeat, attempts, given_up: None });
+                }
+                Err(why) => self.lose_session(&why),
+            }
+        }
+    }
+
+    /// Counts an attempt at the first message, and returns the message. `None`: the message has had its attempts.
+    pub(super) async fn begin_attempt(&mut self) -> Option<Message> {
+        let first = self.first.as_mut()?;
+        if first.given_up.is_some() || first.attempts >= self.mailbox.attempts() {
+            let count = first.attempts;
+            first.given_up.get_or_insert_with(|| format!("the process has ended during attempt {count} of {count}"));
+            self.set_aside().await;
+            return None;
+        }
+        first.attempts += 1;
+        if first.is_repeat || first.attempts > 1 {
+            self.attempts.write(first.digest, first.attempts).await;
+        }
+        Some(first.message.clone())
+    }
+
+    pub(super) async fn acknowledge(&mut self) {
+        let (Some(first), Some(session)) = (self.first.take(), &mut self.session) else { return };
+        self.attempts.clear();
+        if let Err(why) = session.acknowledge(first.packet_id).await {
+            self.lose_session(&why);
+        }
+    }
+
+    /// The handler has failed. The first message stays, unless this was its last attempt.
+    pub(super) async fn fail(&mut self, cause: &str) {
+        let count = self.first.as_ref().map_or(0, |first| first.attempts);
+        if count >= self.mailbox.attempts() {
+            self.reject(format!("attempt {count} of {count} has failed: {cause}")).await;
+        }
+    }
+
+    pub(super) async fn reject(&mut self, mut reason: String) {
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES));
+        // MQTT allows no control characters in a property.
+        let reason = reason.replace(char::is_control, " ");
+        self.first.iter_mut().for_each(|first| first.given_up = Some(reason.clone()));
+        self.set_aside().await;
+    }
+
+    /// Returns when the node has all acknowledgements.
+    pub(super) async fn close(&mut self) {
+        self.opening = None;
+        if let Some(session) = self.session.take() {
+            session.close().await;
+        }
+    }
+
+    /// Acknowledges the first message once its copy is durable. Otherwise the message stays first, and this is tried again.
+    async fn set_aside(&mut self) {
+        let Some(First { message, given_up: Some(reason), .. }) = &self.first else { return };
+        let (name, topic) = (&self.client.name, message.topic());
+        let kept = keep_aside(&self.client, message, reason).await;
+        *self.trouble.lock() = kept.as_ref().err().map(|why| format!("cannot set a message aside: {why}"));
+        if kept.is_ok() {
+            warn!("{name}: a message on {topic:?} is set aside: {reason}");
+            self.acknowledge().await;
+        } else {
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// The node sends the unacknowledged messages again on the next connection.
+    fn lose_session(&mut self, why: &SessionError) {
+        self.session = None;
+        if matches!(why, SessionError::Subscription { .. }) {
+            *self.trouble.lock() = Some(why.to_string());
+        }
+    }
+}
+
+async fn open(
+    client: Client,
+    mailbox: Arc<Mailbox>,
+    pause: Duration,
+    is_first: bool,
+) -> Result<Session, SessionError> {
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
+    let id = client.name.clone();
+    let mut session = Session::open(&client.broker, &id, true).await?;
+    let mut known: Vec<ByteString> = Vec::new();
+    if session.is_present {
+        let views = client.broker.ask(|reply| Command::Sessions(id.to_string(), reply)).await?;
+        known.extend(views.into_iter().filter(|it| it.client_id == id).flat_map(|it| it.filters));
+    }
+    session.subscribe(&mailbox.subscriptions(), &known).await?;
+    if is_first || !session.is_present {
+        queue_present_deltas(&client, &mailbox).await?;
+    }
+    Ok(session)
+}
+
+/// A shadow publishes its delta only when it changes, which may have been before the mailbox existed.
+async fn queue_present_deltas(client: &Client, mailbox: &Mailbox) -> Result<(), SessionError> {
+    for (topic, key) in &mailbox.shadows {
+        let state = Shadow { client, key: key.clone() }.get().await.ok().flatten();
+        if let Some(state) = state.filter(|state| !state.delta.is_null()) {
+            let payload = json!({ "state": state.delta, "version": state.version }).to_string();
+            let (id, delta) = (client.name.clone(), LocalPublish::new(topic.clone(), payload));
+            client.broker.with(move |shard, now| shard.queue_for(&id, delta, now)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn keep_aside(client: &Client, message: &Message, reason: &str) -> Result<(), SessionError> {
+    let id = format!("{}{ASIDE}", client.name);
+    let mut properties = message.properties.as_deref().cloned().unwrap_or_default();
+    properties.user.push((REASON_PROPERTY.into(), reason.into()));
+    let copy = LocalPublish {
+        properties: Some(Box::new(properties)),
+        ..LocalPublish::new(message.topic.clone(), message.payload.clone())
+    };
+    loop {
+        let (to, copy) = (id.clone(), copy.clone());
+        if client.broker.with_durable(move |shard, now| shard.queue_for(&to, copy, now)).await? {
+            return Ok(());
+        }
+        Session::open(&client.broker, &id, true).await?.close().await;
+    }
+}

@@ -1,0 +1,152 @@
+//! The start, the children and the stop of actors.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use outpost::{Actor, BoxError, Context, Mailbox, Node};
+
+use super::{Pen, builder, clerk, diary, listed, problems};
+use crate::support::client::{Client, Options};
+use crate::support::{http, until};
+
+/// Writes its start and its stop into the diary. A parent has one child of its own kind.
+struct Family(Pen);
+
+impl Actor for Family {
+    type Message = String;
+
+    async fn start(&mut self, context: &Context) -> Result<(), BoxError> {
+        self.0.send(format!("start {}", context.name()))?;
+        if context.name() == "parent" {
+            let pen = self.0.clone();
+            context.spawn("child", Mailbox::new("child").attempts_max(1), move || Self(pen.clone())).await?;
+        }
+        Ok(())
+    }
+
+    async fn handle(&mut self, order: String, context: &Context) -> Result<(), BoxError> {
+        assert_ne!(order, "panic");
+        Ok(self.0.send(format!("{} {order}", context.name()))?)
+    }
+
+    async fn stop(&mut self, context: &Context) -> Result<(), BoxError> {
+        context.publish("farewell", context.name().to_owned()).await?;
+        Ok(self.0.send(format!("stop {}", context.name()))?)
+    }
+}
+
+#[e2e]
+async fn a_child_restarts_alone_and_stops_before_its_parent() {
+    let (pen, mut diary) = diary();
+    let (mailbox, owned) = (Mailbox::new("parent").attempts_max(1), Arc::new(pen));
+    let pen = Arc::clone(&owned);
+    let node = Node::builder().temporary().spawn("parent", mailbox, move || Family((*pen).clone()));
+    let node = node.start().await.unwrap();
+    assert_eq!(diary.0.try_recv().unwrap(), "start parent", "before devices are let in");
+    diary.expect(&["start parent/child"]).await;
+    assert_eq!(listed(&node, "parent/child").await["parent"], "parent");
+
+    node.client().send("child", "panic").await.unwrap();
+    diary.expect(&["start parent/child"]).await;
+    node.client().send("parent", "panic").await.unwrap();
+    diary.expect(&["stop parent/child"]).await;
+    node.client().send("child", "work").await.unwrap();
+    diary.expect(&["start parent", "start parent/child", "parent/child work"]).await;
+
+    let mut device = Client::connect(node.mqtt_address().unwrap(), Options::v5("device")).await;
+    device.subscribe("farewell", 0).await;
+    node.stop().await;
+    assert_eq!(diary.rest(), ["stop parent/child", "stop parent"]);
+    assert_eq!([device.next().await.payload, device.next().await.payload], ["parent/child", "parent"]);
+    until("the release of the actor", async || Arc::strong_count(&owned) == 1).await;
+}
+
+/// Cannot start while its device is absent.
+struct Driver(Pen, Arc<AtomicBool>);
+
+impl Actor for Driver {
+    type Message = String;
+
+    async fn start(&mut self, _: &Context) -> Result<(), BoxError> {
+        if self.1.load(SeqCst) { Ok(()) } else { Err("the device is absent".into()) }
+    }
+
+    async fn handle(&mut self, order: String, _: &Context) -> Result<(), BoxError> {
+        Ok(self.0.send(order)?)
+    }
+}
+
+#[e2e]
+async fn a_failing_start_is_a_problem_and_uses_up_no_attempts() {
+    let ((pen, mut diary), is_present) = (diary(), Arc::new(AtomicBool::new(false)));
+    let device = Arc::clone(&is_present);
+    let make = move || Driver(pen.clone(), Arc::clone(&device));
+    let node = Node::builder().temporary().spawn("pump", Mailbox::new("run").attempts_max(1), make);
+    let node = node.start().await.unwrap();
+    node.client().send("run", "now").await.unwrap();
+    until("three restarts", async || listed(&node, "pump").await["restarts"].as_u64() >= Some(3)).await;
+    let (_, health) = http::get(node.http_address().unwrap(), "/healthz").await;
+    assert!(health.to_string().contains("start: the device is absent"), "{health}");
+    is_present.store(true, SeqCst);
+    diary.expect(&["now"]).await;
+    assert_eq!(problems(&node).await, [""; 0]);
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_handler_that_hangs_is_dropped_at_the_stop_and_its_message_stays() {
+    let (folder, (pen, mut diary)) = (tempfile::tempdir().unwrap(), diary());
+    let node = builder(folder.path()).spawn("valve", Mailbox::new("cmd"), clerk(&pen)).start().await.unwrap();
+    node.client().send("cmd", "hang").await.unwrap();
+    diary.expect(&["hang"]).await;
+    node.stop().await;
+    let make = move || Driver(pen.clone(), Arc::new(true.into()));
+    let node = builder(folder.path()).spawn("valve", Mailbox::new("cmd"), make).start().await.unwrap();
+    diary.expect(&["hang"]).await;
+    node.stop().await;
+}
+
+/// Its timer is always due.
+struct Busy(Pen);
+
+impl Actor for Busy {
+    type Message = String;
+
+    async fn start(&mut self, context: &Context) -> Result<(), BoxError> {
+        context.every("tick", Duration::ZERO);
+        context.after("once", Duration::from_millis(5));
+        context.after("never", Duration::MAX);
+        context.after("cancelled", Duration::ZERO);
+        context.cancel("cancelled");
+        Ok(())
+    }
+
+    async fn handle_timer(&mut self, timer: &str, _: &Context) -> Result<(), BoxError> {
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        Ok(self.0.send(timer.to_owned())?)
+    }
+
+    async fn handle(&mut self, order: String, context: &Context) -> Result<(), BoxError> {
+        context.cancel("tick");
+        Ok(self.0.send(order)?)
+    }
+}
+
+#[e2e]
+async fn a_busy_timer_starves_neither_messages_nor_other_timers() {
+    let (pen, mut diary) = diary();
+    let node = Node::builder().temporary().spawn("busy", Mailbox::new("cmd"), move || Busy(pen.clone()));
+    let node = node.start().await.unwrap();
+    let mut lines = Vec::new();
+    while !lines.contains(&"once".to_owned()) || lines.len() < 10 {
+        lines.push(diary.next().await);
+    }
+    node.client().send("cmd", "halt").await.unwrap();
+    while lines.last().unwrap() != "halt" {
+        lines.push(diary.next().await);
+    }
+    node.stop().await;
+    lines.retain(|line| line != "tick");
+    assert_eq!((lines, diary.rest()), (vec!["once".to_owned(), "halt".to_owned()], vec![]));
+}
