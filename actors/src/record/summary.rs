@@ -1,5 +1,5 @@
 //! Rows that describe long queues, so that neither memory nor a start needs all of their rows. See
-//! [`crate::shard::durability::summary`] for the keys.
+//! [`crate::shard::base::summary`] for the keys.
 
 use minicbor::{Decode, Encode};
 

@@ -15,7 +15,7 @@ use crate::shard::scheduler::Scheduler;
 use crate::shard::session::Sessions;
 use crate::shard::session::hot_share::SMALL_SHARE_BYTES;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{MemoryUse, ShardConfig};
+use crate::shard::{ShardConfig, Shard};
 
 /// A session with its cell and its connection, without its deliveries. A connection before its login counts as much. The state of TLS
 /// and QUIC is outside the budget, and bounds the connections of a listener instead.
@@ -52,27 +52,8 @@ pub(crate) const BEHIND_MESSAGES: u32 = 16;
 /// may keep twice the memory; higher: unused address space.
 const SLOTS_AT_ONCE: usize = 1 << 16;
 
-/// From [`Pressure::Shed`] on QoS 0 to a client is dropped when this part of its write buffer is full.
-pub(crate) const SHED_DIVISOR: usize = 16;
 
-/// One grown window may take one part in so many of the budget.
-const WINDOW_SHARE: u64 = 32;
 
-impl ShardConfig {
-    /// Lets the windows of clients grow only as far as the memory allows now.
-    #[inline]
-    pub(crate) fn limit_growth(&mut self, budget: &Budget) {
-        let Some(bytes_max) = &mut self.session.grown_bytes_max else { return };
-        let share = Some(budget.limit_bytes() / WINDOW_SHARE).filter(|bytes| *bytes > 0);
-        let most = share.unwrap_or(u64::MAX).min(self.out_bytes_max as u64);
-        let most = u32::try_from(most).unwrap_or(u32::MAX);
-        *bytes_max = match budget.pressure() {
-            pressure if pressure >= Pressure::Refuse => 0,
-            Pressure::Shed => most / SHED_DIVISOR as u32,
-            _ => most,
-        };
-    }
-}
 
 pub(crate) fn subscription_bytes(filter: &str) -> u64 {
     let text = filter.len() as u64 * if filter.len() > LONG_FILTER_BYTES { 3 } else { 1 };
@@ -195,7 +176,7 @@ impl Sessions {
     }
 }
 
-impl MemoryUse<'_> {
+impl Shard {
     /// Totals sessions and retained messages. Logs a new level, and retries held publishes when
     /// there is room.
     #[allow(clippy::inline_always, reason = "a call would build the whole scope for each read")]
@@ -203,7 +184,7 @@ impl MemoryUse<'_> {
     pub(crate) fn update_memory_use(&mut self) {
         let limit_bytes = self.budget.limit_bytes();
         while limit_bytes > 0 && self.router.channel_bytes() > limit_bytes / CHANNELS_SHARE {
-            self.router.retire_channels(self.scheduler);
+            self.router.retire_channels(&mut self.scheduler);
         }
         let (sessions, connections) = (self.sessions.len() as u64, self.connections.len() as u64);
         let of_sessions = sessions * SESSION_BYTES + self.router.subscription_bytes;
@@ -220,7 +201,7 @@ impl MemoryUse<'_> {
         self.budget.idle.set(idle, limit_bytes);
         // Publishers are slowed down above half of the budget.
         if limit_bytes > 1 && self.budget.used(Class::Queues) > limit_bytes / 2 {
-            self.queues().shorten_in_memory();
+            self.shorten_in_memory();
         }
         let Some(level) = self.budget.poll() else { return };
         self.ledger.pressure_changes += 1;
@@ -237,8 +218,9 @@ impl MemoryUse<'_> {
         self.events.log(log_level, text);
     }
 
-    pub(crate) fn shrink(&mut self) {
-        self.router.retire_unused_channels(self.scheduler, self.now);
+    /// Frees the memory of ended sessions and connections.
+    pub fn shrink(&mut self) {
+        self.router.retire_unused_channels(&mut self.scheduler, self.now);
         self.connections.shrink();
         self.sessions.shrink_to_fit();
         self.scheduler.shrink();

@@ -26,15 +26,13 @@ use crate::shard::diagnostics::latency::Latency;
 use crate::shard::routing::publish::Audience;
 
 mod access;
+mod base;
 mod bridge;
 #[cfg(debug_assertions)]
 mod check;
-mod clocks;
 mod cluster;
-mod config;
 mod connection;
 mod diagnostics;
-mod disk_share;
 mod durability;
 mod event;
 mod feed;
@@ -46,18 +44,18 @@ mod scheduler;
 mod scopes;
 mod session;
 mod signs;
+mod time;
 
 pub use access::control::{ControlRequest, ControlTicket};
 pub use access::mount::{Mount, mounted_name};
 pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
-pub use clocks::times::MachineClock;
+pub use base::clocks::times::MachineClock;
 pub use cluster::leave::{
     Drain, DrainPhase, FORCED_PAUSE_MS_MAX, HANDOVER_BYTES_MAX, HANDOVER_MS_MAX,
     HANDOVER_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave, Remaining,
     Unready, Wait,
 };
-pub use cluster::peers::absent_interest::FixedInterest;
 pub use cluster::peers::backlog::PeerBacklog;
 pub use cluster::peers::barriers::PEER_BARRIERS_MAX;
 pub use cluster::peers::cluster_state::STATE_BYTES_MAX;
@@ -82,13 +80,13 @@ pub use cluster::takeover::pending_connects::{
 pub use cluster::takeover::receipts::NODE_RECEIPT_RUNS_MAX;
 pub use cluster::takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};
 pub use cluster::takeover::sorting::SORTED_MAX;
-pub use config::{Paging, ShardConfig};
+pub use base::config::{FixedInterest, Paging, REFERENCE_BYTES_MAX, Redirect, ShardConfig, SpanConfig};
 pub use connection::auth::LATE_CHECK;
 pub(crate) use connection::hand_over::Piece;
 pub use connection::io::Received;
 pub use connection::outrun::{CONNECT_DOUBT_MS, CONNECT_STALL_MS_MAX};
 pub use connection::redirect::{
-    DRAIN_RATE_MAX, MOVED_AT_ONCE_MAX, REFERENCE_BYTES_MAX, Redirect, RedirectInfo,
+    DRAIN_RATE_MAX, MOVED_AT_ONCE_MAX, RedirectInfo,
 };
 pub use connection::stop::STOP_GRACE_MS_MAX;
 pub use connection::traffic::{ListenerStats, Messages, Totals};
@@ -111,14 +109,13 @@ pub use diagnostics::queues::{
 pub use diagnostics::refusals::{REFUSALS_MAX, Refusal, RefusalKind};
 pub use diagnostics::retained::{RETAINED_PAGE_MAX, RetainedInfo, RetainedPage};
 pub use diagnostics::single_copies::{KnownFronts, SingleCopies};
-pub use diagnostics::spans::SpanConfig;
 pub use diagnostics::stats::{ActorInfo, ShardStats};
 pub use diagnostics::throughput::Throughput;
 pub use diagnostics::top_clients::{ClientMeasures, ClientOrder, TopClients};
 pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, TraceTarget};
 pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
-pub use disk_share::DiskShare;
-pub use durability::gathering::HUB_GATHER_MS;
+pub use base::disk_share::DiskShare;
+pub use base::gathering::HUB_GATHER_MS;
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
 pub use feed::{
@@ -140,7 +137,7 @@ pub use signs::{
 
 use access::Access;
 use bridge::Bridges;
-use clocks::Clocks;
+use base::clocks::Clocks;
 use cluster::leave::Departures;
 use cluster::peers::Peers;
 use cluster::peers::cluster_state::ClusterState;
@@ -152,20 +149,15 @@ use diagnostics::Diagnostics;
 use durability::ShardJournal;
 use durability::acks::Acks;
 use durability::after_sync::AckTo;
-use durability::journal::Journal;
-use durability::message_ids::MessageIds;
+use base::journal::Journal;
+use base::message_ids::MessageIds;
 use event::Events;
 use feed::Feeds;
 use retained::Retained;
 use routing::Router;
 use routing::shadow_queues::ShadowQueues;
 use scheduler::Scheduler;
-use scopes::{
-    AbsentFilters, Announcer, Answers, Arrivals, ClaimLog, Claims, Directory, Forwarding, History,
-    LeafCustody, Lives, Losses, MemoryUse, Notes, Offers, Outboxes, Protection, ProtocolLog,
-    Queues, Raising, Refusing, Releases, Replaying, Replica, Room, SessionRows, ShadowReaders,
-    Signing, Spans, Stamps, Subscribing, Subscriptions, SysTree, Transit, Unfinished, Why,
-};
+use scopes::{Announcer, Arrivals, ClaimLog, Claims, Directory, History, StartNumbers, Notes, Offers, Outboxes, Protection, ProtocolLog, QueueRows, Refusing, Releases, Replaying, Room, SessionRows, ShadowReaders, DeviceActivity, Spans, Subscriptions, SysTree, Transit, Unfinished, Why};
 use session::Sessions;
 
 /// Longest client id, topic filter and retained topic, bytes: together with a prefix they are keys of the store.
@@ -373,7 +365,7 @@ impl Shard {
         self.end_departure_turn();
         self.end_backlog_turn();
         self.end_interest_turn();
-        self.replica().pass_due_readings_on();
+        self.pass_due_readings_on();
         self.retained.end_retained_turn(
             &mut self.peers,
             &self.clocks,
@@ -391,7 +383,7 @@ impl Shard {
         );
         let (takeover, journal) = (&self.takeover, &mut self.journal);
         self.sessions.overtake(takeover, &mut self.scheduler, journal, &self.budget, now);
-        self.memory_use().update_memory_use();
+        self.update_memory_use();
         self.config.limit_growth(&self.budget);
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         if !self.journal.is_idle() {

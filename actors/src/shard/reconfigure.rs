@@ -22,7 +22,7 @@ impl Shard {
         if old.device_topics != self.config.device_topics || old.recorded != self.config.recorded {
             self.router.receivers_changed();
         }
-        self.subscribing().declare_groups();
+        self.declare_groups();
         self.review_shadow_topics();
         if old.redirect != self.config.redirect {
             self.redirect(self.config.redirect.clone(), now);
@@ -32,7 +32,7 @@ impl Shard {
 
     /// Compares queues and outboxes with limits that may have changed.
     pub(super) fn review_limits(&mut self) {
-        self.config.share_disk(&self.sessions, &self.peers, &mut self.journal);
+        self.share_disk();
         self.sessions.raise_limits(&self.peers, &self.config);
         if let Some(share) = self.config.disk_share {
             self.sessions.lower_raised_limits(share, |bytes| self.journal.disk_use.kept_of(bytes));
@@ -69,10 +69,6 @@ impl Shard {
         }
     }
 
-    /// Frees the memory of ended sessions and connections.
-    pub fn shrink(&mut self) {
-        self.memory_use().shrink();
-    }
 
     /// Stops the channels of topics that have had no message for a while. The driver calls this every few seconds.
     pub fn retire_unused_channels(&mut self, now: Now) {
@@ -83,5 +79,17 @@ impl Shard {
     /// Charges memory of other parts: the store's backlog, the shadows.
     pub fn charge_outside(&mut self, class: Class, bytes: u64) {
         self.budget.set(class, bytes);
+    }
+}
+
+impl Shard {
+    /// Measures the store, and sets the limits that follow the disk.
+    pub(super) fn share_disk(&mut self) {
+        let Some(share) = self.config.disk_share else { return };
+        let (queued, peers) = (self.sessions.queued_bytes(), &self.peers);
+        let waiting = queued + peers.backlog_bytes().sum::<u64>();
+        let room = self.journal.measure_disk(share, waiting);
+        let own = [queued, peers.backlog_bytes().max().unwrap_or(0), peers.leaf_totals().bytes];
+        self.config.set_shares(own.map(|own| share.limit(room, waiting - own)));
     }
 }

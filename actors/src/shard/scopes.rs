@@ -84,7 +84,7 @@ macro_rules! scope {
 
 scope! {
     /// Records the spans of sampled messages.
-    Spans = spans() of [Shard, Outboxes, Notes, Refusing, Queues, Losses] {
+    Spans = spans() of [Shard, Outboxes, Notes, Refusing] {
         changes diagnostics;
         reads peers, sessions, clocks, ledger, config;
         copies now;
@@ -111,14 +111,14 @@ scope! {
 
 scope! {
     /// Finds the recipients of a topic.
-    Subscriptions = subscriptions() of [Shard, Replica, Raising, Why] {
+    Subscriptions = subscriptions() of [Shard, Why] {
         reads peers, router, sessions, scheduler, feeds, access, gate;
     }
 }
 
 scope! {
     /// Writes this node's entries of the cluster state, such as claims and arrivals.
-    Directory = directory() of [Shard, Announcer, Offers, Claims, Losses, ShadowReaders] {
+    Directory = directory() of [Shard, Announcer, Offers, Claims, ShadowReaders] {
         changes cluster_state, clocks, journal, events;
         reads peers, sessions, config;
         copies now;
@@ -155,7 +155,7 @@ scope! {
 scope! {
     /// Fills, sends and empties the outboxes for peers and leaves, and holds the messages for lost stores.
     /// A full outbox holds publishers up, so this scope changes sessions and connections too.
-    Outboxes = outboxes() of [Shard, Answers, Losses, LeafCustody, Forwarding] {
+    Outboxes = outboxes() of [Shard] {
         changes peers, diagnostics, sessions, connections, budget, message_ids, ledger, journal, events;
         reads retained, clocks, config;
         copies stopping, now;
@@ -164,7 +164,7 @@ scope! {
 
 scope! {
     /// Decides when a leaf may delete its copies: once the members, rules and sinks have those messages.
-    Releases = releases() of [Shard, LeafCustody] {
+    Releases = releases() of [Shard] {
         changes peers, journal;
         reads sessions, scheduler, feeds, message_ids;
         copies now;
@@ -172,17 +172,8 @@ scope! {
 }
 
 scope! {
-    /// Writes retained messages, and exchanges them with members, leaves and the hub. It delivers nothing to clients.
-    Replica = replica() of [Shard, Stamps] {
-        changes retained, peers, clocks, message_ids, journal, events;
-        reads presence, router, sessions, scheduler, feeds, access, gate, budget, config;
-        copies stopping, now;
-    }
-}
-
-scope! {
     /// Counts and logs what clients lose: messages, subscriptions and sessions.
-    Notes = notes() of [Shard, Refusing, Queues, Subscribing] {
+    Notes = notes() of [Shard, Refusing] {
         changes diagnostics, sessions, feeds, ledger, events;
         reads peers, connections, clocks, config;
         copies now;
@@ -208,29 +199,20 @@ scope! {
 }
 
 scope! {
+    /// Reads the deliveries of queues from the disk.
+    QueueRows = queue_rows() of [Shard] {
+        changes events;
+        reads journal, clocks, config;
+        copies now;
+    }
+}
+
+scope! {
     /// Writes the row of a session.
-    SessionRows = session_rows() of [Shard, Subscribing] {
+    SessionRows = session_rows() of [Shard] {
         changes peers, sessions, journal, events;
         reads takeover, scheduler, feeds, config;
         copies now;
-    }
-}
-
-scope! {
-    /// Fills and reads the queues of feeds, and keeps all queues within their limits and their expiry.
-    Queues = queues() of [Shard, Raising, Forwarding, MemoryUse] {
-        changes retained, diagnostics, sessions, connections, scheduler, feeds, budget, message_ids, ledger, journal, events;
-        reads peers, takeover, clocks, config;
-        copies now;
-    }
-}
-
-scope! {
-    /// Answers the other nodes of a moving session.
-    Answers = answers() of [Shard, AbsentFilters] {
-        changes peers, takeover, diagnostics, sessions, connections, budget, message_ids, ledger, journal, events;
-        reads retained, cluster_state, clocks, config;
-        copies stopping, now;
     }
 }
 
@@ -239,24 +221,6 @@ scope! {
     Claims = claims() of [Shard] {
         changes takeover, cluster_state, clocks, journal, events, peers;
         reads presence, sessions, connections, scheduler, config, gate;
-        copies now;
-    }
-}
-
-scope! {
-    /// Adds and removes the subscriptions of a session, also after a change of its rights or its mount point.
-    Subscribing = subscribing() of [Shard] {
-        changes retained, peers, diagnostics, router, sessions, connections, scheduler, feeds, access, budget, ledger, journal, events;
-        reads gate, clocks, config, presence, takeover;
-        copies now;
-    }
-}
-
-scope! {
-    /// Raises the events that rules read, such as a client's connect.
-    Raising = raising() of [Shard] {
-        changes retained, diagnostics, sessions, connections, scheduler, feeds, signs, budget, message_ids, ledger, journal, events;
-        reads peers, takeover, router, access, gate, clocks, config;
         copies now;
     }
 }
@@ -285,45 +249,9 @@ scope! {
 
 scope! {
     /// Begins the numbers of a start.
-    Lives = lives() of [Shard] {
+    StartNumbers = start_numbers() of [Shard] {
         changes retained, peers, cluster_state, clocks, message_ids, journal, events;
         reads config;
-    }
-}
-
-scope! {
-    /// Begins to hold the messages for a lost store.
-    Losses = losses() of [Shard] {
-        changes peers, takeover, cluster_state, diagnostics, router, sessions, connections, budget, clocks, message_ids, ledger, journal, events;
-        reads retained, config;
-        copies stopping, now;
-    }
-}
-
-scope! {
-    /// Exchanges cursors and second copies for leaves.
-    LeafCustody = leaf_custody() of [Shard] {
-        changes peers, diagnostics, router, sessions, connections, budget, message_ids, ledger, journal, events;
-        reads retained, departures, scheduler, feeds, clocks, config;
-        copies stopping, now;
-    }
-}
-
-scope! {
-    /// Learns the filters of nodes without a link from their neighbours.
-    AbsentFilters = absent_filters() of [Shard] {
-        changes router, peers, takeover, diagnostics, sessions, connections, budget, message_ids, ledger, journal, events;
-        reads departures, retained, cluster_state, clocks, config;
-        copies stopping, now;
-    }
-}
-
-scope! {
-    /// Compares the clock with those of peers, and sets wrong stamps back.
-    Stamps = stamps() of [Shard] {
-        changes cluster_state, presence, sessions, retained, peers, clocks, message_ids, journal, events;
-        reads router, scheduler, feeds, access, gate, budget, config;
-        copies stopping, now;
     }
 }
 
@@ -346,15 +274,6 @@ scope! {
 }
 
 scope! {
-    /// Moves the entries of a rule between its feed and the outbox for its runner.
-    Forwarding = forwarding() of [Shard] {
-        changes retained, diagnostics, sessions, connections, scheduler, feeds, budget, message_ids, ledger, journal, events, peers;
-        reads takeover, clocks, config;
-        copies now, stopping;
-    }
-}
-
-scope! {
     /// Tells the other nodes which feeds read shadows here.
     ShadowReaders = shadow_readers() of [Shard] {
         changes cluster_state, clocks, journal, events;
@@ -365,7 +284,7 @@ scope! {
 
 scope! {
     /// Collects the signs of life of devices.
-    Signing = signing() of [Shard] {
+    DeviceActivity = device_activity() of [Shard] {
         changes signs, router, events;
         reads sessions, connections, scheduler, cluster_state, journal, config;
         copies now;
@@ -377,15 +296,6 @@ scope! {
     Replaying = replaying() of [Shard] {
         changes retained;
         reads diagnostics, sessions, connections, access, gate, clocks, config;
-        copies now;
-    }
-}
-
-scope! {
-    /// Sums up the memory of all parts, and frees what is unused.
-    MemoryUse = memory_use() of [Shard] {
-        changes router, retained, diagnostics, sessions, connections, scheduler, feeds, budget, message_ids, ledger, journal, events;
-        reads peers, takeover, clocks, config;
         copies now;
     }
 }

@@ -12,7 +12,7 @@ use outpost_membership::TopicId;
 use outpost_model::{Message, Now, TopicTable};
 
 use crate::ports::Identity;
-use crate::shard::{ConnId, Connections, Event, Events, Sessions, Signing};
+use crate::shard::{ConnId, Connections, Event, Events, Sessions, DeviceActivity};
 
 /// The name of the [`Event::Feed`] that wakes the reader.
 pub const SIGNS_SIGNAL: &str = "$signs";
@@ -323,7 +323,7 @@ impl Sessions {
     }
 }
 
-impl Signing<'_> {
+impl DeviceActivity<'_> {
     pub(crate) fn collect_signs(&mut self, wanted: SignsWanted) {
         self.want_signs(wanted);
         self.signs.followed.iter_mut().for_each(|why| *why &= !WANTED);

@@ -65,7 +65,7 @@ impl Shard {
                 self.send_when_durable(session, Packet::Pubrel(Ack::new(id, ReasonCode::Success)));
             }
             Turn::Done if has_ended => self.drop_revoked(session, delivery),
-            Turn::Panicked(verdict) => self.raising().cell_failed(cell, &verdict),
+            Turn::Panicked(verdict) => self.cell_failed(cell, &verdict),
             Turn::Done | Turn::Gone | Turn::Unavailable => {}
         }
         // Otherwise the next acknowledgement refills the window.
@@ -78,6 +78,6 @@ impl Shard {
         let exit = self.notes().explain_drop(session, DropReason::Revoked, &delivery.message);
         self.reroute(delivery, false);
         let cost_bytes = delivery.message.cost_bytes() as u64;
-        self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
+        self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
     }
 }

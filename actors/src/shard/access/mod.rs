@@ -11,11 +11,14 @@ pub(crate) mod mount;
 mod review;
 pub(crate) mod service;
 
+use crate::shard::Shard;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 use outpost_model::TopicFilter;
 
+use crate::reserved::{refusal, shadow_refusal};
+use crate::shard::routing::service::owner_refusal;
 use crate::cell::CellId;
 use crate::ports::{Action, Gate, Identity, Proof, Roles};
 use crate::reserved::is_control;
@@ -150,5 +153,15 @@ impl Access {
         } else {
             Coverage::Part
         }
+    }
+}
+
+impl Shard {
+    /// Whether a client may publish on a topic, for a will or a gateway.
+    pub(crate) fn may_publish(&self, identity: &Identity, topic: &str) -> bool {
+        refusal(Action::Publish, topic).is_none()
+            && owner_refusal(topic, &self.config).is_none()
+            && shadow_refusal(topic, None).is_none()
+            && self.gate.allows(identity, Action::Publish, topic)
     }
 }

@@ -10,7 +10,7 @@ use bytestring::ByteString;
 use outpost_model::topic::check_name;
 use outpost_model::{SiteNames, TopicFilter};
 
-use crate::shard::{NAME_BYTES_MAX, Sessions, Subscribing};
+use crate::shard::{NAME_BYTES_MAX, Sessions, Shard};
 
 /// The mount point of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Sessions {
     }
 }
 
-impl Subscribing<'_> {
+impl Shard {
     /// Moves the subscriptions and the will of a session to another mount point.
     pub(super) fn remount(&mut self, session: u32, to: Option<&Mount>) {
         let slot = &mut self.sessions[session];
@@ -101,9 +101,9 @@ impl Subscribing<'_> {
         self.sessions.move_will(
             session,
             |topic| mounted_name(to, &unmounted(from.as_ref(), topic)?),
-            self.presence,
-            self.journal,
-            self.config,
+            &self.presence,
+            &mut self.journal,
+            &self.config,
             self.now,
         );
         for (filter, (options, id)) in moved {
@@ -114,7 +114,7 @@ impl Subscribing<'_> {
                     filter.as_str(),
                     options,
                     id,
-                    self.journal,
+                    &mut self.journal,
                 );
             }
         }

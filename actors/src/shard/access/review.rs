@@ -7,7 +7,7 @@ use crate::ledger::DropReason;
 use crate::ports::FEED_CLIENTS;
 use crate::ports::{Action, Gate, Identity, Standing};
 use crate::shard::access::{Access, Coverage};
-use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard, Subscribing};
+use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard};
 
 /// Sessions and subscriptions that one turn checks against changed access rules. Lower: a change takes longer to reach
 /// the last session; higher: messages wait for the review.
@@ -74,7 +74,7 @@ impl Access {
     }
 }
 
-impl Subscribing<'_> {
+impl Shard {
     pub(crate) fn report_narrowed(&mut self, session: u32, filter: &str, coverage: Coverage) {
         let identity = self.sessions[session].identity();
         let (action, outcome) = match coverage {
@@ -89,7 +89,7 @@ impl Subscribing<'_> {
         let id = &identity.client_id;
         self.access.log_finding(
             format!("subscription of client {id:?} to {filter:?}: {detail}"),
-            self.events,
+            &mut self.events,
         );
         self.notes().note_revoked(session, filter, detail);
         if self.gate.lacks_rule(&identity, Action::Subscribe, TopicFilter::pattern_of(filter)) {
@@ -112,7 +112,7 @@ impl Subscribing<'_> {
                 self.access.review.request();
             }
         }
-        self.access.end_review(self.sessions, self.events, self.now);
+        self.access.end_review(&self.sessions, &mut self.events, self.now);
     }
 
     /// Brings the mount point and the subscriptions of a session in line with the rules.
@@ -132,7 +132,7 @@ impl Subscribing<'_> {
         self.remount(session, self.gate.mount_point(&identity).as_ref());
         let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
         for (filter, subscriber) in subscriptions {
-            let coverage = self.access.coverage(&identity, &filter, self.gate);
+            let coverage = self.access.coverage(&identity, &filter, &*self.gate);
             let earlier = self.access.set_coverage(subscriber, coverage);
             if (earlier == Coverage::Nothing) != (coverage == Coverage::Nothing) {
                 self.router.receivers_changed();
@@ -140,7 +140,7 @@ impl Subscribing<'_> {
                     self.peers.announce_live_filter(
                         &filter,
                         earlier == Coverage::Nothing,
-                        self.events,
+                        &mut self.events,
                         self.now,
                     );
                 }
@@ -173,7 +173,7 @@ impl Shard {
                 self.review_login(session);
             }
             self.end_if_removed(session);
-            self.subscribing().review_rights(session);
+            self.review_rights(session);
             self.settle();
             session += 1;
         }

@@ -20,7 +20,7 @@ use crate::ports::ACTOR_CLIENTS;
 use crate::shard::bridge::loop_detection::LoopDetection;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
-use crate::shard::{Clocks, ConnId, Connections, Sessions, Shard, ShardConfig};
+use crate::shard::{Clocks, ConnId, Connections, Events, QueueRows, Sessions, Shard, ShardConfig};
 
 /// Bridges of other brokers whose state is kept for the `$SYS` tree. Lower: some bridges are missing there; higher: clients
 /// that claim to be bridges take more memory.
@@ -246,12 +246,6 @@ impl Connections {
     }
 }
 
-impl ShardConfig {
-    /// This broker's name in paths. It contains the store id, so that two stores of one node differ.
-    fn broker_name(&self) -> String {
-        format!("{:x}-{:x}", self.node.0, self.store_id)
-    }
-}
 
 impl Shard {
     /// The sessions whose client id begins with `prefix`.
@@ -276,7 +270,9 @@ impl Shard {
                     view.received = session.received().collect();
                     let oldest_ms = session.outbound.oldest_ms().or_else(|| {
                         let first = session.outbound.first()?;
-                        self.clocks.first_accepted_ms(slot.number, first, &self.journal)
+                        // The delivery logs a row that cannot be read.
+let Self { journal, clocks, config, now, .. } = self;
+QueueRows { events: &mut Events::default(), journal, clocks, config, now: *now }.first_accepted_ms(slot.number, first)
                     });
                     view.oldest_wall_ms = oldest_ms.map(|ms| self.clocks.to_wall(ms));
                 }

@@ -1,5 +1,6 @@
 //! The parts of a shard that only a node in a cluster needs. `docs/internals/protocol.md` describes their protocol.
 
+mod connects;
 pub(crate) mod leave;
 pub(crate) mod peers;
 pub(crate) mod presence;

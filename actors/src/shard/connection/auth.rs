@@ -181,7 +181,7 @@ impl Shard {
                 &mut self.router,
                 &mut self.events,
             );
-            self.subscribing().review_rights(session);
+            self.review_rights(session);
             self.session_rows().rewrite_session_row(session);
         }
     }

@@ -194,7 +194,7 @@ impl Shard {
 
     pub(crate) fn report_violation(&mut self, conn: ConnId, reason: ReasonCode, detail: &str) {
         if let Some((session, cause)) = self.protection().report_violation(conn, reason, detail) {
-            self.raising().raise_quarantined(session, &cause);
+            self.raise_quarantined(session, &cause);
         }
     }
 

@@ -11,13 +11,8 @@ use crate::shard::access::mount::mounted_name;
 use crate::shard::access::service::WaitingPacket;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{ConnId, Shard, ShardJournal};
+use crate::shard::{ConnId, Shard};
 
-impl ShardJournal {
-    fn can_write(&self) -> bool {
-        self.failed().is_none() && self.stalled().is_none()
-    }
-}
 
 impl Shard {
     /// An eighth of the connections is reserved for MQTT, because UDP addresses can be forged.
@@ -66,7 +61,7 @@ impl Shard {
         if let Some(will) = &mut will {
             will.topic =
                 mounted_name(slot.mount(), &will.topic).ok_or(ReasonCode::TopicNameInvalid)?;
-            if !self.config.may_publish(&identity, &will.topic, &*self.gate) {
+            if !self.may_publish(&identity, &will.topic) {
                 return Err(ReasonCode::NotAuthorized);
             }
         }
@@ -103,7 +98,8 @@ impl Shard {
             return;
         }
         if !slot.durable {
-            self.start_clean(&slot.identity(), None, true);
+            let identity = slot.identity();
+self.cluster().start_clean(&identity, None, true);
         }
         self.sessions[session].expiry_kept = false;
         self.session_rows().set_expiry(session, expiry_s);
@@ -131,7 +127,7 @@ impl Shard {
         self.connections.get(conn).and_then(Connection::session).is_some_and(|session| {
             let slot = &self.sessions[session];
             mounted_name(slot.mount(), topic)
-                .is_some_and(|whole| self.config.may_publish(&slot.identity(), &whole, &*self.gate))
+                .is_some_and(|whole| self.may_publish(&slot.identity(), &whole))
         })
     }
 

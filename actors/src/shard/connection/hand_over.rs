@@ -6,9 +6,8 @@ use outpost_flow::{Budget, Class, Pressure};
 use outpost_mqtt::codec::Decoder;
 use outpost_mqtt::packet::Packet;
 
-use crate::io_queue::output_window_bytes;
 use crate::out_buffer::BY_REFERENCE_BYTES;
-use crate::shard::memory::SHED_DIVISOR;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::{ConnId, Connections, Sessions, ShardConfig, Transit};
 
 /// A part of a connection's output.
@@ -98,8 +97,3 @@ impl Transit<'_> {
     }
 }
 
-impl ShardConfig {
-    pub(crate) fn output_window_bytes(&self) -> usize {
-        output_window_bytes(self.out_bytes_max)
-    }
-}

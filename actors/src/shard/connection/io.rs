@@ -18,7 +18,7 @@ use crate::shard::connection::hand_over::{HandedOver, Piece};
 use crate::shard::connection::outrun::Doubt;
 use crate::shard::connection::slot::Phase;
 use crate::shard::connection::traffic::Traffic;
-use crate::shard::memory::SHED_DIVISOR;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::{ConnId, Connections, Event, Events, Scheduler, Sessions, Shard};
 
 /// Packet type of PUBLISH in the first four bits of a packet (MQTT 5, §2.1.2).
@@ -194,7 +194,7 @@ impl Shard {
         now: outpost_model::Now,
     ) -> Received {
         self.set_now(now);
-        self.memory_use().update_memory_use();
+        self.update_memory_use();
         let received = self.receive_packets(conn, input, packets_max);
         self.connections.totals.bytes_received += received.used as u64;
         let Some(connection) = self.connections.get_mut(conn) else { return received };

@@ -4,6 +4,7 @@ pub(crate) mod auth;
 mod before_login;
 pub(crate) mod close;
 pub(crate) mod connect;
+pub(crate) mod enter;
 mod extras;
 mod gateway;
 pub(crate) mod hand_over;
@@ -19,6 +20,7 @@ pub(crate) mod reject;
 mod slot;
 pub(crate) mod stop;
 pub(crate) mod traffic;
+mod welcome;
 mod writer;
 
 use std::collections::{BTreeMap, VecDeque};

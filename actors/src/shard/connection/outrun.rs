@@ -92,7 +92,7 @@ impl Connections {
     /// The reason to refuse a CONNECT. A client id that no node knows gets its answer unless it could end a session or leave a
     /// will, because a probe may close only its own direction.
     /// `stays`: the session outlives the connection.
-    pub(super) fn why_outrun(
+    pub(crate) fn why_outrun(
         &self,
         conn: ConnId,
         connect: &Connect,

@@ -1,12 +1,11 @@
 //! Server redirection (MQTT 5, §4.11): of all clients for a time, or of one. A drain may name no other server.
 
-use bytestring::ByteString;
 use outpost_model::Now;
 use outpost_mqtt::packet::{Connack, Disconnect, Packet, ReasonCode, Version};
 
 use crate::shard::bridge::Kind;
 use crate::shard::connection::slot::Phase;
-use crate::shard::{ConnId, Connections, Departures, Event, Kicked, LogLevel, Sessions, Shard};
+use crate::shard::{ConnId, Connections, Departures, Event, Kicked, LogLevel, Redirect, Sessions, Shard};
 
 /// Connected clients that are redirected in one step of a tenth of a second. Fewer: a full node takes long to empty;
 /// more: the other server has all of them at once.
@@ -18,42 +17,8 @@ const STEP_MS: u64 = 100;
 /// other nodes get all of them at once.
 pub const DRAIN_RATE_MAX: u32 = 10 * MOVED_AT_ONCE_MAX as u32;
 
-/// Bytes of a server reference. Fewer: a list of servers does not fit; more: each refusal is that long.
-pub const REFERENCE_BYTES_MAX: usize = 1_024;
 
-/// Another server for clients.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Redirect {
-    /// The server reference: `host` or `host:port`, several separated by spaces.
-    pub to: String,
-    /// Server moved (0x9D): clients use it from now on. Otherwise use another server (0x9C): only this time.
-    pub moved: bool,
-}
 
-impl Redirect {
-    /// A redirection to this server reference.
-    ///
-    /// # Errors
-    /// Why the reference is not valid.
-    pub fn new(to: &str, moved: bool) -> Result<Self, &'static str> {
-        let is_server = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_graphic());
-        if to.len() > REFERENCE_BYTES_MAX {
-            return Err("is longer than 1,024 bytes");
-        }
-        if !to.split(' ').all(is_server) {
-            return Err("is no host:port, nor several separated by one space each");
-        }
-        Ok(Self { to: to.to_owned(), moved })
-    }
-
-    fn reason(&self) -> ReasonCode {
-        if self.moved { ReasonCode::ServerMoved } else { ReasonCode::UseAnotherServer }
-    }
-
-    fn reference(&self) -> ByteString {
-        self.to.as_str().into()
-    }
-}
 
 /// All clients are sent away.
 #[derive(Debug)]

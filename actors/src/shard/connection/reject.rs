@@ -96,11 +96,11 @@ impl Shard {
             self.now,
         );
         self.refusing().count_refused_login(&connect.client_id, cause.explained().0);
-        self.raising().raise_rejected(conn, connect, cause.explained().0);
+        self.raise_rejected(conn, connect, cause.explained().0);
         self.refuse(conn, cause.explained().0);
     }
 
-    pub(super) fn reject_to_other_server(
+    pub(crate) fn reject_to_other_server(
         &mut self,
         conn: ConnId,
         connect: &Connect,

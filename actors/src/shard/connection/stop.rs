@@ -48,7 +48,7 @@ impl Shard {
             due_ms: Some(now.mono_ms),
         });
         self.retained.write_repeated(&mut self.journal);
-        self.replica().pass_readings_on();
+        self.pass_readings_on();
         self.stop_timeout();
     }
 

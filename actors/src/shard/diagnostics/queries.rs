@@ -8,10 +8,11 @@ use outpost_model::{Message, Now, TopicFilter};
 use outpost_telemetry::{Ending, Outcome, Recorder, Step};
 use tokio::sync::mpsc;
 
+use crate::shard::feed::write::unrouted_message;
 use crate::shard::diagnostics::actor_groups::ActorGroup;
 use crate::shard::diagnostics::incident::Incident;
 use crate::shard::diagnostics::outlook::Outlook;
-use crate::shard::diagnostics::queues::{Drained, QueueInfo, QueuePage};
+use crate::shard::diagnostics::queues::{Drained, QueueInfo};
 use crate::shard::diagnostics::trace::{TraceInfo, TraceTarget};
 use crate::shard::diagnostics::why::{Source, SourceWhy, TopicWhy};
 use crate::shard::durability::after_sync::AfterSync;
@@ -235,17 +236,12 @@ impl Shard {
         self.why().queue(client_id)
     }
 
-    /// Deliveries after a sequence number, in order. `None` when the client has no session.
-    pub fn queue_page(&mut self, client_id: &str, after: u64, now: Now) -> Option<QueuePage> {
-        self.set_now(now);
-        self.queues().queue_page(client_id, after, now)
-    }
 
     /// Appends a message to the queue of one session, whatever its subscriptions. `false`: the client has no session.
     pub fn queue_for(&mut self, client_id: &str, local: LocalPublish, now: Now) -> bool {
         self.set_now(now);
         let Some(session) = self.sessions.of_client(client_id) else { return false };
-        let message = &self.message_ids.unrouted(local, &mut self.journal, &mut self.ledger, self.now);
+        let message = &unrouted_message(local, &mut self.journal, &mut self.ledger, self.now, &mut self.message_ids);
         let outgoing = Outgoing { message, qos: message.qos, retain: false, ids: &[], waits: false };
         self.enqueue_here(session, outgoing, None);
         self.settle();
@@ -267,7 +263,7 @@ impl Shard {
         if !self.load_possibly_sent(session) {
             return Some(Drained { drained: 0, again_upto: Some(upto) });
         }
-        let drained = self.queues().drain(session, upto)?;
+        let drained = self.drain_queue(session, upto)?;
         self.settle();
         Some(drained)
     }

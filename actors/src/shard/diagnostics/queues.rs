@@ -5,9 +5,9 @@ use outpost_model::Now;
 use outpost_mqtt::window::{Delivery, Outbound};
 
 use crate::ledger::{DropReason, Exit};
-use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::queue::ReadFailure;
-use crate::shard::{Clocks, Events, LogLevel, Queues, ShardJournal, Why};
+use crate::shard::{Clocks, Events, LogLevel, ShardJournal, Why, Shard};
 
 /// Messages in one page of a queue.
 pub const QUEUE_PAGE_MAX: usize = 256;
@@ -85,13 +85,15 @@ impl Why<'_> {
     }
 }
 
-impl Queues<'_> {
-    pub(crate) fn queue_page(
+impl Shard {
+    /// Deliveries after a sequence number, in order. `None` when the client has no session.
+    pub fn queue_page(
         &mut self,
         client_id: &str,
         after: u64,
         now: Now,
     ) -> Option<QueuePage> {
+        self.set_now(now);
         let session = self.sessions.of_client(client_id)?;
         let slot = self.sessions.get(session)?;
         let (number, mut page) = (slot.number, Page::default());
@@ -103,29 +105,27 @@ impl Queues<'_> {
             if page.is_full() {
                 return Some(page.finish());
             }
-            page.push(delivery, if sent { "in_flight" } else { "waiting" }, self.clocks, now);
+            page.push(delivery, if sent { "in_flight" } else { "waiting" }, &self.clocks, now);
         }
         let from = cold.start.max(after + 1);
         // A disk that does not answer ends the page.
-        let rows = self
-            .journal
-            .cold_rows(number, from, cold.end, QUEUE_PAGE_MAX + 1, self.events)
+        let rows = cold_rows(number, from, cold.end, QUEUE_PAGE_MAX + 1, &mut self.events, &self.journal)
             .unwrap_or_default();
         for (seq, row) in rows {
             if page.is_full() {
                 return Some(page.finish());
             }
             if let Ok((delivery, _)) =
-                self.clocks.read_delivery(seq, &row, self.journal, self.events)
+                self.queue_rows().read_delivery(seq, &row)
             {
-                page.push(&delivery, "on_disk", self.clocks, now);
+                page.push(&delivery, "on_disk", &self.clocks, now);
             }
         }
         page.full = false;
         Some(page.finish())
     }
 
-    pub(crate) fn drain(&mut self, session: u32, upto: u64) -> Option<Drained> {
+    pub(crate) fn drain_queue(&mut self, session: u32, upto: u64) -> Option<Drained> {
         let slot = self.sessions.get(session)?;
         let (cell, number) = (slot.cell, slot.number);
         let body = self.scheduler.session_mut(cell)?;
@@ -136,14 +136,14 @@ impl Queues<'_> {
         if !more_in_memory && cold.start < upto.min(cold.end) {
             let end = upto.min(cold.end);
             let found =
-                self.journal.cold_rows(number, cold.start, end, DRAIN_AT_ONCE_MAX, self.events);
+                cold_rows(number, cold.start, end, DRAIN_AT_ONCE_MAX, &mut self.events, &self.journal);
             let readable = self.journal.is_readable() && found.is_some();
             let rows = found.unwrap_or_default();
             let all = readable && rows.len() < DRAIN_AT_ONCE_MAX;
             let next = rows.last().map_or(cold.start, |(seq, _)| seq + 1);
             let mut next = if all { end } else { next };
             for (seq, row) in rows {
-                match self.clocks.read_delivery(seq, &row, self.journal, self.events) {
+                match self.queue_rows().read_delivery(seq, &row) {
                     Ok((delivery, _)) => gone.push(delivery),
                     Err(ReadFailure::Damaged(message, cost_bytes)) => {
                         let exit = Exit::Dropped(DropReason::Damaged);
@@ -174,29 +174,6 @@ impl Queues<'_> {
     }
 }
 
-impl ShardJournal {
-    /// Synced rows of deliveries with sequence numbers from `from` up to but not including `end`, in order. `None`: the disk does
-    /// not answer.
-    pub(crate) fn cold_rows(
-        &self,
-        number: u64,
-        from: u64,
-        end: u64,
-        limit: usize,
-        events: &mut Events,
-    ) -> Option<Vec<(u64, Bytes)>> {
-        if from >= end {
-            return Some(Vec::new());
-        }
-        match DiskQueue::Session(number).page(from..end, limit, self.store()) {
-            Ok(page) => Some(page.rows),
-            Err(error) => {
-                events.log(LogLevel::Warn, format!("a queue cannot be looked at: {error}"));
-                None
-            }
-        }
-    }
-}
 
 #[derive(Default)]
 struct Page {
@@ -233,5 +210,24 @@ impl Page {
     fn finish(self) -> QueuePage {
         let next = self.messages.last().map(|m| m.seq).filter(|_| self.full);
         QueuePage { messages: self.messages, next }
+    }
+}
+
+/// Synced rows of deliveries with sequence numbers from `from` up to but not including `end`, in order. `None`: the disk does
+/// not answer.
+pub(crate) fn cold_rows(number: u64,
+    from: u64,
+    end: u64,
+    limit: usize,
+    events: &mut Events, journal: &ShardJournal) -> Option<Vec<(u64, Bytes)>> {
+    if from >= end {
+        return Some(Vec::new());
+    }
+    match DiskQueue::Session(number).page(from..end, limit, journal.store()) {
+        Ok(page) => Some(page.rows),
+        Err(error) => {
+            events.log(LogLevel::Warn, format!("a queue cannot be looked at: {error}"));
+            None
+        }
     }
 }

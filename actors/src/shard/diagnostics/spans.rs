@@ -14,15 +14,6 @@ use crate::shard::{Clocks, Diagnostics, Notes, Refusing, ShardConfig, Spans};
 /// An older message has waited in a queue, or is a retained one for a new subscription.
 const FRESH_MS: u64 = 1_000;
 
-#[derive(Debug, Clone, Copy, Default)]
-pub struct SpanConfig {
-    /// 0 samples no message by ratio.
-    pub sample_one_in: u32,
-    /// Finished spans wait for a collector.
-    pub is_exporting: bool,
-    /// The driver's clock, microseconds since 1970. No decision depends on it. `None`: the time of the turn.
-    pub clock_us: Option<fn() -> u64>,
-}
 
 impl Diagnostics {
     pub(crate) fn configure_spans(&mut self, ledger: &Ledger, config: &ShardConfig) {
@@ -57,17 +48,11 @@ impl Diagnostics {
         config: &ShardConfig,
         now: Now,
     ) {
-        let now_us = clocks.span_time_us(config, now);
+        let now_us = span_time_us(config, now, clocks);
         self.recorder.end(step, id, ending, now_us);
     }
 }
 
-impl Clocks {
-    fn span_time_us(&self, config: &ShardConfig, now: Now) -> u64 {
-        let of_turn = || self.wall_now(now).wall_ms.saturating_mul(1_000);
-        config.spans.clock_us.map_or_else(of_turn, |clock| clock())
-    }
-}
 
 impl Spans<'_> {
     /// Samples a new message of this node, and begins its `accept`.
@@ -173,7 +158,7 @@ impl Spans<'_> {
         };
         let slot = session.and_then(|session| self.sessions.get(session));
         let peer = peer.map(|peer| self.peers.peer_name(peer)).unwrap_or_default();
-        Span::new(node, step, subject, self.clocks.span_time_us(self.config, self.now), random)
+        Span::new(node, step, subject, span_time_us(self.config, self.now, &self.clocks), random)
             .with_names(slot.map_or("", |slot| &slot.client_id), &peer)
     }
 
@@ -230,4 +215,9 @@ fn dropped(why: DropReason) -> Ending {
         _ => "",
     };
     Ending::new(Outcome::Dropped, why.name(), rule)
+}
+
+fn span_time_us(config: &ShardConfig, now: Now, clocks: &Clocks) -> u64 {
+    let of_turn = || clocks.wall_now(now).wall_ms.saturating_mul(1_000);
+    config.spans.clock_us.map_or_else(of_turn, |clock| clock())
 }

@@ -170,26 +170,6 @@ impl Connections {
     }
 }
 
-impl MessageIds {
-    fn sys_message(
-        &mut self,
-        topic: &str,
-        payload: Bytes,
-        journal: &mut ShardJournal,
-        now: Now,
-    ) -> Arc<Message> {
-        Arc::new(Message {
-            id: self.next(journal),
-            topic: topic.into(),
-            payload,
-            qos: QoS::AtMostOnce,
-            retain: true,
-            properties: None,
-            accepted_wall_ms: now.wall_ms,
-            expiry_s: None,
-        })
-    }
-}
 
 impl SysTree<'_> {
     /// Updates the figures for a new subscriber.
@@ -211,7 +191,7 @@ impl SysTree<'_> {
                 continue;
             }
             let published = known.map(|value| value.published.clone());
-            let message = self.message_ids.sys_message(&topic, text.into(), self.journal, self.now);
+            let message = sys_message(&topic, text.into(), self.journal, self.now, &mut self.message_ids);
             // Subscribers get the first figure of a topic with their subscription.
             let published = published.unwrap_or_else(|| message.payload.clone());
             self.diagnostics.sys.values.insert(topic, Value { message, published });
@@ -323,7 +303,7 @@ impl SysTree<'_> {
             return None;
         }
         let topic = node_topic(name);
-        let message = self.message_ids.sys_message(&topic, state.into(), self.journal, self.now);
+        let message = sys_message(&topic, state.into(), self.journal, self.now, &mut self.message_ids);
         let values = &mut self.diagnostics.sys.values;
         if state == "forgotten" {
             values.remove(&topic);
@@ -344,4 +324,20 @@ struct SessionSums {
     queued_bytes: u64,
     subscriptions: u64,
     in_flight: u64,
+}
+
+fn sys_message(topic: &str,
+    payload: Bytes,
+    journal: &mut ShardJournal,
+    now: Now, message_ids: &mut MessageIds) -> Arc<Message> {
+    Arc::new(Message {
+        id: message_ids.next(journal),
+        topic: topic.into(),
+        payload,
+        qos: QoS::AtMostOnce,
+        retain: true,
+        properties: None,
+        accepted_wall_ms: now.wall_ms,
+        expiry_s: None,
+    })
 }

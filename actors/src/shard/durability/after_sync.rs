@@ -241,10 +241,10 @@ impl Shard {
                 self.outboxes().send_transient(peer, message, None)
             }
             AfterSync::Retained { peer, feed_seq } => {
-                self.replica().retained_durable(peer, feed_seq)
+                self.retained_durable(peer, feed_seq)
             }
             AfterSync::Share { peer, link, seen, upto } => {
-                self.replica().share_durable(peer, link, seen, upto)
+                self.share_durable(peer, link, seen, upto)
             }
             AfterSync::State { peer, feed_seq } => self.cluster_state.state_durable(
                 peer,
@@ -263,7 +263,7 @@ impl Shard {
             AfterSync::Shorten { session, number } => self.shorten_read(session, number),
             AfterSync::Sweep(ended) => self.sweep(ended),
             AfterSync::Expire { session, number, from } => {
-                self.queues().expire_rows(session, number, from)
+                self.expire_rows(session, number, from)
             }
         }
     }

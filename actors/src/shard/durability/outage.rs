@@ -11,7 +11,7 @@ use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Connections, LogLevel, Sessions, Shard, ShardJournal};
+use crate::shard::{LogLevel, Sessions, Shard};
 
 /// Pause before a row that could not be read is read again. Shorter: a failing disk is asked more often; longer:
 /// clients wait longer for their messages.
@@ -21,26 +21,6 @@ const DISK: &str = "this node's disk takes no writes now (full or failing); try 
 const QUEUE: &str =
     "no room: a receiver's queue or the memory of this node is full; try again later";
 
-impl ShardJournal {
-    /// Adds a reason string to an acknowledgement that refuses a message for lack of room.
-    pub(crate) fn explain(
-        &self,
-        session: u32,
-        packet: &mut Packet,
-        sessions: &Sessions,
-        connections: &Connections,
-    ) {
-        if let Packet::Puback(ack) | Packet::Pubrec(ack) = packet
-            && ack.reason == ReasonCode::QuotaExceeded
-            && ack.reason_string.is_none()
-            && let Some(conn) = sessions.get(session).and_then(|slot| slot.conn)
-            && connections.get(conn).is_some_and(Connection::wants_reasons)
-        {
-            let text = if self.stalled().is_some() { DISK } else { QUEUE };
-            ack.reason_string = Some(ByteString::from_static(text));
-        }
-    }
-}
 
 impl Sessions {
     pub(crate) fn reread_later(&mut self, session: u32, now: Now) {
@@ -147,5 +127,24 @@ impl Shard {
     pub(crate) fn cannot_keep(existing: Option<&SessionSlot>, clean: bool, asks_s: u32) -> bool {
         let Some(slot) = existing.filter(|slot| slot.durable) else { return asks_s > 0 };
         clean || !slot.on_disk
+    }
+}
+
+impl Shard {
+    /// Adds a reason string to an acknowledgement that refuses a message for lack of room.
+    pub(crate) fn explain_quota(
+        &self,
+        session: u32,
+        packet: &mut Packet,
+    ) {
+        if let Packet::Puback(ack) | Packet::Pubrec(ack) = packet
+            && ack.reason == ReasonCode::QuotaExceeded
+            && ack.reason_string.is_none()
+            && let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn)
+            && self.connections.get(conn).is_some_and(Connection::wants_reasons)
+        {
+            let text = if self.journal.stalled().is_some() { DISK } else { QUEUE };
+            ack.reason_string = Some(ByteString::from_static(text));
+        }
     }
 }

@@ -14,9 +14,9 @@ use crate::record::{
     self, DeliveryRecord, QueueHead, RetainedFloor, SessionRecord, SubscriptionRecord,
 };
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
-use crate::shard::durability::disk_queue::{DiskQueue, seq_of};
-use crate::shard::durability::message_ids;
-use crate::shard::durability::summary::{Trust, visit_except};
+use crate::shard::base::disk_queue::{DiskQueue, seq_of};
+use crate::shard::base::message_ids;
+use crate::shard::base::summary::{Trust, visit_except};
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::heads;
 use crate::shard::session::queue::received_id;
@@ -66,7 +66,7 @@ impl Shard {
         let newest = self.cluster_state.recover_state(&self.journal, &mut self.events)?;
         self.recover_ages(newest.ms())?;
         self.recover_retained(newest)?;
-        self.lives().begin_life()?;
+        self.start_numbers().begin_life()?;
         let [before, by] = self.peers.last_two_starts(&self.config);
         let trust = self.journal.recover_bodies(before, by)?;
         self.peers.recover_leaf_links(
@@ -100,7 +100,7 @@ impl Shard {
         self.each_row(Space::Sessions, Self::recover_session)?;
         let numbers = self.sessions.iter().map(|(i, s)| (s.number, i)).collect();
         self.recover_subscriptions(&numbers)?;
-        self.subscribing().declare_groups();
+        self.declare_groups();
         self.recover_queues(&numbers, trust)?;
         if self.peers.has_new_name(&self.config) {
             self.router.mark_backlogs_inherited(&self.sessions);
@@ -123,7 +123,7 @@ impl Shard {
         )?;
         let is_anything_owed = self.sessions.iter().any(|(_, slot)| slot.queued > 0);
         self.clocks.set_ages_settled(!is_anything_owed);
-        self.config.share_disk(&self.sessions, &self.peers, &mut self.journal);
+        self.share_disk();
         self.outboxes().mark_outboxes();
         let queues = self.sessions.iter().filter(|(_, slot)| slot.queued > 0);
         for session in queues.map(|(session, _)| session).collect::<Vec<_>>() {
@@ -133,9 +133,9 @@ impl Shard {
         self.journal.begin_body_sweep(self.now.mono_ms)?;
         self.takeover.review_all(&self.sessions);
         // Before the wills, which must not reach a client without the right to them.
-        self.subscribing().review_at_start();
+        self.review_at_start();
         self.recover_wills()?;
-        self.answers().answer_owners();
+        self.answer_owners();
         self.detect_copy()
     }
 
@@ -256,7 +256,7 @@ impl Shard {
         if self.sessions[session].subscriptions.len() < self.config.subscriptions_max
             || self.feeds.contains(session)
         {
-            self.subscribing().insert_subscription(
+            self.insert_subscription(
                 session,
                 &filter,
                 options_of(record.options),

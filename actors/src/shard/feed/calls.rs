@@ -15,12 +15,12 @@ use crate::ports::{FEED_CLIENTS, Identity};
 use crate::record::FeedRecord;
 use crate::reserved::OF_DEVICE;
 use crate::rules::ResultOrigin;
-use crate::shard::clocks::CLOCK_AHEAD_MS_MAX;
+use crate::shard::base::clocks::CLOCK_AHEAD_MS_MAX;
 use crate::shard::feed::events::{AWS_EVENTS, NODE_EVENTS, QUARANTINED, quarantine};
 use crate::shard::feed::{Feed, FeedEntry, FeedError, FeedSpec, FeedView};
 use crate::shard::routing::publish::Audience;
 use crate::shard::signs::{Signs, SignsWanted};
-use crate::shard::{LocalPublish, Raising, Shard};
+use crate::shard::{LocalPublish, Shard};
 
 impl Shard {
     /// Deletes the entries up to and including `seq`, in the batch of this turn.
@@ -72,12 +72,12 @@ impl Shard {
         let record = FeedRecord { cluster, stores_qos0, overtakes };
         let session = self.feeds.find(name).unwrap_or_else(|| self.new_feed(name, record));
         if self.feeds.record(session) != Some(record) {
-            self.subscribing().set_feed_filters(session, &[]); // withdraws the interest as it was announced
+            self.set_feed_filters(session, &[]); // withdraws the interest as it was announced
             self.feeds.of(session).record = record;
             self.sessions.overtaking.forget(session, &mut self.journal);
             self.session_rows().write_session(session, None);
         }
-        self.subscribing().set_feed_filters(session, &spec.filters);
+        self.set_feed_filters(session, &spec.filters);
         self.feeds.review_watched(&self.sessions);
         self.expect_held_for_feed(session);
         self.shadow_readers().announce_shadow_reader(name);
@@ -131,56 +131,10 @@ impl Shard {
         self.outboxes().send_health_to_hub(events);
     }
 
-    /// The synced, unacknowledged entries above `after`, in order. The last one may exceed `bytes_max`.
-    pub fn read_feed(
-        &mut self,
-        name: &str,
-        after: u64,
-        count_max: usize,
-        bytes_max: usize,
-    ) -> Result<Vec<FeedEntry>, FeedError> {
-        self.queues().read_feed(name, after, count_max, bytes_max)
-    }
 
-    /// Like [`Shard::ack_feed`], for all of these feeds or for none.
-    pub fn ack_feeds(&mut self, cursors: &[(Arc<str>, u64)], now: Now) -> Result<(), FeedError> {
-        self.set_now(now);
-        self.queues().ack_feeds(cursors)
-    }
 
-    /// Some entries of quiet topics that wait behind a backlog, each topic oldest first. The reader must have acknowledged all that
-    /// it has read. An entry without [`Shard::ack_feed_ahead`] comes again in its turn, or with the next entry of its topic.
-    pub fn read_feed_ahead(
-        &mut self,
-        name: &str,
-        bytes_max: usize,
-        now: Now,
-    ) -> Result<Vec<FeedEntry>, FeedError> {
-        self.queues().read_feed_ahead(name, bytes_max, now)
-    }
 
-    /// Deletes one entry of [`Shard::read_feed_ahead`].
-    pub fn ack_feed_ahead(
-        &mut self,
-        name: &str,
-        entry: (u64, &str),
-        now: Now,
-    ) -> Result<(), FeedError> {
-        self.set_now(now);
-        self.queues().ack_feed_ahead(name, entry)
-    }
 
-    /// Adds a result to one feed. `false`: there is no such feed.
-    pub fn append_result(
-        &mut self,
-        feed: &str,
-        local: LocalPublish,
-        origin: impl FnOnce(&mut FeedEntry),
-        now: Now,
-    ) -> bool {
-        self.set_now(now);
-        self.queues().append_result(feed, local, origin)
-    }
 
     /// Whether `limits.queue_full` holds back messages on this topic for a feed now.
     pub fn feed_refuses(&self, feed: &str, topic: &str) -> bool {
@@ -198,13 +152,13 @@ impl Shard {
     /// A hardware device is paused or quarantined.
     pub fn hardware_quarantined(&mut self, device: &str, cause: &str, now: Now) {
         self.set_now(now);
-        self.raising().raise(QUARANTINED, None, |_| quarantine(device, "hardware", cause));
+        self.raise(QUARANTINED, None, |_| quarantine(device, "hardware", cause));
     }
 
     /// An event of AWS IoT Jobs. `name` is its topic without `$aws/events/`.
     pub fn raise_job(&mut self, name: &str, fields: Value, now: Now) {
         self.set_now(now);
-        self.raising().raise(&format!("{AWS_EVENTS}{name}"), None, |_| fields);
+        self.raise(&format!("{AWS_EVENTS}{name}"), None, |_| fields);
     }
 
     /// Writes rows in `Space::Meta` and raises events about the health of devices, all in the batch of this turn.
@@ -224,8 +178,8 @@ impl Shard {
 
     /// Another node is now `up`, `down` or `forgotten`. Subscribers get the state below `$SYS`.
     pub(crate) fn raise_node(&mut self, name: &str, state: &'static str) {
-        let event = |_: &Raising<'_>| json!({ "event": format!("node.{state}"), "name": name });
-        self.raising().raise(&format!("{NODE_EVENTS}{state}"), None, event);
+        let event = |_: &Shard| json!({ "event": format!("node.{state}"), "name": name });
+        self.raise(&format!("{NODE_EVENTS}{state}"), None, event);
         if let Some(message) = self.sys_tree().set_node_state(name, state) {
             self.publish_sys(&message);
             self.run_cells(); // a mailbox is not made for the states of all nodes at once
@@ -237,10 +191,6 @@ impl Shard {
         self.peers.may_forward(to)
     }
 
-    /// Queues an entry for the feed of this name on a peer, in the batch of this turn.
-    pub fn forward_entry(&mut self, feed: &str, to: NodeId, entry: &FeedEntry) {
-        self.forwarding().forward_entry(feed, to, entry);
-    }
 
     /// Deletes the stranded entries up to and including `seq`, in the batch of this turn.
     pub fn ack_stranded(&mut self, feed: &str, peer: NodeId, seq: u64) {
@@ -334,21 +284,21 @@ impl Shard {
     /// twice.
     pub fn collect_signs(&mut self, wanted: SignsWanted, now: Now) {
         self.set_now(now);
-        self.signing().collect_signs(wanted);
+        self.device_activity().collect_signs(wanted);
     }
 
     /// Changes the wanted topics. For clients that are connected already, [`Shard::collect_signs`] is needed.
     pub fn want_signs(&mut self, wanted: SignsWanted) {
-        self.signing().want_signs(wanted);
+        self.device_activity().want_signs(wanted);
     }
 
     /// Reports the connections of these client ids again, because they have become devices.
     pub fn repeat_signs(&mut self, client_ids: &[ByteString]) {
-        self.signing().repeat_signs(client_ids);
+        self.device_activity().repeat_signs(client_ids);
     }
 
     /// The signs since the last call. `None`: signs are lost, so call [`Shard::collect_signs`] again.
     pub fn take_signs(&mut self) -> Option<Signs> {
-        self.signing().take_signs()
+        self.device_activity().take_signs()
     }
 }

@@ -13,7 +13,7 @@ use super::events::{
 };
 use crate::shard::bridge::Kind;
 use crate::shard::diagnostics::refusals::name;
-use crate::shard::{ConnId, Connections, Feeds, NAME_BYTES_MAX, Raising, Sessions};
+use crate::shard::{ConnId, Connections, Feeds, NAME_BYTES_MAX, Sessions, Shard};
 
 /// The reason of a disconnect, in the words of EMQX and of AWS IoT.
 pub(super) type Departure = [&'static str; 2];
@@ -55,7 +55,7 @@ impl Sessions {
     }
 }
 
-impl Raising<'_> {
+impl Shard {
     pub(crate) fn raise_connected(
         &mut self,
         (session, conn): (u32, ConnId),
@@ -63,7 +63,7 @@ impl Raising<'_> {
         kind: Kind,
         expiry_s: u32,
     ) {
-        let Some(found) = self.feeds.connected(conn, self.connections) else { return };
+        let Some(found) = self.feeds.connected(conn, &self.connections) else { return };
         let found = Connected { wall_ms: Some(self.clocks.wall_ms(self.now)), ..found };
         if self.feeds.watched.disconnects {
             self.feeds.connects.insert(session, found);
@@ -99,7 +99,7 @@ impl Raising<'_> {
 
     /// A CONNECT is refused. The names in the events are those that the client has claimed.
     pub(crate) fn raise_rejected(&mut self, conn: ConnId, connect: &Connect, reason: ReasonCode) {
-        let Some(found) = self.feeds.connected(conn, self.connections) else { return };
+        let Some(found) = self.feeds.connected(conn, &self.connections) else { return };
         let code = reason_code(reason);
         let claimed = |mut event: Value| {
             let cut = |text: &str| text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
@@ -123,7 +123,7 @@ impl Raising<'_> {
             .feeds
             .connects
             .remove(&session)
-            .or_else(|| self.feeds.connected(conn, self.connections));
+            .or_else(|| self.feeds.connected(conn, &self.connections));
         if self.feeds.by_session.is_empty() {
             return;
         }
@@ -164,7 +164,7 @@ impl Raising<'_> {
                 let event = json!({
                     "event": format!("session.{what}"), "topic": &**filter, "qos": *qos as u8, "client_attrs": {},
                 });
-                with_peer(event, parts.sessions.remote_of(session, parts.connections))
+                with_peer(event, parts.sessions.remote_of(session, &parts.connections))
             });
         }
         self.raise_for_aws(
@@ -196,7 +196,7 @@ impl Raising<'_> {
                 "authz_source": if parts.access.is_open() { "default" } else { "access_rules" },
                 "client_attrs": {},
             });
-            with_peer(event, parts.sessions.remote_of(session, parts.connections))
+            with_peer(event, parts.sessions.remote_of(session, &parts.connections))
         });
     }
 

@@ -5,10 +5,11 @@ use outpost_model::topic::{check_name, pattern_matches};
 use outpost_model::{Now, QoS};
 use serde_json::{Value, json};
 
+use crate::shard::feed::write::unrouted_message;
 use crate::channel::Recipient;
 use crate::rules::POLL_EVENTS;
 use crate::shard::routing::publish::Audience;
-use crate::shard::{Clocks, Feeds, LocalPublish, Queues, Raising, Sessions, Shard};
+use crate::shard::{Feeds, LocalPublish, Sessions, Shard};
 
 pub(super) const CONNECTED: &str = "$events/client_connected";
 pub(super) const DISCONNECTED: &str = "$events/client_disconnected";
@@ -110,13 +111,8 @@ impl Feeds {
     }
 }
 
-impl Clocks {
-    pub(super) fn wall_ms(&self, now: Now) -> u64 {
-        self.to_wall(now.wall_ms)
-    }
-}
 
-impl Queues<'_> {
+impl Shard {
     pub(super) fn add_event(
         &mut self,
         feeds: &[u32],
@@ -124,12 +120,10 @@ impl Queues<'_> {
         qos: QoS,
         from: Option<u32>,
     ) {
-        let message = self.message_ids.unrouted(
-            LocalPublish { qos, ..LocalPublish::new(topic, json) },
-            self.journal,
-            self.ledger,
-            self.now,
-        );
+        let message = unrouted_message(LocalPublish { qos, ..LocalPublish::new(topic, json) },
+            &mut self.journal,
+            &mut self.ledger,
+            self.now, &mut self.message_ids);
         for feed in feeds {
             let entry = self.new_entry(*feed, &message, from);
             self.add_entry(*feed, entry, false);
@@ -147,7 +141,7 @@ impl Shard {
     pub fn raise_poll(&mut self, device: &str, record: Bytes, now: Now) {
         self.set_now(now);
         let topic = format!("{POLL_EVENTS}{device}");
-        let mut feeds = self.raising().readers_of(&topic);
+        let mut feeds = self.readers_of(&topic);
         feeds.retain(|feed| {
             let mut filters = self.sessions[*feed].subscriptions.iter();
             filters.any(|(filter, _)| {
@@ -155,26 +149,26 @@ impl Shard {
             })
         });
         if !feeds.is_empty() {
-            self.queues().add_event(&feeds, (&topic, record), QoS::AtLeastOnce, None);
+            self.add_event(&feeds, (&topic, record), QoS::AtLeastOnce, None);
         }
     }
 
     pub(crate) fn raise_health(&mut self, mut event: Value) {
         if is_alarm(&event) {
-            self.raising().raise(ALARM, None, |_| event.clone());
+            self.raise(ALARM, None, |_| event.clone());
             if event["timestamp"].is_null() {
                 event["timestamp"] = self.clocks.wall_ms(self.now).into();
             }
             // The ledger counts a refusal.
             _ = self.route_local(LocalPublish::new(ALARM, event.to_string()), Audience::All, 0);
         }
-        self.raising().raise(HEALTH, None, |_| event);
+        self.raise(HEALTH, None, |_| event);
     }
 }
 
-impl Raising<'_> {
+impl Shard {
     pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
-        self.signs.sign_quarantined(session, cause, self.sessions, self.events);
+        self.signs.sign_quarantined(session, cause, &self.sessions, &mut self.events);
         self.raise(QUARANTINED, Some(session), |parts| {
             quarantine(&parts.sessions[session].client_id, "client", cause)
         });
@@ -200,7 +194,7 @@ impl Raising<'_> {
             event["clientid"] = (&*slot.client_id).into();
             event["username"] = slot.user.as_deref().into();
         }
-        self.queues().add_event(&feeds, (topic, event.to_string().into()), QoS::AtLeastOnce, from);
+        self.add_event(&feeds, (topic, event.to_string().into()), QoS::AtLeastOnce, from);
     }
 
     pub(crate) fn readers_of(&self, topic: &str) -> Vec<u32> {

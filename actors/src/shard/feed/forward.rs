@@ -23,7 +23,7 @@ use crate::ledger::DropReason;
 use crate::record;
 use crate::reserved::is_job_notification;
 use crate::shard::diagnostics::sys_topics::is_sys;
-use crate::shard::{Clocks, Feeds, Forwarding, Outboxes, Peers, Queues, Sessions, ShardConfig};
+use crate::shard::{Clocks, Feeds, Outboxes, Peers, Sessions, ShardConfig, Shard};
 
 /// The name of the feed follows.
 const TOPICS: &str = "$CONTROL/";
@@ -51,29 +51,6 @@ pub fn is_of_each_node(topic: &str) -> bool {
     is_sys(topic) || topic.starts_with(super::events::NODE_EVENTS) || is_job_notification(topic)
 }
 
-impl Clocks {
-    fn unpack(&self, parcel: &Message) -> Option<FeedEntry> {
-        let Parcel { message, client_id, user, lineage, remote } =
-            record::decode("forwarded entry", &parcel.payload).ok()?;
-        let mut message = record::decode_message(message).ok()?;
-        topic::check_name(&message.topic).ok()?;
-        // The link has converted this time to the clock of this node.
-        (message.id, message.accepted_wall_ms) = (parcel.id, parcel.accepted_wall_ms);
-        Some(FeedEntry {
-            seq: parcel.id.seq,
-            wall_ms: self.accepted_ms(&message),
-            is_time_uncertain: false,
-            shift_ms: 0,
-            arrived_ms: None,
-            source: Some(parcel.id.node),
-            remote,
-            message: Arc::new(message),
-            client_id: client_id.map(Into::into),
-            user: user.map(Into::into),
-            lineage: Bytes::copy_from_slice(lineage),
-        })
-    }
-}
 
 impl Feeds {
     /// Whether an event has an entry that `limits.queue_full` holds back now.
@@ -85,22 +62,22 @@ impl Feeds {
         config: &ShardConfig,
     ) -> bool {
         feed_of(parcel).is_some_and(|feed| {
-            clocks.unpack(parcel).is_some_and(|entry| {
+            unpack(parcel, clocks).is_some_and(|entry| {
                 self.feed_refuses(feed, &entry.message.topic, sessions, config)
             })
         })
     }
 }
 
-impl Queues<'_> {
+impl Shard {
     /// Adds the entry in an event to its feed. `false`: the event is an ordinary message.
     pub(crate) fn receive_entry(&mut self, parcel: &Message) -> bool {
         let Some(feed) = feed_of(parcel) else { return false };
         self.ledger.accept_wanted(1);
-        match (self.feeds.find(feed), self.clocks.unpack(parcel)) {
+        match (self.feeds.find(feed), unpack(parcel, &self.clocks)) {
             (Some(session), Some(sent)) => {
                 let message = Message {
-                    id: self.message_ids.next(self.journal),
+                    id: self.message_ids.next(&mut self.journal),
                     ..Message::clone(&sent.message)
                 };
                 let seq = self.new_entry(session, &sent.message, None).seq;
@@ -126,7 +103,7 @@ impl Outboxes<'_> {
             let parcels = self.owed_on(id, TopicId::of(&topic_of(feed)), count_max);
             let parcels = parcels.map_err(|_| FeedError::Unreadable)?;
             let entries: Vec<_> =
-                parcels.iter().filter_map(|parcel| self.clocks.unpack(parcel)).collect();
+                parcels.iter().filter_map(|parcel| unpack(parcel, &self.clocks)).collect();
             if !entries.is_empty() {
                 return Ok(Some((id, entries)));
             }
@@ -146,8 +123,9 @@ impl Peers {
     }
 }
 
-impl Forwarding<'_> {
-    pub(crate) fn forward_entry(&mut self, feed: &str, to: NodeId, entry: &FeedEntry) {
+impl Shard {
+    /// Queues an entry for the feed of this name on a peer, in the batch of this turn.
+    pub fn forward_entry(&mut self, feed: &str, to: NodeId, entry: &FeedEntry) {
         let message = record::encode_message(&entry.message);
         let payload = record::encode(&Parcel {
             message: (&message[..]).into(),
@@ -166,7 +144,7 @@ impl Forwarding<'_> {
             return self.ledger.drop_unqueued(DropReason::TooLarge, 1);
         }
         let parcel = Message {
-            id: self.message_ids.next(self.journal),
+            id: self.message_ids.next(&mut self.journal),
             topic: topic_of(feed).into(),
             payload,
             qos: QoS::AtLeastOnce,
@@ -178,7 +156,7 @@ impl Forwarding<'_> {
         if self.peers.contains(to) {
             self.outboxes().enqueue_peer(to, true, None, false, Arc::new(parcel));
         } else {
-            self.queues().receive_entry(&parcel); // the peer was forgotten after the entry was read
+            self.receive_entry(&parcel); // the peer was forgotten after the entry was read
         }
     }
 
@@ -188,7 +166,7 @@ impl Forwarding<'_> {
             let topic = TopicId::of(&topic_of(&feed));
             // Unreadable entries stay in the outbox, and are counted when it is dropped.
             for parcel in self.outboxes().owed_on(peer, topic, usize::MAX).unwrap_or_default() {
-                self.queues().receive_entry(&parcel);
+                self.receive_entry(&parcel);
                 self.outboxes().settle_owed_on(peer, topic, parcel.id.seq);
             }
         }
@@ -201,4 +179,26 @@ fn topic_of(feed: &str) -> String {
 
 fn feed_of(parcel: &Message) -> Option<&str> {
     parcel.topic.strip_prefix(TOPICS).filter(|feed| feed.starts_with(RULE_FEEDS))
+}
+
+fn unpack(parcel: &Message, clocks: &Clocks) -> Option<FeedEntry> {
+    let Parcel { message, client_id, user, lineage, remote } =
+        record::decode("forwarded entry", &parcel.payload).ok()?;
+    let mut message = record::decode_message(message).ok()?;
+    topic::check_name(&message.topic).ok()?;
+    // The link has converted this time to the clock of this node.
+    (message.id, message.accepted_wall_ms) = (parcel.id, parcel.accepted_wall_ms);
+    Some(FeedEntry {
+        seq: parcel.id.seq,
+        wall_ms: clocks.accepted_ms(&message),
+        is_time_uncertain: false,
+        shift_ms: 0,
+        arrived_ms: None,
+        source: Some(parcel.id.node),
+        remote,
+        message: Arc::new(message),
+        client_id: client_id.map(Into::into),
+        user: user.map(Into::into),
+        lineage: Bytes::copy_from_slice(lineage),
+    })
 }

@@ -3,6 +3,7 @@
 use outpost_model::{Message, NodeId, Share};
 use serde_json::Value;
 
+use crate::shard::feed::write::unrouted_message;
 use super::events::{HEALTH, is_alarm};
 use crate::shard::{LocalPublish, Outboxes, Peers};
 
@@ -19,12 +20,10 @@ impl Outboxes<'_> {
             if has_thing(&share, &event["device"]) {
                 let mut event = event.clone();
                 event["timestamp"] = self.clocks.wall_ms(self.now).into();
-                let message = self.message_ids.unrouted(
-                    LocalPublish::new(HEALTH, event.to_string()),
+                let message = unrouted_message(LocalPublish::new(HEALTH, event.to_string()),
                     self.journal,
                     self.ledger,
-                    self.now,
-                );
+                    self.now, &mut self.message_ids);
                 self.enqueue_peer(hub, true, None, false, message);
             }
         }

@@ -12,13 +12,14 @@ use outpost_telemetry::Subject;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use crate::shard::routing::service::service_of;
 use super::Feeds;
 use super::client_events::with_peer;
 use super::events::{ACKED, DELIVERED, DELIVERY_DROPPED, DROPPED};
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::rules::INGEST_TOPICS;
-use crate::shard::{Clocks, Connections, Raising, Sessions, ShardConfig};
+use crate::shard::{Clocks, Connections, Sessions, ShardConfig, Shard};
 
 /// Messages whose publisher is kept for `from_clientid` and `from_username`. The events of an older message have null there.
 const PUBLISHERS_KEPT: usize = 16_384;
@@ -98,7 +99,7 @@ impl Feeds {
         }
         // As in EMQX, a rule is no subscriber.
         if recipients.iter().all(|recipient| matches!(recipient, Recipient::Feed(_)))
-            && config.service_of(&message.topic).is_none()
+            && service_of(&message.topic, config).is_none()
             && !message.topic.starts_with(INGEST_TOPICS)
         {
             self.note_fate(Fate::Unwanted, session, message, message.qos, sessions, connections);
@@ -199,7 +200,7 @@ impl Feeds {
     }
 }
 
-impl Raising<'_> {
+impl Shard {
     /// `false`: no event was noted.
     #[inline]
     pub(crate) fn raise_noted(&mut self) -> bool {
@@ -220,7 +221,7 @@ impl Raising<'_> {
         if feeds.is_empty() {
             return;
         }
-        let mut columns = self.feeds.columns(noted, self.clocks, self.config, self.now);
+        let mut columns = self.feeds.columns(noted, &self.clocks, &self.config, self.now);
         columns["event"] = event.into();
         if let Some(reason) = reason {
             columns["reason"] = reason.into();
@@ -234,7 +235,7 @@ impl Raising<'_> {
         serde_json::to_writer(&mut json, &WithPayload { columns, payload: bytes.map(text) })
             .expect("the columns are an object");
         let qos = noted.message.as_ref().map_or(QoS::AtLeastOnce, |message| message.qos);
-        self.queues().add_event(&feeds, (topic, json.into()), qos.min(QoS::AtLeastOnce), None);
+        self.add_event(&feeds, (topic, json.into()), qos.min(QoS::AtLeastOnce), None);
     }
 }
 

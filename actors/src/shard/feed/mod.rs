@@ -16,7 +16,7 @@ mod moments;
 mod read;
 mod results;
 pub(crate) mod shadow_readers;
-mod write;
+pub(crate) mod write;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ use crate::rules::ResultOrigin;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::slot::Deadline;
-use crate::shard::{Event, Events, NAME_BYTES_MAX, Sessions, ShardJournal, Subscribing};
+use crate::shard::{Event, Events, NAME_BYTES_MAX, Sessions, ShardJournal, Shard};
 
 /// The prefix of the feeds of rules.
 pub const RULE_FEEDS: &str = "rule/";
@@ -224,7 +224,7 @@ impl Feeds {
     }
 }
 
-impl Subscribing<'_> {
+impl Shard {
     fn set_feed_filters(&mut self, session: u32, filters: &[TopicFilter]) {
         let fits =
             |f: &&TopicFilter| f.share_group().is_none() && f.as_str().len() <= NAME_BYTES_MAX;
@@ -233,7 +233,7 @@ impl Subscribing<'_> {
         for (text, filter) in &wanted {
             if self.sessions[session].subscriptions.get(text).is_none() {
                 self.insert_subscription(session, filter, options, None);
-                self.sessions.write_subscription(session, text, options, None, self.journal);
+                self.sessions.write_subscription(session, text, options, None, &mut self.journal);
             }
         }
         // After the new filters, so that peers see no gap in the interest.

@@ -6,56 +6,18 @@ use bytes::Bytes;
 use outpost_model::{MessageId, NodeId, Now};
 use outpost_telemetry::{Step, Subject};
 
+use crate::shard::diagnostics::queues::cold_rows;
 use super::{FeedEntry, FeedError};
 use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord};
-use crate::shard::durability::disk_queue::DiskQueue;
-use crate::shard::durability::journal::has_reached;
+use crate::shard::base::disk_queue::DiskQueue;
+use crate::shard::base::journal::has_reached;
 use crate::shard::session::queue::ReadFailure;
-use crate::shard::{Clocks, Events, Feeds, Queues, Scheduler, Sessions, ShardJournal};
+use crate::shard::{Events, Scheduler, Sessions, ShardJournal, Shard};
 
 /// Rows of one scan.
 const PAGE_ROWS: usize = 128;
 
-impl Feeds {
-    /// `None`: the row is damaged, or has gone ahead.
-    fn read_entry(
-        &mut self,
-        session: u32,
-        seq: u64,
-        row: &[u8],
-        clocks: &Clocks,
-        journal: &ShardJournal,
-        events: &mut Events,
-    ) -> Result<Option<FeedEntry>, FeedError> {
-        if self.of(session).ahead.contains_key(&seq) {
-            return Ok(None);
-        }
-        let message = match clocks.read_delivery(seq, row, journal, events) {
-            Ok((delivery, _)) => delivery.message,
-            Err(ReadFailure::Later) => return Err(FeedError::Unreadable),
-            Err(ReadFailure::Damaged(..)) => {
-                self.of(session).damaged.insert(seq);
-                return Ok(None);
-            }
-        };
-        // An earlier release writes rows without the record.
-        let entry = decode(row).entry;
-        Ok(Some(FeedEntry {
-            seq,
-            wall_ms: entry.as_ref().map_or(message.accepted_wall_ms, |entry| entry.wall_ms),
-            is_time_uncertain: false,
-            shift_ms: entry.as_ref().and_then(|entry| entry.shift_ms).unwrap_or(0),
-            arrived_ms: entry.as_ref().and_then(|entry| entry.arrived_ms),
-            source: entry.as_ref().and_then(|entry| entry.source).map(NodeId),
-            remote: entry.as_ref().and_then(|entry| entry.remote),
-            message,
-            client_id: entry.as_ref().and_then(|entry| entry.client_id.as_deref()).map(Into::into),
-            user: entry.as_ref().and_then(|entry| entry.user.as_deref()).map(Into::into),
-            lineage: entry.map(|entry| Vec::from(entry.lineage).into()).unwrap_or_default(),
-        }))
-    }
-}
 
 impl Sessions {
     fn rows_below(
@@ -96,14 +58,14 @@ impl Sessions {
         let slot = &self[session];
         let cold = scheduler.session(slot.cell).ok_or(FeedError::Unreadable)?.outbound.cold();
         let from = cold.start.max(after.saturating_add(1));
-        journal
-            .cold_rows(slot.number, from, cold.end.min(end), PAGE_ROWS, events)
+        cold_rows(slot.number, from, cold.end.min(end), PAGE_ROWS, events, journal)
             .ok_or(FeedError::Unreadable)
     }
 }
 
-impl Queues<'_> {
-    pub(crate) fn read_feed(
+impl Shard {
+    /// The synced, unacknowledged entries above `after`, in order. The last one may exceed `bytes_max`.
+    pub fn read_feed(
         &mut self,
         name: &str,
         after: u64,
@@ -130,11 +92,20 @@ impl Queues<'_> {
 
     fn dated(&self, session: u32, mut entries: Vec<FeedEntry>) -> Vec<FeedEntry> {
         let is_of_rule = self.feeds.is_of_rule(session);
-        entries.iter_mut().for_each(|entry| self.clocks.date_entry(entry, is_of_rule));
+        for entry in &mut entries {
+            if let Some(time) = self.clocks.time_of_entry(&entry.message, entry.seq, entry.wall_ms, is_of_rule) {
+                let by_ms = time.wall_ms.wrapping_sub(entry.wall_ms).cast_signed();
+                entry.arrived_ms = entry.arrived_ms.map(|ms| ms.saturating_add_signed(by_ms));
+                (entry.wall_ms, entry.is_time_uncertain) = (time.wall_ms, time.is_uncertain);
+            }
+            self.clocks.count_time(entry.is_time_uncertain);
+        }
         entries
     }
 
-    pub(crate) fn ack_feeds(&mut self, cursors: &[(Arc<str>, u64)]) -> Result<(), FeedError> {
+    /// Like [`Shard::ack_feed`], for all of these feeds or for none.
+    pub fn ack_feeds(&mut self, cursors: &[(Arc<str>, u64)], now: Now) -> Result<(), FeedError> {
+        self.set_now(now);
         let mut read = Vec::new();
         for (name, seq) in cursors {
             let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
@@ -146,9 +117,9 @@ impl Queues<'_> {
                 self.sessions.rows_below(
                     session,
                     end,
-                    self.scheduler,
-                    self.journal,
-                    self.events,
+                    &self.scheduler,
+                    &self.journal,
+                    &mut self.events,
                 )?,
             ));
         }
@@ -156,7 +127,9 @@ impl Queues<'_> {
         Ok(())
     }
 
-    pub(crate) fn read_feed_ahead(
+    /// Some entries of quiet topics that wait behind a backlog, each topic oldest first. The reader must have acknowledged all that
+    /// it has read. An entry without [`Shard::ack_feed_ahead`] comes again in its turn, or with the next entry of its topic.
+    pub fn read_feed_ahead(
         &mut self,
         name: &str,
         bytes_max: usize,
@@ -175,7 +148,7 @@ impl Queues<'_> {
             let entry = if let Ok(at) = buffer.binary_search_by_key(&seq, |entry| entry.seq) {
                 Some(buffer[at].clone())
             } else if let Some(row) = self.feed_row(session, seq)? {
-                self.feeds.read_entry(session, seq, &row, self.clocks, self.journal, self.events)?
+                self.read_entry(session, seq, &row)?
             } else {
                 None
             };
@@ -188,11 +161,12 @@ impl Queues<'_> {
         Ok(self.dated(session, entries))
     }
 
-    pub(crate) fn ack_feed_ahead(
+    /// Deletes one entry of [`Shard::read_feed_ahead`].
+    pub fn ack_feed_ahead(
         &mut self,
         name: &str,
-        (seq, topic): (u64, &str),
-    ) -> Result<(), FeedError> {
+        (seq, topic): (u64, &str), now: Now) -> Result<(), FeedError> {
+        self.set_now(now);
         let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
         let feed = self.feeds.of(session);
         let at = feed.buffer.binary_search_by_key(&seq, |entry| entry.seq);
@@ -250,23 +224,16 @@ impl Queues<'_> {
                 session,
                 after,
                 end,
-                self.scheduler,
-                self.journal,
-                self.events,
+                &self.scheduler,
+                &self.journal,
+                &mut self.events,
             )?;
             if page.is_empty() {
                 return Ok(entries);
             }
             for (seq, row) in page {
                 after = seq;
-                let Some(entry) = self.feeds.read_entry(
-                    session,
-                    seq,
-                    &row,
-                    self.clocks,
-                    self.journal,
-                    self.events,
-                )?
+                let Some(entry) = self.read_entry(session, seq, &row)?
                 else {
                     continue;
                 };
@@ -292,7 +259,7 @@ impl Queues<'_> {
 
     #[must_use]
     fn entry_delivered(&mut self, session: u32, id: MessageId) -> Exit {
-        self.sessions.note_reading(session, self.connections, self.now);
+        self.sessions.note_reading(session, &mut self.connections, self.now);
         self.spans().span_end(Step::Deliver(Some(session)), id);
         Exit::Delivered
     }
@@ -301,4 +268,41 @@ impl Queues<'_> {
 /// A damaged row names no message and no bytes.
 fn decode(row: &[u8]) -> DeliveryRecord {
     record::decode("delivery", row).unwrap_or_default()
+}
+
+impl Shard {
+    /// `None`: the row is damaged, or has gone ahead.
+    fn read_entry(
+        &mut self,
+        session: u32,
+        seq: u64,
+        row: &[u8],
+    ) -> Result<Option<FeedEntry>, FeedError> {
+        if self.feeds.of(session).ahead.contains_key(&seq) {
+            return Ok(None);
+        }
+        let message = match self.queue_rows().read_delivery(seq, row) {
+            Ok((delivery, _)) => delivery.message,
+            Err(ReadFailure::Later) => return Err(FeedError::Unreadable),
+            Err(ReadFailure::Damaged(..)) => {
+                self.feeds.of(session).damaged.insert(seq);
+                return Ok(None);
+            }
+        };
+        // An earlier release writes rows without the record.
+        let entry = decode(row).entry;
+        Ok(Some(FeedEntry {
+            seq,
+            wall_ms: entry.as_ref().map_or(message.accepted_wall_ms, |entry| entry.wall_ms),
+            is_time_uncertain: false,
+            shift_ms: entry.as_ref().and_then(|entry| entry.shift_ms).unwrap_or(0),
+            arrived_ms: entry.as_ref().and_then(|entry| entry.arrived_ms),
+            source: entry.as_ref().and_then(|entry| entry.source).map(NodeId),
+            remote: entry.as_ref().and_then(|entry| entry.remote),
+            message,
+            client_id: entry.as_ref().and_then(|entry| entry.client_id.as_deref()).map(Into::into),
+            user: entry.as_ref().and_then(|entry| entry.user.as_deref()).map(Into::into),
+            lineage: entry.map(|entry| Vec::from(entry.lineage).into()).unwrap_or_default(),
+        }))
+    }
 }

@@ -11,9 +11,10 @@ use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{Message, Now};
 use outpost_mqtt::packet::Publish;
 
+use crate::shard::feed::write::unrouted_message;
 use super::FeedEntry;
 use crate::channel::Recipient;
-use crate::shard::{Clocks, Feeds, LocalPublish, Queues, Sessions, ShardConfig, Why};
+use crate::shard::{Clocks, Feeds, LocalPublish, Sessions, ShardConfig, Why, Shard};
 
 impl LocalPublish {
     /// Gives a rule's result the age that its cause had on arrival, for example from a wait in Kafka or behind a bridge.
@@ -92,21 +93,17 @@ impl Why<'_> {
     }
 }
 
-impl ShardConfig {
-    fn refuses_when_full(&self, topic: &str) -> bool {
-        self.when_full(topic) == outpost_flow::QueueFull::Refuse
-    }
-}
 
-impl Queues<'_> {
-    pub(crate) fn append_result(
+impl Shard {
+    /// Adds a result to one feed. `false`: there is no such feed.
+    pub fn append_result(
         &mut self,
         feed: &str,
         local: LocalPublish,
-        origin: impl FnOnce(&mut FeedEntry),
-    ) -> bool {
+        origin: impl FnOnce(&mut FeedEntry), now: Now) -> bool {
+        self.set_now(now);
         let Some(session) = self.feeds.find(feed) else { return false };
-        let message = self.message_ids.unrouted(local, self.journal, self.ledger, self.now);
+        let message = unrouted_message(local, &mut self.journal, &mut self.ledger, self.now, &mut self.message_ids);
         let mut entry = self.new_entry(session, &message, None);
         (entry.arrived_ms, entry.source) = (Some(entry.wall_ms), Some(self.config.node));
         origin(&mut entry);

@@ -10,10 +10,10 @@ use outpost_telemetry::Step;
 use super::{FeedEntry, is_event_topic};
 use crate::ledger::{DropReason, Ledger};
 use crate::record::{DeliveryRecord, EntryRecord};
-use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::overtaking::SHORT_QUEUE;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LocalPublish, MessageIds, Queues, Scheduler, Sessions, ShardJournal};
+use crate::shard::{LocalPublish, MessageIds, Scheduler, Sessions, ShardJournal, Shard};
 
 /// Bytes of QoS 0 entries that a feed keeps in memory. Further entries go to disk.
 const BUFFER_BYTES: usize = 4 << 20;
@@ -57,32 +57,8 @@ impl Sessions {
     }
 }
 
-impl MessageIds {
-    /// Accepts a message that only feeds receive.
-    pub(crate) fn unrouted(
-        &mut self,
-        local: LocalPublish,
-        journal: &mut ShardJournal,
-        ledger: &mut Ledger,
-        now: Now,
-    ) -> Arc<Message> {
-        let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
-        let (id, accepted_wall_ms) = (self.next(journal), now.wall_ms);
-        ledger.accept_wanted(1);
-        Arc::new(Message {
-            id,
-            topic,
-            payload,
-            qos,
-            retain,
-            properties,
-            accepted_wall_ms,
-            expiry_s,
-        })
-    }
-}
 
-impl Queues<'_> {
+impl Shard {
     /// Adds a routed message. `from` is the publishing session.
     pub(crate) fn enqueue_feed(&mut self, session: u32, message: &Arc<Message>, from: Option<u32>) {
         if is_event_topic(&message.topic) {
@@ -99,7 +75,7 @@ impl Queues<'_> {
         from: Option<u32>,
     ) -> FeedEntry {
         // Message numbers are reserved on disk, and each start begins at a random distance from the last one.
-        let seq = self.message_ids.next(self.journal).seq.max(self.sessions[session].next_seq);
+        let seq = self.message_ids.next(&mut self.journal).seq.max(self.sessions[session].next_seq);
         self.sessions[session].next_seq = seq + 1;
         self.feeds.unannounced.insert(session);
         let from = from.and_then(|from| self.sessions.get(from));
@@ -132,14 +108,14 @@ impl Queues<'_> {
         }
         let message = &entry.message;
         if self.sessions[session].queued > SHORT_QUEUE && self.feeds.of(session).record.overtakes {
-            let outputs = (&mut *self.journal, &mut *self.events);
+            let outputs = (&mut self.journal, &mut self.events);
             let delivery = (entry.seq, &*message.topic);
             self.sessions.index_delivery(
                 session,
                 delivery,
-                self.takeover,
+                &self.takeover,
                 outputs,
-                self.config,
+                &self.config,
                 self.now,
             );
         }
@@ -162,13 +138,13 @@ impl Queues<'_> {
         if is_refused || !self.make_room(session, &message.topic) {
             return self.notes().drop_message(session, DropReason::QueueFull, message);
         }
-        self.sessions.write_feed_row(session, &entry, self.scheduler, self.journal);
+        self.sessions.write_feed_row(session, &entry, &mut self.scheduler, &mut self.journal);
         self.sessions.count_queued(
             session,
             message.cost_bytes() as u64,
-            self.events,
-            self.budget,
-            self.config,
+            &mut self.events,
+            &mut self.budget,
+            &self.config,
         );
         self.shorten_longest();
     }
@@ -179,4 +155,24 @@ impl crate::shard::Feeds {
     pub(crate) fn publisher_at_leaf(&self, message: &Message) -> Option<&bytestring::ByteString> {
         self.leaf_publisher.as_ref().filter(|(id, _)| *id == message.id).map(|(_, client)| client)
     }
+}
+
+/// Accepts a message that only feeds receive.
+pub(crate) fn unrouted_message(local: LocalPublish,
+    journal: &mut ShardJournal,
+    ledger: &mut Ledger,
+    now: Now, message_ids: &mut MessageIds) -> Arc<Message> {
+    let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
+    let (id, accepted_wall_ms) = (message_ids.next(journal), now.wall_ms);
+    ledger.accept_wanted(1);
+    Arc::new(Message {
+        id,
+        topic,
+        payload,
+        qos,
+        retain,
+        properties,
+        accepted_wall_ms,
+        expiry_s,
+    })
 }

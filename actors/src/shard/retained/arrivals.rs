@@ -8,10 +8,8 @@ use outpost_model::{LwwStamp, Message, NodeId, Now, QoS, TopicFilter};
 use crate::channel::Recipient;
 use crate::shard::retained::expiry::due_ms;
 use crate::shard::retained::unsettled::{Seen, Shown, Unsettled, Value, Watcher};
-use crate::shard::{Events, Peers, Replica, Retained, Sessions, ShardConfig};
+use crate::shard::{Events, Peers, Retained, Sessions, ShardConfig, Shard};
 
-/// Unsettled topics that a node has room for, however low `limits.retained_max` is.
-const UNSETTLED_MIN: usize = 1_024;
 
 /// Whether a retained message is from the same node as an event, and later.
 pub(super) fn is_next(entry: Value, event: Value) -> bool {
@@ -194,14 +192,8 @@ impl Sessions {
     }
 }
 
-impl ShardConfig {
-    /// Each message that a node can hold may have been removed during a cut, and another one added.
-    pub(super) fn unsettled_max(&self) -> usize {
-        self.retained_max.saturating_mul(3).max(UNSETTLED_MIN)
-    }
-}
 
-impl Replica<'_> {
+impl Shard {
     /// Notes that a message with the retain flag is delivered. Returns the recipients that are to get it, or `None` for all.
     /// `from` is the publishing session, if on this node.
     pub(crate) fn route_retained(
@@ -211,19 +203,19 @@ impl Replica<'_> {
         recipients: &[Recipient],
     ) -> Option<Vec<Recipient>> {
         if message.id.node == self.config.node {
-            self.retained.note_publisher(message, from, recipients, self.sessions);
+            self.retained.note_publisher(message, from, recipients, &self.sessions);
             return None;
         }
         if self.retained.withholds(message) {
             return Some(Vec::new());
         }
         let topic = &*message.topic;
-        if !self.peers.has_watcher(topic, recipients, self.sessions, self.config) {
+        if !self.peers.has_watcher(topic, recipients, &self.sessions, &self.config) {
             return None;
         }
         let value = (!message.payload.is_empty()).then_some(message.origin());
         if value.is_some()
-            && !self.retained.room(self.config, self.budget).takes_write(
+            && !self.retained.room(&self.config, &self.budget).takes_write(
                 message.id.node,
                 topic,
                 message.payload.len(),
@@ -244,11 +236,11 @@ impl Replica<'_> {
         state.is_from_hub = self.peers.hub().is_some();
         let chosen = (!state.seen.is_empty()).then(|| {
             let gets_it = |recipient: &&Recipient| {
-                !self.sessions.has_had(&mut state, message, recipient, self.config)
+                !self.sessions.has_had(&mut state, message, recipient, &self.config)
             };
             recipients.iter().filter(gets_it).cloned().collect()
         });
-        self.retained.put_changed(key, state, self.events, self.config, self.now);
+        self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
         chosen
     }
 
@@ -261,7 +253,7 @@ impl Replica<'_> {
         } else {
             self.subscriptions().find_recipients(topic)
         };
-        if !is_open && !self.peers.has_watcher(topic, &recipients, self.sessions, self.config) {
+        if !is_open && !self.peers.has_watcher(topic, &recipients, &self.sessions, &self.config) {
             return;
         }
         let (key, mut state) = self.retained.take_unsettled(topic, before);
@@ -279,6 +271,6 @@ impl Replica<'_> {
         if is_same && state.has_shown(before.value) {
             return self.retained.unsettled.put(key, state); // its event may still come
         }
-        self.retained.put_changed(key, state, self.events, self.config, self.now);
+        self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
     }
 }

@@ -8,7 +8,7 @@ use outpost_model::age_clock::ClockSet;
 use outpost_model::{LwwEntry, Message, NodeId};
 
 use crate::shard::retained::{Kept, Retained};
-use crate::shard::{Clocks, Replica};
+use crate::shard::{Clocks, Shard};
 
 /// Messages that expire in one turn. More: the turn takes longer; fewer: expired messages use memory for longer.
 const EXPIRED_AT_ONCE: usize = 256;
@@ -50,7 +50,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// The clock was set: own retained messages that expire and came since the start keep their age.
     pub(crate) fn restamp_expiring(&mut self, set: &ClockSet) {
         let topics: Vec<Arc<str>> =

@@ -294,8 +294,8 @@ impl Shard {
     }
 
     pub(crate) fn retained_timeout(&mut self) {
-        self.replica().expire_retained();
-        self.replica().ask_about_removals();
+        self.expire_retained();
+        self.ask_about_removals();
         self.review_unsettled();
     }
 
@@ -315,19 +315,19 @@ impl Shard {
                 self.retained.peer_starts(id, starts, &self.peers, &mut self.journal);
             }
             RetainedNote::Removals { leaves, is_answer: false } => {
-                self.replica().answer_about_removals(id, leaves)
+                self.answer_about_removals(id, leaves)
             }
             RetainedNote::Removals { leaves, is_answer: true } => {
-                self.replica().release_removals(id, &leaves)
+                self.release_removals(id, &leaves)
             }
             RetainedNote::Will { seq, since, .. } => {
                 self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);
             }
             RetainedNote::Question { number, topics } => {
-                self.replica().peer_question(id, number, &topics)
+                self.peer_question(id, number, &topics)
             }
             RetainedNote::Answer { number, busy, is_express } => {
-                if self.replica().peer_answer(id, number, &busy, is_express) {
+                if self.peer_answer(id, number, &busy, is_express) {
                     self.review_unsettled();
                     self.retained.send_question(id, &mut self.peers, &mut self.events, self.now);
                 }

@@ -7,7 +7,7 @@
 use outpost_model::{Message, NodeId};
 
 use crate::record::DeliveryRecord;
-use crate::shard::Replica;
+use crate::shard::Shard;
 use crate::shard::retained::unsettled::{Seen, Watcher};
 
 /// Age from which a forwarded message counts as late, milliseconds. The messages of an ordinary move are younger, and the
@@ -20,7 +20,7 @@ const REPEAT_AFTER_MS: u64 = 1_500;
 /// The clocks of two nodes may differ by this much before the times of messages are corrected, milliseconds.
 const CLOCK_SLACK_MS: u64 = 2_000;
 
-impl Replica<'_> {
+impl Shard {
     /// Called before a delivery from another node is appended to a session. `was_queued`: it comes from the session's queue
     /// there. False when the delivery is skipped.
     pub(crate) fn admit_late_retained(
@@ -36,7 +36,7 @@ impl Replica<'_> {
         // Without an entry, the topic was cleared and all nodes have confirmed that, or the entry is still on its way.
         let stamp = self.retained.retained_stamp(topic);
         if stamp.is_none()
-            && (record.is_will.is_some() || self.retained.room(self.config, self.budget).is_full())
+            && (record.is_will.is_some() || self.retained.room(&self.config, &self.budget).is_full())
         {
             return true;
         }
@@ -62,7 +62,7 @@ impl Replica<'_> {
             self.retained.counts.late_wills += 1;
             return false;
         }
-        if self.retained.make_room_for_seen(1, self.events, self.now) {
+        if self.retained.make_room_for_seen(1, &mut self.events, self.now) {
             let mut shown = self.retained.shown(self.config.node, topic);
             if stamp.is_none() {
                 // The removal follows only when the node of the message has no entry on its way.
@@ -73,7 +73,7 @@ impl Replica<'_> {
                 .seen
                 .insert(watcher, Seen { value: Some(message.origin()), replaces_event: false });
             state.repeat_ms = Some(self.now.mono_ms + REPEAT_AFTER_MS);
-            self.retained.put_changed(topic, state, self.events, self.config, self.now);
+            self.retained.put_changed(topic, state, &mut self.events, &self.config, self.now);
         }
         true
     }

@@ -16,7 +16,7 @@ use outpost_membership::{Lane, PeerFrame, RetainedMark, RetainedNote};
 use outpost_model::{Hlc, LwwEntry, LwwStamp, Message, MessageId, NodeId};
 
 use crate::shard::retained::{Kept, Retained};
-use crate::shard::{Event, Events, Peers, Replica, ShardConfig};
+use crate::shard::{Event, Events, Peers, ShardConfig, Shard};
 
 /// Retained wills that a node remembers, of its own and of other nodes each. Fewer: after a long cut, subscribers may get a late
 /// will before they get the retained message again; more: some 40 bytes of memory each.
@@ -152,7 +152,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// Called before a marked entry of a peer is merged. A later write of this node gets a new stamp, so that it stays.
     pub(super) fn overrule_marked(
         &mut self,

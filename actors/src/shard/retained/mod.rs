@@ -36,7 +36,7 @@ use crate::shard::retained::replay::Replays;
 use crate::shard::retained::room::Usage;
 use crate::shard::retained::rows::Need;
 use crate::shard::retained::unsettled::UnsettledTopics;
-use crate::shard::{Clocks, Replica};
+use crate::shard::{Clocks, Shard};
 
 /// A retained message. Two messages under one stamp come only from a faulty node; then the one with the greater bytes wins.
 #[derive(Debug, Clone, PartialEq)]
@@ -328,7 +328,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// A message with the retain flag was accepted here. For a will, `connected` is the stamp of its client's CONNECT.
     pub(crate) fn retain(&mut self, message: &Arc<Message>, connected: Option<Hlc>) {
         self.retained.unsettled.take(&message.topic); // subscribers get the new entry now
@@ -337,7 +337,7 @@ impl Replica<'_> {
         // A peer may have a message on this topic that this node lacks, and must clear it too.
         let alone = self.peers.is_empty()
             && !self.peers.has_leaf_links()
-            && !self.peers.awaits_first_link(self.config);
+            && !self.peers.awaits_first_link(&self.config);
         if kept.is_none() && alone && self.retained.map.entry(&*message.topic).is_none() {
             return; // clearing what was never set needs no tombstone
         }
@@ -351,7 +351,7 @@ impl Replica<'_> {
                     write.hlc > writer.retained().seen_own() // a third node has brought the write
                 }
             };
-            self.presence.is_catching_up(self.peers, self.now)
+            self.presence.is_catching_up(&self.peers, self.now)
                 || self.peers.get(write.node).is_some_and(lacks)
         };
         let mark = connected.map(|at| self.retained.mark_of_will(message, at, lacks_connections));
@@ -365,14 +365,14 @@ impl Replica<'_> {
     /// A stamp for an entry that this node writes now.
     pub(crate) fn own_stamp(&mut self) -> LwwStamp {
         let stamp =
-            LwwStamp { hlc: self.clocks.new_stamp(self.journal, self.now), node: self.config.node };
+            LwwStamp { hlc: self.clocks.new_stamp(&mut self.journal, self.now), node: self.config.node };
         if self.retained.own.note(stamp.hlc) {
-            self.retained.write_retained_floor(self.clocks, self.journal);
+            self.retained.write_retained_floor(&self.clocks, &mut self.journal);
         }
         stamp
     }
 
-    /// Like [`Replica::merge_marked`], for an entry that continues the topic's last write and keeps its mark.
+    /// Like [`Shard::merge_marked`], for an entry that continues the topic's last write and keeps its mark.
     fn merge_retained(&mut self, topic: &Arc<str>, entry: LwwEntry<Kept>) {
         self.merge_marked(topic, entry, self.retained.marks.get(topic).copied());
     }

@@ -8,7 +8,7 @@ use outpost_membership::{PeerFrame, QUESTION_TOPICS_MAX, RetainedNote, TopicId};
 use outpost_model::{LwwStamp, NodeId, Now};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Event, Events, Peers, Replica, Retained, ShardConfig, ShardJournal};
+use crate::shard::{Event, Events, Peers, Retained, ShardConfig, ShardJournal, Shard};
 
 /// Bytes of topic names in one question, and one name more. Fewer: more round trips after a cut; more: a question delays retained
 /// messages and shadows on a slow link.
@@ -142,7 +142,7 @@ impl Peers {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// Answers the question of a peer.
     pub(super) fn peer_question(
         &mut self,
@@ -158,7 +158,7 @@ impl Replica<'_> {
             return;
         }
         let busy = (0..).zip(topics).filter(|(_, (topic, stamp))| {
-            self.retained.owes_more(id, topic, *stamp, self.peers, self.journal, self.config)
+            self.retained.owes_more(id, topic, *stamp, &self.peers, &self.journal, &self.config)
         });
         let busy: Vec<u32> = busy.map(|(position, _)| position).collect();
         for is_express in [false, true] {
@@ -168,7 +168,7 @@ impl Replica<'_> {
             if self.journal.holds_work() {
                 self.journal.hold(AfterSync::Peer(id, answer));
             } else {
-                self.peers.send_to_peer(id, answer, self.events);
+                self.peers.send_to_peer(id, answer, &mut self.events);
             }
         }
     }

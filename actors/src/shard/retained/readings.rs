@@ -3,7 +3,7 @@
 //! A peer gets an entry only when the entry is on the disk here. A sync for each reading would wear out a flash card, so the
 //! entries of a steady flow go together. The messages themselves go to the subscribers at other nodes at once.
 
-use crate::shard::Replica;
+use crate::shard::Shard;
 use crate::shard::durability::after_sync::AfterSync;
 
 /// Time between two syncs for a steady flow, milliseconds. Lower: more wear; higher: other nodes retain older values.
@@ -30,7 +30,7 @@ impl Readings {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// At the end of a turn, before the changes of shares are collected.
     pub(crate) fn pass_due_readings_on(&mut self) {
         let (readings, now_ms) = (&mut self.retained.readings, self.now.mono_ms);

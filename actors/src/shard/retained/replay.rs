@@ -7,7 +7,7 @@ use outpost_model::{Message, QoS, TopicFilter};
 use outpost_mqtt::packet::PacketId;
 
 use crate::shard::diagnostics::sys_topics::is_sys;
-use crate::shard::memory::SHED_DIVISOR;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{Access, Connections, Replaying, Retained, Sessions, ShardConfig};
 

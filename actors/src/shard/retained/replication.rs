@@ -12,9 +12,7 @@ use crate::record::{self, RetainedFloor};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::{Kept, from_wire, to_wire};
-use crate::shard::{
-    Clocks, Event, Events, LogLevel, Peers, Replica, Retained, ShardConfig, ShardJournal,
-};
+use crate::shard::{Clocks, Event, Events, LogLevel, Peers, Retained, ShardConfig, ShardJournal, Shard};
 
 /// Removals dropped in one turn. More: the turn after a peer has come back takes longer; fewer: removals use memory for longer.
 pub(crate) const COLLECTED_AT_ONCE: usize = 1_024;
@@ -159,7 +157,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// A peer sends a change.
     pub(crate) fn peer_retained(
         &mut self,
@@ -178,18 +176,18 @@ impl Replica<'_> {
         {
             return Err("a retained slot whose topic is no topic name".to_owned());
         }
-        self.clocks.observe_stamp(entry.stamp, self.journal, self.now)?;
+        self.clocks.observe_stamp(entry.stamp, &mut self.journal, self.now)?;
         let (topic, entry) = from_wire(entry);
         if self.peers.was_removed_by_mistake(
             id,
             &entry,
             self.retained.map.entry(&*topic),
-            self.config,
+            &self.config,
         ) || self.retained.is_mistaken(&topic, &entry, self.config.node, self.now)
         {
             self.write_again(&topic);
         }
-        if self.retained.is_late(&topic, &entry, self.peers, self.clocks, self.journal, self.config)
+        if self.retained.is_late(&topic, &entry, &self.peers, &self.clocks, &mut self.journal, &self.config)
         {
             if entry.value.is_some() {
                 // The peer still has the message, and this node may be the last one that remembers the removal.
@@ -201,20 +199,20 @@ impl Replica<'_> {
             }
             if let Some(kept) = &entry.value
                 && self.retained.retained_stamp(&topic) < Some(entry.stamp)
-                && !self.retained.room(self.config, self.budget).takes_write(
+                && !self.retained.room(&self.config, &self.budget).takes_write(
                     entry.stamp.node,
                     &topic,
                     kept.0.payload.len(),
                 )
             {
                 self.retained.unsettled.take(&topic);
-                self.retained.reject_retained(id, self.peers, self.events);
+                self.retained.reject_retained(id, &mut self.peers, &mut self.events);
                 return Ok(());
             }
             if self.peers.has_leaf_links() {
                 self.prefer_later_write(&topic, &entry, mark);
             }
-            let is_out_of_order = self.retained.is_behind_own_writes(&topic, &entry, self.config);
+            let is_out_of_order = self.retained.is_behind_own_writes(&topic, &entry, &self.config);
             self.merge_from_peer(&topic, entry.clone(), mark);
             if is_out_of_order {
                 self.write_again(&topic);
@@ -223,17 +221,17 @@ impl Replica<'_> {
         let Some(peer) = self.peers.get_mut(id) else { return Ok(()) };
         if peer.retained_mut().record_seen(id, feed_seq, &entry) {
             self.retained.unconfirmed.insert(id);
-            self.peers.write_peer(id, self.journal);
+            self.peers.write_peer(id, &mut self.journal);
         }
         Ok(())
     }
 
     /// Gives an entry of this node a new stamp.
     fn write_again(&mut self, topic: &Arc<str>) {
-        let hlc = self.clocks.new_stamp(self.journal, self.now);
+        let hlc = self.clocks.new_stamp(&mut self.journal, self.now);
         self.retained.own.note(hlc);
         self.restamp_retained(topic, hlc);
-        self.retained.write_retained_floor(self.clocks, self.journal);
+        self.retained.write_retained_floor(&self.clocks, &mut self.journal);
     }
 
     fn merge_from_peer(

@@ -8,7 +8,7 @@ use outpost_store::Space;
 
 use crate::record;
 use crate::shard::retained::{shares, to_wire};
-use crate::shard::{Replica, Retained, ShardJournal};
+use crate::shard::{Retained, ShardJournal, Shard};
 
 /// How soon the row of an entry is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// For a message of a client, before the message replaces the entry.
     pub(super) fn need_of(&self, message: &Message) -> Need {
         if message.qos > QoS::AtMostOnce || message.payload.is_empty() {
@@ -83,7 +83,7 @@ impl Replica<'_> {
         let is_hub = self.peers.leaf_count() > 0;
         let waits = need != Need::Now && !is_hub && self.stopping.is_none();
         self.note_shared_change(topic, old, waits);
-        self.retained.write_row(topic, need, self.journal);
+        self.retained.write_row(topic, need, &mut self.journal);
         if !waits {
             self.send_retained_when_durable(feed_seq);
         } else if self.retained.shares.has_waiting() || self.peers.iter().any(|(_, it)| it.is_up())

@@ -12,7 +12,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::record;
 use crate::shard::retained::Kept;
-use crate::shard::{Event, Peers, Replica, Retained, ShardJournal};
+use crate::shard::{Event, Peers, Retained, ShardJournal, Shard};
 
 /// Before the node id in `Space::Meta`.
 const PREFIX: &[u8] = b"starts/";
@@ -66,7 +66,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// Names this store's starts at the beginning of a link, and again when the announced numbers are used up.
     pub(super) fn name_starts(&mut self, id: NodeId) {
         let last = self.message_ids.last();

@@ -12,12 +12,13 @@ use outpost_mqtt::window::Delivery;
 use outpost_telemetry::context::{TRACEPARENT, WATCHED, is_sampled, without};
 use outpost_telemetry::{Sampler, Step};
 
+use crate::shard::routing::from_leaf::renumbered;
 use crate::channel::{Channel, Publish, Recipient, Source, Subscribers};
 use crate::ledger::DropReason;
 use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::feed::Fate;
-use crate::shard::memory::SHED_DIVISOR;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::routing::channels::{Addressed, CHARGED_RECIPIENTS};
 use crate::shard::{ConnId, Event, Sessions, Shard};
 use crate::subscriber::{Grant, Offer};
@@ -143,7 +144,7 @@ impl Shard {
         }
         let lacking = message
             .retain
-            .then(|| self.replica().route_retained(message, from, recipients))
+            .then(|| self.route_retained(message, from, recipients))
             .flatten();
         self.deliver_to_all(message, from, waits, lacking.as_deref().unwrap_or(recipients));
     }
@@ -175,7 +176,7 @@ impl Shard {
                     if message.qos == QoS::AtMostOnce
                         || self.arrivals().is_new_directly(*session, message)
                     {
-                        self.queues().enqueue_feed(*session, message, from);
+                        self.enqueue_feed(*session, message, from);
                     }
                 }
                 Recipient::Group(group) => self.enqueue_group(*group, message, waits),
@@ -194,7 +195,7 @@ impl Shard {
                         message
                     } else {
                         &*for_leaves.get_or_insert_with(|| {
-                            self.message_ids.renumbered(message, &mut self.journal)
+                            renumbered(message, &mut self.journal, &mut self.message_ids)
                         })
                     };
                     self.outboxes().enqueue_leaf_link((*peer, *durable), sent, waits, message);
@@ -439,7 +440,7 @@ impl Shard {
                         id: self.message_ids.next(&mut self.journal),
                         ..Message::clone(message)
                     };
-                    self.queues().enqueue_feed(session, &Arc::new(message), None);
+                    self.enqueue_feed(session, &Arc::new(message), None);
                 }
                 Recipient::Group(group) => self.enqueue_group(group, message, false),
                 Recipient::ClusterGroup(shared) => {

@@ -19,7 +19,7 @@ use outpost_mqtt::session::Session;
 use crate::cell::CellId;
 use crate::channel::Recipient;
 use crate::shard::connection::Connection;
-use crate::shard::memory::SHED_DIVISOR;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::routing::channels::NameBytes;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{
@@ -91,29 +91,6 @@ impl Sessions {
     }
 }
 
-impl MessageIds {
-    /// The first message of a run, for recipients on the ordinary path.
-    fn message_of(
-        &mut self,
-        incoming: Incoming<'_>,
-        journal: &mut ShardJournal,
-        now: Now,
-    ) -> Arc<Message> {
-        let payload = incoming.run.payloads(incoming.version).next().unwrap_or_default();
-        // A topic with a channel is valid UTF-8.
-        let topic = String::from_utf8_lossy(incoming.run.topic).into_owned();
-        Arc::new(Message {
-            id: self.next(journal),
-            topic: topic.into(),
-            payload: payload.to_vec().into(),
-            qos: QoS::AtMostOnce,
-            retain: false,
-            properties: None,
-            accepted_wall_ms: now.wall_ms,
-            expiry_s: None,
-        })
-    }
-}
 
 impl Shard {
     /// Handles packets at the front of `input` without the decoder, at most `count_max`. Returns their bytes and what they
@@ -240,7 +217,7 @@ impl Shard {
                 "takes_run is true for all recipients of a longer run"
             );
             let message = message.get_or_insert_with(|| {
-                self.message_ids.message_of(incoming, &mut self.journal, self.now)
+                first_of_run(incoming, &mut self.journal, self.now, &mut self.message_ids)
             });
             let outgoing =
                 Outgoing { message, qos: QoS::AtMostOnce, retain: false, ids: &ids, waits: false };
@@ -280,4 +257,23 @@ impl Shard {
         writer.messages(QoS::AtMostOnce, count, payload_bytes, |out| out.put(frames));
         true
     }
+}
+
+/// The first message of a run, for recipients on the ordinary path.
+fn first_of_run(incoming: Incoming<'_>,
+    journal: &mut ShardJournal,
+    now: Now, message_ids: &mut MessageIds) -> Arc<Message> {
+    let payload = incoming.run.payloads(incoming.version).next().unwrap_or_default();
+    // A topic with a channel is valid UTF-8.
+    let topic = String::from_utf8_lossy(incoming.run.topic).into_owned();
+    Arc::new(Message {
+        id: message_ids.next(journal),
+        topic: topic.into(),
+        payload: payload.to_vec().into(),
+        qos: QoS::AtMostOnce,
+        retain: false,
+        properties: None,
+        accepted_wall_ms: now.wall_ms,
+        expiry_s: None,
+    })
 }

@@ -21,7 +21,7 @@ use crate::cell::{CellId, Turn};
 use crate::channel::Recipient;
 use crate::out_buffer::OutBuffer;
 use crate::session::SessionMsg;
-use crate::shard::memory::SHED_DIVISOR;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::fast_path::RUN_BYTES_MAX;
 use crate::shard::{
@@ -206,7 +206,7 @@ impl Shard {
             });
             if let Turn::Panicked(verdict) = turn {
                 self.scheduler.lost(cell, true, &self.sessions, &mut self.connections);
-                self.raising().cell_failed(cell, &verdict);
+                self.cell_failed(cell, &verdict);
                 self.settle();
                 self.connections.count_packets(conn, count as u64 + 1, self.now);
                 return Some((count + 1) * PLAIN_ACK_BYTES);
@@ -304,7 +304,7 @@ impl Shard {
         let push = |session: &mut Session| session.outbound.push_sent(delivery);
         match self.scheduler.session_turn(cell, self.now.mono_ms, push) {
             Turn::Panicked(verdict) => {
-                self.raising().cell_failed(cell, &verdict);
+                self.cell_failed(cell, &verdict);
                 false
             }
             turn => turn == Turn::Done,

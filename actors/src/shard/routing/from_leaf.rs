@@ -11,6 +11,7 @@ use outpost_membership::EventTarget;
 use outpost_membership::wire::{BODY_BYTES_MAX, USER_PROPERTIES_MAX};
 use outpost_model::{Message, MessageId, NodeId, QoS};
 
+use crate::shard::routing::service::owner_refusal;
 use crate::channel::{Recipient, Source};
 use crate::ledger::DropReason;
 use crate::shard::diagnostics::refusals::cut;
@@ -66,7 +67,7 @@ impl Peers {
         let topic = &*message.topic;
         let is_shared = outpost_model::topic::check_name(topic).is_ok()
             && self.share_of(leaf).is_some_and(|share| share.goes_up(topic));
-        if !is_shared || config.owner_refusal(topic).is_some() {
+        if !is_shared || owner_refusal(topic, config).is_some() {
             Some("a message")
         } else if message.id.node != leaf {
             Some("a message in the name of another node")
@@ -99,19 +100,6 @@ impl Peers {
     }
 }
 
-impl MessageIds {
-    /// A message under a new number of this node, with its first id as the origin. The other end of a leaf link accepts only the
-    /// numbers of this node, and only in order.
-    pub(crate) fn renumbered(
-        &mut self,
-        message: &Message,
-        journal: &mut ShardJournal,
-    ) -> Arc<Message> {
-        let mut copy = Message { id: self.next(journal), ..message.clone() };
-        copy.properties.get_or_insert_default().origin = Some(message.origin());
-        Arc::new(copy)
-    }
-}
 
 impl Shard {
     /// Routes an event of a leaf, or drops it. `numbered`: the event's sequence number is written to disk.
@@ -159,7 +147,7 @@ impl Shard {
         );
         message.accepted_wall_ms = message.accepted_wall_ms.min(self.now.wall_ms);
         self.clocks.count_time_of_leaf(&message);
-        message.retain = message.retain && self.replica().may_retain_for(leaf, &message);
+        message.retain = message.retain && self.may_retain_for(leaf, &message);
         let retains = message.retain && is_new;
         let message = Arc::new(message);
         if self.diagnostics.is_tracing() {
@@ -194,7 +182,7 @@ impl Shard {
         self.spans().span_accept_from_peer(&message);
         self.ledger.accept(has_receivers, retains, false);
         if retains {
-            self.replica().retain_for(leaf, &message, numbered);
+            self.retain_for(leaf, &message, numbered);
         }
         if has_receivers {
             let waits = numbered && message.qos == QoS::ExactlyOnce;
@@ -242,7 +230,7 @@ impl Shard {
         } else if self.peers.routed_before(leaf, sent).is_some() {
             self.protocol_log().repeat("earlier_hub", leaf, sent.id, &sent.topic);
         } else {
-            let feeds = [HEALTH, ALARM].map(|topic| self.raising().readers_of(topic)).concat();
+            let feeds = [HEALTH, ALARM].map(|topic| self.readers_of(topic)).concat();
             let feeds: Vec<_> = feeds.into_iter().map(Recipient::Feed).collect();
             self.raise_health(event);
             self.releases().note_receivers(leaf, 0, &feeds);
@@ -277,4 +265,13 @@ fn is_like_a_publish(message: &Message) -> bool {
         && is_name(&message.topic)
         && message.cost_bytes() <= BODY_BYTES_MAX - ADDED_BYTES
         && (!message.retain || message.topic.len() <= NAME_BYTES_MAX)
+}
+
+/// A message under a new number of this node, with its first id as the origin. The other end of a leaf link accepts only the
+/// numbers of this node, and only in order.
+pub(crate) fn renumbered(message: &Message,
+    journal: &mut ShardJournal, message_ids: &mut MessageIds) -> Arc<Message> {
+    let mut copy = Message { id: message_ids.next(journal), ..message.clone() };
+    copy.properties.get_or_insert_default().origin = Some(message.origin());
+    Arc::new(copy)
 }

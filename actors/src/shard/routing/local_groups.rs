@@ -11,7 +11,7 @@ use outpost_model::{QoS, TopicFilter};
 use crate::cell::CellId;
 use crate::ports::Gate;
 use crate::shard::routing::Route;
-use crate::shard::{Access, Router, Sessions, Subscribing};
+use crate::shard::{Access, Router, Sessions, Shard};
 
 #[derive(Debug, Default)]
 pub(super) struct LocalGroups {
@@ -243,7 +243,7 @@ impl Router {
     }
 }
 
-impl Subscribing<'_> {
+impl Shard {
     /// Follows the groups of the configuration. Peers and the hub see a declared group like an absent persistent member.
     pub(crate) fn declare_groups(&mut self) {
         let wanted = &self.config.declared_groups;
@@ -253,7 +253,7 @@ impl Subscribing<'_> {
         for (name, is_declared) in added.chain(removed) {
             self.router.change_group(name, |group| group.is_declared = is_declared);
             self.router.receivers_changed();
-            let (events, now) = (&mut *self.events, self.now);
+            let (events, now) = (&mut self.events, self.now);
             self.peers.announce_interest(name, QoS::ExactlyOnce, true, is_declared, events, now);
             if is_declared {
                 self.peers.add_cloud_filter(name, events, now);

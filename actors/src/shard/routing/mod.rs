@@ -9,7 +9,7 @@ pub(crate) mod deliver;
 pub(crate) mod fast_path;
 pub(crate) mod fast_path_qos1;
 mod foreign;
-mod from_leaf;
+pub(crate) mod from_leaf;
 mod local_groups;
 pub(crate) mod publish;
 pub(crate) mod recording;

@@ -9,9 +9,10 @@ use outpost_model::{Hlc, Message, MessageProperties, Now, QoS};
 use outpost_mqtt::packet::{Publish, ReasonCode, Version};
 use outpost_shadow::ChangeOrigin;
 
+use crate::shard::routing::service::reads_shadow;
+use crate::shard::routing::service::service_of;
 use crate::channel::{Recipient, Source};
-use crate::ports::{Action, Gate, Identity};
-use crate::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
+use crate::reserved::DYNSEC_REQUESTS;
 use crate::rules::INGEST_TOPICS;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::access::service::WaitingPacket;
@@ -138,24 +139,6 @@ impl Sessions {
     }
 }
 
-impl ShardConfig {
-    pub(crate) fn may_publish(&self, identity: &Identity, topic: &str, gate: &dyn Gate) -> bool {
-        refusal(Action::Publish, topic).is_none()
-            && self.owner_refusal(topic).is_none()
-            && shadow_refusal(topic, None).is_none()
-            && gate.allows(identity, Action::Publish, topic)
-    }
-
-    /// Whether a payload agrees with its payload format indicator (MQTT 5, §3.3.2.3.2), if the configuration asks for the check.
-    pub(crate) fn fits_format(
-        &self,
-        properties: Option<&MessageProperties>,
-        payload: &[u8],
-    ) -> bool {
-        let is_marked_utf8 = || properties.is_some_and(|p| p.payload_is_utf8 == Some(true));
-        !self.payload_format_check || !is_marked_utf8() || std::str::from_utf8(payload).is_ok()
-    }
-}
 
 impl Room<'_> {
     pub(crate) fn is_full(&self, recipient: &Recipient) -> bool {
@@ -233,7 +216,7 @@ impl Shard {
             &*self.gate,
             &self.config,
         );
-        self.raising().raise_authorized(session, "publish", &publish.topic, is_allowed);
+        self.raise_authorized(session, "publish", &publish.topic, is_allowed);
         if !is_allowed {
             return self.refuse_publish(session, &publish, ack_to, ReasonCode::NotAuthorized);
         }
@@ -265,7 +248,7 @@ impl Shard {
         }
         // The packet id of a request is stored when its service has answered.
         let is_id_stored_now =
-            publish.qos == QoS::ExactlyOnce && self.config.service_of(&publish.topic).is_none();
+            publish.qos == QoS::ExactlyOnce && service_of(&publish.topic, &self.config).is_none();
         match self.route(publish, Some(session), ack_to) {
             Ok(()) => {
                 match taken {
@@ -383,7 +366,7 @@ impl Shard {
         if let Some(reason) = self.cannot_take((&publish, is_will), ack_to, recipients) {
             return Err((Box::new(publish), reason));
         }
-        let service = if is_will { None } else { self.config.service_of(&publish.topic) };
+        let service = if is_will { None } else { service_of(&publish.topic, &self.config) };
         if service.is_some_and(|service| self.acks.requests(service) >= SERVICE_REQUESTS_MAX) {
             return Err((Box::new(publish), ReasonCode::QuotaExceeded));
         }
@@ -412,7 +395,7 @@ impl Shard {
         }
         if self.signs.wants_messages() && (audience == Audience::All || (is_will && from.is_some()))
         {
-            self.signing().sign_sensor(&message, from, is_will);
+            self.device_activity().sign_sensor(&message, from, is_will);
         }
         let requester = self.access.unsubscribed_requester(
             audience,
@@ -452,11 +435,11 @@ impl Shard {
             if let Some(session) = from {
                 self.retained.charge_ration(session, &message, &mut self.budget);
             }
-            self.replica().retain(&message, connected);
+            self.retain(&message, connected);
         }
         if let Some(service) = service {
             // The acknowledgement of a request waits for all earlier writes, and a read depends on none of them.
-            if self.journal.stalled().is_some() && self.config.reads_shadow(&message.topic) {
+            if self.journal.stalled().is_some() && reads_shadow(&message.topic, &self.config) {
                 self.request(service, &message, from, AckTo::None);
                 self.acks.push(ack_to, message.id, ReasonCode::Success);
             } else {
@@ -506,8 +489,8 @@ impl Shard {
         // No client could send a will again, so its rows wait in the store like writes that were accepted earlier.
         if self.journal.stalled().is_some()
             && !is_will
-            && (self.config.service_of(&publish.topic).is_some()
-                && !self.config.reads_shadow(&publish.topic)
+            && (service_of(&publish.topic, &self.config).is_some()
+                && !reads_shadow(&publish.topic, &self.config)
                 || self.sessions.needs_disk(publish, ack_to, recipients))
         {
             return Some(ReasonCode::QuotaExceeded);

@@ -36,35 +36,6 @@ impl Service {
     }
 }
 
-impl ShardConfig {
-    /// The service that takes a message on this topic. The service parses the rest of the topic.
-    pub(crate) fn service_of(&self, topic: &str) -> Option<Service> {
-        if !topic.starts_with("$aws/things/") {
-            return None;
-        }
-        let action = topic.rsplit('/').next()?;
-        if self.serves_jobs && below_jobs(topic).is_some() {
-            return matches!(action, "get" | "update" | "start-next").then_some(Service::Jobs);
-        }
-        matches!(action, "get" | "update" | "delete").then_some(Service::Shadows)
-    }
-
-    /// Whether a message on this topic reads a shadow, which needs no write.
-    pub(crate) fn reads_shadow(&self, topic: &str) -> bool {
-        self.service_of(topic) == Some(Service::Shadows) && topic.ends_with("/get")
-    }
-
-    /// The reason why only this node publishes on the topic.
-    pub(crate) fn owner_refusal(&self, topic: &str) -> Option<&'static str> {
-        if self.serves_jobs && is_from_jobs(topic) {
-            return Some(OF_JOBS);
-        }
-        if topic == ALARM_EVENTS {
-            return Some(OF_ALARMS);
-        }
-        self.device_topics.contains(topic).then_some(OF_DEVICE)
-    }
-}
 
 impl Access {
     /// The requester, if it may read the answer and no subscription brings it.
@@ -92,7 +63,7 @@ impl Sessions {
         config: &ShardConfig,
         gate: &dyn Gate,
     ) -> Option<&'static str> {
-        config.owner_refusal(topic).or_else(|| {
+        owner_refusal(topic, config).or_else(|| {
             shadow_refusal(topic, None)?;
             let bridge = self.get(session).filter(|slot| slot.kind != Kind::Client);
             let is_trusted = |slot: &&SessionSlot| {
@@ -101,6 +72,34 @@ impl Sessions {
             shadow_refusal(topic, bridge.filter(is_trusted).map(SessionSlot::identity).as_ref())
         })
     }
+}
+
+/// The service that takes a message on this topic. The service parses the rest of the topic.
+pub(crate) fn service_of(topic: &str, config: &ShardConfig) -> Option<Service> {
+    if !topic.starts_with("$aws/things/") {
+        return None;
+    }
+    let action = topic.rsplit('/').next()?;
+    if config.serves_jobs && below_jobs(topic).is_some() {
+        return matches!(action, "get" | "update" | "start-next").then_some(Service::Jobs);
+    }
+    matches!(action, "get" | "update" | "delete").then_some(Service::Shadows)
+}
+
+/// Whether a message on this topic reads a shadow, which needs no write.
+pub(crate) fn reads_shadow(topic: &str, config: &ShardConfig) -> bool {
+    service_of(topic, config) == Some(Service::Shadows) && topic.ends_with("/get")
+}
+
+/// The reason why only this node publishes on the topic.
+pub(crate) fn owner_refusal(topic: &str, config: &ShardConfig) -> Option<&'static str> {
+    if config.serves_jobs && is_from_jobs(topic) {
+        return Some(OF_JOBS);
+    }
+    if topic == ALARM_EVENTS {
+        return Some(OF_ALARMS);
+    }
+    config.device_topics.contains(topic).then_some(OF_DEVICE)
 }
 
 #[cfg(test)]
@@ -112,7 +111,7 @@ mod tests {
     #[test]
     fn requests_go_to_the_service_of_their_topic() {
         let check = |topic: &str, service: Option<Service>| {
-            assert_eq!(config(true).service_of(topic), service, "{topic}");
+            assert_eq!(service_of(topic, &config(true)), service, "{topic}");
         };
         check("$aws/things/lamp/shadow/update", Some(Service::Shadows));
         check("$aws/things/lamp/shadow/name/night/get", Some(Service::Shadows));
@@ -131,8 +130,8 @@ mod tests {
     fn only_the_node_publishes_answers_and_notifications_of_jobs() {
         let check = |rest: &str, is_owned: bool| {
             let topic = format!("$aws/things/{rest}");
-            assert_eq!(config(true).owner_refusal(&topic).is_some(), is_owned, "{topic}");
-            assert_eq!(config(false).owner_refusal(&topic), None, "{topic}");
+            assert_eq!(owner_refusal(&topic, &config(true)).is_some(), is_owned, "{topic}");
+            assert_eq!(owner_refusal(&topic, &config(false)), None, "{topic}");
         };
         check("lamp/jobs/notify", true);
         check("lamp/jobs/notify-next", true);

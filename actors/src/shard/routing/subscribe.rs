@@ -23,9 +23,7 @@ use crate::shard::retained::replay::Replay;
 use crate::shard::routing::Route;
 use crate::shard::routing::local_groups::Member;
 use crate::shard::scheduler::Cell;
-use crate::shard::{
-    Events, Peers, Retained, Scheduler, Sessions, Shard, ShardJournal, Subscribing,
-};
+use crate::shard::{Events, Peers, Retained, Scheduler, Sessions, Shard, ShardJournal};
 use crate::subscriber::{Change, Subscriber};
 
 impl Peers {
@@ -98,7 +96,7 @@ impl Scheduler {
     }
 }
 
-impl Subscribing<'_> {
+impl Shard {
     fn add_subscription(
         &mut self,
         session: u32,
@@ -116,12 +114,12 @@ impl Subscribing<'_> {
         // Other nodes choose among the nodes of a share group without the rights of its members.
         let needs_whole = filter.share_group().is_some() && !self.gate.grants_partial_shares();
         let needed = if needs_whole { Coverage::Whole } else { Coverage::Part };
-        if self.access.coverage(&slot.identity(), filter.as_str(), self.gate) < needed {
+        if self.access.coverage(&slot.identity(), filter.as_str(), &*self.gate) < needed {
             return Err(ReasonCode::NotAuthorized);
         }
         let is_new = slot.subscriptions.get(filter.as_str()).is_none();
         let closed = self.budget.pressure() >= Pressure::Closed
-            || (is_new && !self.connections.may_subscribe((session, slot), text, self.budget));
+            || (is_new && !self.connections.may_subscribe((session, slot), text, &mut self.budget));
         if is_new && (closed || slot.subscriptions.len() >= self.config.subscriptions_max) {
             let key = if closed { "limits.memory_bytes_max" } else { "limits.subscriptions_max" };
             self.events.log_limit(
@@ -156,7 +154,7 @@ impl Subscribing<'_> {
         } else {
             self.change_subscription(session, &filter, options, id);
         }
-        self.sessions.write_subscription(session, filter.as_str(), options, id, self.journal);
+        self.sessions.write_subscription(session, filter.as_str(), options, id, &mut self.journal);
         Ok((filter, is_new))
     }
 
@@ -168,7 +166,7 @@ impl Subscribing<'_> {
         options: SubscribeOptions,
         id: Option<u32>,
     ) {
-        self.diagnostics.send_subscription_change(session, filter.as_str(), true, self.sessions);
+        self.diagnostics.send_subscription_change(session, filter.as_str(), true, &self.sessions);
         let name: Arc<str> = filter.as_str().into();
         self.router.subscription_bytes += subscription_bytes(&name);
         let subscriber = Subscriber::new(session, Arc::clone(&name), Change { options, id });
@@ -177,7 +175,7 @@ impl Subscribing<'_> {
             let coverage = self.access.coverage(
                 &self.sessions[session].identity(),
                 filter.as_str(),
-                self.gate,
+                &*self.gate,
             );
             self.access.set_coverage(cell, coverage);
             if coverage == Coverage::Nothing {
@@ -194,7 +192,7 @@ impl Subscribing<'_> {
         }
         self.diagnostics.count_sys_subscription(filter.pattern(), true);
         self.feeds.watch_events(session, &name);
-        self.peers.add_cloud_filter(&name, self.events, self.now);
+        self.peers.add_cloud_filter(&name, &mut self.events, self.now);
         self.router.receivers_changed();
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
@@ -203,7 +201,7 @@ impl Subscribing<'_> {
             self.announce_subscription(session, &name, options.qos, true);
         }
         if self.sessions[session].conn.is_some() && !self.access.is_revoked(cell) {
-            self.peers.announce_live_filter(&name, true, self.events, self.now);
+            self.peers.announce_live_filter(&name, true, &mut self.events, self.now);
         }
     }
 
@@ -234,7 +232,7 @@ impl Subscribing<'_> {
         let Some((_, cell)) = slot.subscriptions.remove(filter) else { return false };
         let durable = slot.durable;
         self.router.subscription_bytes -= subscription_bytes(filter);
-        self.diagnostics.send_subscription_change(session, filter, false, self.sessions);
+        self.diagnostics.send_subscription_change(session, filter, false, &self.sessions);
         let qos = self
             .scheduler
             .subscription_of(cell)
@@ -259,7 +257,7 @@ impl Subscribing<'_> {
         }
         let was_revoked = self.access.set_coverage(cell, Coverage::Whole) == Coverage::Nothing;
         if self.sessions[session].conn.is_some() && !was_revoked {
-            self.peers.announce_live_filter(filter, false, self.events, self.now);
+            self.peers.announce_live_filter(filter, false, &mut self.events, self.now);
         }
         if durable {
             let key = subscription_key(self.sessions[session].number, filter);
@@ -279,7 +277,7 @@ impl Subscribing<'_> {
             .map(|(f, _)| Arc::clone(f))
             .collect();
         shared.iter().for_each(|filter| {
-            self.peers.announce_live_filter(filter, more, self.events, self.now)
+            self.peers.announce_live_filter(filter, more, &mut self.events, self.now)
         });
     }
 }
@@ -311,7 +309,7 @@ impl Shard {
             }
             let outcome = match refusal {
                 Some(Some(_)) => Err(ReasonCode::NotAuthorized),
-                _ => self.subscribing().add_subscription(
+                _ => self.add_subscription(
                     session,
                     &filter,
                     options,
@@ -319,7 +317,7 @@ impl Shard {
                 ),
             };
             let is_denied = matches!(outcome, Err(ReasonCode::NotAuthorized));
-            self.raising().raise_authorized(session, "subscribe", &filter, !is_denied);
+            self.raise_authorized(session, "subscribe", &filter, !is_denied);
             added.extend(
                 (outcome.is_ok() && self.feeds.has_any()).then(|| (filter.clone(), options.qos)),
             );
@@ -351,7 +349,7 @@ impl Shard {
                 }
             });
         }
-        self.raising().raise_subscriptions(session, &added, true);
+        self.raise_subscriptions(session, &added, true);
         if reasons.contains(&ReasonCode::GrantedQoS2) {
             self.arrivals().keep_receipts_if_cut(session);
         }
@@ -379,13 +377,13 @@ impl Shard {
                 continue;
             }
             if self.takeover.has_migrations() {
-                self.answers().send_unsubscribed(session, &filter);
+                self.send_unsubscribed(session, &filter);
             }
             let slot = self.sessions.get(session).filter(|_| self.feeds.has_any());
             let found = slot
                 .and_then(|slot| self.scheduler.subscription_of(slot.subscriptions.get(&filter)?));
             removed.extend(found.map(|(options, _)| (filter.clone(), options.qos)));
-            reasons.push(if self.subscribing().remove_subscription(session, &filter) {
+            reasons.push(if self.remove_subscription(session, &filter) {
                 ReasonCode::Success
             } else {
                 ReasonCode::NoSubscriptionExisted
@@ -393,7 +391,7 @@ impl Shard {
             self.share_subscription(session, &filter);
         }
         self.limit_removed_filters(session);
-        self.raising().raise_subscriptions(session, &removed, false);
+        self.raise_subscriptions(session, &removed, false);
         let unsuback = SessionMsg::Subscribed(request.packet_id, reasons, true);
         let last = self.cluster_state.last_seq();
         let waits = last > before

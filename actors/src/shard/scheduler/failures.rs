@@ -6,7 +6,7 @@ use outpost_mqtt::packet::ReasonCode;
 
 use crate::cell::CellId;
 use crate::shard::scheduler::Cell;
-use crate::shard::{Connections, LogLevel, Raising, Scheduler, Sessions, ShardJournal};
+use crate::shard::{Connections, LogLevel, Scheduler, Sessions, ShardJournal, Shard};
 
 impl Scheduler {
     /// A session's cell lost a message. Its client is disconnected and retries; the session's slot
@@ -65,11 +65,11 @@ impl Scheduler {
     }
 }
 
-impl Raising<'_> {
+impl Shard {
     /// Restarts a panicked cell at once, later, or after quarantine.
     pub(crate) fn cell_failed(&mut self, id: CellId, verdict: &RestartDecision) {
         self.ledger.panics += 1;
-        let (role, name) = self.scheduler.name_of(id, self.sessions);
+        let (role, name) = self.scheduler.name_of(id, &self.sessions);
         let cause = self.scheduler.cells.last_cause(id).unwrap_or_default().to_owned();
         let next = match verdict {
             RestartDecision::RestartNow => "it starts again at once".to_owned(),
@@ -86,10 +86,10 @@ impl Raising<'_> {
             if matches!(verdict, RestartDecision::Quarantine { .. }) {
                 self.raise_quarantined(session, &cause);
             }
-            self.sessions.session_crashed(session, self.connections);
+            self.sessions.session_crashed(session, &mut self.connections);
         }
         match verdict {
-            RestartDecision::RestartNow => self.scheduler.revive(id, self.sessions, self.journal),
+            RestartDecision::RestartNow => self.scheduler.revive(id, &self.sessions, &mut self.journal),
             RestartDecision::RestartAfter(ms) => {
                 self.scheduler.restart_at(id, self.now.mono_ms + ms)
             }

@@ -115,7 +115,7 @@ impl Shard {
         let cell = self.sessions.get(session).map(|slot| slot.cell);
         if let Some(cell) = cell.filter(|cell| !self.scheduler.is_down(*cell)) {
             let verdict = self.scheduler.cells.fail(cell, self.now.mono_ms, panic);
-            self.raising().cell_failed(cell, &verdict);
+            self.cell_failed(cell, &verdict);
         }
     }
 }

@@ -57,7 +57,7 @@ impl Shard {
             self.run_cells();
             if (self.connections.has_cut_off() && self.close_next_cut_off())
                 || (!self.sessions.is_settled() && self.end_next_full())
-                || (self.feeds.has_noted() && self.raising().raise_noted())
+                || (self.feeds.has_noted() && self.raise_noted())
             {
                 continue;
             }
@@ -114,7 +114,7 @@ impl Shard {
         self.scheduler.cells.give_back(id, cell);
         answer.map_err(|panic| {
             let verdict = self.scheduler.cells.fail(id, self.now.mono_ms, &panic);
-            self.raising().cell_failed(id, &verdict);
+            self.cell_failed(id, &verdict);
             DropReason::Crashed
         })
     }
@@ -128,7 +128,7 @@ impl Shard {
             channel.handle_run(count);
         });
         if let Turn::Panicked(verdict) = &turn {
-            self.raising().cell_failed(id, verdict);
+            self.cell_failed(id, verdict);
         }
         matches!(turn, Turn::Done)
     }
@@ -160,7 +160,7 @@ impl Shard {
         };
         let turn = self.scheduler.cells.turn(id, self.now.mono_ms, |_| probe(role, &name));
         if let Turn::Panicked(verdict) = turn {
-            self.raising().cell_failed(id, &verdict);
+            self.cell_failed(id, &verdict);
         }
     }
 
@@ -169,7 +169,7 @@ impl Shard {
     #[cold]
     fn decide_for_subscriber(&mut self, id: CellId, offer: Offer, turn: &Turn) -> Option<Grant> {
         if let Turn::Panicked(verdict) = turn {
-            self.raising().cell_failed(id, verdict);
+            self.cell_failed(id, verdict);
         }
         let subscriber = self.scheduler.subscriber(id)?;
         catch_unwind(AssertUnwindSafe(|| subscriber.decide(offer))).unwrap_or_else(|_| {
@@ -212,7 +212,7 @@ impl Shard {
             Turn::Panicked(verdict) => {
                 self.scheduler.effects.clear();
                 self.scheduler.lost(id, is_from_client, &self.sessions, &mut self.connections);
-                self.raising().cell_failed(id, &verdict);
+                self.cell_failed(id, &verdict);
             }
             Turn::Unavailable => {
                 self.scheduler.lost(id, is_from_client, &self.sessions, &mut self.connections)
@@ -243,7 +243,7 @@ impl Shard {
     fn apply_session(&mut self, session: u32, effect: Effect) {
         match effect {
             Effect::Send(mut packet) => {
-                self.journal.explain(session, &mut packet, &self.sessions, &self.connections);
+                self.explain_quota(session, &mut packet);
                 self.send_to_client(session, &packet);
             }
             Effect::SendDurable(packet) => self.send_when_durable(session, packet),

@@ -2,7 +2,7 @@
 
 use crate::shard::CHECKED_MAX;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::durability::journal::Journal;
+use crate::shard::base::journal::Journal;
 use crate::shard::session::Sessions;
 use crate::shard::session::slot::{Deadline, SessionSlot};
 

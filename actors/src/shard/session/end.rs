@@ -12,8 +12,8 @@ use crate::channel::Destination;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
-use crate::shard::durability::disk_queue::{DiskQueue, seq_of};
-use crate::shard::durability::summary::Summary;
+use crate::shard::base::disk_queue::{DiskQueue, seq_of};
+use crate::shard::base::summary::Summary;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::{LogLevel, Shard};
 
@@ -34,7 +34,7 @@ impl Shard {
             DropReason::SessionEnded,
         );
         for (filter, _) in filters {
-            self.subscribing().remove_subscription(session, &filter);
+            self.remove_subscription(session, &filter);
         }
         self.takeover.drop_parked(session, &self.sessions, &mut self.journal, &mut self.ledger);
         self.sessions.wheel.cancel(session);
@@ -177,7 +177,7 @@ impl Shard {
         let sent = progress != SendProgress::Unsent || ended.sent.contains(&seq);
         let may_move = !(sent && record.qos == QoS::ExactlyOnce as u8);
         if record.share.is_some() && may_move {
-            match self.clocks.read_delivery(seq, row, &self.journal, &mut self.events) {
+            match self.queue_rows().read_delivery(seq, row) {
                 // Before the body is released: its count must not reach zero in between.
                 Ok((delivery, _)) => self.reroute(&delivery, ended.counted),
                 Err(ReadFailure::Later) => return false,

@@ -8,21 +8,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use outpost_flow::{Budget, Pressure, QueueFull, Quota, QuotaLimits};
-use outpost_model::{MessageId, NodeId};
+use outpost_model::NodeId;
 use outpost_mqtt::window::Delivery;
 use outpost_telemetry::Subject;
 
+use crate::shard::diagnostics::queues::cold_rows;
 use crate::ledger::DropReason;
 use crate::ports::FEED_CLIENTS;
-use crate::record::{self, DeliveryRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{
-    Clocks, Connections, DiskShare, Events, LogLevel, Peers, Queues, Retained, Sessions,
-    ShardConfig, ShardJournal,
-};
+use crate::shard::{Connections, DiskShare, Events, LogLevel, Peers, Retained, Sessions, ShardConfig, ShardJournal, Shard};
 
 /// Rows of a full queue read from disk at once. Fewer: more reads for a queue that stays full; more: memory for each of them.
 const OLDEST_ROWS_MAX: usize = 32;
@@ -95,23 +92,6 @@ fn exceeds(is: QuotaLimits, limits: QuotaLimits) -> bool {
     is.messages > limits.messages || is.bytes > limits.bytes
 }
 
-impl ShardConfig {
-    /// Policy for messages of this topic whose receiver has no room.
-    pub(crate) fn when_full(&self, topic: &str) -> QueueFull {
-        let rule = self.queue_full.iter().find(|(filter, _)| filter.matches(topic));
-        rule.map(|(_, policy)| *policy).unwrap_or_default()
-    }
-
-    /// Whether `limits.queue_full` has a rule for this topic.
-    pub(crate) fn has_full_policy(&self, topic: &str) -> bool {
-        self.queue_full.iter().any(|(filter, _)| filter.matches(topic))
-    }
-
-    /// Whether the policy of any topic refuses publishers.
-    pub(crate) fn refuses_any(&self) -> bool {
-        self.queue_full.iter().any(|(_, policy)| *policy == QueueFull::Refuse)
-    }
-}
 
 impl Sessions {
     pub(super) fn is_over_quota(
@@ -264,13 +244,13 @@ impl Sessions {
             return None; // the store may still return deleted rows
         }
         let mut rows =
-            journal.cold_rows(number, cold.start, cold.end, OLDEST_ROWS_MAX, events)?.into_iter();
+            cold_rows(number, cold.start, cold.end, OLDEST_ROWS_MAX, events, journal)?.into_iter();
         let first = rows.next();
         self[session].oldest_rows().extend(rows);
         first
     }
 
-    /// Whether one more message surely fits, so that [`Queues::make_room`] would have nothing to do.
+    /// Whether one more message surely fits, so that [`Shard::make_room`] would have nothing to do.
     #[inline]
     pub(crate) fn has_spare_room(
         &self,
@@ -294,45 +274,18 @@ impl Sessions {
     }
 }
 
-impl Clocks {
-    /// Topic, message id and bytes of a row's message. The topic stands in the message body, which is read only when a
-    /// policy needs it.
-    fn oldest_of(
-        &self,
-        seq: u64,
-        row: &[u8],
-        journal: &ShardJournal,
-        events: &mut Events,
-        config: &ShardConfig,
-    ) -> Result<(String, MessageId, u64), ReadFailure> {
-        if config.refuses_any() {
-            let (delivery, _) = self.read_delivery(seq, row, journal, events)?;
-            let message = delivery.message;
-            return Ok((message.topic.to_string(), message.id, message.cost_bytes() as u64));
-        }
-        let nothing = ReadFailure::Damaged(MessageId { node: NodeId(0), seq: 0 }, 0);
-        let record: DeliveryRecord = record::decode("delivery", row).map_err(|_| nothing)?;
-        let message = MessageId { node: NodeId(record.node), seq: record.seq };
-        Ok((String::new(), message, record.bytes.unwrap_or(0).into()))
-    }
-}
 
-impl ShardConfig {
-    pub(crate) fn queue_limits(&self) -> QuotaLimits {
-        QuotaLimits { messages: self.queue_messages_max.into(), bytes: self.queue_bytes_max }
-    }
-}
 
-impl Queues<'_> {
+impl Shard {
     /// Makes room for one more message in the queue of a session. Returns `false` when the new message is to be dropped
     /// instead.
     pub(crate) fn make_room(&mut self, session: u32, topic: &str) -> bool {
         let slot = &self.sessions.slots[session as usize];
-        let (number, limits) = (slot.number, slot.queue_limits(self.config));
+        let (number, limits) = (slot.number, slot.queue_limits(&self.config));
         if u64::from(slot.queued) <= limits.messages && slot.queued_bytes <= limits.bytes {
             self.sessions.full_queues.raised.sessions.remove(&number);
         }
-        let is_full = self.sessions.is_over_quota(slot, 1, self.config);
+        let is_full = self.sessions.is_over_quota(slot, 1, &self.config);
         // While memory is short, the queue of a client that is behind does not grow.
         let is_short =
             self.budget.pressure() >= Pressure::Refuse && self.sessions.is_behind(session);
@@ -358,7 +311,7 @@ impl Queues<'_> {
         while self
             .sessions
             .get(session)
-            .is_some_and(|slot| self.sessions.is_over_quota(slot, more, self.config))
+            .is_some_and(|slot| self.sessions.is_over_quota(slot, more, &self.config))
         {
             match self.evict_oldest(session) {
                 Eviction::One => {}
@@ -378,7 +331,7 @@ impl Queues<'_> {
     fn evict_oldest(&mut self, session: u32) -> Eviction {
         let Some(slot) = self.sessions.get(session) else { return Eviction::Nothing };
         let (cell, sent) = (slot.cell, slot.sent());
-        let config = self.config;
+        let config = &self.config;
         let may_go = |d: &Delivery| config.when_full(&d.message.topic) != QueueFull::Refuse;
         let Some(body) = self.scheduler.session_mut(cell) else {
             return Eviction::Later;
@@ -408,11 +361,11 @@ impl Queues<'_> {
         let found = if is_loading {
             None
         } else {
-            self.sessions.oldest_row(session, body.outbound.cold(), self.journal, self.events)
+            self.sessions.oldest_row(session, body.outbound.cold(), &self.journal, &mut self.events)
         };
         let Some((seq, row)) = found else { return Eviction::Later };
         let (topic, message, cost_bytes) =
-            match self.clocks.oldest_of(seq, &row, self.journal, self.events, self.config) {
+            match self.queue_rows().oldest_of(seq, &row) {
                 Ok(found) => found,
                 Err(ReadFailure::Later) => return Eviction::Later,
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
@@ -437,12 +390,12 @@ impl Queues<'_> {
 
     /// Shortens the longest queues while the node's queue is above its quota.
     pub(crate) fn shorten_longest(&mut self) {
-        let limits = self.sessions.node_queue_room(self.config);
+        let limits = self.sessions.node_queue_room(&self.config);
         let share = |slot: &SessionSlot| {
             let messages = u64::from(slot.queued).saturating_mul(1_000) / limits.messages.max(1);
             messages.max(slot.queued_bytes.saturating_mul(1_000) / limits.bytes.max(1))
         };
-        while self.sessions.are_queues_too_long(self.config) {
+        while self.sessions.are_queues_too_long(&self.config) {
             if !self.shorten_greatest(share) {
                 return;
             }

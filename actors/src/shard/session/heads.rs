@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, QueueHead};
-use crate::shard::durability::summary::{Summary, Trust};
+use crate::shard::base::summary::{Summary, Trust};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Scheduler, Sessions, ShardConfig, ShardJournal, Takeover};
 

@@ -200,12 +200,12 @@ impl Shard {
         }
         slot.conn = None;
         self.forget_asked(session);
-        self.subscribing().announce_live(session, false);
+        self.announce_live(session, false);
         self.note_group_member(session);
         self.connections.count_disconnected();
         self.diagnostics.send_connection_change(session, false, &self.sessions);
-        self.signing().sign_closed(session, conn);
-        self.raising().raise_disconnected(session, conn);
+        self.device_activity().sign_closed(session, conn);
+        self.raise_disconnected(session, conn);
         self.bridge_left(session);
         let slot = &mut self.sessions[session];
         let cell = slot.cell;

@@ -8,7 +8,8 @@ use outpost_flow::{Budget, Class};
 use outpost_model::Now;
 
 use crate::shard::connection::Connection;
-use crate::shard::memory::{BEHIND_MESSAGES, SHED_DIVISOR};
+use crate::shard::base::limits::SHED_DIVISOR;
+use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Events, LogLevel, Sessions, Shard, ShardConfig};
 

@@ -15,6 +15,7 @@ pub(crate) mod ownership;
 pub(crate) mod qos0_buffer;
 pub(crate) mod queue;
 pub(crate) mod queue_expiry;
+mod queue_rows;
 pub(crate) mod renewal;
 pub(crate) mod restart;
 pub(crate) mod slot;
@@ -32,7 +33,7 @@ use outpost_flow::TimerWheel;
 use slab::Slab;
 
 use crate::ports::Tenure;
-use crate::shard::durability::journal::has_reached;
+use crate::shard::base::journal::has_reached;
 use crate::shard::session::full_queue::FullQueues;
 use crate::shard::session::index::SessionIndex;
 use crate::shard::session::link_waits::LinkWaits;

@@ -15,8 +15,8 @@ use outpost_store::{ReadError, Space};
 
 use crate::ports::FEED_CLIENTS;
 use crate::record;
-use crate::shard::durability::disk_queue::DiskQueue;
-use crate::shard::durability::summary::{Summary, Trust};
+use crate::shard::base::disk_queue::DiskQueue;
+use crate::shard::base::summary::{Summary, Trust};
 use crate::shard::{Events, Scheduler, Sessions, ShardConfig, ShardJournal, Takeover};
 
 /// A queue gets an index of its topics at twice this length, and loses the index at this length.

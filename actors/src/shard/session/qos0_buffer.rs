@@ -11,7 +11,7 @@ use outpost_telemetry::{Step, Subject};
 
 use crate::ledger::DropReason;
 use crate::shard::connection::Connection;
-use crate::shard::memory::SHED_DIVISOR;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{ConnId, Shard};
 

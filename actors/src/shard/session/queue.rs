@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_flow::{Budget, QuotaLimits};
-use outpost_model::{MessageId, NodeId, QoS};
+use outpost_model::{MessageId, QoS};
 use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::End;
@@ -16,17 +16,14 @@ use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord};
 use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::durability::disk_queue::DiskQueue;
-use crate::shard::durability::journal::has_reached;
+use crate::shard::base::disk_queue::DiskQueue;
+use crate::shard::base::journal::has_reached;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::session::hot_share::{SMALL_MESSAGE_BYTES, share_bytes};
 use crate::shard::session::overtaking::SHORT_QUEUE;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{
-    Clocks, Events, LogLevel, Queues, Scheduler, Sessions, Shard, ShardConfig, ShardJournal,
-    Takeover,
-};
+use crate::shard::{Events, LogLevel, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
 
 pub(crate) enum ReadFailure {
     /// The disk did not answer. The row may be there.
@@ -137,61 +134,8 @@ impl Sessions {
     }
 }
 
-impl Clocks {
-    /// When the first message of a queue on disk was accepted, from the sequence number `from` on.
-    pub(crate) fn first_accepted_ms(
-        &self,
-        number: u64,
-        from: u64,
-        journal: &ShardJournal,
-    ) -> Option<u64> {
-        let (_, row) =
-            DiskQueue::Session(number).page(from..u64::MAX, 1, journal.store()).ok()?.rows.pop()?;
-        // The delivery logs a row that cannot be read.
-        let (delivery, _) = self.read_delivery(from, &row, journal, &mut Events::default()).ok()?;
-        Some(delivery.message.accepted_wall_ms)
-    }
 
-    /// Reads the message of a delivery's row. Returns the delivery and the progress that the row records.
-    pub(crate) fn read_delivery(
-        &self,
-        seq: u64,
-        row: &[u8],
-        journal: &ShardJournal,
-        events: &mut Events,
-    ) -> Result<(Delivery, SendProgress), ReadFailure> {
-        let record: DeliveryRecord = record::decode("delivery", row).map_err(|error| {
-            events.log(LogLevel::Warn, error.to_string());
-            ReadFailure::Damaged(MessageId { node: NodeId(0), seq: 0 }, 0)
-        })?;
-        let (id, progress) =
-            (MessageId { node: NodeId(record.node), seq: record.seq }, record.progress());
-        let body = match journal.store().get(Space::Messages, &id.to_bytes()) {
-            Ok(body) => body,
-            Err(error) => {
-                events.log(LogLevel::Warn, format!("deliveries stay on disk: {error}"));
-                return Err(ReadFailure::Later);
-            }
-        };
-        let Some(mut message) = body.and_then(|body| record::decode_message_row(&body).ok()) else {
-            let text = format!("the body of message {id:?} cannot be read; one delivery is lost");
-            events.log(LogLevel::Warn, text);
-            return Err(ReadFailure::Damaged(id, record.bytes.unwrap_or(0).into()));
-        };
-        self.restore_age(&mut message);
-        let delivery = Delivery {
-            seq,
-            message: Arc::new(message),
-            qos: QoS::from_bits(record.qos).unwrap_or(QoS::AtLeastOnce),
-            retain: record.retain,
-            subscription_ids: record.subscription_ids,
-            share: record.share.map(Into::into),
-        };
-        Ok((delivery, progress))
-    }
-}
-
-impl Queues<'_> {
+impl Shard {
     #[allow(clippy::inline_always, reason = "a call would build the whole scope for each delivery")]
     #[inline(always)]
     pub(crate) fn forget_delivery(
@@ -209,11 +153,11 @@ impl Queues<'_> {
         if slot.queued == 0 {
             slot.set_unloaded(false);
         } else if slot.queued == SHORT_QUEUE {
-            self.sessions.overtaking.forget(session, self.journal);
+            self.sessions.overtaking.forget(session, &mut self.journal);
         }
         // An eighth must be free first, so that publishers are not woken for each message.
         if slot.full
-            && let QuotaLimits { messages, bytes } = slot.queue_limits(self.config)
+            && let QuotaLimits { messages, bytes } = slot.queue_limits(&self.config)
             && u64::from(slot.queued) <= messages.saturating_sub((messages / 8).max(1))
             && slot.queued_bytes <= bytes - bytes / 8
         {
@@ -229,20 +173,20 @@ impl Queues<'_> {
         self.sessions.take_from_node_queue(
             1,
             cost_bytes,
-            self.connections,
-            self.events,
-            self.config,
+            &mut self.connections,
+            &mut self.events,
+            &self.config,
         );
-        self.sessions.charge_queue(session, self.budget);
-        self.sessions.mark_queue(session, self.events, self.config);
+        self.sessions.charge_queue(session, &mut self.budget);
+        self.sessions.mark_queue(session, &mut self.events, &self.config);
         let slot = &mut self.sessions[session];
         if slot.durable {
             slot.rows_mark = self.journal.mark();
-            DiskQueue::Session(slot.number).delete(seq, self.journal);
+            DiskQueue::Session(slot.number).delete(seq, &mut self.journal);
             self.journal.release_body(message);
             self.sessions.note_queue_changed(session);
         } else if let Some(seq) = slot.take_group_row(message) {
-            DiskQueue::Session(slot.number).delete(seq, self.journal);
+            DiskQueue::Session(slot.number).delete(seq, &mut self.journal);
             self.journal.release_body(message);
         }
     }
@@ -298,7 +242,7 @@ impl Shard {
             return self.notes().drop_message(session, DropReason::Crashed, outgoing.message);
         }
         if !self.sessions.has_spare_room(session, &self.budget, &self.config)
-            && !self.queues().make_room(session, &outgoing.message.topic)
+            && !self.make_room(session, &outgoing.message.topic)
         {
             return self.notes().drop_message(session, DropReason::QueueFull, outgoing.message);
         }
@@ -360,7 +304,7 @@ impl Shard {
             None => self.send(cell, SessionMsg::Deliver { delivery, durable, waits }),
         }
         if self.sessions.are_queues_too_long(&self.config) {
-            self.queues().shorten_longest();
+            self.shorten_longest();
         }
     }
 
@@ -412,7 +356,7 @@ impl Shard {
         self.sessions.note_reading(session, &mut self.connections, self.now);
         self.sessions.overtaking.note_done(session, delivery.seq);
         let cost_bytes = delivery.message.cost_bytes() as u64;
-        self.queues().forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
+        self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes, exit);
     }
 
     /// Loads deliveries from disk, for which the session's cell has room.
@@ -510,7 +454,7 @@ impl Shard {
                 (complete, is_cut) = (false, true);
                 break;
             }
-            match self.clocks.read_delivery(seq, &value, &self.journal, &mut self.events) {
+            match self.queue_rows().read_delivery(seq, &value) {
                 Ok((delivery, progress)) => {
                     bytes += delivery.message.payload.len();
                     let progress = sent.progress(&delivery, progress, self.now.wall_ms);
@@ -525,7 +469,7 @@ impl Shard {
                         DropReason::Damaged,
                         Subject::stored(message),
                     );
-                    self.queues().forget_delivery(session, seq, message, cost_bytes, exit);
+                    self.forget_delivery(session, seq, message, cost_bytes, exit);
                 }
                 Err(ReadFailure::Later) => {
                     self.sessions.reread_later(session, self.now);
@@ -590,7 +534,7 @@ impl Shard {
             && !self.takeover.is_migrating(session)
             && self.load_possibly_sent(session)
         {
-            self.queues().shorten(session, 0);
+            self.shorten(session, 0);
         }
         // The next message for this session retries rows that cannot be read now.
         self.sessions.full_queues.unread.remove(&session);

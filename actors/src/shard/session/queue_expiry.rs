@@ -7,9 +7,9 @@ use outpost_telemetry::Subject;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Clocks, Events, Queues, Sessions, ShardJournal};
+use crate::shard::{Sessions, ShardJournal, Shard};
 
 /// Pause between two searches of all full queues. Shorter: more reads from disk; longer: expired messages hold
 /// publishers back for longer.
@@ -29,7 +29,7 @@ pub(crate) struct QueueExpiry {
     /// The search waits until the next rows can be read.
     reading: bool,
     /// Batch that last deleted rows from the middle of a queue; see
-    /// [`crate::shard::durability::journal::Journal::mark`].
+    /// [`crate::shard::base::journal::Journal::mark`].
     pub(crate) gone: u32,
     /// Index of the session and sequence number at which the search goes on.
     session: usize,
@@ -74,28 +74,8 @@ impl Sessions {
     }
 }
 
-impl Clocks {
-    /// Whether the message of a row has expired. The row alone may be wrong, as the time the node was down is an
-    /// estimate at first.
-    fn has_expired(
-        &self,
-        seq: u64,
-        row: &[u8],
-        journal: &ShardJournal,
-        events: &mut Events,
-        now: Now,
-    ) -> bool {
-        if self.are_ages_exact() {
-            return true;
-        }
-        self.read_delivery(seq, row, journal, events).is_ok_and(|(delivery, _)| {
-            let left_s = delivery.message.expiry_left_s(now.wall_ms);
-            left_s == Some(0) && !self.is_age_open(&delivery.message, now)
-        })
-    }
-}
 
-impl Queues<'_> {
+impl Shard {
     /// Rows that were deleted by the previous step are gone from disk: reads the next ones.
     pub(crate) fn expire_rows(&mut self, session: u32, number: u64, from: u64) {
         self.sessions.queue_expiry.reading = false;
@@ -131,7 +111,7 @@ impl Queues<'_> {
             let progress = sent.progress_at(seq, qos, record.progress());
             if record.expires_wall_ms.is_some_and(|due_ms| due_ms <= self.now.wall_ms)
                 && progress == SendProgress::Unsent
-                && self.clocks.has_expired(seq, &value, self.journal, self.events, self.now)
+                && self.queue_rows().has_expired(seq, &value)
             {
                 let id = MessageId { node: NodeId(record.node), seq: record.seq };
                 let exit = self.notes().explain_stored_drop(

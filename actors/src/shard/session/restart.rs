@@ -55,7 +55,7 @@ impl Sessions {
         let mut body = Session::default();
         if slot.durable {
             let upto = slot.next_seq;
-            let received = match journal.read_received(number) {
+            let received = match read_received(number, journal) {
                 Ok(received) => received,
                 Err(error) => {
                     events.log(LogLevel::Warn, format!("a session stays down: {error}"));
@@ -69,10 +69,9 @@ impl Sessions {
     }
 }
 
-impl ShardJournal {
-    pub(crate) fn read_received(&self, number: u64) -> Result<Vec<ReceivedId>, ReadError> {
-        let prefix = [&number.to_be_bytes()[..], &[1]].concat();
-        let rows = self.store().scan(Space::Queues, &prefix, &[], usize::from(u16::MAX))?;
-        Ok(rows.iter().filter_map(|(key, row)| received_id(key, row)).collect())
-    }
+
+pub(crate) fn read_received(number: u64, journal: &ShardJournal) -> Result<Vec<ReceivedId>, ReadError> {
+    let prefix = [&number.to_be_bytes()[..], &[1]].concat();
+    let rows = journal.store().scan(Space::Queues, &prefix, &[], usize::from(u16::MAX))?;
+    Ok(rows.iter().filter_map(|(key, row)| received_id(key, row)).collect())
 }

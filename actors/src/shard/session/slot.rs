@@ -114,7 +114,7 @@ pub(crate) struct SessionSlot {
     /// The will is on disk.
     pub(crate) will_kept: bool,
     pub(crate) expires_ms: Deadline,
-    /// Batch that last changed rows of deliveries; see [`crate::shard::durability::journal::Journal::mark`].
+    /// Batch that last changed rows of deliveries; see [`crate::shard::base::journal::Journal::mark`].
     pub(crate) rows_mark: u32,
     /// Batch that last changed rows of QoS 2 packet ids.
     pub(crate) ids_mark: u32,

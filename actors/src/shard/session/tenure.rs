@@ -6,7 +6,7 @@ use outpost_mqtt::packet::ReasonCode;
 use crate::ledger::DropReason;
 use crate::ports::{Gate, Tenure};
 use crate::record::{PartKind, SessionPart};
-use crate::shard::{Sessions, Shard, Subscribing};
+use crate::shard::{Sessions, Shard};
 
 const REMOVED: &str = "the device was removed";
 
@@ -28,7 +28,7 @@ impl Sessions {
     }
 }
 
-impl Subscribing<'_> {
+impl Shard {
     /// Brings the tenure of a session up to date, and returns whether the session may go on. A session from an earlier
     /// release has no tenure, and belongs to the present device.
     pub(crate) fn review_tenure(&mut self, session: u32) -> bool {
@@ -50,7 +50,7 @@ impl Subscribing<'_> {
 impl Shard {
     /// Ends the session of a removed device, without its will.
     pub(crate) fn end_if_removed(&mut self, session: u32) {
-        if self.subscribing().review_tenure(session) {
+        if self.review_tenure(session) {
             return;
         }
         let slot = &self.sessions[session];

@@ -141,11 +141,6 @@ impl Sessions {
     }
 }
 
-impl ShardConfig {
-    pub(crate) fn node_queue_limits(&self) -> QuotaLimits {
-        QuotaLimits { messages: self.node_queue_messages_max, bytes: self.node_queue_bytes_max }
-    }
-}
 
 /// Logs the new level of a quota. Returns the number of marks crossed upwards.
 pub(crate) fn log_level(

@@ -134,25 +134,7 @@ impl Sessions {
     }
 }
 
-impl ShardJournal {
-    pub(crate) fn write_will_row(&mut self, client_id: &str, record: &WillRecord) {
-        self.put(Space::Meta, key_of(client_id), record::encode(record));
-    }
 
-    pub(crate) fn delete_will_row(&mut self, client_id: &str) {
-        self.delete(Space::Meta, key_of(client_id));
-    }
-}
-
-impl Events {
-    fn count_refused_will(&mut self, client_id: &str, ledger: &mut Ledger) {
-        ledger.refused += 1;
-        ledger.drop_unqueued(DropReason::WillRefused, 1);
-        let text =
-            format!("the will of client {client_id:?} was not taken: a receiver's queue is full");
-        self.log(LogLevel::Warn, text);
-    }
-}
 
 impl Announcer<'_> {
     pub(crate) fn forget_will(&mut self, session: u32) {
@@ -270,7 +252,7 @@ impl Shard {
         let Some(pending) = slot.will.take() else { return };
         let will = &pending.will;
         let identity = slot.identity();
-        if !self.config.may_publish(&identity, &will.topic, &*self.gate)
+        if !self.may_publish(&identity, &will.topic)
             || self.gate.has_withdrawn(&identity, pending.credential)
         {
             self.sessions.unwrite_will(session, &mut self.journal);
@@ -300,7 +282,7 @@ impl Shard {
         }
         self.sessions.unwrite_will(session, &mut self.journal);
         self.refusing().span_refused(Some(session), &publish_of(will), ReasonCode::QuotaExceeded);
-        self.events.count_refused_will(&identity.client_id, &mut self.ledger);
+        count_refused_will(&identity.client_id, &mut self.ledger, &mut self.events);
     }
 
     /// Publishes the will of a client that was connected to another node. False when the will is refused.
@@ -325,7 +307,7 @@ impl Shard {
             roles: roles.map(|role| Role::restore(role)).collect(),
         };
         if topic::check_name(&will.topic).is_err()
-            || !self.config.may_publish(&identity, &will.topic, &*self.gate)
+            || !self.may_publish(&identity, &will.topic)
             || self.gate.has_withdrawn(&identity, credential)
         {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
@@ -334,7 +316,7 @@ impl Shard {
         let to = audience_of(record.connected());
         let is_taken = self.route_within(publish_of(&will), None, AckTo::None, to).is_ok();
         if !is_taken {
-            self.events.count_refused_will(client_id, &mut self.ledger);
+            count_refused_will(client_id, &mut self.ledger, &mut self.events);
         }
         is_taken
     }
@@ -378,7 +360,7 @@ impl Shard {
     /// Gives a will back to its session, and publishes the will if it is due.
     pub(crate) fn restore_will(&mut self, client_id: &str, record: &WillRecord) {
         let Some(will) = record.will().filter(|will| topic::check_name(&will.topic).is_ok()) else {
-            return self.journal.delete_will_row(client_id);
+            return delete_will_row(client_id, &mut self.journal);
         };
         // A client without a durable session gets a new session for its will.
         let session = self.sessions.of_client(client_id).unwrap_or_else(|| {
@@ -448,4 +430,20 @@ fn publish_of(will: &Will) -> Publish {
         properties: (will.properties != MessageProperties::default())
             .then(|| Box::new(will.properties.clone())),
     }
+}
+
+pub(crate) fn write_will_row(client_id: &str, record: &WillRecord, journal: &mut ShardJournal) {
+    journal.put(Space::Meta, key_of(client_id), record::encode(record));
+}
+
+pub(crate) fn delete_will_row(client_id: &str, journal: &mut ShardJournal) {
+    journal.delete(Space::Meta, key_of(client_id));
+}
+
+fn count_refused_will(client_id: &str, ledger: &mut Ledger, events: &mut Events) {
+    ledger.refused += 1;
+    ledger.drop_unqueued(DropReason::WillRefused, 1);
+    let text =
+        format!("the will of client {client_id:?} was not taken: a receiver's queue is full");
+    events.log(LogLevel::Warn, text);
 }

@@ -8,16 +8,15 @@ use crate::ports::{Credentials, Origin};
 use crate::questions::LoginQuestion;
 use crate::shard::{ConnId, Event, Events};
 
-impl Events {
-    pub(crate) fn ask_login(&mut self, conn: ConnId, origin: Origin, connect: &Connect) {
-        // Copied, as they would keep their whole packet in memory.
-        let credentials = Credentials {
-            username: connect.username.as_deref().map(Into::into),
-            password: connect.password.as_deref().map(Bytes::copy_from_slice),
-        };
-        let will = connect.will.as_deref().map(|will| detached(&packets::of_will(will)));
-        let question =
-            LoginQuestion { origin, client_id: connect.client_id.clone(), credentials, will };
-        self.push_back(Event::AskLogin(conn, Box::new(question)));
-    }
+
+pub(crate) fn ask_login(conn: ConnId, origin: Origin, connect: &Connect, events: &mut Events) {
+    // Copied, as they would keep their whole packet in memory.
+    let credentials = Credentials {
+        username: connect.username.as_deref().map(Into::into),
+        password: connect.password.as_deref().map(Bytes::copy_from_slice),
+    };
+    let will = connect.will.as_deref().map(|will| detached(&packets::of_will(will)));
+    let question =
+        LoginQuestion { origin, client_id: connect.client_id.clone(), credentials, will };
+    events.push_back(Event::AskLogin(conn, Box::new(question)));
 }

@@ -7,7 +7,7 @@
 //! A connection is not read while one of its packets waits, so its packets keep their order.
 
 mod deliveries;
-mod login;
+pub(crate) mod login;
 mod packets;
 mod verdicts;
 

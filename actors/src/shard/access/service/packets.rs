@@ -71,7 +71,7 @@ impl Shard {
                 self.route_from_client(session, *publish, false);
             }
             (WaitingPacket::Publish(publish), Some(false)) => {
-                self.raising().raise_authorized(session, "publish", &publish.topic, false);
+                self.raise_authorized(session, "publish", &publish.topic, false);
                 self.refuse_in_order(session, &publish, ReasonCode::NotAuthorized);
             }
             (WaitingPacket::Subscribe(request, refusals), Some(_)) => {

@@ -34,7 +34,8 @@ use crate::record;
 use crate::shard::cluster::peers::forgotten::{ForgetOrders, ORDER};
 use crate::shard::cluster::peers::links::Forgotten;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::connection::redirect::{DRAIN_RATE_MAX, Redirect, Redirecting};
+use crate::shard::connection::redirect::{DRAIN_RATE_MAX, Redirecting};
+use crate::shard::Redirect;
 use crate::shard::{Event, Events, LogLevel, Shard, ShardConfig, ShardJournal};
 use heir::Inheritance;
 use steps::Leaving;
@@ -348,7 +349,7 @@ impl Shard {
         {
             return false;
         }
-        let session = self.unless_outdated(session);
+        let session = self.cluster().unless_outdated(session);
         let is_claimed =
             self.directory().write_handover_claim(client_id, stamp, leaving, will_return);
         if let Some(session) = session.filter(|_| is_claimed) {

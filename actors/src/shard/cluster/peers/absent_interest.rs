@@ -5,6 +5,7 @@
 //!
 //! [`Passing`]: outpost_membership::interest::Passing
 
+use crate::shard::FixedInterest;
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_membership::PeerFrame;
@@ -14,15 +15,8 @@ use outpost_membership::swim::MEMBERS_MAX;
 use outpost_model::{NodeId, Now, TopicFilter};
 
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{AbsentFilters, Events, LogLevel, Peers, Router, ShardConfig, ShardJournal};
+use crate::shard::{Events, LogLevel, Peers, Router, ShardConfig, ShardJournal, Shard};
 
-/// Filters whose messages are kept for a node, whatever that node has announced.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FixedInterest {
-    pub node: NodeId,
-    pub name: String,
-    pub filters: Vec<TopicFilter>,
-}
 
 impl Peer {
     /// The store that the filters and the outbox are for. 0: unknown.
@@ -156,7 +150,7 @@ impl Peers {
     }
 }
 
-impl AbsentFilters<'_> {
+impl Shard {
     /// A peer reports its versions.
     pub(super) fn peer_versions(&mut self, id: NodeId, is_all: bool, theirs: Vec<(NodeId, u64)>) {
         let mut theirs: BTreeMap<NodeId, u64> = theirs.into_iter().collect();
@@ -172,12 +166,12 @@ impl AbsentFilters<'_> {
         comparison.to_request.retain(|(node, _)| self.takes_filters_of(*node));
         if !comparison.to_request.is_empty() {
             let request = InterestSync::Versions { is_all: false, versions: comparison.to_request };
-            self.peers.send_to_peer(id, PeerFrame::InterestSync(request), self.events);
+            self.peers.send_to_peer(id, PeerFrame::InterestSync(request), &mut self.events);
         }
         if let Some(peer) = self.peers.all.get_mut(&id).filter(|_| self.config.relays) {
             peer.exchange.passing.queue(comparison.to_send);
         }
-        self.peers.pass_filters_on(id, self.events, self.now);
+        self.peers.pass_filters_on(id, &mut self.events, self.now);
     }
 
     /// A neighbour sends filters of a third node.
@@ -196,20 +190,20 @@ impl AbsentFilters<'_> {
             return Ok(());
         }
         if let Some(name) = name {
-            self.peers.name_peer(node, &name, self.journal);
+            self.peers.name_peer(node, &name, &mut self.journal);
         }
         if let Some(peer) = self.peers.all.get_mut(&node).filter(|it| it.known_store() == 0) {
             peer.record.reported_store = Some(store_id);
-            self.peers.write_peer(node, self.journal);
+            self.peers.write_peer(node, &mut self.journal);
         }
         let changes = self.peers.get(node).map(|peer| peer.changes_to(filters));
         for frame in changes.into_iter().flatten() {
-            self.peers.apply_interest(node, &frame, self.router, self.connections, self.journal)?;
-            self.peers.note_member_filters(node, &frame, self.events, self.now);
+            self.peers.apply_interest(node, &frame, &mut self.router, &mut self.connections, &mut self.journal)?;
+            self.peers.note_member_filters(node, &frame, &mut self.events, self.now);
         }
-        self.peers.store_version(node, version, self.journal);
+        self.peers.store_version(node, version, &mut self.journal);
         self.peers.own.lists_learned += 1;
-        self.peers.report_version(node, self.events);
+        self.peers.report_version(node, &mut self.events);
         Ok(())
     }
 
@@ -240,10 +234,10 @@ impl AbsentFilters<'_> {
             return false;
         }
         self.peers.all.entry(node).or_default();
-        self.peers.write_peer(node, self.journal);
-        self.peers.assign_packet_ids(self.takeover, self.config);
+        self.peers.write_peer(node, &mut self.journal);
+        self.peers.assign_packet_ids(&mut self.takeover, &self.config);
         self.takeover.wait_for_peer(node);
-        self.answers().answer_owners(); // its claims may have come before its filters
+        self.answer_owners(); // its claims may have come before its filters
         true
     }
 }

@@ -5,7 +5,7 @@ use outpost_model::NodeId;
 use outpost_telemetry::Step;
 
 use crate::shard::Outboxes;
-use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::base::disk_queue::DiskQueue;
 
 impl Outboxes<'_> {
     /// Removes the events up to `seq` from the window, and returns their number.

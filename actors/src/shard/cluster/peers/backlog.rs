@@ -10,7 +10,7 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::cluster::takeover::TOPIC;
 use crate::shard::diagnostics::single_copies::{Front, SingleCopies};
-use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::{Clocks, ClusterState, Peers, Retained, ShardConfig, ShardJournal};
 
 /// The messages that a peer has not acknowledged.
@@ -138,5 +138,12 @@ impl Peers {
 impl ClusterState {
     pub(crate) fn change_marks(&self, retained: &Retained) -> ChangeMarks {
         ChangeMarks { retained: retained.last_seq(), state: self.last_seq() }
+    }
+}
+
+impl Peers {
+    /// The bytes of each outbox, and of the messages for each lost store.
+    pub(crate) fn backlog_bytes(&self) -> impl Iterator<Item = u64> {
+        self.every().map(|(_, peer)| peer.quota().bytes()).chain(self.held_bytes())
     }
 }

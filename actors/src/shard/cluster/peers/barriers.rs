@@ -8,7 +8,7 @@ use outpost_model::NodeId;
 
 use crate::record::PartKind;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Answers, Events, Peers, ShardJournal};
+use crate::shard::{Events, Peers, ShardJournal, Shard};
 
 /// Barriers of one peer that wait for the peer's outbox. Fewer: under load a barrier replaces the one before it, and both wait
 /// longer; more: a peer that keeps asking takes more memory.
@@ -89,7 +89,7 @@ impl Peers {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     pub(crate) fn peer_barrier(&mut self, id: NodeId, number: u64) {
         // The answer takes another lane than a message that has bypassed the outbox. So it waits for an empty part behind that message.
         if self.peers.get(id).is_some_and(|peer| peer.has_transient_in_flight && peer.owed() == 0) {
@@ -98,7 +98,7 @@ impl Answers<'_> {
         if let Some(peer) = self.peers.all.get_mut(&id) {
             peer.barriers.push(number, self.message_ids.last());
         }
-        self.peers.pass_barriers(id, self.journal);
+        self.peers.pass_barriers(id, &mut self.journal);
     }
 
     /// A peer answers a barrier.

@@ -89,7 +89,7 @@ impl Shard {
     pub(crate) fn feed_timeout(&mut self) {
         if self.peers.handle_feed_timeout(self.now.mono_ms) {
             for id in self.peers.ids().collect::<Vec<_>>() {
-                self.replica().pump_retained(id);
+                self.pump_retained(id);
                 self.cluster_state.pump_state(
                     id,
                     &mut self.peers,
@@ -111,7 +111,7 @@ impl Shard {
         match sync {
             InterestSync::Check { .. } if self.peers.holds_check(id, &sync) => {}
             InterestSync::Check { number, sent_ms, version } => {
-                self.replica().handle_check(id, number, sent_ms, version);
+                self.handle_check(id, number, sent_ms, version);
             }
             InterestSync::Stored { number, sent_ms } => {
                 self.peers.end_doubt(id, &mut self.router, &self.config);
@@ -125,9 +125,9 @@ impl Shard {
                 );
             }
             InterestSync::Versions { is_all, versions } => {
-                self.absent_filters().peer_versions(id, is_all, versions)
+                self.peer_versions(id, is_all, versions)
             }
-            InterestSync::Filters(part) => self.absent_filters().peer_filters(id, part)?,
+            InterestSync::Filters(part) => self.peer_filters(id, part)?,
             InterestSync::ShadowTopics(_) => return Err("a frame for leaves".to_owned()),
         }
         Ok(())
@@ -174,7 +174,7 @@ impl Shard {
 
     /// A peer is about to be forgotten, and still has its name and its outbox.
     pub(super) fn node_forgotten(&mut self, id: NodeId) {
-        self.forwarding().take_back_entries(id);
+        self.take_back_entries(id);
         // A renamed node may take the name of a former peer.
         if id != self.config.node {
             self.report_node(id, false);

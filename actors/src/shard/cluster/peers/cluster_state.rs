@@ -443,7 +443,7 @@ impl Shard {
         }
         self.directory().defend_user(&key, &entry);
         self.directory().reject_earlier_arrival(&key, &entry);
-        self.answers().report_unlisted(&key, &entry);
+        self.report_unlisted(&key, &entry);
         self.defend_unshared(&key, &entry);
         let mut is_new = self.directory().defend_request(&key, &entry);
         // The stamp of a handover is older than other writes of its node.

@@ -520,7 +520,7 @@ impl Shard {
             // The peer's disk has lost events that the peer had acknowledged.
             self.restart_leaving(|to| to == id);
             self.takeover.forget_open_requests(id);
-            self.answers().answer_owners();
+            self.answer_owners();
         }
         if is_present {
             self.event_acked(id, events_seen);

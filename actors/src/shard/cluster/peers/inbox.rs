@@ -189,7 +189,7 @@ impl Shard {
         let is_early = event.seq > 0
             && self.peers.all.get(&id).is_some_and(|it| !it.phase.has_received_hello());
         if !is_early {
-            self.clocks.take_age(id, &mut event.message, &self.peers);
+            self.peers.take_age(id, &mut event.message, &self.clocks);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         if event.seq == 0 {
@@ -279,7 +279,7 @@ impl Shard {
         let lane = self.peers.incoming(id, is_ahead)?;
         let mut event = lane.stalled.front()?.clone();
         if lane.early > 0 {
-            self.clocks.take_age(id, &mut event.message, &self.peers);
+            self.peers.take_age(id, &mut event.message, &self.clocks);
         }
         self.try_event(id, &event).then_some(())?;
         let lane = self.peers.incoming(id, is_ahead)?;
@@ -345,7 +345,7 @@ impl Shard {
         match event.target.as_deref().and_then(|target| target.session.as_deref()) {
             _ if is_leaf => self.route_from_leaf(id, &event.message, event.target.as_deref(), true),
             Some(part) => self.receive_part(id, part, &event.message),
-            None if self.queues().receive_entry(&event.message) => {}
+            None if self.receive_entry(&event.message) => {}
             None => self.route_once(id, &event.message, event.target.as_deref(), true),
         }
         self.peers.is_routing_backlog = false;

@@ -11,9 +11,7 @@ use outpost_store::Space;
 use crate::shard::cluster::peers::links::interest_key;
 use crate::shard::diagnostics::interest::InterestStats;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{
-    Connections, Events, LogLevel, Peers, Router, ShardConfig, ShardJournal, Subscribing,
-};
+use crate::shard::{Connections, Events, LogLevel, Peers, Router, ShardConfig, ShardJournal, Shard};
 
 /// Name of the limit for filters that cannot be widened, for the log.
 pub(crate) const UNWIDENED_LIMIT: &str =
@@ -191,7 +189,7 @@ impl Peers {
     }
 }
 
-impl Subscribing<'_> {
+impl Shard {
     /// Sends peers an added (`more`) or removed subscription of a session.
     pub(crate) fn announce_subscription(
         &mut self,
@@ -201,10 +199,10 @@ impl Subscribing<'_> {
         more: bool,
     ) {
         let slot = &self.sessions[session];
-        if let Some(bound) = bound_filter(slot, filter, qos, self.config) {
-            self.peers.announce_interest(&bound, qos, true, more, self.events, self.now);
+        if let Some(bound) = bound_filter(slot, filter, qos, &self.config) {
+            self.peers.announce_interest(&bound, qos, true, more, &mut self.events, self.now);
         }
-        self.peers.announce_interest(filter, qos, slot.durable, more, self.events, self.now);
+        self.peers.announce_interest(filter, qos, slot.durable, more, &mut self.events, self.now);
     }
 
     /// Counts the subscriptions there are, with the first peer.
@@ -225,7 +223,7 @@ impl Subscribing<'_> {
                 let Some((options, _)) = self.scheduler.subscription_of(*cell) else { continue };
                 let durable = slot.durable && options.qos > QoS::AtMostOnce;
                 interest.add(filter, durable);
-                if let Some(bound) = bound_filter(slot, filter, options.qos, self.config) {
+                if let Some(bound) = bound_filter(slot, filter, options.qos, &self.config) {
                     interest.add(&bound, true);
                 }
                 if slot.conn.is_some()
@@ -239,6 +237,6 @@ impl Subscribing<'_> {
         self.peers.count_leaf_interest(&mut interest);
         self.peers.interest = Some(interest);
         self.peers.own.is_version_due = true;
-        self.peers.log_filter_limit(0, 0, self.events, self.now);
+        self.peers.log_filter_limit(0, 0, &mut self.events, self.now);
     }
 }

@@ -8,7 +8,7 @@ use outpost_model::{NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Clocks, Events, Peers, Replica, ShardConfig, ShardJournal, Subscribing};
+use crate::shard::{Clocks, Events, Peers, ShardConfig, ShardJournal, Shard};
 
 /// Prefix of a node's id in `Space::Meta`, for the version of its durable filters. This node has such a row too.
 const VERSION_PREFIX: &[u8] = b"interest_version/";
@@ -108,7 +108,7 @@ impl Peers {
         let Some(peer) = self.all.get_mut(&id) else { return };
         if version > peer.interest_version {
             peer.interest_version = version;
-            journal.write_version(id, version);
+            write_version(id, version, journal);
         }
     }
 
@@ -181,7 +181,7 @@ impl Peers {
         if has_new_version {
             let by_clock = clocks.wall_now(now).wall_ms.saturating_mul(VERSIONS_PER_MS);
             self.own.version = self.own.version.saturating_add(1).max(by_clock);
-            journal.write_version(config.node, self.own.version);
+            write_version(config.node, self.own.version, journal);
         }
         let due = self.with_our_interest().filter_map(|(id, peer)| {
             // A hub passes no filters on, and has no use for their version.
@@ -195,41 +195,40 @@ impl Peers {
     }
 }
 
-impl Subscribing<'_> {
+impl Shard {
     /// A link or a circuit to a peer begins.
     pub(super) fn begin_interest(&mut self, id: NodeId, is_relayed: bool) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.exchange = Exchange { is_relayed, ..Exchange::default() };
-        self.peers.apply_fixed_interest(id, self.config);
+        self.peers.apply_fixed_interest(id, &self.config);
         self.begin_counting_interest();
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// A peer asks whether this node routes by its filters.
     pub(super) fn handle_check(&mut self, id: NodeId, number: u64, sent_ms: u64, version: u64) {
-        self.peers.store_version(id, version, self.journal);
+        self.peers.store_version(id, version, &mut self.journal);
         let stored = InterestSync::Stored { number, sent_ms };
         // The peer has a new subscriber, which should find the newest retained values.
         if self.pass_readings_on() {
             self.journal.hold(AfterSync::Peer(id, PeerFrame::InterestSync(stored)));
         } else {
-            self.peers.answer_check(id, stored, self.journal, self.events);
+            self.peers.answer_check(id, stored, &mut self.journal, &mut self.events);
         }
     }
 }
 
-impl ShardJournal {
-    /// Deletes the version of a peer that is forgotten.
-    pub(super) fn forget_interest_version(&mut self, id: NodeId) {
-        self.delete(Space::Meta, version_key(id));
-    }
-
-    fn write_version(&mut self, id: NodeId, version: u64) {
-        self.put(Space::Meta, version_key(id), version.to_be_bytes().to_vec().into());
-    }
-}
 
 fn version_key(id: NodeId) -> Vec<u8> {
     [VERSION_PREFIX, &id.0.to_be_bytes()].concat()
+}
+
+/// Deletes the version of a peer that is forgotten.
+pub(super) fn forget_interest_version(id: NodeId, journal: &mut ShardJournal) {
+    journal.delete(Space::Meta, version_key(id));
+}
+
+fn write_version(id: NodeId, version: u64, journal: &mut ShardJournal) {
+    journal.put(Space::Meta, version_key(id), version.to_be_bytes().to_vec().into());
 }

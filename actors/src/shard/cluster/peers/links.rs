@@ -7,6 +7,8 @@ use outpost_model::{Hlc, LwwPeer, NodeId, Now};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 use outpost_store::Space;
 
+use crate::shard::cluster::peers::peer_clocks::clock_frame;
+use crate::shard::cluster::peers::interest_sync::forget_interest_version;
 use crate::ledger::{DropReason, Ledger};
 use crate::record::{self, PeerRecord};
 use crate::shard::cluster::peers::custody::{FORMER_IDS_MAX, Loss};
@@ -126,20 +128,6 @@ impl Peers {
     }
 }
 
-impl Events {
-    /// Removes frames for a link that is gone. On the next link they would come before the hello, and the peer would take the
-    /// events that were lost for seen.
-    pub(super) fn drop_unsent_frames(&mut self, id: NodeId, ledger: &mut Ledger) {
-        let mut transient = 0;
-        self.retain(|event| {
-            let Event::Peer(peer, frame) = event else { return true };
-            let is_unsent = *peer == id;
-            transient += u32::from(is_unsent && matches!(frame, PeerFrame::Event { seq: 0, .. }));
-            !is_unsent
-        });
-        (0..transient).for_each(|_| ledger.not_taken(DropReason::Offline));
-    }
-}
 
 impl Shard {
     pub fn peer_up(&mut self, id: NodeId, now: Now) {
@@ -156,7 +144,7 @@ impl Shard {
             self.remove_leaf_link(hub); // this node has joined as a member
         }
         self.retained.write_repeated(&mut self.journal);
-        self.events.drop_unsent_frames(id, &mut self.ledger);
+        drop_unsent_frames(id, &mut self.ledger, &mut self.events);
         // Before the hello, so that no acknowledgement leaves on the new link.
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         self.retained.note_link(self.peers.last_contact_stamp(), self.now);
@@ -188,13 +176,13 @@ impl Shard {
         self.journal.hold(AfterSync::State { peer: id, feed_seq: self.cluster_state.last_seq() });
         // Held until the cursors in the hello are on disk: the peer deletes its events up to them.
         self.journal.hold(AfterSync::Hello { peer: id, link, hello, state_seen });
-        self.subscribing().begin_interest(id, relayed);
+        self.begin_interest(id, relayed);
         self.takeover.wait_for_peer(id);
         self.peers.end_stranded(id);
         if is_new {
             self.peers.assign_packet_ids(&mut self.takeover, &self.config);
             self.arrivals().keep_receipts_if_alone();
-            self.answers().answer_owners(); // its claims may have come through another node
+            self.answer_owners(); // its claims may have come through another node
         }
     }
 
@@ -209,7 +197,7 @@ impl Shard {
         }
         self.protocol_log().link(id);
         self.peers.send_to_peer(id, PeerFrame::TopicCursors(cursors), &mut self.events);
-        self.peers.send_to_peer(id, self.clocks.clock_frame(self.now), &mut self.events);
+        self.peers.send_to_peer(id, clock_frame(self.now, &self.clocks), &mut self.events);
         if self.peers.has_leaf_link(id) {
             return self.peers.send_leaf_hello(id, hello, &mut self.events, &self.config, self.now);
         }
@@ -250,7 +238,7 @@ impl Shard {
         if self.peers.has_leaf_link(id) {
             return self.leaf_link_down(id);
         }
-        self.events.drop_unsent_frames(id, &mut self.ledger);
+        drop_unsent_frames(id, &mut self.ledger, &mut self.events);
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         if let Some(peer) = self.peers.all.get_mut(&id) {
             peer.phase.handle(LinkEvent::Closed);
@@ -265,7 +253,7 @@ impl Shard {
         }
         self.peers.report_version(id, &mut self.events);
         self.peers.node_lost(id, &self.feeds, &mut self.journal, &mut self.events, self.now);
-        self.answers().stop_waiting_for(id);
+        self.stop_waiting_for(id);
         self.settle();
     }
 
@@ -285,12 +273,12 @@ impl Shard {
         if id == self.config.node {
             self.outboxes().drop_outbox(id); // in a copy of another node's store; that node sends these messages
         } else {
-            self.losses().hold_outbox(id, Loss::Forgotten);
+            self.hold_outbox(id, Loss::Forgotten);
             self.arrivals().request_for_moves(id);
         }
         let dropped = (self.ledger.dropped_all() - before) as usize;
         self.peers.remove_topic_cursors(&mut self.journal, id, u64::MAX);
-        self.journal.forget_interest_version(id);
+        forget_interest_version(id, &mut self.journal);
         for row in rows.into_iter().chain([record_key(id)]) {
             self.journal.delete(Space::Peers, row);
         }
@@ -356,7 +344,7 @@ impl Shard {
         match frame {
             PeerFrame::Clock { ms, ages_ms } => {
                 self.peers.note_ages(id, ages_ms, self.now);
-                self.stamps().peer_clock(id, ms);
+                self.peer_clock(id, ms);
             }
             PeerFrame::PreviousStore(_) if peer.earlier.len() >= EARLIER_IDS_MAX => {
                 return Err(format!("more than {EARLIER_IDS_MAX} earlier ids of its store"));
@@ -414,10 +402,10 @@ impl Shard {
                 self.peers.peer_roles(id, roles, &self.feeds, &mut self.journal, &mut self.events)
             }
             PeerFrame::Retained { feed_seq, entry } => {
-                self.replica().peer_retained(id, feed_seq, entry)?
+                self.peer_retained(id, feed_seq, entry)?
             }
             PeerFrame::RetainedNote(note) => self.peer_retained_note(id, note),
-            PeerFrame::RetainedSeen { feed_seq } => self.replica().retained_confirmed(id, feed_seq),
+            PeerFrame::RetainedSeen { feed_seq } => self.retained_confirmed(id, feed_seq),
             PeerFrame::StateHello { feed_seq } => {
                 self.peer_state_hello(id, feed_seq);
                 self.handle_early_frames(id, now)?;
@@ -438,9 +426,9 @@ impl Shard {
                 self.takeover.handle_confirmed();
                 self.takeover.review_backup(&self.sessions, self.now);
             }
-            PeerFrame::Barrier { number } => self.answers().peer_barrier(id, number),
-            PeerFrame::BarrierPassed { number } => self.answers().barrier_passed(id, number),
-            PeerFrame::Custody(note) => self.leaf_custody().handle_custody(id, note)?,
+            PeerFrame::Barrier { number } => self.peer_barrier(id, number),
+            PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
+            PeerFrame::Custody(note) => self.handle_custody(id, note)?,
             PeerFrame::Shadow(_)
             | PeerFrame::Registry(_)
             | PeerFrame::Query(_)
@@ -467,9 +455,9 @@ impl Shard {
         let is_first = peer.record.store_id == 0;
         if peer.record.store_id != hello.store_id {
             if self.peers.is_replaced(id, hello) {
-                self.forwarding().take_back_entries(id);
+                self.take_back_entries(id);
             }
-            let returned = self.losses().follow_store(id, hello);
+            let returned = self.follow_store(id, hello);
             self.arrivals().request_for_moves(id);
             // Another store, whose numbers start anew, unless it was forgotten here or is an older copy.
             let gone = self.peers.gone.remove(&id);
@@ -528,7 +516,7 @@ impl Shard {
             self.takeover.park_for_returned(id, &self.cluster_state, &self.sessions, &self.config);
         }
         self.outboxes().pump(id);
-        self.replica().pump_retained(id);
+        self.pump_retained(id);
     }
 
     /// At start: a row of `Space::Peers`.
@@ -561,7 +549,7 @@ impl Shard {
                 peer.interest.apply(&PeerFrame::InterestAdd(vec![interest])).ok()?;
             }
             3 => self.peers.recover_topic_cursor(&mut self.journal, id, key, value)?,
-            _ => self.losses().recover_custody_row(id, key, value)?,
+            _ => self.recover_custody_row(id, key, value)?,
         }
         Some(())
     }
@@ -587,4 +575,17 @@ impl Shard {
             self.takeover.recheck();
         }
     }
+}
+
+/// Removes frames for a link that is gone. On the next link they would come before the hello, and the peer would take the
+/// events that were lost for seen.
+pub(super) fn drop_unsent_frames(id: NodeId, ledger: &mut Ledger, events: &mut Events) {
+    let mut transient = 0;
+    events.retain(|event| {
+        let Event::Peer(peer, frame) = event else { return true };
+        let is_unsent = *peer == id;
+        transient += u32::from(is_unsent && matches!(frame, PeerFrame::Event { seq: 0, .. }));
+        !is_unsent
+    });
+    (0..transient).for_each(|_| ledger.not_taken(DropReason::Offline));
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost_flow::{AdaptiveWindow, Class, Level, QueueFull, QuotaLimits};
+use outpost_flow::{AdaptiveWindow, Class, Level, QueueFull};
 use outpost_membership::{EventTarget, PeerFrame, TopicId};
 use outpost_model::{Message, NodeId, QoS};
 use outpost_store::Space;
@@ -12,7 +12,7 @@ use crate::ledger::DropReason;
 use crate::record::{self, OutboxRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::watermarks::log_level;
 use crate::shard::{
     Connections, Events, LogLevel, Outboxes, Peers, Sessions, ShardConfig, ShardJournal,
@@ -238,11 +238,6 @@ impl Peers {
     }
 }
 
-impl ShardConfig {
-    pub(crate) fn outbox_limits(&self) -> QuotaLimits {
-        QuotaLimits { messages: self.outbox_messages_max, bytes: self.outbox_bytes_max }
-    }
-}
 
 impl Outboxes<'_> {
     /// Queues or sends a message for a peer. `waits` is as in [`crate::shard::routing::deliver::Outgoing`]: the peer could not
@@ -362,7 +357,7 @@ impl Outboxes<'_> {
         (self.ledger.owed, self.ledger.delivered) =
             (self.ledger.owed + 1, self.ledger.delivered + 1);
         self.spans().span_end(Step::Forward(id), message.id);
-        let message = self.clocks.for_peer(id, message, self.peers, self.now);
+        let message = self.peers.with_time_for(id, message, self.clocks, self.now);
         self.retained.send_event(
             id,
             PeerFrame::Event { seq: 0, message, target },

@@ -3,14 +3,18 @@
 //! Retained messages and cluster state are ordered by stamps, so they are exchanged only with peers whose clocks are near.
 //! Entries that were stamped while this node's clock was ahead get correct stamps once the clock is right.
 
+use outpost_model::Message;
+use outpost_membership::takeover::ClockLead;
+use crate::shard::cluster::peers::Peer;
 use std::sync::Arc;
 
 use outpost_membership::PeerFrame;
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwMap, LwwPeer, NodeId, Now, SetBack};
 
+use crate::shard::base::clocks::EQUAL_MS;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Clocks, Event, Events, LogLevel, Peers, ShardJournal, Stamps};
+use crate::shard::{Clocks, Event, Events, LogLevel, Peers, ShardJournal, Shard};
 
 impl Peers {
     /// Whether the peer's clock is too far off to exchange anything that is ordered by stamps.
@@ -32,48 +36,8 @@ impl Peers {
     }
 }
 
-impl Clocks {
-    /// The first frame on each link: this node's time.
-    pub(crate) fn clock_frame(&self, now: Now) -> PeerFrame {
-        PeerFrame::Clock {
-            ms: self.stamps().announced_ms(self.wall_now(now)),
-            ages_ms: now.wall_ms,
-        }
-    }
 
-    /// Sends the wall clock to a member with another time, if this node has not adopted that clock. When the clocks of both nodes
-    /// were ahead, neither node would otherwise announce a time that confirms the wall clock of the other.
-    pub(crate) fn offer_wall_clock(
-        &self,
-        id: NodeId,
-        peers: &Peers,
-        journal: &mut ShardJournal,
-        now: Now,
-    ) {
-        if peers.get(id).is_some_and(|peer| peer.is_up() && peer.has_clock_skew)
-            && let Some(ms) = self.stamps().doubted_wall_ms(self.wall_now(now))
-        {
-            journal.hold(AfterSync::Peer(id, PeerFrame::Clock { ms, ages_ms: now.wall_ms }));
-        }
-    }
-
-    /// A clock that was set forward counts once a peer agrees with it. The links have begun with the former time, so the
-    /// peers would take this node's clock for wrong until the next link.
-    fn announce_leap(&self, before_ms: u64, events: &mut Events, now: Now) {
-        let after_ms = self.stamps().announced_ms(self.wall_now(now));
-        let by_ms = after_ms.abs_diff(before_ms);
-        if before_ms > 0 && by_ms > SKEW_LIMIT_MS {
-            let text = format!(
-                "a peer agrees with the clock that was set by {} s; the links begin again",
-                by_ms / 1_000
-            );
-            events.log(LogLevel::Info, text);
-            events.push_back(Event::ClockCorrected);
-        }
-    }
-}
-
-impl Stamps<'_> {
+impl Shard {
     /// A link begins with the time of the peer.
     pub(crate) fn peer_clock(&mut self, id: NodeId, ms: u64) {
         let now = self.clocks.wall_now(self.now);
@@ -85,7 +49,7 @@ impl Stamps<'_> {
             && let Some(peer) = self.peers.all.get_mut(&id)
             && !std::mem::replace(&mut peer.has_clock_skew, true)
         {
-            self.clocks.offer_wall_clock(id, self.peers, self.journal, self.now);
+            offer_wall_clock(id, &self.peers, &mut self.journal, self.now, &self.clocks);
             let own_s = self.clocks.stamps().announced_ms(self.clocks.wall_now(self.now)) / 1_000;
             let text = format!(
                 "the clock of peer {} says {}, that of this node {own_s} (seconds since 1970): retained messages, sessions and \
@@ -101,32 +65,32 @@ impl Stamps<'_> {
         let now = self.clocks.wall_now(self.now);
         let announced_ms = self.clocks.stamps().announced_ms(now);
         let Some(set_back) = self.clocks.stamps_mut().set_back(now) else {
-            return self.clocks.announce_leap(announced_ms, self.events, self.now);
+            return announce_leap(announced_ms, &mut self.events, self.now, &self.clocks);
         };
         let retained = self.retained.stamps();
         let state = self.cluster_state.stamps();
         let own = self.retained.own_span();
         let all = retained.iter().chain(&state).map(|(hlc, _)| *hlc);
         let all = all.chain(own.into_iter().flat_map(|(a, b)| [a, b]));
-        let all = all.chain(self.clocks.last_right_stamp(&set_back, self.journal));
+        let all = all.chain(self.clocks.last_right_stamp(&set_back, &mut self.journal));
         let all: Vec<Hlc> =
             all.chain(self.presence.stamps()).chain(self.peers.stamps_of_lives()).collect();
         let moved = set_back.stamps(all.iter().copied());
         let right = |hlc: Hlc| moved.get(&hlc).copied().unwrap_or(hlc);
         // In the order of their stamps, as peers take an older entry behind a newer one for removed.
         for (hlc, topic) in retained.iter().filter(|(hlc, _)| set_back.is_wrong(*hlc)) {
-            self.replica().restamp_retained(topic, right(*hlc));
+            self.restamp_retained(topic, right(*hlc));
         }
         for (hlc, key) in state.iter().filter(|(hlc, _)| set_back.is_wrong(*hlc)) {
-            self.cluster_state.restamp_state(key, right(*hlc), self.peers, self.journal);
+            self.cluster_state.restamp_state(key, right(*hlc), &self.peers, &mut self.journal);
         }
         all.into_iter().for_each(|hlc| self.clocks.stamps_mut().raise_to(right(hlc)));
         self.retained.set_own_span(own.map(|(first, last)| (right(first), right(last))));
-        self.retained.write_retained_floor(self.clocks, self.journal);
-        self.cluster_state.write_state_floor(self.clocks, self.journal);
-        self.presence.correct_presence(right, self.sessions, self.journal, self.config, self.now);
-        self.peers.correct_lives(right, self.journal, self.config);
-        self.peers.ask_peers_again(&set_back, self.journal);
+        self.retained.write_retained_floor(&self.clocks, &mut self.journal);
+        self.cluster_state.write_state_floor(&self.clocks, &mut self.journal);
+        self.presence.correct_presence(right, &mut self.sessions, &mut self.journal, &self.config, self.now);
+        self.peers.correct_lives(right, &mut self.journal, &self.config);
+        self.peers.ask_peers_again(&set_back, &mut self.journal);
         let text = format!(
             "the clock was {} s ahead and is right now: {} retained messages and sessions got the time they should have had",
             set_back.by_ms() / 1_000,
@@ -143,4 +107,86 @@ pub(crate) fn stamps_of<V: Ord + Clone>(map: &LwwMap<Arc<str>, V>) -> Vec<(Hlc, 
     let mut all: Vec<_> = all.map(|(key, entry)| (entry.stamp.hlc, Arc::clone(key))).collect();
     all.sort_unstable();
     all
+}
+
+/// The first frame on each link: this node's time.
+pub(crate) fn clock_frame(now: Now, clocks: &Clocks) -> PeerFrame {
+    PeerFrame::Clock {
+        ms: clocks.stamps().announced_ms(clocks.wall_now(now)),
+        ages_ms: now.wall_ms,
+    }
+}
+
+/// Sends the wall clock to a member with another time, if this node has not adopted that clock. When the clocks of both nodes
+/// were ahead, neither node would otherwise announce a time that confirms the wall clock of the other.
+pub(crate) fn offer_wall_clock(id: NodeId,
+    peers: &Peers,
+    journal: &mut ShardJournal,
+    now: Now, clocks: &Clocks) {
+    if peers.get(id).is_some_and(|peer| peer.is_up() && peer.has_clock_skew)
+        && let Some(ms) = clocks.stamps().doubted_wall_ms(clocks.wall_now(now))
+    {
+        journal.hold(AfterSync::Peer(id, PeerFrame::Clock { ms, ages_ms: now.wall_ms }));
+    }
+}
+
+/// A clock that was set forward counts once a peer agrees with it. The links have begun with the former time, so the
+/// peers would take this node's clock for wrong until the next link.
+fn announce_leap(before_ms: u64, events: &mut Events, now: Now, clocks: &Clocks) {
+    let after_ms = clocks.stamps().announced_ms(clocks.wall_now(now));
+    let by_ms = after_ms.abs_diff(before_ms);
+    if before_ms > 0 && by_ms > SKEW_LIMIT_MS {
+        let text = format!(
+            "a peer agrees with the clock that was set by {} s; the links begin again",
+            by_ms / 1_000
+        );
+        events.log(LogLevel::Info, text);
+        events.push_back(Event::ClockCorrected);
+    }
+}
+
+impl Peers {
+    /// The time by the clock that a peer's messages are stamped with.
+    pub(crate) fn note_ages(&mut self, id: NodeId, ages_ms: u64, now: Now) {
+        if let Some(peer) = self.all.get_mut(&id) {
+            let ahead_ms = ages_ms.cast_signed().saturating_sub_unsigned(now.wall_ms);
+            // The time may have been on its way since the link came up. The peer then seems to be behind by as much.
+            let linked_for_ms = now.mono_ms.saturating_sub(peer.linked_ms);
+            let delay_ms = if ahead_ms < 0 { linked_for_ms } else { 0 };
+            let is_equal = ahead_ms.unsigned_abs() <= EQUAL_MS + delay_ms;
+            // The lead of the last link stays if the delay explains the difference.
+            let possible = ahead_ms..=ahead_ms.saturating_add_unsigned(linked_for_ms);
+            let known_ms = peer.lead().map(|lead| lead.ahead_ms).filter(|ms| possible.contains(ms));
+            let ages_ahead_ms = match known_ms {
+                Some(ms) if ms.unsigned_abs() > EQUAL_MS => ms,
+                _ if is_equal => 0,
+                _ => ahead_ms,
+            };
+            peer.set_lead(ClockLead { ahead_ms, measured_ms: now.wall_ms }, ages_ahead_ms);
+        }
+    }
+
+    /// A message with its time as this peer needs it. Released nodes support only wall-clock times.
+    pub(crate) fn with_time_for(&self, id: NodeId, mut message: Arc<Message>, clocks: &Clocks, now: Now) -> Arc<Message> {
+        clocks.mark_unknown_age(&mut message, now);
+        if self.hub() == Some(id) {
+            clocks.state_time_for_hub(&mut message);
+        }
+        let has_age_offset = self.all.get(&id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
+        if has_age_offset { message } else { clocks.in_wall_time(&message) }
+    }
+
+    /// Preserves the age that the message had at the peer.
+    pub(crate) fn take_age(&self, id: NodeId, message: &mut Arc<Message>, clocks: &Clocks) {
+        let ahead_ms = self.all.get(&id).and_then(Peer::ages_ahead_ms);
+        let accepted_ms = match ahead_ms {
+            Some(ahead_ms) => {
+                message.accepted_wall_ms.saturating_add_signed(ahead_ms.saturating_neg())
+            }
+            None => clocks.age_clock().from_wall(message.accepted_wall_ms),
+        };
+        if accepted_ms != message.accepted_wall_ms {
+            Arc::make_mut(message).accepted_wall_ms = accepted_ms;
+        }
+    }
 }

@@ -19,9 +19,9 @@ use outpost_store::{ReadError, Space};
 use crate::record::OutboxHead;
 use crate::shard::ShardJournal;
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::durability::disk_queue::DiskQueue;
-use crate::shard::durability::journal::has_reached;
-use crate::shard::durability::summary::Summary;
+use crate::shard::base::disk_queue::DiskQueue;
+use crate::shard::base::journal::has_reached;
+use crate::shard::base::summary::Summary;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tail {

@@ -10,12 +10,7 @@ use crate::shard::cluster::peers::outbox::{Owed, OwedBody};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{LogLevel, Outboxes, ShardJournal};
 
-/// The first window of a link. It holds fewer than [`PEER_WINDOW`] events, the peer's limit before the hello.
-pub(crate) const PEER_WINDOW_BYTES_MIN: usize = 64 * 1024;
 
-/// Bytes of unacknowledged events for one peer; below this the window follows the acknowledged rate. Lower: a fast, distant link
-/// stays partly idle; higher: relays and the peer must hold more.
-pub(crate) const PEER_WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Largest message that overtakes a backlog. Lower: more topics wait; higher: QoS 0 waits longer behind one message.
 const OVERTAKING_BYTES_MAX: u32 = 128 * 1024;
@@ -194,7 +189,7 @@ impl Outboxes<'_> {
                     }
                     return Some((
                         owed,
-                        (self.clocks.for_peer(id, message, self.peers, self.now), target),
+                        (self.peers.with_time_for(id, message, self.clocks, self.now), target),
                     ));
                 }
                 Ok(None) => self.drop_owed(id, seq, DropReason::Damaged),

@@ -10,7 +10,6 @@ use outpost_membership::subscriptions::just_above;
 use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
 use super::Local;
-use crate::ports::is_bound_to_node;
 use crate::record;
 use crate::shard::diagnostics::incident::digest;
 use crate::shard::session::will_record::WillRecord;
@@ -144,16 +143,6 @@ impl Connections {
     }
 }
 
-impl ShardConfig {
-    /// Whether a client id means nothing to other nodes: a bridge, a feed, or an id of `cluster.local_clients`.
-    pub(crate) fn is_local_client(&self, client_id: &str) -> bool {
-        let matches = |pattern: &String| match pattern.strip_suffix('*') {
-            Some(prefix) => client_id.starts_with(prefix),
-            None => pattern == client_id,
-        };
-        is_bound_to_node(client_id) || self.local_clients.iter().any(matches)
-    }
-}
 
 impl Announcer<'_> {
     /// Stamps the connection that a session has got. [`Announcer::announce_connection`] follows. `age_ms`: the CONNECT counts

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use outpost_membership::presence::{Meeting, Presence, meet};
 use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
+use crate::shard::session::will::delete_will_row;
+use crate::shard::session::will::write_will_row;
 use super::directory::{CONNECTION, ConnectionRecord, key_of};
 use crate::shard::session::will_record::WillRecord;
 use crate::shard::{
@@ -74,7 +76,7 @@ impl Presences {
             will.retained_upto = will.retained_upto.map(&right);
             if let Some(wrong) = will.record.connected().filter(|hlc| right(*hlc) != *hlc) {
                 will.record.set_connected(right(wrong));
-                journal.write_will_row(client_id, &will.record);
+                write_will_row(client_id, &will.record, journal);
             }
         }
         self.held.all = all;
@@ -141,7 +143,7 @@ impl Announcer<'_> {
     fn discard_held_will(&mut self, client_id: &str) {
         self.presence.held.all.remove(client_id);
         self.presence.wills_skipped += 1;
-        self.journal.delete_will_row(client_id);
+        delete_will_row(client_id, &mut self.journal);
         self.remove_own_connection(client_id);
     }
 
@@ -268,7 +270,7 @@ impl Shard {
             } else {
                 self.publish_foreign_will(client_id, &held.record);
             }
-            self.journal.delete_will_row(client_id);
+            delete_will_row(client_id, &mut self.journal);
             return self.announcer().remove_own_connection(client_id);
         }
         if is_leaving || is_outdated {

@@ -259,7 +259,7 @@ impl Shard {
                 self.entry_of(session, filter).and_then(|it| it.entry.subscription)
             && record.is_held_for(filter)
         {
-            self.subscribing().subscribe_again(session, filter, record);
+            self.subscribe_again(session, filter, record);
         }
     }
 
@@ -267,7 +267,7 @@ impl Shard {
     fn sync_subscription(&mut self, session: u32, filter: &str) {
         let known = self.entry_of(session, filter);
         if known.as_ref().is_some_and(|it| !it.is_live()) {
-            if self.subscribing().remove_subscription(session, filter) {
+            if self.remove_subscription(session, filter) {
                 self.takeover.close_receipts(session);
             }
             return;
@@ -311,7 +311,7 @@ impl Shard {
         if self.sessions.is_from_backup(session, &self.peers) {
             self.arrivals().request_for_later_filters(session);
         }
-        self.subscribing().set_subscription(session, filter, record);
+        self.set_subscription(session, filter, record);
         self.arrivals().keep_receipts_if_cut(session);
         self.arrivals().request_delta(session, filter);
     }

@@ -4,9 +4,9 @@ use outpost_model::TopicFilter;
 
 use crate::record::SubscriptionRecord;
 use crate::shard::routing::subscribe::options_of;
-use crate::shard::{NAME_BYTES_MAX, Subscribing};
+use crate::shard::{NAME_BYTES_MAX, Shard};
 
-impl Subscribing<'_> {
+impl Shard {
     /// Restores a subscription of a moved session. True when the session gets more messages than before.
     pub(crate) fn subscribe_again(
         &mut self,
@@ -36,7 +36,7 @@ impl Subscribing<'_> {
         let options = options_of(record.options);
         if slot.subscriptions.get(filter).is_some() {
             self.change_subscription(session, &parsed, options, record.id);
-            self.sessions.write_subscription(session, filter, options, record.id, self.journal);
+            self.sessions.write_subscription(session, filter, options, record.id, &mut self.journal);
             return true;
         }
         if slot.subscriptions.len() >= self.config.subscriptions_max {
@@ -49,7 +49,7 @@ impl Subscribing<'_> {
             return false;
         }
         self.insert_subscription(session, &parsed, options, record.id);
-        self.sessions.write_subscription(session, filter, options, record.id, self.journal);
+        self.sessions.write_subscription(session, filter, options, record.id, &mut self.journal);
         true
     }
 }

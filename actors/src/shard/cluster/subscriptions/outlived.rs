@@ -96,7 +96,7 @@ impl Shard {
         for Known { filter, .. } in ended {
             let key = key_of(&client_id, &filter, &self.config);
             self.directory().remove_in_place(&key);
-            if self.subscribing().remove_subscription(session, &filter) {
+            if self.remove_subscription(session, &filter) {
                 self.takeover.close_receipts(session);
             }
         }

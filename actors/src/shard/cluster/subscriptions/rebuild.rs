@@ -43,7 +43,7 @@ impl Shard {
         if !self.knows_lost_store() {
             return;
         }
-        self.losses().hold_for_sleeper(client_id);
+        self.hold_for_sleeper(client_id);
         if self.sessions.of_client(client_id).is_some()
             || self.takeover.is_waiting(client_id)
             || self.stopping.is_some()

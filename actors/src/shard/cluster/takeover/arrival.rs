@@ -6,7 +6,7 @@ use outpost_model::NodeId;
 use crate::record::PartKind;
 use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState};
-use crate::shard::{Answers, Arrivals, Claims};
+use crate::shard::{Arrivals, Claims, Shard};
 
 /// Bytes of the filters that a client removes before its session has arrived. Lower: more of these subscriptions return; higher: memory
 /// for each such client. `outpost_mqtt_receipts_refused_total`
@@ -42,7 +42,7 @@ impl Arrivals<'_> {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     /// Whether the connected client has removed a subscription that arrives from a node. That node then stops forwarding for it.
     pub(super) fn reject_unsubscribed(&mut self, session: u32, from: NodeId, filter: &str) -> bool {
         let (slot, arrived) =

@@ -12,9 +12,9 @@ use crate::ledger::DropReason;
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::MigrationState;
-use crate::shard::{Answers, ClusterState, MessageIds, Peers, Sessions, ShardConfig};
+use crate::shard::{ClusterState, MessageIds, Peers, Sessions, ShardConfig, Shard};
 
-/// The result of [`Answers::without_copies`].
+/// The result of [`Shard::without_copies`].
 pub(crate) enum Copied {
     New(PartKind),
     /// The session has left the share group, and the other members have not got this delivery.
@@ -99,7 +99,7 @@ impl Sessions {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     /// Removes from a part of a copied session everything that the session here has as well.
     pub(crate) fn without_copies(
         &mut self,
@@ -110,7 +110,7 @@ impl Answers<'_> {
         if matches!(self.takeover.migrations.all.get(&session), Some(MigrationState::Arriving(_))) {
             return Copied::New(kind); // the disk was not copied, only its node name changed
         }
-        if !self.peers.is_original_of(from, self.config) {
+        if !self.peers.is_original_of(from, &self.config) {
             return Copied::New(kind); // the other store may have the only copy of a message
         }
         match kind {
@@ -120,7 +120,7 @@ impl Answers<'_> {
                     && ![self.config.node, from].contains(&NodeId(record.node))
                     && self.takeover.packet_ids().is_some_and(|ids| ids.contains(seq));
                 let is_new = !was_sent_here
-                    && !self.peers.has_own(from, record, self.message_ids, self.config);
+                    && !self.peers.has_own(from, record, &self.message_ids, &self.config);
                 if is_new && self.sessions.wants(session, record, &message.topic) {
                     return Copied::New(kind);
                 }

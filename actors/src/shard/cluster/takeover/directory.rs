@@ -17,9 +17,7 @@ use crate::shard::cluster::peers::custody::LOST;
 use crate::shard::cluster::presence::directory::CONNECTION;
 use crate::shard::cluster::subscriptions::entries::{SUBSCRIPTION, local_prefix};
 use crate::shard::feed::shadow_readers::SHADOW_READER;
-use crate::shard::{
-    Answers, Clocks, ClusterState, Directory, LogLevel, Sessions, Shard, ShardConfig, Takeover,
-};
+use crate::shard::{Clocks, ClusterState, Directory, LogLevel, Sessions, Shard, ShardConfig, Takeover};
 
 /// Sessions compared with the directory in one turn. More: a turn takes longer; fewer: the comparison takes longer after a
 /// first link.
@@ -297,7 +295,7 @@ impl Directory<'_> {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     /// Checks a migration to another node, and answers an owner that expects parts which this node
     /// lacks.
     fn check_arrival(&mut self, key: &str) {
@@ -308,7 +306,7 @@ impl Answers<'_> {
             return;
         }
         let session = self.sessions.of_client(client_id);
-        let claim = self.cluster_state.session_claim(client_id, self.config);
+        let claim = self.cluster_state.session_claim(client_id, &self.config);
         if session.is_some() && claim.is_some_and(|(present, _)| present != owner) {
             return; // that node will get the later claim, and must keep its parked messages until then
         }
@@ -324,7 +322,7 @@ impl Answers<'_> {
         let me = self.config.node;
         let all = self.cluster_state.entries(SESSION);
         let waits = |client_id: &str| {
-            let (owner, claim) = self.cluster_state.session_claim(client_id, self.config)?;
+            let (owner, claim) = self.cluster_state.session_claim(client_id, &self.config)?;
             let migration = self.cluster_state.migration(owner, client_id);
             let is_expected = takeover::expected_from(&claim, migration.as_ref()).contains(&me)
                 || claim.discarded.unanswered(owner, migration.as_ref()).contains(&me);
@@ -384,9 +382,9 @@ impl Shard {
         if let Some(key) = key.strip_prefix(MIGRATION) {
             self.takeover.recheck();
             let (_, client_id) = key.split_once('/').unwrap_or_default();
-            self.losses().release_moved(client_id);
+            self.release_moved(client_id);
             self.rebuild_if_lost(client_id);
-            return self.answers().check_arrival(key);
+            return self.check_arrival(key);
         }
         let Some(client_id) = key.strip_prefix(SESSION) else { return };
         self.check_subscription_support(client_id);
@@ -400,7 +398,7 @@ impl Shard {
         let Some((owner, claim)) = elsewhere else { return self.review(client_id) };
         if self.config.is_local_client(client_id) {
             if claim.from.contains(&me) || claim.discarded.nodes.contains(&me) {
-                self.answers().answer_absent(client_id, owner, BTreeSet::new());
+                self.answer_absent(client_id, owner, BTreeSet::new());
             }
             return;
         }
@@ -417,7 +415,7 @@ impl Shard {
         }
         let is_expected = !claim.discards && (claim.from.contains(&me) || before == Some(me));
         if is_expected || claim.discarded.nodes.contains(&me) {
-            self.answers().answer_absent(client_id, owner, waited_for);
+            self.answer_absent(client_id, owner, waited_for);
         }
     }
 

@@ -9,6 +9,7 @@ use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Delivery, Outbound, SendProgress};
 
+use crate::shard::session::restart::read_received;
 use crate::ledger::DropReason;
 use crate::ports::is_bound_to_node;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
@@ -20,10 +21,7 @@ use crate::shard::cluster::takeover::migrations::{Arrived, Leaving, MigrationSta
 use crate::shard::cluster::takeover::moved_seqs::holds_id;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{
-    Answers, ClusterState, LogLevel, NAME_BYTES_MAX, Sessions, Shard, ShardConfig, ShardJournal,
-    Takeover,
-};
+use crate::shard::{ClusterState, LogLevel, NAME_BYTES_MAX, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
 /// above.
@@ -82,7 +80,7 @@ impl Sessions {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     /// Forwards a delivery to the new node of a session that has left.
     pub(super) fn forward_delivery(
         &mut self,
@@ -191,7 +189,7 @@ impl Shard {
                 }
                 let node = NodeId(part.node);
                 let kind = match part.copied {
-                    Some(true) => self.answers().without_copies((node, session), kind, message),
+                    Some(true) => self.without_copies((node, session), kind, message),
                     _ => Copied::New(kind),
                 };
                 match kind {
@@ -286,7 +284,7 @@ impl Shard {
             }
             PartKind::Unsubscribed { filter } => {
                 if self.takeover.is_leaving(session) {
-                    self.subscribing().remove_subscription(session, &filter);
+                    self.remove_subscription(session, &filter);
                     self.follow_new_session(session, &filter); // a later SUBSCRIBE may have overtaken this part
                 }
             }
@@ -319,9 +317,9 @@ impl Shard {
         }
         self.note_moved_delivery(session);
         if self.feeds.contains(session) {
-            self.queues().enqueue_feed(session, message, None);
+            self.enqueue_feed(session, message, None);
         } else if self.takeover.has_left(session) {
-            self.answers().forward_delivery(
+            self.forward_delivery(
                 session,
                 if holds_id { seq } else { 0 },
                 record,
@@ -418,7 +416,7 @@ impl Shard {
             self.ledger.owed += 1; // this node has other access rules
             return self.notes().drop_message(session, DropReason::Revoked, message);
         }
-        if !self.replica().admit_late_retained(session, part, message) {
+        if !self.admit_late_retained(session, part, message) {
             self.protocol_log().copy("retained", session, record.message_id(), &message.topic);
             self.takeover.absences.repeats += 1;
             return;
@@ -445,10 +443,10 @@ impl Shard {
         self.protocol_log().moved("arrived", session, Some(from));
         let mut is_more = false;
         for (filter, record) in subscriptions {
-            if self.answers().reject_unsubscribed(session, from, &filter) {
+            if self.reject_unsubscribed(session, from, &filter) {
                 self.share_subscription(session, &filter);
             } else {
-                is_more |= self.subscribing().subscribe_again(session, &filter, record);
+                is_more |= self.subscribe_again(session, &filter, record);
             }
         }
         let (has_queue, mut is_alone) = (given.is_some(), false);
@@ -521,7 +519,7 @@ impl Shard {
         let slot = &self.sessions[session];
         let (client_id, cell, number, upto) =
             (slot.client_id(), slot.cell, slot.number, slot.next_seq);
-        match self.journal.read_received(number) {
+        match read_received(number, &self.journal) {
             Ok(received) => {
                 let outbound = Outbound::from_disk(1..upto);
                 let body = Session::from_disk(received, outbound);

@@ -10,6 +10,7 @@ use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{HOT_BYTES_MAX, SendProgress};
 use outpost_store::Space;
 
+use crate::shard::session::restart::read_received;
 use crate::channel::Recipient;
 use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord, PartKind, SubscriptionRecord};
@@ -19,7 +20,7 @@ use crate::shard::cluster::takeover::migrations::{Arrived, Asked, Leaving, Migra
 use crate::shard::cluster::takeover::rest::{Rest, SEQS_RESERVED};
 use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::durability::disk_queue::seq_of;
+use crate::shard::base::disk_queue::seq_of;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::Deadline;
@@ -253,7 +254,7 @@ impl Shard {
         let slot = &self.sessions[session];
         let (client_id, user, number) = (slot.client_id(), slot.user.clone(), slot.number);
         let prefix = number.to_be_bytes();
-        let rows = self.journal.read_received(number).and_then(|received| {
+        let rows = read_received(number, &self.journal).and_then(|received| {
             let scan =
                 |from| self.journal.store().scan(Space::Queues, &prefix, from, MIGRATED_AT_ONCE);
             let rows = scan(&from_key)?;
@@ -339,12 +340,12 @@ impl Shard {
             return true;
         };
         let (delivery, progress) =
-            match self.clocks.read_delivery(seq, row, &self.journal, &mut self.events) {
+            match self.queue_rows().read_delivery(seq, row) {
                 Ok(found) => found,
                 Err(ReadFailure::Later) => return false,
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
                     let exit = Exit::Dropped(DropReason::Damaged);
-                    self.queues().forget_delivery(session, seq, message, cost_bytes, exit);
+                    self.forget_delivery(session, seq, message, cost_bytes, exit);
                     return true;
                 }
             };
@@ -372,7 +373,7 @@ impl Shard {
         let kind = PartKind::Delivery { seq, record };
         self.outboxes().send_part(to, &client_id, user.as_deref(), kind, Some(message));
         self.takeover.count_moved(to, message.cost_bytes() as u64, &self.message_ids);
-        self.queues().forget_delivery(
+        self.forget_delivery(
             session,
             seq,
             message.id,
@@ -422,7 +423,7 @@ impl Shard {
     }
 
     pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {
-        self.answers().report_delay(session);
+        self.report_delay(session);
         if self.takeover.may_resume(session, &self.peers, &self.sessions, &self.config) {
             self.retry_leaving(session);
         }
@@ -480,7 +481,7 @@ impl Shard {
             self.protocol_log().moved("left", session, Some(to));
             self.end_session(session);
         } else {
-            self.answers().report_senders(session);
+            self.report_senders(session);
         }
     }
 

@@ -268,30 +268,6 @@ impl Retained {
     }
 }
 
-impl MessageIds {
-    /// The event that carries a part, with a new id of this node.
-    pub(crate) fn message_of_part(
-        &mut self,
-        message: Option<&Message>,
-        journal: &mut ShardJournal,
-        now: Now,
-    ) -> Arc<Message> {
-        let id = self.next(journal);
-        Arc::new(match message {
-            Some(message) => Message { id, ..message.clone() },
-            None => Message {
-                id,
-                topic: TOPIC.into(),
-                payload: bytes::Bytes::new(),
-                qos: QoS::AtLeastOnce,
-                retain: false,
-                properties: None,
-                accepted_wall_ms: now.wall_ms,
-                expiry_s: None,
-            },
-        })
-    }
-}
 
 impl Outboxes<'_> {
     pub(crate) fn send_part(
@@ -319,7 +295,7 @@ impl Outboxes<'_> {
         part: &SessionPart,
         message: Option<&Message>,
     ) {
-        let message = self.message_ids.message_of_part(message, self.journal, self.now);
+        let message = message_of_part(message, self.journal, self.now, &mut self.message_ids);
         let target = EventTarget { session: Some(record::encode(part)), ..EventTarget::default() };
         let target = Some(Arc::new(target));
         if self.peers.contains(to) {
@@ -446,7 +422,7 @@ impl Shard {
         if self.peers.contains(to) || self.peers.holds_for(to) {
             return self.outboxes().send_whole_part(to, part, message);
         }
-        let message = self.message_ids.message_of_part(message, &mut self.journal, self.now);
+        let message = message_of_part(message, &mut self.journal, self.now, &mut self.message_ids);
         self.reject_part(&part.kind, &message);
     }
 
@@ -499,4 +475,24 @@ impl Shard {
             self.rebuild_if_lost(client_id);
         }
     }
+}
+
+/// The event that carries a part, with a new id of this node.
+pub(crate) fn message_of_part(message: Option<&Message>,
+    journal: &mut ShardJournal,
+    now: Now, message_ids: &mut MessageIds) -> Arc<Message> {
+    let id = message_ids.next(journal);
+    Arc::new(match message {
+        Some(message) => Message { id, ..message.clone() },
+        None => Message {
+            id,
+            topic: TOPIC.into(),
+            payload: bytes::Bytes::new(),
+            qos: QoS::AtLeastOnce,
+            retain: false,
+            properties: None,
+            accepted_wall_ms: now.wall_ms,
+            expiry_s: None,
+        },
+    })
 }

@@ -7,7 +7,7 @@ use outpost_mqtt::window::{SendProgress, packet_id_of};
 use crate::record::DeliveryRecord;
 use crate::shard::cluster::takeover::migrate_in::SEQ_MAX;
 use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState};
-use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::{Scheduler, Sessions, ShardJournal, Takeover};
 
 impl Takeover {

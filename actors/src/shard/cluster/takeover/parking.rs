@@ -18,9 +18,7 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrate_in::delivery_of;
 use crate::shard::cluster::takeover::repeats::forwarded;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{
-    Answers, ClusterState, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
-};
+use crate::shard::{ClusterState, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
 
 /// Bytes of the parked messages of all sessions. Lower: busy sessions lose their order in a move; higher: memory.
 /// `outpost_mqtt_moves_unordered_total`
@@ -199,7 +197,7 @@ impl Takeover {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     /// Sends the new owner the nodes whose messages are still forwarded, if it has asked and they have changed.
     pub(super) fn report_senders(&mut self, session: u32) {
         let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
@@ -362,7 +360,7 @@ impl Shard {
             return;
         }
         if self.takeover.has_left(session) {
-            self.answers().forward_delivery(session, 0, record, message);
+            self.forward_delivery(session, 0, record, message);
         } else {
             self.takeover.reserve_next_seq(session, &mut self.sessions);
             self.enqueue_here(session, Outgoing { waits: true, ..Outgoing::of(&delivery) }, None);

@@ -9,6 +9,7 @@ use outpost_membership::takeover::BACKLOG_WAIT_MS_MAX;
 use outpost_model::{NodeId, Now, Role};
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
+use crate::shard::connection::enter::Waited;
 use crate::ports::Identity;
 use crate::record::PartKind;
 use crate::shard::cluster::peers::peer::Peer;
@@ -18,10 +19,7 @@ use crate::shard::cluster::takeover::turns::Turns;
 use crate::shard::connection::Connection;
 use crate::shard::connection::reject::Cause;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{
-    Answers, ClusterState, ConnId, LogLevel, Peers, Presences, Scheduler, Sessions, Shard,
-    ShardConfig, ShardJournal, Takeover,
-};
+use crate::shard::{ClusterState, ConnId, LogLevel, Peers, Presences, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
 
 /// Time that a CONNECT waits for parts of the session at other linked nodes, milliseconds. Shorter: older messages come after
 /// newer ones more often; longer: clients that wait only five seconds give up and try again.
@@ -68,15 +66,6 @@ impl PendingConnects {
     }
 }
 
-/// How far a CONNECT has come. Each of its waits happens once.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Waited {
-    NotYet,
-    /// The other nodes have not sent the session in time.
-    ForNodes,
-    /// The queue is sorted too.
-    ForAll,
-}
 
 #[derive(Debug)]
 struct Deferred {
@@ -246,7 +235,7 @@ impl ClusterState {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     /// Answers an owner that this node does not have the session. If a CONNECT waited for the session here, other nodes may
     /// have sent parts of it; the answer follows once these have been forwarded.
     pub(crate) fn answer_absent(
@@ -272,7 +261,7 @@ impl Answers<'_> {
 
     /// Sends the answers for which nothing is in transit to this node any more.
     pub(crate) fn send_due_answers(&mut self) {
-        let peers = &*self.peers;
+        let peers = &self.peers;
         let is_due = |answer: &Answer| {
             answer.asked.iter().all(|(node, number)| {
                 peers.get(*node).is_none_or(|peer| !peer.is_up() || peer.has_passed(*number))

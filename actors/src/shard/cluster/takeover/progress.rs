@@ -5,7 +5,7 @@
 use outpost_membership::PeerFrame;
 use outpost_model::{NodeId, Now};
 
-use crate::shard::{Answers, Peers};
+use crate::shard::{Peers, Shard};
 
 /// Interval at which progress is noted, reported and checked.
 pub(super) const PROGRESS_MS: u64 = 500;
@@ -48,7 +48,7 @@ impl Peers {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     /// Reports to all peers that a leaving session waits for a backlog, if it does.
     pub(super) fn report_delay(&mut self, session: u32) {
         let (migrations, now) = (&mut self.takeover.migrations, self.now);
@@ -58,7 +58,7 @@ impl Answers<'_> {
         {
             migrations.delay_reported_ms = Some(now.mono_ms);
             for node in self.peers.ids() {
-                self.peers.send_to_peer(node, PeerFrame::MoveDelayed, self.events);
+                self.peers.send_to_peer(node, PeerFrame::MoveDelayed, &mut self.events);
             }
         }
     }

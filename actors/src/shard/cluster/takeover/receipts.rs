@@ -185,10 +185,10 @@ impl Takeover {
         let (number, id) =
             (absence.number, MessageId { node: NodeId(record.node), seq: record.seq });
         match absence.receipts.take_back(id, TopicId::of(topic)) {
-            Some((_, Some(rest))) => journal.write_run(number, rest),
+            Some((_, Some(rest))) => write_run(number, rest, journal),
             Some((run, None)) => {
                 self.absences.runs -= 1;
-                journal.delete_run(number, run);
+                delete_run(number, run, journal);
             }
             None => {}
         }
@@ -217,7 +217,7 @@ impl Takeover {
         for (node, topic, first, last) in rows.into_iter().flatten() {
             let run = Run { node: NodeId(node), topic: TopicId(topic), first, last };
             for run in self.merge_run(session, run) {
-                journal.write_run(number, run);
+                write_run(number, run, journal);
             }
         }
     }
@@ -237,7 +237,7 @@ impl Takeover {
     pub(super) fn delete_receipts(&mut self, absence: &Absence, journal: &mut ShardJournal) {
         self.absences.runs -= absence.receipts.len();
         for run in absence.receipts.iter() {
-            journal.delete_run(absence.number, run);
+            delete_run(absence.number, run, journal);
         }
         journal.delete(Space::Meta, head_key(absence.number));
     }
@@ -264,15 +264,6 @@ impl Sessions {
     }
 }
 
-impl ShardJournal {
-    pub(super) fn delete_run(&mut self, number: u64, run: Run) {
-        self.delete(Space::Meta, run_key(number, run));
-    }
-
-    pub(super) fn write_run(&mut self, number: u64, run: Run) {
-        self.put(Space::Meta, run_key(number, run), run.last.to_be_bytes().to_vec().into());
-    }
-}
 
 impl Arrivals<'_> {
     /// Begins the receipts of a session that expects parts, if these may be late. With QoS 2 it always has receipts,
@@ -437,4 +428,12 @@ impl Arrivals<'_> {
         self.takeover.absences.due = Some((now_ms, 0));
         Some(())
     }
+}
+
+pub(super) fn delete_run(number: u64, run: Run, journal: &mut ShardJournal) {
+    journal.delete(Space::Meta, run_key(number, run));
+}
+
+pub(super) fn write_run(number: u64, run: Run, journal: &mut ShardJournal) {
+    journal.put(Space::Meta, run_key(number, run), run.last.to_be_bytes().to_vec().into());
 }

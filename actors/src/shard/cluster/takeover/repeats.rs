@@ -6,6 +6,8 @@ use outpost_membership::repeats::{Candidate, Evidence, Stay, Verdict};
 use outpost_model::{Message, Now};
 use outpost_shadow::is_notification;
 
+use crate::shard::cluster::takeover::receipts::write_run;
+use crate::shard::cluster::takeover::receipts::delete_run;
 use crate::record::DeliveryRecord;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::MigrationState;
@@ -77,12 +79,12 @@ impl Takeover {
         let verdict = self.admit(session, candidate);
         match verdict {
             Verdict::New(Some(Recorded::New(run))) => {
-                journal.write_run(sessions[session].number, run)
+                write_run(sessions[session].number, run, journal)
             }
             Verdict::New(Some(recorded @ (Recorded::Full | Recorded::Replaced(..)))) => {
                 if let Recorded::Replaced(run, oldest) = recorded {
-                    journal.delete_run(sessions[session].number, oldest);
-                    journal.write_run(sessions[session].number, run);
+                    delete_run(sessions[session].number, oldest, journal);
+                    write_run(sessions[session].number, run, journal);
                 }
                 let key = if has_room { "RECEIPT_RUNS_MAX" } else { "NODE_RECEIPT_RUNS_MAX" };
                 let effect = "messages may come twice when an absent node returns or is forgotten";

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use outpost_membership::SessionClaim;
 use outpost_model::{Message, NodeId};
 
+use crate::shard::cluster::takeover::message_of_part;
 use crate::record::{self, PartKind, SessionPart};
 use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::peers::peer::Peer;
@@ -298,7 +299,7 @@ impl Shard {
         message: Option<&Message>,
     ) {
         if to == self.config.node {
-            let message = self.message_ids.message_of_part(message, &mut self.journal, self.now);
+            let message = message_of_part(message, &mut self.journal, self.now, &mut self.message_ids);
             self.receive_part(to, &record::encode(part), &message);
         } else {
             self.pass_part_on(to, part, message);

@@ -166,7 +166,7 @@ impl Shard {
             if self.sessions.of_client(&client_id).is_some() {
                 self.review(&client_id);
             } else if self.cluster_state.claimed_at(&client_id) == turn.claimed_at {
-                self.answers().answer_absent(&client_id, turn.owner, BTreeSet::new());
+                self.answer_absent(&client_id, turn.owner, BTreeSet::new());
             }
             let all = &mut self.takeover.pending.turns.all;
             if all.get(&client_id).is_some_and(|it| it.mark == turn.mark) {

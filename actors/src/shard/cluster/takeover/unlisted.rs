@@ -19,7 +19,7 @@ use crate::record::{self, PartKind, SessionClaimRecord};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::{SESSION, session_key};
 use crate::shard::cluster::takeover::handover::decode;
-use crate::shard::{Answers, Claims};
+use crate::shard::{Claims, Shard};
 
 impl SessionClaimRecord {
     /// Whether this claim continues a session without expecting anything from a node.
@@ -29,7 +29,7 @@ impl SessionClaimRecord {
     }
 }
 
-impl Answers<'_> {
+impl Shard {
     /// Looks at an entry of a peer before it is merged. The writer of a claim learns which claim it replaces without having seen it.
     pub(crate) fn report_unlisted(&mut self, key: &Arc<str>, entry: &LwwEntry<Bytes>) {
         let Some(client_id) = key.strip_prefix(SESSION) else { return };

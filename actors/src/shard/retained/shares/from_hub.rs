@@ -11,7 +11,7 @@ use outpost_membership::RetainedEntry;
 use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId, Share, topic};
 
 use crate::shard::retained::{Kept, from_wire};
-use crate::shard::{NAME_BYTES_MAX, Peers, Replica, Retained, ShardConfig, ShardJournal};
+use crate::shard::{NAME_BYTES_MAX, Peers, Retained, ShardConfig, ShardJournal, Shard};
 
 /// The leaf's state of its link.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// The hub sends an entry.
     pub(crate) fn hub_entry(
         &mut self,
@@ -80,7 +80,7 @@ impl Replica<'_> {
         if topic::check_name(&entry.topic).is_err() || entry.topic.len() > NAME_BYTES_MAX {
             return Err("a retained slot whose topic is no topic name".to_owned());
         }
-        self.clocks.observe_stamp(entry.stamp, self.journal, self.now)?;
+        self.clocks.observe_stamp(entry.stamp, &mut self.journal, self.now)?;
         let (topic, entry) = from_wire(RetainedEntry { node: hub, ..entry });
         let is_up = self.peers.share_of(hub).is_some_and(|share| share.is_up(&topic));
         let is_own =
@@ -90,7 +90,7 @@ impl Replica<'_> {
         let is_same = self.retained.value(&topic) == value.map(|kept| kept.0.origin());
         let has_room = is_same
             || value.is_none_or(|kept| {
-                self.retained.room(self.config, self.budget).takes_write(
+                self.retained.room(&self.config, &self.budget).takes_write(
                     hub,
                     &topic,
                     kept.0.payload.len(),
@@ -117,7 +117,7 @@ impl Replica<'_> {
         } else if !is_same {
             self.follow_hub(&topic, entry);
         }
-        self.retained.confirm_to_hub(hub, self.peers, self.journal);
+        self.retained.confirm_to_hub(hub, &mut self.peers, &mut self.journal);
         Ok(())
     }
 
@@ -134,7 +134,7 @@ impl Replica<'_> {
                 self.follow_hub(&topic, LwwEntry { stamp, value: None });
             }
         }
-        self.retained.confirm_to_hub(hub, self.peers, self.journal);
+        self.retained.confirm_to_hub(hub, &mut self.peers, &mut self.journal);
     }
 
     /// The share is new or has changed. Entries of other nodes outside it are dropped, and own entries that go up now are sent.
@@ -143,14 +143,14 @@ impl Replica<'_> {
         for (hlc, topic) in self.retained.stamps() {
             if self.retained.retained_stamp(&topic).is_some_and(|at| at.node != self.config.node) {
                 if !share.holds_retained(&topic) {
-                    self.retained.discard_retained(&topic, self.journal, self.config);
+                    self.retained.discard_retained(&topic, &mut self.journal, &self.config);
                 }
             } else if share.is_up(&topic) && before.is_some_and(|before| !before.is_up(&topic)) {
                 self.restamp_retained(&topic, hlc);
             }
         }
-        self.retained.write_retained_floor(self.clocks, self.journal);
-        self.peers.store_share_cursor(hub, 0, self.journal);
+        self.retained.write_retained_floor(&self.clocks, &mut self.journal);
+        self.peers.store_share_cursor(hub, 0, &mut self.journal);
     }
 
     /// After a restore: the entries of the backup that the hub has had count as the hub's. So they do not go up again, and the
@@ -174,7 +174,7 @@ impl Replica<'_> {
         if self.retained.retained_stamp(topic) == Some(stamp) {
             before.expires_ms = before.expires_ms.map(|_| 0); // the writer has removed it at its expiry
         }
-        self.retained.discard_retained(topic, self.journal, self.config);
+        self.retained.discard_retained(topic, &mut self.journal, &self.config);
         self.merge_marked(topic, entry, None);
         self.note_entry(topic, before, stamp);
     }

@@ -20,7 +20,7 @@ use crate::shard::retained::room::GROWTH_BYTES;
 use crate::shard::retained::shares::{bytes_of, literal_start};
 use crate::shard::retained::unsettled::Shown;
 use crate::shard::retained::{Kept, Retained};
-use crate::shard::{Clocks, Event, Events, Peers, Replica, ShardConfig, ShardJournal};
+use crate::shard::{Clocks, Event, Events, Peers, ShardConfig, ShardJournal, Shard};
 
 /// A message that has taken longer to the hub gets a mark, milliseconds.
 const LATE_MS: u64 = 200;
@@ -217,7 +217,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// Whether the retain flag of a leaf's message stays.
     pub(crate) fn may_retain_for(&mut self, leaf: NodeId, message: &Message) -> bool {
         let topic = &*message.topic;
@@ -228,13 +228,13 @@ impl Replica<'_> {
             return false;
         }
         let fits = message.payload.is_empty()
-            || self.retained.room(self.config, self.budget).takes_write(
+            || self.retained.room(&self.config, &self.budget).takes_write(
                 leaf,
                 topic,
                 message.payload.len(),
             );
         if fits
-            && self.retained.is_within_part(share, message, self.peers, self.budget, self.config)
+            && self.retained.is_within_part(share, message, &self.peers, &self.budget, &self.config)
         {
             return true;
         }
@@ -268,7 +268,7 @@ impl Replica<'_> {
         let shown = Shown { value, node, event_ms, expires_ms: None };
         let (key, mut state) = self.retained.take_unsettled(&topic, shown);
         state.shown = shown;
-        self.retained.put_changed(key, state, self.events, self.config, self.now);
+        self.retained.put_changed(key, state, &mut self.events, &self.config, self.now);
     }
 
     /// A leaf sends an entry.
@@ -279,26 +279,26 @@ impl Replica<'_> {
         let RetainedEntry { topic, stamp, node, message } = entry;
         let stamp = message
             .as_ref()
-            .map_or(stamp, |sent| self.retained.in_hub_time(leaf, sent, stamp, self.peers));
+            .map_or(stamp, |sent| self.retained.in_hub_time(leaf, sent, stamp, &self.peers));
         let is_up = self.peers.share_of(leaf).is_some_and(|share| share.is_up(&topic));
         let is_own = |message: &Arc<Message>| {
             message.topic == *topic
                 && topic.len() <= crate::shard::NAME_BYTES_MAX
-                && self.peers.outside_share(leaf, message, None, self.config).is_none()
+                && self.peers.outside_share(leaf, message, None, &self.config).is_none()
         };
         match message.filter(|message| is_up && node == leaf && is_own(message)) {
             Some(message) => self.repair_from(leaf, &topic.into(), &message, stamp),
             None => self.peers.note_outside(
                 leaf,
                 format!("a retained message on {:?}", cut(&topic)),
-                self.events,
+                &mut self.events,
             ),
         }
         let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
         feed.seen = feed.seen.max(feed_seq);
         let seen = feed.seen;
         self.retained.shares.due.insert(leaf);
-        self.peers.store_share_cursor(leaf, seen, self.journal);
+        self.peers.store_share_cursor(leaf, seen, &mut self.journal);
     }
 
     /// A member's entry is about to lose against the stamp of a leaf's older message. The hub writes the entry again, because
@@ -346,9 +346,9 @@ impl Replica<'_> {
                 let mut message = self.peers.take_into_custody(
                     leaf,
                     sent,
-                    self.message_ids,
-                    self.journal,
-                    self.events,
+                    &mut self.message_ids,
+                    &mut self.journal,
+                    &mut self.events,
                 );
                 message.accepted_wall_ms =
                     message.accepted_wall_ms.min(self.clocks.wall_now(self.now).wall_ms);

@@ -5,7 +5,7 @@
 //! that share its topic, and a link that begins reads only its own share.
 
 mod from_hub;
-mod from_leaf;
+pub(crate) mod from_leaf;
 mod removals;
 mod standby;
 
@@ -23,7 +23,7 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::send_window::SendWindow;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::{Kept, Retained, to_wire};
-use crate::shard::{Clocks, Event, MessageIds, Peers, Replica, ShardConfig, ShardJournal};
+use crate::shard::{Clocks, Event, MessageIds, Peers, ShardConfig, ShardJournal, Shard};
 
 /// New filters above which one pass over all entries is cheaper than a search for each filter.
 const SEARCHED_FILTERS: usize = 16;
@@ -141,7 +141,7 @@ impl Retained {
         self.shares.removed_by.insert(topic.into(), id);
     }
 
-    /// A topic's entry before a change, for [`Replica::note_shared_change`].
+    /// A topic's entry before a change, for [`Shard::note_shared_change`].
     pub(super) fn indexed(&self, topic: &str) -> Option<Indexed> {
         if self.shares.links.is_empty() { None } else { indexed(&self.map, topic) }
     }
@@ -282,7 +282,7 @@ impl Peers {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// The entry of a topic has a new sequence number. `waits`: the entry is a reading, which needs no sync of its own.
     pub(super) fn note_shared_change(&mut self, topic: &str, old: Option<Indexed>, waits: bool) {
         let new = self.retained.indexed(topic);
@@ -303,9 +303,9 @@ impl Replica<'_> {
     pub(crate) fn share_confirmed(&mut self, id: NodeId, feed_seq: u64) {
         self.retained.confirm_share(id, feed_seq, self.now.mono_ms);
         if self.peers.is_leaf(id) {
-            self.retained.leaf_has_confirmed(id, self.peers, self.journal);
+            self.retained.leaf_has_confirmed(id, &mut self.peers, &mut self.journal);
         } else {
-            self.retained.confirm_to_hub(id, self.peers, self.journal);
+            self.retained.confirm_to_hub(id, &mut self.peers, &mut self.journal);
         }
         self.pump_share(id);
     }
@@ -342,7 +342,7 @@ impl Replica<'_> {
         let shares = &self.retained.shares;
         let feed = shares.links.get(&id).filter(|it| it.is_open && it.window.has_room())?;
         let Some(feed_seq) = shares.next_of(feed) else {
-            self.retained.end_list(id, self.events);
+            self.retained.end_list(id, &mut self.events);
             return None;
         };
         let found =
@@ -355,11 +355,11 @@ impl Replica<'_> {
             is_needed.then(|| RetainedEntry { node: self.config.node, ..to_wire(topic, entry) })
         } else if entry.stamp.node != self.config.node {
             None
-        } else if peer.owes(TopicId::of(topic), origin.map_or(u64::MAX, |it| it.seq), self.journal)
+        } else if peer.owes(TopicId::of(topic), origin.map_or(u64::MAX, |it| it.seq), &self.journal)
         {
             return None; // the hub retains the events of a topic in their order, and the entry comes last
         } else {
-            Some(self.retained.entry_for_hub(topic, entry, self.message_ids, self.config))
+            Some(self.retained.entry_for_hub(topic, entry, &self.message_ids, &self.config))
         };
         let feed = self.retained.shares.links.get_mut(&id)?;
         feed.sent = feed_seq;

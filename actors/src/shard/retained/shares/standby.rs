@@ -10,7 +10,7 @@ use outpost_membership::{PeerFrame, RetainedNote};
 use outpost_model::NodeId;
 
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Replica, Retained};
+use crate::shard::{Retained, Shard};
 
 /// Pause between two questions while removals are held.
 const ASK_EVERY_MS: u64 = 5_000;
@@ -26,7 +26,7 @@ impl Retained {
     }
 }
 
-impl Replica<'_> {
+impl Shard {
     /// All members have confirmed a held removal, so the hub knows of it.
     pub(in crate::shard::retained) fn ask_about_removals(&mut self) {
         let (shares, now_ms) = (&mut self.retained.shares, self.now.mono_ms);
@@ -45,7 +45,7 @@ impl Replica<'_> {
             shares.ask_ms = Some(now_ms + ASK_EVERY_MS);
             for leaves in leaves.chunks(NOTE_LEAVES) {
                 let note = RetainedNote::Removals { leaves: leaves.into(), is_answer: false };
-                self.peers.send_to_peer(hub, PeerFrame::RetainedNote(note), self.events);
+                self.peers.send_to_peer(hub, PeerFrame::RetainedNote(note), &mut self.events);
             }
         }
     }
@@ -61,7 +61,7 @@ impl Replica<'_> {
         });
         if !leaves.is_empty() {
             let note = RetainedNote::Removals { leaves, is_answer: true };
-            self.peers.send_to_peer(standby, PeerFrame::RetainedNote(note), self.events);
+            self.peers.send_to_peer(standby, PeerFrame::RetainedNote(note), &mut self.events);
         }
     }
 

@@ -8,7 +8,8 @@ use outpost_mqtt::window::{Delivery, SendProgress};
 
 use crate::ledger::DropReason;
 use crate::shard::Shard;
-use crate::shard::memory::{BEHIND_MESSAGES, SHED_DIVISOR};
+use crate::shard::base::limits::SHED_DIVISOR;
+use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::backlogs::MOVED_AT_ONCE;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::local_groups::Member;

@@ -110,7 +110,7 @@ impl Shard {
         if !self.peers.has_linked_original() {
             return true;
         }
-        if self.queues().drain(session, below).is_none_or(|it| it.again_upto.is_some()) {
+        if self.drain_queue(session, below).is_none_or(|it| it.again_upto.is_some()) {
             self.router.backlogs.wake_at(self.now.mono_ms + REREAD_MS / 10);
             return false;
         }
@@ -208,7 +208,7 @@ impl Shard {
             self.journal.share_body(id);
         }
         self.spans().span_end(Step::Deliver(Some(session)), id);
-        self.queues().forget_delivery(session, delivery.seq, id, bytes, Exit::Moved);
+        self.forget_delivery(session, delivery.seq, id, bytes, Exit::Moved);
         pass(self);
         if has_body {
             self.journal.release_body(id);

@@ -10,7 +10,7 @@ use crate::record::{self, LostFilters};
 use crate::shard::cluster::peers::cluster_state::STATE_BYTES_MAX;
 use crate::shard::cluster::peers::custody::held::FormerStore;
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, lost_key};
-use crate::shard::{ClusterState, Directory, Events, LogLevel, Losses, Peers};
+use crate::shard::{ClusterState, Directory, Events, LogLevel, Peers, Shard};
 
 /// Prefix of the key in the cluster state; the node id follows.
 const LOST_FILTERS: &str = "lost-filters/";
@@ -93,7 +93,7 @@ impl Directory<'_> {
     }
 }
 
-impl Losses<'_> {
+impl Shard {
     /// Begins a former store without an outbox. The caller writes the record.
     pub(super) fn adopt(&mut self, id: NodeId, name: String) {
         let text = format!(
@@ -110,7 +110,7 @@ impl Losses<'_> {
         let now = self.now;
         for (id, lost) in self.cluster_state.lost_filters(self.clocks.wall_now(now).wall_ms) {
             let is_wanted = !self.peers.keeps_for(id, &lost) && !self.peers.is_leaf(id);
-            let loss = self.peers.loss_of(id, self.cluster_state, self.clocks, now);
+            let loss = self.peers.loss_of(id, &self.cluster_state, &self.clocks, now);
             let Some(loss) = loss.filter(|_| is_wanted) else { continue };
             self.adopt(id, lost.name);
             for filter in lost.filters {

@@ -11,7 +11,7 @@ use outpost_store::Space;
 use super::Loss;
 use super::stores::{CLIENT, row_key};
 use crate::shard::cluster::takeover::directory::SESSION;
-use crate::shard::{Directory, Losses, Peers, ShardJournal};
+use crate::shard::{Directory, Peers, ShardJournal, Shard};
 
 /// Filters of a former store above which a further one is widened to its first level.
 const EXACT_FILTERS: usize = PEER_FILTERS_MAX - 1_024;
@@ -81,11 +81,11 @@ impl Directory<'_> {
     }
 }
 
-impl Losses<'_> {
+impl Shard {
     /// The store may not have announced the filters of a session that was on its way there.
     pub(super) fn add_clients(&mut self, id: NodeId, clients: Vec<String>) {
         for client_id in clients {
-            for filter in self.cluster_state.durable_filters_of(&client_id, self.config) {
+            for filter in self.cluster_state.durable_filters_of(&client_id, &self.config) {
                 let interest = &self.peers.former_mut(id, self.now).interest;
                 let filter = if interest.len() < EXACT_FILTERS || covers(interest, &filter) {
                     filter
@@ -124,7 +124,7 @@ impl Losses<'_> {
             self.adopt(owner, self.peers.peer_name(owner));
             let former = self.peers.former_mut(owner, self.now);
             former.record.is_forgotten = true;
-            former.write_record(owner, self.journal);
+            former.write_record(owner, &mut self.journal);
         }
         self.add_clients(owner, vec![client_id.to_owned()]);
     }
@@ -134,11 +134,11 @@ impl Losses<'_> {
         if self.peers.custody.former.is_empty() || !self.peers.all_share_subscriptions() {
             return;
         }
-        let claim = self.cluster_state.session_claim(client_id, self.config);
+        let claim = self.cluster_state.session_claim(client_id, &self.config);
         if let Some(it) =
             claim.and_then(|(owner, _)| self.cluster_state.migration(owner, client_id))
         {
-            self.peers.remove_client(client_id, |node| it.finished.contains(&node), self.journal);
+            self.peers.remove_client(client_id, |node| it.finished.contains(&node), &mut self.journal);
             self.router.receivers_changed();
         }
     }

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use outpost_model::{Message, NodeId, Now, QoS};
 use outpost_store::{ReadError, Space};
 
+use crate::shard::routing::from_leaf::renumbered;
 use crate::shard::cluster::peers::custody::contents::Found;
 use crate::shard::cluster::peers::custody::held::FormerStore;
 use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::tail::Page;
-use crate::shard::{LeafCustody, LogLevel, Outboxes, Peers, ShardJournal};
+use crate::shard::{LogLevel, Outboxes, Peers, ShardJournal, Shard};
 
 /// Pause between two looks at whether the fetch for a leaf has ended.
 const FETCH_RETRY_MS: u64 = 100;
@@ -177,7 +178,7 @@ impl Outboxes<'_> {
                     }
                     continue;
                 }
-                let copy = self.message_ids.renumbered(&message, self.journal);
+                let copy = renumbered(&message, self.journal, &mut self.message_ids);
                 self.end_held(leaf, &owed, None);
                 self.enqueue_peer(leaf, true, None, false, copy);
                 self.peers.note_copy(leaf, self.now);
@@ -188,7 +189,7 @@ impl Outboxes<'_> {
     }
 }
 
-impl LeafCustody<'_> {
+impl Shard {
     /// A leaf has come with a new store. `filters` are those of the earlier store.
     pub(in crate::shard::cluster::peers) fn hold_for_gateway(
         &mut self,
@@ -199,10 +200,10 @@ impl LeafCustody<'_> {
         let former = self.peers.former_mut(id, now);
         (former.record.name, former.record.since_ms) = (name.clone(), now.wall_ms);
         (former.record.is_forgotten, former.until_ms) = (false, now.mono_ms + HELD_MS_MAX);
-        former.write_record(id, self.journal);
+        former.write_record(id, &mut self.journal);
         for filter in filters {
             self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
-            self.peers.add_former_filter(id, &filter, self.journal, self.events, now);
+            self.peers.add_former_filter(id, &filter, &mut self.journal, &mut self.events, now);
         }
         self.outboxes().hold_all_owed(id, Loss::Replaced);
         self.router.receivers_changed();

@@ -20,7 +20,7 @@ use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::{Page, Tail};
 use crate::shard::cluster::takeover::receipts::needs_receipt;
-use crate::shard::durability::disk_queue::DiskQueue;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::{Outboxes, Peers, ShardConfig, ShardJournal};
 
 /// The names of held topics may take one part in so many of the memory budget. Without a name, a search reads all messages.

@@ -261,7 +261,7 @@ impl Shard {
             if let Some(former) = self.peers.custody.former.get_mut(&node) {
                 former.queue.skip_deleted(&self.journal);
             }
-            if self.losses().is_expired(node) {
+            if self.is_expired(node) {
                 self.end_former(node);
             }
         }
@@ -292,7 +292,7 @@ impl Shard {
     }
 
     pub(super) fn end_former(&mut self, id: NodeId) {
-        if self.losses().drop_former(id) {
+        if self.drop_former(id) {
             self.forget_session_claims(id);
         }
     }

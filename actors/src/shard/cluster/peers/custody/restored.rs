@@ -8,7 +8,7 @@ use outpost_model::NodeId;
 
 use super::{HELD_MS_MAX, Loss, lost_key};
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::{LogLevel, Losses, Outboxes, Peers};
+use crate::shard::{LogLevel, Outboxes, Peers, Shard};
 
 impl Peers {
     /// The last event for a restored peer of which a copy is to be held.
@@ -22,7 +22,7 @@ impl Peers {
     }
 }
 
-impl Losses<'_> {
+impl Shard {
     /// At the first hello of another store than the one that the outbox is for.
     pub(super) fn hold_for_restored(&mut self, id: NodeId, hello: &Hello) {
         // A tail that has returned from a lost store still has the keys of held messages.
@@ -32,7 +32,7 @@ impl Losses<'_> {
             return;
         }
         self.peers.custody.replaced.insert(id, (self.now.mono_ms, true));
-        let loss = self.peers.loss_of(id, self.cluster_state, self.clocks, self.now);
+        let loss = self.peers.loss_of(id, &self.cluster_state, &self.clocks, self.now);
         let clients = self.directory().clients_of_lost(id, Loss::Restored);
         if clients.is_empty() && loss.is_none() {
             return;
@@ -48,7 +48,7 @@ impl Losses<'_> {
         self.add_clients(id, clients);
         let former = self.peers.former_mut(id, self.now);
         former.record.restored_upto = Some(self.message_ids.last());
-        former.write_record(id, self.journal);
+        former.write_record(id, &mut self.journal);
         // An earlier store may still return.
         let loss = if loss.is_none_or(|it| it == Loss::Restored) {
             Loss::Restored

@@ -9,7 +9,7 @@ use crate::record::PeerRecord;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::{LogLevel, Losses, Outboxes, Peers, ShardJournal};
+use crate::shard::{LogLevel, Outboxes, Peers, ShardJournal, Shard};
 
 impl Peers {
     fn resume_cursors(&mut self, id: NodeId, record: &PeerRecord, journal: &mut ShardJournal) {
@@ -64,7 +64,7 @@ impl Outboxes<'_> {
     }
 }
 
-impl Losses<'_> {
+impl Shard {
     /// A backup of a lost store has come. It would drop the messages for later subscriptions, so its sessions request theirs instead.
     pub(super) fn keep_held_for_backup(&mut self, id: NodeId, record: &PeerRecord) {
         let Some(peer) = self.peers.get(id) else { return };
@@ -76,7 +76,7 @@ impl Losses<'_> {
         }
         if !is_known {
             let acked = record.acked.max(stand_in.acked);
-            self.peers.resume_cursors(id, &PeerRecord { acked, ..record.clone() }, self.journal);
+            self.peers.resume_cursors(id, &PeerRecord { acked, ..record.clone() }, &mut self.journal);
         }
     }
 
@@ -90,10 +90,10 @@ impl Losses<'_> {
         self.events.log(LogLevel::Info, text);
         let tail = self.outboxes().take_tail(id);
         for owed in self.outboxes().take_owed(id, |_| true) {
-            let target = self.peers.target_of_owed(id, &owed, self.journal, self.config);
+            let target = self.peers.target_of_owed(id, &owed, &self.journal, &self.config);
             if owed.has_target && target.is_none() {
                 self.ledger.drop(DropReason::Damaged, 1);
-                self.journal.release_body(self.peers.own_message(owed.seq, self.config));
+                self.journal.release_body(self.peers.own_message(owed.seq, &self.config));
             } else {
                 self.outboxes().hold(id, Owed { target, message: None, durable: false, ..owed });
             }
@@ -101,20 +101,20 @@ impl Losses<'_> {
         let Some(mut former) = self.remove_former(id) else { return };
         let filters = former.interest.all();
         tail.into_iter().for_each(|tail| former.queue.absorb(tail));
-        former.queue.skip_deleted(self.journal);
+        former.queue.skip_deleted(&self.journal);
         self.ledger.owed += former.queue.head.taken;
         self.outboxes().put_tail(id, former.queue);
         self.directory().unmark_lost(id);
-        self.peers.resume_cursors(id, record, self.journal);
+        self.peers.resume_cursors(id, record, &mut self.journal);
         self.outboxes().refill_outbox(id);
         // The filters count until the peer has sent its list. Above the limit of filters the list alone counts.
         if !filters.is_empty() {
             _ = self.peers.apply_interest(
                 id,
                 &PeerFrame::InterestAdd(filters),
-                self.router,
-                self.connections,
-                self.journal,
+                &mut self.router,
+                &mut self.connections,
+                &mut self.journal,
             );
         }
     }

@@ -7,6 +7,7 @@ use outpost_model::{NodeId, Now};
 use outpost_store::Space;
 use outpost_telemetry::Step;
 
+use crate::shard::cluster::takeover::message_of_part;
 use crate::ledger::DropReason;
 use crate::record::{self, FormerRecord, OutboxHead, PeerRecord};
 use crate::shard::cluster::peers::custody::held::{FormerStore, SYNC_RETRY_MS};
@@ -14,7 +15,7 @@ use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, addre
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
-use crate::shard::{Events, LogLevel, Losses, LostStore, Outboxes, Peers, ShardJournal};
+use crate::shard::{Events, LogLevel, LostStore, Outboxes, Peers, ShardJournal, Shard};
 
 /// Time that messages are held for a lost store, unless a cut keeps them from their receivers. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
@@ -216,7 +217,7 @@ impl Outboxes<'_> {
                 && let Ok(Some((message, _))) = self.read_owed(id, owed.seq, false)
             {
                 // The present store may have later events already, so the part needs a new number. The former store keeps a copy.
-                let part = self.message_ids.message_of_part(Some(&message), self.journal, self.now);
+                let part = message_of_part(Some(&message), self.journal, self.now, &mut self.message_ids);
                 self.enqueue_peer(id, true, owed.target.clone(), false, part);
                 self.hold_owed(id, Owed { is_taken: true, ..owed });
             } else {
@@ -255,7 +256,7 @@ impl Outboxes<'_> {
     }
 }
 
-impl Losses<'_> {
+impl Shard {
     /// Moves the outbox and the filters of a peer to its former store.
     pub(crate) fn hold_outbox(&mut self, id: NodeId, loss: Loss) {
         if self.peers.get(id).is_none() {
@@ -282,7 +283,7 @@ impl Losses<'_> {
         self.add_clients(id, clients);
         let former = self.peers.former_mut(id, self.now);
         (former.record.is_forgotten, former.record.restored_upto) = (loss == Loss::Forgotten, None);
-        former.write_record(id, self.journal);
+        former.write_record(id, &mut self.journal);
         self.directory().write_state(&lost_key(id), Some(vec![loss as u8].into()));
         self.router.receivers_changed();
         self.peers.wake_custody(0, self.now);
@@ -311,7 +312,7 @@ impl Losses<'_> {
                 HELD_MS_MAX / 3_600_000
             );
             self.events.log(LogLevel::Warn, text);
-        } else if self.peers.loss_of(id, self.cluster_state, self.clocks, self.now)
+        } else if self.peers.loss_of(id, &self.cluster_state, &self.clocks, self.now)
             == Some(Loss::Forgotten)
             && self.peers.holds_for(id)
         {
@@ -332,7 +333,7 @@ impl Losses<'_> {
         for key in filters.chain(clients).chain([row_key(id, RECORD, "")]) {
             self.journal.delete(Space::Peers, key);
         }
-        self.peers.end_heirs(id, self.journal);
+        self.peers.end_heirs(id, &mut self.journal);
         self.router.receivers_changed();
         Some(former)
     }
@@ -350,7 +351,7 @@ impl Losses<'_> {
                 let former = self.peers.former_mut(id, self.now);
                 (former.record, former.until_ms) = (record, until_ms);
             }
-            FILTER => self.peers.add_former_filter(id, &name, self.journal, self.events, self.now),
+            FILTER => self.peers.add_former_filter(id, &name, &mut self.journal, &mut self.events, self.now),
             CLIENT => {
                 let after = row.try_into().map_or(0, u64::from_be_bytes); // empty in earlier releases
                 self.peers.former_mut(id, self.now).clients.insert(name, after);
@@ -389,7 +390,7 @@ impl Losses<'_> {
             self.events.log(LogLevel::Warn, text);
         }
         self.ledger.drop(DropReason::Drained, former.waiting());
-        self.peers.drop_tail(former.queue, self.journal);
+        self.peers.drop_tail(former.queue, &mut self.journal);
         // The last node to hold messages has written the mark last.
         let writer = self.cluster_state.entry(&lost_key(id)).map(|entry| entry.stamp.node);
         if writer.is_some_and(|node| node == self.config.node || !self.peers.contains(node)) {

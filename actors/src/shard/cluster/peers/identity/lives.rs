@@ -5,7 +5,7 @@ use outpost_store::{ReadError, Space};
 
 use super::{IDENTITY_KEY, Identity, LIVES_MAX};
 use crate::record::{self, EarlierRecord, IdentityRecord, LifeRecord, WrittenBy};
-use crate::shard::{Lives, LogLevel, Peers, ShardConfig};
+use crate::shard::{StartNumbers, LogLevel, Peers, ShardConfig};
 
 /// Bits of a start's random number that its first sequence numbers do not use: 2^40 numbers to begin at, and room for 2^24
 /// starts.
@@ -55,7 +55,7 @@ impl Peers {
     }
 }
 
-impl Lives<'_> {
+impl StartNumbers<'_> {
     /// Begins a life, once the last numbers on disk are known.
     pub(crate) fn begin_life(&mut self) -> Result<(), ReadError> {
         let row = self.journal.store().get(Space::Meta, IDENTITY_KEY)?;

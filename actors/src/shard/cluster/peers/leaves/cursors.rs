@@ -12,7 +12,7 @@ use outpost_model::{Message, NodeId};
 
 use super::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{LeafCustody, Peers};
+use crate::shard::{Peers, Shard};
 
 /// The question of a new hub, until the leaf's link begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Peers {
     }
 }
 
-impl LeafCustody<'_> {
+impl Shard {
     /// A hub that still has the leaf's link could route further events, so it does not answer. The new hub asks again.
     pub(super) fn send_cursors(&mut self, to: NodeId, leaf: NodeId) {
         let owed = self.releases().members_owed(leaf);
@@ -109,8 +109,8 @@ impl LeafCustody<'_> {
         if let Some(link) = &mut peer.leaf {
             link.routed = Some(Box::new(Routed { store, events, topics, owed }));
         }
-        self.peers.remove_topic_cursors(self.journal, leaf, seen);
-        self.peers.write_peer(leaf, self.journal);
-        self.peers.write_leaf_link(leaf, self.journal);
+        self.peers.remove_topic_cursors(&mut self.journal, leaf, seen);
+        self.peers.write_peer(leaf, &mut self.journal);
+        self.peers.write_leaf_link(leaf, &mut self.journal);
     }
 }

@@ -13,11 +13,12 @@ use outpost_membership::wire::BODY_BYTES_MAX;
 use outpost_model::{NodeId, Now};
 use outpost_store::ReadError;
 
+use crate::shard::routing::from_leaf::renumbered;
 use super::{FORMER_GATEWAY, Peer};
 use crate::record;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{LeafCustody, LogLevel, Outboxes, Peers};
+use crate::shard::{LogLevel, Outboxes, Peers, Shard};
 
 /// Messages and bytes of one answer. One answer is on its way between two members at a time.
 pub(super) const PAGE: (usize, usize) = (256, 256 << 10);
@@ -229,7 +230,7 @@ impl Outboxes<'_> {
                 if share.is_some_and(|share| share.goes_down(&message.topic))
                     && self.takes_fetched(leaf, &message, is_here)
                 {
-                    let copy = self.message_ids.renumbered(&message, self.journal);
+                    let copy = renumbered(&message, self.journal, &mut self.message_ids);
                     self.enqueue_or_hold((leaf, true), false, &copy);
                 }
             }
@@ -270,7 +271,7 @@ impl Outboxes<'_> {
     }
 }
 
-impl LeafCustody<'_> {
+impl Shard {
     /// A frame of a member.
     pub(in crate::shard::cluster::peers) fn handle_custody(
         &mut self,
@@ -293,7 +294,7 @@ impl LeafCustody<'_> {
                         link.is_confirmed = true;
                         if gateway != 0 && std::mem::replace(&mut link.gateway, gateway) != gateway
                         {
-                            self.peers.write_leaf_link(leaf, self.journal);
+                            self.peers.write_leaf_link(leaf, &mut self.journal);
                         }
                         self.peers.leaves.fills.unconfirmed.remove(&leaf);
                     }
@@ -306,7 +307,7 @@ impl LeafCustody<'_> {
 
     /// A hub that has no living source fetches from the standby that asks.
     fn confirm(&mut self, standby: NodeId, mut leaves: Vec<NodeId>) {
-        let forgotten = self.departures.forgotten_nodes(self.peers, self.config);
+        let forgotten = self.departures.forgotten_nodes(&self.peers, &self.config);
         leaves.retain(|leaf| self.peers.is_leaf(*leaf) && self.peers.standby_for(*leaf).is_none());
         for leaf in &leaves {
             let lack = self.peers.lack_of(*leaf);

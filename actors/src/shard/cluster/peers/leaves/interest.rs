@@ -17,7 +17,7 @@ use super::LeafLink;
 use crate::channel::Recipient;
 use crate::shard::cluster::peers::interest::has_bound_subscriber;
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Events, LeafCustody, Outboxes, Peers, Retained, Router};
+use crate::shard::{Events, Outboxes, Peers, Retained, Router, Shard};
 
 /// Filters of one leaf that its hub keeps. Above the limit the leaf gets all messages of its share, until its next link. Lower:
 /// more unwanted messages cross the link; higher: each leaf can take more memory at the hub. Metric:
@@ -349,28 +349,28 @@ impl Outboxes<'_> {
     }
 }
 
-impl LeafCustody<'_> {
+impl Shard {
     /// A leaf sends its filters, or a change of them.
     pub(super) fn leaf_interest(&mut self, id: NodeId, mut frame: PeerFrame) -> Result<(), String> {
         let Some(share) = self.peers.share_of(id).cloned() else { return Ok(()) };
         match &mut frame {
             PeerFrame::InterestAll(all) => {
-                self.peers.admit_filters(id, &share, all, self.events, self.now)
+                self.peers.admit_filters(id, &share, all, &mut self.events, self.now)
             }
             PeerFrame::InterestAdd(more) if !more.is_empty() => {
-                self.peers.admit_filters(id, &share, more, self.events, self.now);
+                self.peers.admit_filters(id, &share, more, &mut self.events, self.now);
                 if more.is_empty() {
                     return Ok(());
                 }
             }
             _ => {}
         }
-        self.peers.apply_interest(id, &frame, self.router, self.connections, self.journal)?;
-        self.peers.announce_shadow_filters(id, &share, self.events, self.now);
+        self.peers.apply_interest(id, &frame, &mut self.router, &mut self.connections, &mut self.journal)?;
+        self.peers.announce_shadow_filters(id, &share, &mut self.events, self.now);
         let has_all = self.peers.all.get(&id).is_some_and(|peer| peer.interest_received);
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|it| has_all && it.lacks_filters) {
             link.lacks_filters = false;
-            self.peers.write_leaf_link(id, self.journal);
+            self.peers.write_leaf_link(id, &mut self.journal);
         }
         self.peers.wake_gateway(id, self.now);
         Ok(())

@@ -11,15 +11,14 @@ use outpost_membership::{Hello, PeerFrame, RetainedNote};
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{LwwPeer, NodeId, Now};
 
+use crate::shard::cluster::peers::links::drop_unsent_frames;
 use crate::shard::cluster::peers::identity::EARLIER_IDS_MAX;
 use crate::shard::cluster::peers::inbox::{Arrived, Inbox};
 use crate::shard::cluster::peers::interest_sync::Exchange;
 use crate::shard::cluster::peers::leaves::cursors::Fetch;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{
-    Clocks, Event, Events, Incident, IncidentKind, LeafCustody, LogLevel, Peers, Shard, ShardConfig,
-};
+use crate::shard::{Clocks, Event, Events, Incident, IncidentKind, LogLevel, Peers, Shard, ShardConfig};
 
 impl Peers {
     /// The rest of [`Shard::send_hello`] on a leaf link.
@@ -97,7 +96,7 @@ impl Peers {
     }
 }
 
-impl LeafCustody<'_> {
+impl Shard {
     /// Learns which store the other end has. Returns whether that is the known store.
     pub(super) fn meet_store(&mut self, id: NodeId, store_id: u64) -> bool {
         let is_leaf = self.peers.is_leaf(id);
@@ -127,16 +126,16 @@ impl LeafCustody<'_> {
         }
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| told != 0) {
             link.gateway = 0;
-            self.peers.write_leaf_link(id, self.journal);
+            self.peers.write_leaf_link(id, &mut self.journal);
         }
         if !is_same_store {
             let record =
-                self.peers.record_of(id, store_id, self.message_ids, self.clocks, self.now);
-            self.peers.inherit_topic_cursors(self.journal, id, &record);
+                self.peers.record_of(id, store_id, &self.message_ids, &self.clocks, self.now);
+            self.peers.inherit_topic_cursors(&mut self.journal, id, &record);
             let Some(peer) = self.peers.all.get_mut(&id) else { return true };
             (peer.record, peer.retained.progress) = (record, LwwPeer::default());
-            self.peers.write_peer(id, self.journal);
-            self.peers.set_needs_list(id, is_leaf, self.journal);
+            self.peers.write_peer(id, &mut self.journal);
+            self.peers.set_needs_list(id, is_leaf, &mut self.journal);
         }
         is_same_store
     }
@@ -171,7 +170,7 @@ impl Shard {
         self.journal.hold(AfterSync::Hello { peer: id, link, hello, state_seen: 0 });
         self.protocol_log().link(id);
         if self.peers.hub().is_some() {
-            self.subscribing().begin_counting_interest();
+            self.begin_counting_interest();
             self.greet_hub_in_stall();
         }
         true
@@ -182,7 +181,7 @@ impl Shard {
         if !self.peers.all.outer.get(&id).is_some_and(Peer::is_up) {
             return;
         }
-        self.events.drop_unsent_frames(id, &mut self.ledger);
+        drop_unsent_frames(id, &mut self.ledger, &mut self.events);
         self.peers.acknowledge_events(&mut self.connections, &mut self.journal);
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return };
         peer.phase.handle(LinkEvent::Closed);
@@ -222,7 +221,7 @@ impl Shard {
                     self.peers.leaf_clock(id, ms, &self.clocks, &mut self.events, self.now)
                 } else {
                     self.compare_with_hub(ms);
-                    self.stamps().peer_clock(id, ms)
+                    self.peer_clock(id, ms)
                 }
             }
             PeerFrame::TopicCursors(cursors) => peer.reported_cursors = Some(cursors),
@@ -247,16 +246,16 @@ impl Shard {
             PeerFrame::AheadAck { count } => {
                 peer.overtaking.handle_ack(count);
                 self.outboxes().pump(id);
-                self.replica().pump_share(id);
+                self.pump_share(id);
             }
             PeerFrame::EventAck { seq } => {
                 self.event_acked(id, seq);
                 if !self.peers.leaves.copies.hub_releases {
                     self.outboxes().release_copies(seq);
                 }
-                self.replica().pump_share(id);
+                self.pump_share(id);
             }
-            PeerFrame::RetainedSeen { feed_seq } => self.replica().share_confirmed(id, feed_seq),
+            PeerFrame::RetainedSeen { feed_seq } => self.share_confirmed(id, feed_seq),
             frame if is_leaf => self.frame_of_leaf(id, frame)?,
             frame => self.frame_of_hub(id, frame)?,
         }
@@ -269,7 +268,7 @@ impl Shard {
             PeerFrame::InterestAll(_)
             | PeerFrame::InterestAdd(_)
             | PeerFrame::InterestRemove(_) => {
-                self.leaf_custody().leaf_interest(id, frame)?;
+                self.leaf_interest(id, frame)?;
             }
             PeerFrame::InterestSync(InterestSync::Check { number, sent_ms, .. }) => {
                 self.peers.answer_check(
@@ -289,7 +288,7 @@ impl Shard {
                 }
             }
             PeerFrame::Retained { feed_seq, entry } => {
-                self.replica().leaf_entry(id, feed_seq, entry)
+                self.leaf_entry(id, feed_seq, entry)
             }
             PeerFrame::RetainedNote(RetainedNote::Question { number, topics }) => {
                 self.retained.leaf_question(
@@ -324,13 +323,13 @@ impl Shard {
                 self.outboxes().continue_release(seq);
             }
             PeerFrame::Retained { feed_seq, entry } => {
-                self.replica().hub_entry(id, feed_seq, entry)?
+                self.hub_entry(id, feed_seq, entry)?
             }
             PeerFrame::RetainedNote(RetainedNote::ListBegins) => {
                 self.retained.list_begins(id, &mut self.peers, &mut self.journal, &self.config)
             }
             PeerFrame::RetainedNote(RetainedNote::ListEnds { feed_seq }) => {
-                self.replica().list_ends(id, feed_seq);
+                self.list_ends(id, feed_seq);
             }
             PeerFrame::RetainedNote(
                 note @ (RetainedNote::Question { .. } | RetainedNote::Answer { .. }),
@@ -342,20 +341,20 @@ impl Shard {
 
     fn leaf_link_hello(&mut self, id: NodeId, hello: &Hello) -> Result<(), String> {
         let is_leaf = self.peers.is_leaf(id);
-        let is_same_store = self.leaf_custody().meet_store(id, hello.store_id);
+        let is_same_store = self.meet_store(id, hello.store_id);
         let is_ours = hello.your_store_id == self.peers.store_id_for(id);
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|_| is_leaf) {
             link.has_linked = true;
             link.release.begin_link(is_same_store);
             self.peers.leaves.look_at(id, self.now);
-            self.losses().adopt_lost_stores();
+            self.adopt_lost_stores();
             if self.peers.lack_of(id).is_some_and(|lack| lack.source.is_none()) {
                 self.outboxes().set_lack(id, None);
             }
         } else {
             self.outboxes().send_copies_again(id, hello, is_ours);
             if let Some(stamp) = self.peers.backup_stamp(id, hello.your_store_id) {
-                self.replica().leave_to_hub(id, stamp, hello.retained_seen);
+                self.leave_to_hub(id, stamp, hello.retained_seen);
             }
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };

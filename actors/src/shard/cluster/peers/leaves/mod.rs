@@ -346,7 +346,7 @@ impl Shard {
             self.outboxes().put_tail(hub, tail);
         }
         self.retained.index_shares();
-        self.replica().fit_retained_to_share(hub, before.as_deref());
+        self.fit_retained_to_share(hub, before.as_deref());
         self.settle();
     }
 

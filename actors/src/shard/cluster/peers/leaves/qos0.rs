@@ -11,11 +11,12 @@ use outpost_flow::{QueueFull, QuotaLimits};
 use outpost_membership::TopicId;
 use outpost_model::{Message, NodeId, Now};
 
+use crate::shard::routing::from_leaf::renumbered;
 use crate::ledger::DropReason;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Outboxes, Peers, ShardConfig, ShardJournal};
+use crate::shard::{Outboxes, Peers, ShardJournal};
 
 /// Bytes of QoS 0 messages that a leaf remembers until its hub confirms them. Lower: a busy site loses the first readings of a
 /// cut, before it notices the cut; higher: more memory. Metric: `outpost_peers_leaf_copies_given_up_total`.
@@ -102,15 +103,6 @@ impl Peer {
     }
 }
 
-impl ShardConfig {
-    /// The part of an outbox that QoS 0 messages may fill. The rest is for acknowledged messages.
-    pub(crate) fn qos0_limits(&self) -> QuotaLimits {
-        let QuotaLimits { messages, bytes } = self.outbox_limits();
-        let follows_disk = self.disk_share.is_some_and(|share| share.sets_outbox);
-        let bytes = if follows_disk { bytes - bytes / 16 } else { bytes / 2 };
-        QuotaLimits { messages: messages / 2, bytes }
-    }
-}
 
 impl Outboxes<'_> {
     /// Whether a QoS 0 message for a peer goes into the outbox. `durable`: a persistent session of the peer wants the message.
@@ -180,7 +172,7 @@ impl Outboxes<'_> {
     pub(super) fn queue_unconfirmed(&mut self, hub: NodeId) {
         self.peers.leaves.qos0.bytes = 0;
         for sent in std::mem::take(&mut self.peers.leaves.qos0.unconfirmed) {
-            let copy = self.message_ids.renumbered(&sent, self.journal);
+            let copy = renumbered(&sent, self.journal, &mut self.message_ids);
             self.enqueue_peer(hub, true, None, false, copy);
         }
     }

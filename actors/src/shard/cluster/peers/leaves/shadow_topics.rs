@@ -208,7 +208,7 @@ impl Shard {
             if let Some((link, InterestSync::Check { number, sent_ms, version })) = held
                 && self.peers.get(member).is_some_and(|peer| peer.is_up() && peer.link == link)
             {
-                self.replica().handle_check(member, number, sent_ms, version);
+                self.handle_check(member, number, sent_ms, version);
             }
         }
     }

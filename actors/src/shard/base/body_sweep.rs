@@ -4,7 +4,7 @@
 use outpost_model::MessageId;
 use outpost_store::{ReadError, Space};
 
-use crate::shard::durability::journal::Journal;
+use crate::shard::base::journal::Journal;
 
 /// Pause between two portions. Shorter: less time for clients that come back; longer: unneeded bodies occupy the disk for
 /// longer.

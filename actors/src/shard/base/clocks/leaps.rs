@@ -6,13 +6,14 @@
 
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, Now, SetBack};
-use outpost_store::{ReadError, Space};
+use outpost_store::Space;
 
 use crate::record;
-use crate::shard::{Clocks, Events, LogLevel, ShardJournal};
+use crate::shard::base::clocks::Clocks;
+use crate::shard::base::journal::Journal;
 
 /// Key of the stamps in `Space::Meta`.
-const LEAPS_KEY: &[u8] = b"stamp_leaps";
+pub(super) const LEAPS_KEY: &[u8] = b"stamp_leaps";
 
 /// Leaps of the clock that a store remembers. A start after more than a minute counts as a leap. Fewer: a node that restarts
 /// more often while its clock is ahead may lose the retained messages of the first minute; more: a longer row.
@@ -21,7 +22,7 @@ const LEAPS_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Leaps {
     /// The last stamp before each leap, the oldest first.
-    before: Vec<u64>,
+    pub(super) before: Vec<u64>,
     /// Monotonic time at which the stamps last advanced.
     advanced_ms: u64,
 }
@@ -33,21 +34,9 @@ impl Leaps {
 }
 
 impl Clocks {
-    pub(super) fn recover_leaps(
-        &mut self,
-        journal: &ShardJournal,
-        events: &mut Events,
-    ) -> Result<(), ReadError> {
-        let Some(row) = journal.store().get(Space::Meta, LEAPS_KEY)? else { return Ok(()) };
-        match record::decode("clock leap", &row) {
-            Ok(before) => self.leaps.before = before,
-            Err(error) => events.log(LogLevel::Warn, error.to_string()),
-        }
-        Ok(())
-    }
 
     /// Records a leap if the stamps have advanced from `before` by much more than the time that has passed.
-    pub(super) fn note_leap(&mut self, before: Hlc, journal: &mut ShardJournal, now: Now) {
+    pub(super) fn note_leap<H>(&mut self, before: Hlc, journal: &mut Journal<H>, now: Now) {
         let advance_ms = self.last_stamp().ms().saturating_sub(before.ms());
         if advance_ms == 0 {
             return;
@@ -67,17 +56,17 @@ impl Clocks {
     }
 
     /// The last stamp from before the clock was ahead. Leaps after that stamp are forgotten.
-    pub(crate) fn last_right_stamp(
+    pub(crate) fn last_right_stamp<H>(
         &mut self,
         set_back: &SetBack,
-        journal: &mut ShardJournal,
+        journal: &mut Journal<H>,
     ) -> Option<Hlc> {
         self.leaps.before.retain(|stamp| !set_back.is_wrong(Hlc(*stamp)));
         self.write_leaps(journal);
         self.leaps.before.iter().copied().max().map(Hlc)
     }
 
-    fn write_leaps(&self, journal: &mut ShardJournal) {
+    fn write_leaps<H>(&self, journal: &mut Journal<H>) {
         journal.put(Space::Meta, LEAPS_KEY, record::encode(&self.leaps.before));
     }
 }

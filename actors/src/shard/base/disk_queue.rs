@@ -10,7 +10,7 @@ use bytes::Bytes;
 use outpost_model::NodeId;
 use outpost_store::{ReadError, Space, Store};
 
-use crate::shard::ShardJournal;
+use crate::shard::base::journal::Journal;
 
 /// The last byte in the key of a held message. Version 0.1 wrote a 1, and the id of the node instead of the inverted id.
 pub(crate) const HELD: u8 = 2;
@@ -37,12 +37,12 @@ pub(crate) struct Rows {
 }
 
 impl DiskQueue {
-    pub(crate) fn put(self, seq: u64, row: Bytes, journal: &mut ShardJournal) {
+    pub(crate) fn put<H>(self, seq: u64, row: Bytes, journal: &mut Journal<H>) {
         journal.put(self.space(), self.key(seq).to_vec(), row);
     }
 
     #[inline]
-    pub(crate) fn delete(self, seq: u64, journal: &mut ShardJournal) {
+    pub(crate) fn delete<H>(self, seq: u64, journal: &mut Journal<H>) {
         journal.delete_short(self.space(), &self.key(seq));
     }
 

@@ -4,14 +4,17 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use outpost_flow::breaker::BreakerPolicy;
 use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull, RestartPolicy};
 use outpost_membership::interest::PEER_FILTERS_MAX;
 use outpost_model::{NodeId, TopicFilter};
+use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::session::SessionLimits;
 
-use super::cluster::peers::transmit::{PEER_WINDOW_BYTES_MAX, PEER_WINDOW_BYTES_MIN};
-use super::{DiskShare, FixedInterest, Redirect, SpanConfig};
+use super::clocks::times::MachineClock;
+use super::disk_share::DiskShare;
+use super::limits::{PEER_WINDOW_BYTES_MAX, PEER_WINDOW_BYTES_MIN};
 use crate::reserved::DeviceTopics;
 
 /// Each limit has a line in `docs/reference/limits.md`.
@@ -24,7 +27,7 @@ pub struct ShardConfig {
     /// numbers.
     pub life: u64,
     /// Read once, at the start.
-    pub machine_clock: super::MachineClock,
+    pub machine_clock: MachineClock,
     /// Acknowledge only what is on disk. `false` trades that for latency, for all clients of the shard.
     pub durable: bool,
     pub session: SessionLimits,
@@ -73,7 +76,7 @@ pub struct ShardConfig {
     pub leaf_outboxes_bytes_max: u64,
     /// At a leaf: QoS 0 messages for the hub wait through a cut.
     pub keeps_qos0: bool,
-    /// Emit [`Event::Protocol`](super::Event::Protocol), for the debug log.
+    /// Emit [`Event::Protocol`](crate::shard::Event::Protocol), for the debug log.
     pub logs_protocol: bool,
     /// Replaces some of the limits in bytes above.
     pub disk_share: Option<DiskShare>,
@@ -182,7 +185,7 @@ impl ShardConfig {
             node,
             store_id,
             life: 0,
-            machine_clock: super::MachineClock::default(),
+            machine_clock: MachineClock::default(),
             durable: true,
             session: SessionLimits::default(),
             connections_max: 16_000,
@@ -239,5 +242,60 @@ impl ShardConfig {
             breaker: BreakerPolicy::default(),
             duplicate_id_ban_ms: 60_000,
         }
+    }
+}
+
+/// Filters whose messages are kept for a node, whatever that node has announced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FixedInterest {
+    pub node: NodeId,
+    pub name: String,
+    pub filters: Vec<TopicFilter>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SpanConfig {
+    /// 0 samples no message by ratio.
+    pub sample_one_in: u32,
+    /// Finished spans wait for a collector.
+    pub is_exporting: bool,
+    /// The driver's clock, microseconds since 1970. No decision depends on it. `None`: the time of the turn.
+    pub clock_us: Option<fn() -> u64>,
+}
+
+/// Bytes of a server reference. Fewer: a list of servers does not fit; more: each refusal is that long.
+pub const REFERENCE_BYTES_MAX: usize = 1_024;
+
+/// Another server for clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Redirect {
+    /// The server reference: `host` or `host:port`, several separated by spaces.
+    pub to: String,
+    /// Server moved (0x9D): clients use it from now on. Otherwise use another server (0x9C): only this time.
+    pub moved: bool,
+}
+
+impl Redirect {
+    /// A redirection to this server reference.
+    ///
+    /// # Errors
+    /// Why the reference is not valid.
+    pub fn new(to: &str, moved: bool) -> Result<Self, &'static str> {
+        let is_server = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_graphic());
+        if to.len() > REFERENCE_BYTES_MAX {
+            return Err("is longer than 1,024 bytes");
+        }
+        if !to.split(' ').all(is_server) {
+            return Err("is no host:port, nor several separated by one space each");
+        }
+        Ok(Self { to: to.to_owned(), moved })
+    }
+
+    pub(crate) fn reason(&self) -> ReasonCode {
+        if self.moved { ReasonCode::ServerMoved } else { ReasonCode::UseAnotherServer }
+    }
+
+    pub(crate) fn reference(&self) -> ByteString {
+        self.to.as_str().into()
     }
 }

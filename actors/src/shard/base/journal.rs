@@ -9,12 +9,12 @@ use outpost_model::{Message, MessageId};
 use outpost_store::{Batch, Lsn, Op, ReadError, Space, Store, SubmitError, Urgency};
 
 use crate::record::{self, DeliveryRecord, WrittenBy};
-use crate::shard::disk_share::DiskUse;
-use crate::shard::durability::bodies::Bodies;
-use crate::shard::durability::body_sweep::BodySweep;
-use crate::shard::durability::gathering::Gathering;
-use crate::shard::durability::row_buffer::{RowBuffer, SMALL_BYTES};
-use crate::shard::durability::summary::{Summary, Trust, is_summary};
+use crate::shard::base::disk_share::DiskUse;
+use crate::shard::base::bodies::Bodies;
+use crate::shard::base::body_sweep::BodySweep;
+use crate::shard::base::gathering::Gathering;
+use crate::shard::base::row_buffer::{RowBuffer, SMALL_BYTES};
+use crate::shard::base::summary::{Summary, Trust, is_summary};
 
 /// A new batch has room for as many rows as the last one, up to this number. Lower: batches are copied as they grow; higher: an
 /// idle node keeps more memory.
@@ -453,6 +453,10 @@ impl<H> Journal<H> {
         self.reads.clear();
         self.batch.clear();
         self.busy = false;
+    }
+
+    pub(crate) fn can_write(&self) -> bool {
+        self.failed().is_none() && self.stalled().is_none()
     }
 }
 

@@ -7,13 +7,15 @@ use outpost_bridge::age;
 use outpost_membership::timeline::property::StatedTime;
 use outpost_membership::timeline::{AGREE_MS, Basis, DATED_MS, Dated, EXACT_MS, Moment, Timeline};
 use outpost_model::{Message, MessageProperties, NodeId, Now};
-use outpost_store::{ReadError, Space};
+use outpost_store::Space;
 
 use crate::record::{self, SpanRecord};
-use crate::shard::{Clocks, FeedEntry, LogLevel, Shard, ShardJournal};
+use crate::shard::base::clocks::Clocks;
+use crate::shard::base::config::ShardConfig;
+use crate::shard::base::journal::Journal;
 
 /// Key in `Space::Meta` of the last stamp that the store has seen.
-const END_KEY: &[u8] = b"ages_end";
+pub(super) const END_KEY: &[u8] = b"ages_end";
 
 /// Interval at which that stamp joins other rows. Lower: more bytes are written; higher: an uncertain time may lie before the
 /// last reading of the boot before.
@@ -64,7 +66,7 @@ impl Times {
     }
 
     /// The row causes no write of its own, and does not pile up in a stall.
-    pub(super) fn keep_end(&mut self, journal: &mut ShardJournal, now: Now) {
+    pub(super) fn keep_end<H>(&mut self, journal: &mut Journal<H>, now: Now) {
         if now.wall_ms.abs_diff(self.end_kept_ms) >= END_EVERY_MS
             && journal.batch_len() > 0
             && journal.stalled().is_none()
@@ -149,7 +151,7 @@ impl Clocks {
     }
 
     /// The age of a message of this process is exact. So the message needs its time only if the hub's clock is the wrong one.
-    pub(super) fn state_time_for_hub(&self, message: &mut Arc<Message>) {
+    pub(crate) fn state_time_for_hub(&self, message: &mut Arc<Message>) {
         if let Some(Dated { wall_ms, basis, is_of_this_process: true }) = self.times.dated(message)
             && basis >= Basis::Hub
             && self.misleads_hub(message, wall_ms, AGREE_MS)
@@ -168,29 +170,28 @@ impl Clocks {
         by_age.any(|ms| ms.abs_diff(wall_ms) > within_ms)
     }
 
-    /// Corrects and marks the time of an entry that a feed hands out.
-    pub(crate) fn date_entry(&self, entry: &mut FeedEntry, is_of_rule: bool) {
+
+    /// The corrected time of the entry `seq` of a feed, which was written at `wall_ms`.
+    pub(crate) fn time_of_entry(&self, message: &Message, seq: u64, wall_ms: u64, is_of_rule: bool) -> Option<StatedTime> {
         let times = &self.times;
-        if let Some(stated) = StatedTime::of(&entry.message) {
-            entry.is_time_uncertain = stated.is_uncertain;
-        } else if let Some(dated) = times.timeline.by_wall(entry.seq, entry.wall_ms) {
-            let is_present = entry.seq >= times.timeline.present().first_seq;
-            let has_date = entry.wall_ms.cast_signed() >= DATED_MS;
-            // Windows and timers of rules go by the wall clock. A node without a hub has no better clock than its own.
-            let stays = if dated.basis == Basis::None {
-                is_of_rule || (has_date && !times.machine.needs_comparison)
-            } else {
-                is_of_rule && is_present
-            };
-            entry.is_time_uncertain =
-                dated.basis == Basis::None || (stays && dated.wall_ms != entry.wall_ms);
-            if !stays {
-                let by_ms = dated.wall_ms.wrapping_sub(entry.wall_ms).cast_signed();
-                entry.arrived_ms = entry.arrived_ms.map(|ms| ms.saturating_add_signed(by_ms));
-                entry.wall_ms = dated.wall_ms;
-            }
+        if let Some(stated) = StatedTime::of(message) {
+            return Some(StatedTime { wall_ms, ..stated });
         }
-        times.count(entry.is_time_uncertain);
+        let dated = times.timeline.by_wall(seq, wall_ms)?;
+        let is_present = seq >= times.timeline.present().first_seq;
+        let has_date = wall_ms.cast_signed() >= DATED_MS;
+        // Windows and timers of rules go by the wall clock. A node without a hub has no better clock than its own.
+        let stays = if dated.basis == Basis::None {
+            is_of_rule || (has_date && !times.machine.needs_comparison)
+        } else {
+            is_of_rule && is_present
+        };
+        let is_uncertain = dated.basis == Basis::None || (stays && dated.wall_ms != wall_ms);
+        Some(StatedTime { wall_ms: if stays { wall_ms } else { dated.wall_ms }, is_uncertain })
+    }
+
+    pub(crate) fn count_time(&self, is_uncertain: bool) {
+        self.times.count(is_uncertain);
     }
 
     /// The result of a rule has the time of its cause. It must state that time if the two would otherwise get different
@@ -223,39 +224,49 @@ impl Clocks {
     }
 }
 
-impl Shard {
-    /// The time service of the machine has just reached its server.
-    pub fn handle_clock_synchronized(&mut self, now: Now) {
-        self.set_now(now);
-        self.confirm_clock(Basis::Synchronized);
-        self.settle();
+
+/// The spans of the timeline. `next_seq` is the number of the next message, and `now` the time of the shard.
+impl Clocks {
+    /// Whether the wall clock may be wrong now.
+    pub(crate) fn is_uncertain(&self) -> bool {
+        self.times.is_clock_uncertain()
     }
 
-    /// At a leaf: a link begins with the hub's clock, or with 0 from a hub that doubts its own.
-    pub(crate) fn compare_with_hub(&mut self, hub_ms: u64) {
-        let shift_ms = hub_ms.cast_signed().saturating_sub_unsigned(self.now.wall_ms);
-        self.clocks.times.hub_shift_ms = Some(shift_ms);
-        let is_dated = hub_ms.cast_signed() >= DATED_MS;
-        if is_dated && hub_ms.abs_diff(self.clocks.to_wall(self.now.wall_ms)) <= AGREE_MS {
-            self.confirm_clock(Basis::Hub);
+    /// At a leaf: a link begins with the hub's clock, or with 0 from a hub that doubts its own. Returns whether the clocks agree.
+    pub(crate) fn compare_with_hub(&mut self, hub_ms: u64, now: Now) -> bool {
+        self.times.hub_shift_ms = Some(hub_ms.cast_signed().saturating_sub_unsigned(now.wall_ms));
+        hub_ms.cast_signed() >= DATED_MS && hub_ms.abs_diff(self.to_wall(now.wall_ms)) <= AGREE_MS
+    }
+
+    /// A trusted clock agrees with the wall clock.
+    pub(crate) fn confirm<H>(&mut self, basis: Basis, next_seq: u64, journal: &mut Journal<H>, now: Now) {
+        if self.times.timeline.present().basis < basis {
+            let at = self.moment(next_seq, now);
+            self.times.timeline.observe(at, basis);
+            self.keep_ages(true, journal, now);
         }
     }
 
-    /// At start, after the clock for ages.
-    pub(super) fn recover_times(&mut self, kept: &[SpanRecord]) -> Result<(), ReadError> {
+    /// The wall clock was set. The caller stores the spans.
+    pub(crate) fn begin_span(&mut self, next_seq: u64, now: Now) {
+        let at = self.moment(next_seq, now);
+        let basis = match self.times.machine.needs_comparison {
+            true if self.is_wall_clock_right() => Basis::Inferred,
+            false if at.wall_ms.cast_signed() >= DATED_MS => Basis::Own,
+            _ => Basis::None,
+        };
+        self.times.timeline.observe(at, basis);
+    }
+
+    /// At start, after the clock for ages. `end` is the row of [`END_KEY`].
+    pub(super) fn begin_times(&mut self, kept: &[SpanRecord], end: Option<(u64, u64)>, next_seq: u64, config: &ShardConfig, now: Now) {
         let mut spans: Vec<_> = kept.iter().map(SpanRecord::span).collect();
-        let row = self.journal.store().get(Space::Meta, END_KEY)?;
-        let end = row.map(|row| record::decode::<(u64, u64)>("last stamp", &row)).transpose();
-        let end = end.unwrap_or_else(|error| {
-            self.events.log(LogLevel::Warn, error.to_string());
-            None
-        });
         if let Some(last) = spans.last_mut() {
             let end_ms =
                 end.filter(|(began_ms, _)| *began_ms == last.began_ms).unwrap_or_default().1;
             last.ended_ms = last.ended_ms.max(end_ms).saturating_add(END_EVERY_MS);
         }
-        let machine = self.config.machine_clock;
+        let machine = config.machine_clock;
         let basis = match machine {
             MachineClock { is_synchronized: true, .. } => Basis::Synchronized,
             MachineClock { needs_comparison: false, .. } if self.is_wall_clock_right() => {
@@ -263,44 +274,17 @@ impl Shard {
             }
             _ => Basis::None,
         };
-        let (node, started_ms) = (self.config.node, self.now.wall_ms);
-        self.clocks.times =
-            Times { node, machine, started_ms, end_kept_ms: started_ms, ..Times::new() };
-        self.clocks.times.timeline = Timeline::begin(spans, machine.boot, self.moment(), basis);
-        if self.clocks.times.is_clock_uncertain() {
-            let text = "no trusted clock has confirmed this machine's clock yet; until then, rules, sinks and the history mark its \
-                        times as uncertain";
-            self.events.log(LogLevel::Info, text.to_owned());
-        }
-        Ok(())
+        let (node, started_ms) = (config.node, now.wall_ms);
+        self.times = Times { node, machine, started_ms, end_kept_ms: started_ms, ..Times::new() };
+        self.times.timeline = Timeline::begin(spans, machine.boot, self.moment(next_seq, now), basis);
     }
 
-    /// The wall clock was set. The caller stores the spans.
-    pub(super) fn begin_span(&mut self) {
-        let at = self.moment();
-        let basis = match self.clocks.times.machine.needs_comparison {
-            true if self.is_wall_clock_right() => Basis::Inferred,
-            false if at.wall_ms.cast_signed() >= DATED_MS => Basis::Own,
-            _ => Basis::None,
-        };
-        self.clocks.times.timeline.observe(at, basis);
-    }
-
-    fn confirm_clock(&mut self, basis: Basis) {
-        if self.clocks.times.timeline.present().basis < basis {
-            let at = self.moment();
-            self.clocks.times.timeline.observe(at, basis);
-            self.clocks.keep_ages(true, &mut self.journal, self.now);
-        }
-    }
-
-    fn moment(&self) -> Moment {
-        let uptime_less_mono_ms = self.clocks.times.machine.uptime_less_mono_ms;
+    fn moment(&self, seq: u64, now: Now) -> Moment {
         Moment {
-            seq: self.message_ids.last().saturating_add(1),
-            stamp_ms: self.now.wall_ms,
-            wall_ms: self.clocks.to_wall(self.now.wall_ms),
-            uptime_ms: self.now.mono_ms.saturating_add_signed(uptime_less_mono_ms),
+            seq,
+            stamp_ms: now.wall_ms,
+            wall_ms: self.to_wall(now.wall_ms),
+            uptime_ms: now.mono_ms.saturating_add_signed(self.times.machine.uptime_less_mono_ms),
         }
     }
 }

@@ -3,8 +3,7 @@
 use outpost_model::{MessageId, NodeId};
 use outpost_store::Space;
 
-use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::durability::journal::Journal;
+use crate::shard::base::journal::Journal;
 
 /// Key of the reservation in `Space::Meta`.
 pub(crate) const RESERVED_KEY: &[u8] = b"message_seq_reserved";
@@ -27,7 +26,7 @@ impl MessageIds {
 
     /// Returns an id that no other message of this node has. Rows become durable in order, so each durable message has
     /// a number below a durable reservation.
-    pub(crate) fn next(&mut self, journal: &mut Journal<AfterSync>) -> MessageId {
+    pub(crate) fn next<H>(&mut self, journal: &mut Journal<H>) -> MessageId {
         self.last += 1;
         if self.last >= self.reserved {
             self.reserved = self.last + MESSAGE_BLOCK;
@@ -38,6 +37,11 @@ impl MessageIds {
 
     pub(crate) fn last(&self) -> u64 {
         self.last
+    }
+
+    /// The number of the next message.
+    pub(crate) fn upcoming(&self) -> u64 {
+        self.last.saturating_add(1)
     }
 
     /// Continues above this number.

@@ -10,7 +10,7 @@ use outpost_model::{MessageId, NodeId};
 use outpost_store::{Batch, Op, ReadError, Space, Store};
 
 use crate::record::{self, TotalsRecord, WrittenBy};
-use crate::shard::durability::summary::Summary;
+use crate::shard::base::summary::Summary;
 
 /// The count of a body whose row could not be read. Such a body is never deleted.
 const UNKNOWN: u32 = u32::MAX / 2;

@@ -6,7 +6,8 @@
 
 use outpost_store::Footprint;
 
-use super::{Peers, Sessions, ShardConfig, ShardJournal};
+use super::config::ShardConfig;
+use super::journal::Journal;
 
 /// No limit is lower, however small the disk is.
 const LIMIT_BYTES_MIN: u64 = 1 << 20;
@@ -68,20 +69,20 @@ impl DiskShare {
     pub const PARTS: u64 = 2;
 
     /// The limit for a part, of the `room` of all: what the `others` leave, and at least an eighth of the disk space.
-    fn limit(self, room: u64, others: u64) -> u64 {
+    pub(crate) fn limit(self, room: u64, others: u64) -> u64 {
         room.saturating_sub(others).max(self.room_bytes / 4).max(LIMIT_BYTES_MIN)
     }
 }
 
 impl DiskUse {
     /// Whether the limits are due again. Otherwise two backlogs that grow in a burst would each take all.
-    pub(super) fn is_due(&self, share: DiskShare) -> bool {
+    pub(crate) fn is_due(&self, share: DiskShare) -> bool {
         self.added_bytes > STEP_BYTES
             && (self.excess.is_some() || self.added_bytes > share.room_bytes / 16)
     }
 
     /// The bytes that a backlog of this size may keep.
-    pub(super) fn kept_of(&self, bytes: u64) -> u64 {
+    pub(crate) fn kept_of(&self, bytes: u64) -> u64 {
         bytes - self.excess.map_or(0, |(part, whole)| scale(bytes, part, whole).min(bytes))
     }
 
@@ -125,43 +126,28 @@ impl Fill {
     }
 }
 
-impl ShardConfig {
-    /// The further charge that would fill the whole disk. A configured limit may allow more.
-    pub(super) fn disk_left(
-        &self,
-        sessions: &Sessions,
-        peers: &Peers,
-        journal: &ShardJournal,
-    ) -> u64 {
-        let Some(share) = self.disk_share else { return u64::MAX };
-        let waiting = sessions.queued_bytes() + outboxes(peers).sum::<u64>();
-        let fill = journal.disk_use.fill(share, waiting, journal.bodies() as u64);
+impl<H> Journal<H> {
+    /// The further charge that would fill the whole disk, beyond the `waiting` bytes of all backlogs. A configured limit may allow more.
+    pub(crate) fn disk_left(&self, share: DiskShare, waiting: u64) -> u64 {
+        let fill = self.disk_use.fill(share, waiting, self.bodies() as u64);
         fill.charge_until(fill.space_bytes)
     }
 
-    /// Measures the store, and sets the limits that follow the disk.
-    pub(super) fn share_disk(
-        &mut self,
-        sessions: &Sessions,
-        peers: &Peers,
-        journal: &mut ShardJournal,
-    ) {
-        let Some(share) = self.disk_share else { return };
-        let queued = sessions.queued_bytes();
-        let waiting = queued + outboxes(peers).sum::<u64>();
-        journal.disk_use.footprint = journal.store().footprint().or(journal.disk_use.footprint);
-        let bodies = journal.bodies() as u64;
-        let room = journal.disk_use.measure(share, waiting, bodies);
-        let own = [queued, outboxes(peers).max().unwrap_or(0), peers.leaf_totals().bytes];
-        self.set_shares(own.map(|own| share.limit(room, waiting - own)));
+    /// Measures the store, and returns the limit of all backlogs together.
+    pub(crate) fn measure_disk(&mut self, share: DiskShare, waiting: u64) -> u64 {
+        self.disk_use.footprint = self.store().footprint().or(self.disk_use.footprint);
+        let bodies = self.bodies() as u64;
+        self.disk_use.measure(share, waiting, bodies)
     }
+}
 
+impl ShardConfig {
     /// While a start counts the backlogs, their limits are unknown, and none must be reported as full.
-    pub(super) fn lift_shares(&mut self) {
+    pub(crate) fn lift_shares(&mut self) {
         self.set_shares([u64::MAX; 3]);
     }
 
-    fn set_shares(&mut self, [of_sessions, of_outbox, of_leaves]: [u64; 3]) {
+    pub(crate) fn set_shares(&mut self, [of_sessions, of_outbox, of_leaves]: [u64; 3]) {
         let Some(share) = self.disk_share else { return };
         let limits = [
             // A little less, so that a single session reaches its own limit first.
@@ -176,10 +162,6 @@ impl ShardConfig {
     }
 }
 
-/// The bytes of each outbox, and of the messages for each lost store.
-fn outboxes(peers: &Peers) -> impl Iterator<Item = u64> {
-    peers.every().map(|(_, peer)| peer.quota().bytes()).chain(peers.held_bytes())
-}
 
 fn scale(value: u64, times: u64, by: u64) -> u64 {
     let scaled = u128::from(value) * u128::from(times) / u128::from(by.max(1));

@@ -1,0 +1,198 @@
+//! The cluster's part in a CONNECT. The local broker calls these methods in their order, and knows nothing else of the cluster there.
+
+use outpost_model::NodeId;
+use outpost_mqtt::packet::{Connack, Connect, ReasonCode};
+
+use crate::ports::Identity;
+use crate::shard::connection::enter::{Ended, Entrant, Waited};
+use crate::shard::connection::reject::Cause;
+use crate::shard::session::ownership::SessionAccess;
+use crate::shard::{ConnId, Shard};
+
+pub(crate) struct ClusterConnects<'a>(&'a mut Shard);
+
+impl Shard {
+    pub(crate) fn cluster(&mut self) -> ClusterConnects<'_> {
+        ClusterConnects(self)
+    }
+}
+
+impl ClusterConnects<'_> {
+    /// `None`: the client is refused, because it may be connected at another node by now, or because this node drains.
+    pub(crate) fn check(self, entrant: &Entrant) -> Option<()> {
+        let (shard, Entrant { conn, connect, identity, .. }) = (self.0, entrant);
+        let Shard { connections, sessions, cluster_state, config, .. } = shard;
+        if entrant.waited == Waited::NotYet
+            && let Some(why) =
+                connections.why_outrun(*conn, connect, entrant.stays(), sessions, cluster_state, config)
+        {
+            return shard.turn_away(entrant, Cause::Other(ReasonCode::ServerUnavailable, why));
+        }
+        let is_own = shard.connections.is_own(*conn);
+        if let Some(connack) =
+            shard.departures.refusal_elsewhere(&identity.client_id, is_own, &shard.sessions, shard.now)
+        {
+            shard.reject_to_other_server(*conn, connect, connack);
+            return None;
+        }
+        Some(())
+    }
+
+    /// Finds the client's session at this node, and decides whether this user may have the session, wherever it is.
+    pub(crate) fn look_up(self, entrant: &mut Entrant) -> SessionAccess {
+        let (shard, client_id) = (self.0, &entrant.identity.client_id);
+        shard.release_will_of(client_id);
+        entrant.existing = shard.sessions.of_client(client_id);
+        let access = shard.claims().session_access(&entrant.identity, entrant.existing);
+        entrant.is_clean = entrant.is_clean
+            || access == SessionAccess::Replace
+            || (entrant.existing.is_none() && shard.is_claim_of_removed(client_id));
+        access
+    }
+
+    /// Claims the client id for this node. A clean start ends the earlier session. `None`: the CONNECT waits for another node, and
+    /// enters again.
+    pub(crate) fn claim_session(self, mut entrant: Entrant) -> Option<(Entrant, Ended)> {
+        let (shard, stays) = (self.0, entrant.stays());
+        if shard.must_defer(entrant.conn, &entrant.identity.client_id, entrant.is_clean) {
+            shard.defer_connect(entrant.conn, entrant.connect, entrant.identity, entrant.is_clean);
+            return None;
+        }
+        if entrant.is_clean {
+            let ended = shard.cluster().start_clean(&entrant.identity, entrant.existing.take(), stays);
+            return Some((entrant, ended));
+        }
+        entrant.existing = shard.cluster().unless_outdated(entrant.existing);
+        shard.cluster().fetch_session(entrant).map(|entrant| (entrant, Ended::default()))
+    }
+
+    pub(crate) fn new_session(self, identity: &Identity) -> u32 {
+        let shard = self.0;
+        let session = shard.sessions.new_session(identity, &shard.peers, &mut shard.scheduler);
+        // Another node may still come with deliveries that have packet ids of this one.
+        let claim = shard.cluster_state.session_claim(&identity.client_id, &shard.config);
+        let slot = &mut shard.sessions[session];
+        slot.next_seq = slot.next_seq.max(claim.map_or(0, |(_, home)| home.seq_below));
+        if shard.presence.lacks_claims(&shard.peers) {
+            shard.takeover.begun_early.insert(session);
+        }
+        session
+    }
+
+    /// Whether the CONNACK may report an existing session as present. A session from a restored backup is not.
+    pub(crate) fn resume(self, session: u32) -> bool {
+        let Shard { sessions, peers, scheduler, journal, .. } = self.0;
+        let is_new = sessions.must_start_new(session, peers, scheduler, journal);
+        if is_new {
+            self.0.arrivals().request_for_later_filters(session);
+        }
+        !is_new
+    }
+
+    /// The session has its connection. Returns the age of a CONNECT that has waited for its session.
+    pub(crate) fn note_connected(self, session: u32, has_waited: bool) -> Option<u64> {
+        self.0.arrivals().expect_after_connect(session);
+        has_waited.then(|| self.0.claims().date_connect_back(session)).flatten()
+    }
+
+    /// Exchanges the subscriptions of the session with the other nodes, and begins its presence.
+    pub(crate) fn share_session(self, session: u32, is_present: bool, age_ms: Option<u64>) {
+        let shard = self.0;
+        shard.sync_subscriptions(session);
+        if is_present {
+            shard.takeover.reported_new.remove(&session);
+        } else if shard.sessions[session].subscriptions.len() > 0 {
+            shard.takeover.reported_new.insert(session);
+        }
+        shard.announcer().begin_presence(session, age_ms);
+    }
+
+    /// Returns the node that must close the client's earlier connection before the CONNACK.
+    pub(crate) fn announce_connection(self, session: u32, has_waited: bool) -> Option<NodeId> {
+        // A node that has passed the session on has closed its connection before.
+        let predecessor = self.0.announcer().announce_connection(session).filter(|_| !has_waited);
+        predecessor.filter(|node| self.0.peers.state_confirmed_by(*node).is_some())
+    }
+
+    /// Sends the CONNACK when that node has ended the earlier connection or session.
+    pub(crate) fn welcome_after(
+        self,
+        node: NodeId,
+        to: (u32, ConnId),
+        connect: Box<Connect>,
+        connack: Box<Connack>,
+    ) {
+        self.0.announcer().wait_for_predecessor(node, to, connect, connack);
+    }
+
+    /// Whether another node may have served a client without this node's knowledge.
+    pub(crate) fn may_lack_claims(self) -> bool {
+        self.0.presence.lacks_claims(&self.0.peers)
+    }
+
+    /// Ends the earlier session of a client, here and at other nodes.
+    pub(crate) fn start_clean(self, identity: &Identity, existing: Option<u32>, stays: bool) -> Ended {
+        let (shard, client_id) = (self.0, &identity.client_id);
+        let earlier = shard.directory().next_claim(client_id);
+        let subscriptions = shard.earlier_subscriptions(identity, stays);
+        let here = existing.is_some() && shard.journal.failed().is_none();
+        if let Some(session) = existing {
+            shard.end_session(session);
+        }
+        shard.share_clean_start(identity, subscriptions, stays);
+        if shard.peers.is_alone() && !(stays && shard.peers.is_new_member(&shard.config)) {
+            return Ended { here, elsewhere: None };
+        }
+        shard.cancel_connect(client_id);
+        if earlier.is_some() {
+            shard.takeover.recheck();
+        }
+        let owns_client_id = shard.gate.owns_client_id(identity);
+        let tenure = shard.gate.tenure(identity);
+        let elsewhere =
+            shard.directory().claim_clean(identity, tenure, earlier, stays, owns_client_id);
+        let claim = shard.cluster_state.session_claim(client_id, &shard.config);
+        if claim.is_none_or(|(_, claim)| claim.discards) {
+            shard.peers.discard_lost_sessions(client_id, shard.config.node, &mut shard.journal);
+        }
+        Ended { here, elsewhere }
+    }
+
+    /// Returns a session of this node, or ends it because its client has made a clean start at another node since.
+    pub(super) fn unless_outdated(self, mut session: Option<u32>) -> Option<u32> {
+        if let Some(outdated) = session.take_if(|it| self.0.arrivals().is_outdated(*it)) {
+            self.0.end_session(outdated);
+        }
+        session
+    }
+
+    /// `None`: the CONNECT waits until its session has moved here, or until the queue of that session is sorted.
+    fn fetch_session(self, entrant: Entrant) -> Option<Entrant> {
+        let (shard, Entrant { identity, tenure, existing, waited, .. }) = (self.0, &entrant);
+        let client_id = identity.client_id.clone();
+        let mut elsewhere = if shard.directory().claim_to_resume(identity, *tenure, entrant.stays()) {
+            shard.takeover.recheck();
+            shard.directory().linked_sources(&client_id)
+        } else {
+            shard.takeover.nodes_waited_for(&client_id)
+        };
+        if *waited == Waited::NotYet {
+            let Shard { cluster_state, peers, config, now, .. } = shard;
+            elsewhere.append(&mut cluster_state.nodes_about_to_send(&client_id, peers, config, *now));
+        }
+        let moving = existing.filter(|session| shard.takeover.is_migrating(*session));
+        if let Some(session) = moving {
+            shard.hold_for_connect(session, !elsewhere.is_empty());
+        }
+        let is_away = !elsewhere.is_empty() || moving.is_some();
+        let is_unsorted = |it| shard.takeover.is_unsorted(it) && shard.sessions[it].queued > 1;
+        if !is_away && (*waited == Waited::ForAll || !existing.is_some_and(is_unsorted)) {
+            return Some(entrant);
+        }
+        shard.wait_for_session(entrant.conn, entrant.connect, entrant.identity, elsewhere);
+        if !is_away {
+            shard.admit_waiting(&client_id);
+        }
+        None
+    }
+}
