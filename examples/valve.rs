@@ -38,7 +38,8 @@ fn move_valve(order: &Order) -> std::io::Result<()> {
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let file = std::env::args().nth(1).ok_or("usage: valve CONFIGURATION_FILE")?;
-    let node = Node::builder().file(file).spawn("valve", Mailbox::new("cmd/site-7/valve"), || Valve);
+    let node =
+        Node::builder().file(file).spawn("valve", Mailbox::new("cmd/site-7/valve"), || Valve);
     let node = node.start().await?;
     tokio::signal::ctrl_c().await?;
     node.stop().await;

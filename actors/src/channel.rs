@@ -16,6 +16,7 @@ use outpost_model::{Message, NodeId, QoS};
 use outpost_shadow::ChangeOrigin;
 
 use crate::cell::CellId;
+use crate::session::SessionId;
 use crate::shard::Interest;
 
 /// From the shard, before it accepts a message: the question for the recipients of a message from this source.
@@ -66,9 +67,9 @@ pub(crate) trait Receivers {
     fn is_recorded(&self, topic: &str) -> bool;
     fn interest_in(&self, topic: &str) -> Option<Interest>;
     /// Whether a feed reads only the messages that this node has accepted.
-    fn is_local_feed(&self, feed: u32) -> bool;
+    fn is_local_feed(&self, feed: SessionId) -> bool;
     /// Whether a feed here reads the changes of shadows that another node makes.
-    fn reads_for(&self, node: NodeId, feed: u32) -> bool;
+    fn reads_for(&self, node: NodeId, feed: SessionId) -> bool;
     fn has_hub(&self) -> bool;
     fn choose_node(&self, group: &ClusterGroup, message: &Message) -> Option<Destination>;
 }
@@ -194,7 +195,7 @@ impl Channel {
 pub(crate) enum Recipient {
     /// A session of this node.
     Session {
-        session: u32,
+        session: SessionId,
         subscribers: Subscribers,
         /// No subscriber grants more.
         qos: QoS,
@@ -202,7 +203,7 @@ pub(crate) enum Recipient {
         no_local: bool,
     },
     /// A feed, by its session.
-    Feed(u32),
+    Feed(SessionId),
     /// One member of a share group.
     Group(u32),
     /// A share group that has members on other nodes: one node is chosen for each message.

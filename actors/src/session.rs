@@ -13,6 +13,30 @@ use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, Publish, ReasonCo
 use outpost_mqtt::session::{Effect, End, Session, SessionLimits};
 use outpost_mqtt::window::{Delivery, SendProgress};
 
+/// The slot of a session in its shard. A slot is used again after the end of its session, so work that outlives a turn also keeps the
+/// session's number, which is never reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct SessionId(u32);
+
+/// For the tables of crates that know no sessions, such as timers, budgets and spans.
+impl From<SessionId> for u32 {
+    fn from(session: SessionId) -> Self {
+        session.0
+    }
+}
+
+impl SessionId {
+    pub const FIRST: Self = Self(0);
+
+    pub const fn at(index: usize) -> Self {
+        Self(index as u32)
+    }
+
+    pub const fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
 #[derive(Debug)]
 pub(crate) enum SessionMsg {
     /// From the connection: the client is admitted, and all that this CONNACK promises is durable.
@@ -53,12 +77,12 @@ impl SessionMsg {
 #[derive(Debug)]
 pub(crate) struct SessionActor {
     /// The session's slot in the shard, which has all that outlives a panic.
-    pub(crate) slot: u32,
+    pub(crate) slot: SessionId,
     pub(crate) state: Box<Session>,
 }
 
 impl SessionActor {
-    pub(crate) fn new(slot: u32) -> Self {
+    pub(crate) fn new(slot: SessionId) -> Self {
         Self { slot, state: Box::default() }
     }
 

@@ -7,6 +7,7 @@
 //! A subscriber keeps no message and never waits, so it answers at once and has no mailbox. An offer cannot change the
 //! subscription, which therefore outlives a panic.
 
+use crate::session::SessionId;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ pub(crate) struct Grant {
 
 #[derive(Debug)]
 pub(crate) struct Subscriber {
-    session: u32,
+    session: SessionId,
     filter: Arc<str>,
     options: SubscribeOptions,
     id: Option<NonZeroU32>,
@@ -51,7 +52,11 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
-    pub(crate) fn new(session: u32, filter: Arc<str>, Change { options, id }: Change) -> Self {
+    pub(crate) fn new(
+        session: SessionId,
+        filter: Arc<str>,
+        Change { options, id }: Change,
+    ) -> Self {
         Self { session, filter, options, id: id.and_then(NonZeroU32::new), forwarded: 0 }
     }
 
@@ -86,7 +91,7 @@ impl Subscriber {
         self.forwarded = 0;
     }
 
-    pub(crate) fn session(&self) -> u32 {
+    pub(crate) fn session(&self) -> SessionId {
         self.session
     }
 

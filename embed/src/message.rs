@@ -46,7 +46,10 @@ impl Message {
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         let json = self.payload.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.payload);
         serde_json::from_slice(json).map_err(|why| {
-            Error::Format(format!("the payload is no {} in JSON: {why}", std::any::type_name::<T>()))
+            Error::Format(format!(
+                "the payload is no {} in JSON: {why}",
+                std::any::type_name::<T>()
+            ))
         })
     }
 

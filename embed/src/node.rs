@@ -116,7 +116,8 @@ impl Builder {
         hooks.program = Some(Arc::new(program));
         let running = outpost_node::Node::start_from(config, self.sources, hooks);
         let running = running.await.map_err(|why| Error::Start(why.to_string()))?;
-        let actors = Arc::clone(built.get().expect("a node that has started has built its features"));
+        let actors =
+            Arc::clone(built.get().expect("a node that has started has built its features"));
         let node = Node { running, actors, _folder: folder };
         match node.actors.failure.get().cloned() {
             None => Ok(node),

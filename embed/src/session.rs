@@ -46,7 +46,8 @@ impl Session {
         is_persistent: bool,
     ) -> Result<Self, SessionError> {
         let wire = broker.attach(Origin::bridge((Ipv4Addr::UNSPECIFIED, 0).into())).await?;
-        let mut session = Self { wire, is_present: false, early: VecDeque::new(), asked: Vec::new() };
+        let mut session =
+            Self { wire, is_present: false, early: VecDeque::new(), asked: Vec::new() };
         let mut connect = Connect::new(Version::V5, client_id);
         connect.clean_start = !is_persistent;
         connect.session_expiry_s = is_persistent.then_some(u32::MAX);
@@ -83,7 +84,12 @@ impl Session {
         let options = SubscribeOptions { qos, retain_handling, ..SubscribeOptions::default() };
         let filters = self.asked.iter().map(|filter| (filter.clone(), options)).collect();
         let (packet_id, user) = (PacketId::MAX, Vec::new());
-        self.put(&Packet::Subscribe(Subscribe { packet_id, subscription_id: None, filters, user }))?;
+        self.put(&Packet::Subscribe(Subscribe {
+            packet_id,
+            subscription_id: None,
+            filters,
+            user,
+        }))?;
         while !self.asked.is_empty() && self.early.len() < 2 * usize::from(MAILBOX_WINDOW) {
             let publish = self.read().await?;
             self.early.extend(publish);

@@ -112,7 +112,10 @@ impl Shadow<'_> {
     }
 
     /// The delta of the newer of the two: the shadow, or a notification that may have waited in a mailbox.
-    pub(crate) async fn present_delta(&self, notification: &Message) -> Result<Option<Delta>, Error> {
+    pub(crate) async fn present_delta(
+        &self,
+        notification: &Message,
+    ) -> Result<Option<Delta>, Error> {
         let notified: Versioned<Value> = notification.json()?;
         let state = match self.get().await {
             Ok(Some(shadow)) if shadow.version >= notified.version => shadow.delta,
@@ -120,7 +123,11 @@ impl Shadow<'_> {
             Ok(Some(_)) | Err(_) => notified.state,
         };
         let ShadowKey { thing, name } = self.key.clone();
-        Ok(state.as_object().is_some_and(|it| !it.is_empty()).then_some(Delta { thing, name, state }))
+        Ok(state.as_object().is_some_and(|it| !it.is_empty()).then_some(Delta {
+            thing,
+            name,
+            state,
+        }))
     }
 
     async fn update(&self, section: &str, state: &[u8]) -> Result<(), Error> {

@@ -12,22 +12,34 @@ use crate::support::relay::Front;
 use crate::support::{DEADLINE, http, until};
 
 async fn request(client: &Client, topic: &str, payload: &'static str, response_topic: &str) {
-    let properties = Properties { response_topic: Some(response_topic.into()), ..Properties::default() };
+    let properties =
+        Properties { response_topic: Some(response_topic.into()), ..Properties::default() };
     client.publish_with(topic, payload, 1, false, properties).await.await.unwrap();
 }
 
 #[e2e]
 async fn requests_get_their_own_replies_and_end_at_their_time_limit() {
     let (pen, _diary) = diary();
-    let node = Node::builder().temporary().spawn("echo", Mailbox::new("echo"), clerk(&pen)).start().await.unwrap();
+    let node = Node::builder()
+        .temporary()
+        .spawn("echo", Mailbox::new("echo"), clerk(&pen))
+        .start()
+        .await
+        .unwrap();
     let client = node.client();
-    let ask = async |number| client.request::<String>("echo", &format!("a{number}"), DEADLINE).await;
-    for (number, reply) in futures_util::future::join_all((0..100).map(ask)).await.into_iter().enumerate() {
+    let ask =
+        async |number| client.request::<String>("echo", &format!("a{number}"), DEADLINE).await;
+    for (number, reply) in
+        futures_util::future::join_all((0..100).map(ask)).await.into_iter().enumerate()
+    {
         assert_eq!(reply, Ok(format!("A{number}")));
     }
     assert!(matches!(client.request::<u8>("echo", "a", DEADLINE).await, Err(Error::Format(_))));
     let unanswered = client.request::<u8>("nobody", "a", Duration::from_millis(20)).await;
-    assert_eq!(unanswered.unwrap_err().to_string(), "no reply to the request on \"nobody\" within 20ms");
+    assert_eq!(
+        unanswered.unwrap_err().to_string(),
+        "no reply to the request on \"nobody\" within 20ms"
+    );
 
     let mut device = Client::connect(node.mqtt_address().unwrap(), Options::v5("device")).await;
     device.subscribe("device/ask", 1).await;
@@ -44,7 +56,8 @@ async fn requests_get_their_own_replies_and_end_at_their_time_limit() {
 async fn a_device_cannot_make_an_actor_publish_outside_the_reply_topics() {
     let (pen, _diary) = diary();
     let mailbox = Mailbox::new("echo").replies("answers/+");
-    let node = Node::builder().temporary().spawn("echo", mailbox, clerk(&pen)).start().await.unwrap();
+    let node =
+        Node::builder().temporary().spawn("echo", mailbox, clerk(&pen)).start().await.unwrap();
     let mut device = Client::connect(node.mqtt_address().unwrap(), Options::v5("device")).await;
     for filter in ["door/set", "answers/#", "reply/#"] {
         device.subscribe(filter, 1).await;
@@ -52,7 +65,10 @@ async fn a_device_cannot_make_an_actor_publish_outside_the_reply_topics() {
     for topic in ["door/set", "answers/1", "reply/device/7"] {
         request(&device, "echo", "\"open\"", topic).await;
     }
-    assert_eq!([device.next().await.topic, device.next().await.topic], ["answers/1", "reply/device/7"]);
+    assert_eq!(
+        [device.next().await.topic, device.next().await.topic],
+        ["answers/1", "reply/device/7"]
+    );
     has_problem(&node, "the response topic \"door/set\" is outside").await;
     assert_eq!(listed(&node, "echo").await["restarts"], 0);
     node.stop().await;
@@ -88,10 +104,15 @@ async fn an_actor_gets_the_present_delta_and_no_replaced_one() {
             shadow.desire(&json!({ "level": level })).await.unwrap();
         }
         let pen = pen.clone();
-        node.spawn("valve", Mailbox::new("cmd").deltas("valve"), move || Keeper(pen.clone())).await.unwrap();
+        node.spawn("valve", Mailbox::new("cmd").deltas("valve"), move || Keeper(pen.clone()))
+            .await
+            .unwrap();
         diary.expect(&[delta]).await;
         until("an empty mailbox", async || listed(&node, "valve").await["mailbox"] == 0).await;
-        assert_eq!((diary.rest(), shadow.get().await.unwrap().unwrap().delta), (vec![], json!(null)));
+        assert_eq!(
+            (diary.rest(), shadow.get().await.unwrap().unwrap().delta),
+            (vec![], json!(null))
+        );
         let why = shadow.report("no object").await.unwrap_err();
         assert!(matches!(why, Error::Refused(_)), "{why}");
         node.stop().await;
@@ -102,7 +123,8 @@ async fn an_actor_gets_the_present_delta_and_no_replaced_one() {
 async fn an_actor_gets_the_failure_and_the_recovery_of_a_device() {
     let (pen, mut diary) = diary();
     let node = Node::builder().temporary();
-    let node = node.defaults("[[watch]]\ntopic = 'tanks/{name}'\nchecks.level = 'reported.level > 5'");
+    let node =
+        node.defaults("[[watch]]\ntopic = 'tanks/{name}'\nchecks.level = 'reported.level > 5'");
     let node = node.spawn("guard", Mailbox::default().health(), move || Keeper(pen.clone()));
     let node = node.start().await.unwrap();
     let device = Client::connect(node.mqtt_address().unwrap(), Options::v5("tank")).await;
@@ -122,7 +144,10 @@ async fn an_actor_at_a_leaf_serves_the_cloud_over_a_cut_and_a_restart() {
     std::fs::write(&file, config.to_toml()).unwrap();
     let start = || {
         let (pen, mailbox) = (pen.clone(), Mailbox::new("cmd/site-7/valve").deltas("site-7-valve"));
-        Node::builder().file(&file).spawn("valve", mailbox.replies("site-7/reply/#"), move || Keeper(pen.clone())).start()
+        Node::builder()
+            .file(&file)
+            .spawn("valve", mailbox.replies("site-7/reply/#"), move || Keeper(pen.clone()))
+            .start()
     };
     let site = start().await.unwrap();
     until("the link", async || fleet.hub.is_linked_to("site-7").await).await;

@@ -31,7 +31,8 @@ impl Actor for Unsteady {
 async fn panics_and_errors_lose_and_repeat_no_message() {
     let ((pen, mut diary), calls) = (diary(), Arc::new(AtomicU32::new(0)));
     let make = move || Unsteady(pen.clone(), Arc::clone(&calls));
-    let node = Node::builder().temporary().spawn("sum", Mailbox::new("n"), make).start().await.unwrap();
+    let node =
+        Node::builder().temporary().spawn("sum", Mailbox::new("n"), make).start().await.unwrap();
     let device = Client::connect(node.mqtt_address().unwrap(), Options::v4("device")).await;
     for number in 0..400 {
         device.publish("n", &number.to_string(), 1).await;
@@ -48,7 +49,11 @@ async fn panics_and_errors_lose_and_repeat_no_message() {
 #[e2e]
 async fn messages_that_cannot_succeed_are_set_aside_with_their_reasons() {
     let (folder, (pen, mut diary)) = (tempfile::tempdir().unwrap(), diary());
-    let start = || builder(folder.path()).spawn("valve", Mailbox::new("cmd").attempts_max(3), clerk(&pen)).start();
+    let start = || {
+        builder(folder.path())
+            .spawn("valve", Mailbox::new("cmd").attempts_max(3), clerk(&pen))
+            .start()
+    };
     let node = start().await.unwrap();
     for payload in ["{\"open\": 1}", "\"reject\"", "\u{feff}\"marked\""] {
         node.client().publish("cmd", payload).await.unwrap();
@@ -62,8 +67,14 @@ async fn messages_that_cannot_succeed_are_set_aside_with_their_reasons() {
     node.stop().await;
 
     let node = start().await.unwrap();
-    has_problem(&node, "actor valve has set aside 3 messages; the oldest, on \"cmd\": the payload is no").await;
-    assert!(ask(&node, &["status"]).await.contains("outpost client queue dump '$actor/valve:aside'"));
+    has_problem(
+        &node,
+        "actor valve has set aside 3 messages; the oldest, on \"cmd\": the payload is no",
+    )
+    .await;
+    assert!(
+        ask(&node, &["status"]).await.contains("outpost client queue dump '$actor/valve:aside'")
+    );
     let dump = ask(&node, &["client", "queue", "dump", "$actor/valve:aside"]).await;
     let lines: Vec<Value> = dump.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(lines[0]["payload"], "{\"open\": 1}");
@@ -81,7 +92,11 @@ async fn messages_that_cannot_succeed_are_set_aside_with_their_reasons() {
 async fn a_message_that_ends_the_process_comes_again_and_is_set_aside_at_last() {
     let (folder, (pen, mut diary)) = (tempfile::tempdir().unwrap(), diary());
     let life = |number: u32| folder.path().join(number.to_string());
-    let start = |number| builder(&life(number)).spawn("valve", Mailbox::new("cmd").attempts_max(2), clerk(&pen)).start();
+    let start = |number| {
+        builder(&life(number))
+            .spawn("valve", Mailbox::new("cmd").attempts_max(2), clerk(&pen))
+            .start()
+    };
     let mut killed = vec![start(0).await.unwrap()];
     for order in ["hang", "last"] {
         killed[0].client().send("cmd", order).await.unwrap();
@@ -134,7 +149,9 @@ async fn a_mailbox_is_bounded_and_listed_and_opens_again_after_its_session_was_e
     }
     diary.expect(&["hang"]).await;
     let shown = ask(&node, &["actors", "--limit", "100"]).await;
-    let line = |words: &str| shown.lines().find(|line| line.contains(words)).unwrap_or_else(|| panic!("{shown}"));
+    let line = |words: &str| {
+        shown.lines().find(|line| line.contains(words)).unwrap_or_else(|| panic!("{shown}"))
+    };
     assert!(line("application stuck").contains("mailbox 50/50"), "{shown}");
     assert!(!line("channel stuck").contains("mailbox"), "{shown}");
 

@@ -41,8 +41,15 @@ async fn has_problem(node: &Node, words: &str) {
 
 /// The entry of an actor in `outpost actors`. Null when there is none.
 async fn listed(node: &Node, name: &str) -> Value {
-    let (_, answer) = http::get(node.http_address().unwrap(), "/api/v1/actors?role=application").await;
-    answer["actors"].as_array().unwrap().iter().find(|it| it["name"] == name).cloned().unwrap_or_default()
+    let (_, answer) =
+        http::get(node.http_address().unwrap(), "/api/v1/actors?role=application").await;
+    answer["actors"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["name"] == name)
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// The lines that actors have written, in their order.

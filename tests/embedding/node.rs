@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use outpost::Error;
 use outpost::driver::{
     Driver, DriverError, DriverSpec, Open, PortKind, Readings, Resource, ValueType,
 };
-use outpost::Error;
 
 use super::{ask, builder};
 use crate::support::{until, within};

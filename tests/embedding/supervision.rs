@@ -20,7 +20,9 @@ impl Actor for Family {
         self.0.send(format!("start {}", context.name()))?;
         if context.name() == "parent" {
             let pen = self.0.clone();
-            context.spawn("child", Mailbox::new("child").attempts_max(1), move || Self(pen.clone())).await?;
+            context
+                .spawn("child", Mailbox::new("child").attempts_max(1), move || Self(pen.clone()))
+                .await?;
         }
         Ok(())
     }
@@ -58,7 +60,10 @@ async fn a_child_restarts_alone_and_stops_before_its_parent() {
     device.subscribe("farewell", 0).await;
     node.stop().await;
     assert_eq!(diary.rest(), ["stop parent/child", "stop parent"]);
-    assert_eq!([device.next().await.payload, device.next().await.payload], ["parent/child", "parent"]);
+    assert_eq!(
+        [device.next().await.payload, device.next().await.payload],
+        ["parent/child", "parent"]
+    );
     until("the release of the actor", async || Arc::strong_count(&owned) == 1).await;
 }
 
@@ -85,7 +90,8 @@ async fn a_failing_start_is_a_problem_and_uses_up_no_attempts() {
     let node = Node::builder().temporary().spawn("pump", Mailbox::new("run").attempts_max(1), make);
     let node = node.start().await.unwrap();
     node.client().send("run", "now").await.unwrap();
-    until("three restarts", async || listed(&node, "pump").await["restarts"].as_u64() >= Some(3)).await;
+    until("three restarts", async || listed(&node, "pump").await["restarts"].as_u64() >= Some(3))
+        .await;
     let (_, health) = http::get(node.http_address().unwrap(), "/healthz").await;
     assert!(health.to_string().contains("start: the device is absent"), "{health}");
     is_present.store(true, SeqCst);
@@ -97,12 +103,17 @@ async fn a_failing_start_is_a_problem_and_uses_up_no_attempts() {
 #[e2e]
 async fn a_handler_that_hangs_is_dropped_at_the_stop_and_its_message_stays() {
     let (folder, (pen, mut diary)) = (tempfile::tempdir().unwrap(), diary());
-    let node = builder(folder.path()).spawn("valve", Mailbox::new("cmd"), clerk(&pen)).start().await.unwrap();
+    let node = builder(folder.path())
+        .spawn("valve", Mailbox::new("cmd"), clerk(&pen))
+        .start()
+        .await
+        .unwrap();
     node.client().send("cmd", "hang").await.unwrap();
     diary.expect(&["hang"]).await;
     node.stop().await;
     let make = move || Driver(pen.clone(), Arc::new(true.into()));
-    let node = builder(folder.path()).spawn("valve", Mailbox::new("cmd"), make).start().await.unwrap();
+    let node =
+        builder(folder.path()).spawn("valve", Mailbox::new("cmd"), make).start().await.unwrap();
     diary.expect(&["hang"]).await;
     node.stop().await;
 }
@@ -136,7 +147,8 @@ impl Actor for Busy {
 #[e2e]
 async fn a_busy_timer_starves_neither_messages_nor_other_timers() {
     let (pen, mut diary) = diary();
-    let node = Node::builder().temporary().spawn("busy", Mailbox::new("cmd"), move || Busy(pen.clone()));
+    let node =
+        Node::builder().temporary().spawn("busy", Mailbox::new("cmd"), move || Busy(pen.clone()));
     let node = node.start().await.unwrap();
     let mut lines = Vec::new();
     while !lines.contains(&"once".to_owned()) || lines.len() < 10 {

@@ -5,17 +5,18 @@
 use outpost_flow::{Budget, Class, Pressure};
 use outpost_mqtt::window::HOT_BYTES_MAX;
 
-#[cfg(debug_assertions)]
 use super::CHECKED_MAX;
 use super::{ConnId, LogLevel};
 use crate::channel::Recipient;
+#[cfg(debug_assertions)]
+use crate::session::SessionId;
 use crate::shard::connection::Connections;
 use crate::shard::routing::Router;
 use crate::shard::scheduler::Scheduler;
 use crate::shard::session::Sessions;
 use crate::shard::session::hot_share::SMALL_SHARE_BYTES;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{ShardConfig, Shard};
+use crate::shard::{Shard, ShardConfig};
 
 /// A session with its cell and its connection, without its deliveries. A connection before its login counts as much. The state of TLS
 /// and QUIC is outside the budget, and bounds the connections of a listener instead.
@@ -51,9 +52,6 @@ pub(crate) const BEHIND_MESSAGES: u32 = 16;
 /// Most slots reserved at once for connections and sessions. Lower: growing tables are copied and
 /// may keep twice the memory; higher: unused address space.
 const SLOTS_AT_ONCE: usize = 1 << 16;
-
-
-
 
 pub(crate) fn subscription_bytes(filter: &str) -> u64 {
     let text = filter.len() as u64 * if filter.len() > LONG_FILTER_BYTES { 3 } else { 1 };
@@ -117,7 +115,7 @@ impl Sessions {
         scheduler.reserve(2 * slots);
     }
 
-    pub(crate) fn charge_queue(&mut self, session: u32, budget: &mut Budget) {
+    pub(crate) fn charge_queue(&mut self, session: SessionId, budget: &mut Budget) {
         let Some(slot) = self.get_mut(session) else { return };
         let now = slot.queue_bytes();
         if now != slot.charged {
@@ -150,7 +148,7 @@ impl Sessions {
     }
 
     /// Whether new deliveries wait in memory behind many others. Those of a durable session wait on disk.
-    pub(crate) fn is_behind(&self, session: u32) -> bool {
+    pub(crate) fn is_behind(&self, session: SessionId) -> bool {
         self.get(session).is_some_and(|slot| slot.queued > BEHIND_MESSAGES && !slot.durable)
     }
 

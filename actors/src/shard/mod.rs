@@ -22,6 +22,7 @@ use outpost_telemetry::{Step, Subject};
 
 use crate::ledger::Ledger;
 use crate::ports::Gate;
+use crate::session::SessionId;
 use crate::shard::diagnostics::latency::Latency;
 use crate::shard::routing::publish::Audience;
 
@@ -48,9 +49,14 @@ mod time;
 
 pub use access::control::{ControlRequest, ControlTicket};
 pub use access::mount::{Mount, mounted_name};
+pub use base::clocks::times::MachineClock;
+pub use base::config::{
+    FixedInterest, Paging, REFERENCE_BYTES_MAX, Redirect, ShardConfig, SpanConfig,
+};
+pub use base::disk_share::DiskShare;
+pub use base::gathering::HUB_GATHER_MS;
 pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
-pub use base::clocks::times::MachineClock;
 pub use cluster::leave::{
     Drain, DrainPhase, FORCED_PAUSE_MS_MAX, HANDOVER_BYTES_MAX, HANDOVER_MS_MAX,
     HANDOVER_PAUSE_MS_MAX, INHERITED_AT_ONCE_MAX, LEAVE_WILL_WAIT_MS_MAX, Leave, Remaining,
@@ -80,14 +86,11 @@ pub use cluster::takeover::pending_connects::{
 pub use cluster::takeover::receipts::NODE_RECEIPT_RUNS_MAX;
 pub use cluster::takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};
 pub use cluster::takeover::sorting::SORTED_MAX;
-pub use base::config::{FixedInterest, Paging, REFERENCE_BYTES_MAX, Redirect, ShardConfig, SpanConfig};
 pub use connection::auth::LATE_CHECK;
 pub(crate) use connection::hand_over::Piece;
 pub use connection::io::Received;
 pub use connection::outrun::{CONNECT_DOUBT_MS, CONNECT_STALL_MS_MAX};
-pub use connection::redirect::{
-    DRAIN_RATE_MAX, MOVED_AT_ONCE_MAX, RedirectInfo,
-};
+pub use connection::redirect::{DRAIN_RATE_MAX, MOVED_AT_ONCE_MAX, RedirectInfo};
 pub use connection::stop::STOP_GRACE_MS_MAX;
 pub use connection::traffic::{ListenerStats, Messages, Totals};
 pub use diagnostics::actor_groups::ActorGroup;
@@ -114,8 +117,6 @@ pub use diagnostics::throughput::Throughput;
 pub use diagnostics::top_clients::{ClientMeasures, ClientOrder, TopClients};
 pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, TraceTarget};
 pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
-pub use base::disk_share::DiskShare;
-pub use base::gathering::HUB_GATHER_MS;
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
 pub use feed::{
@@ -136,8 +137,10 @@ pub use signs::{
 };
 
 use access::Access;
-use bridge::Bridges;
 use base::clocks::Clocks;
+use base::journal::Journal;
+use base::message_ids::MessageIds;
+use bridge::Bridges;
 use cluster::leave::Departures;
 use cluster::peers::Peers;
 use cluster::peers::cluster_state::ClusterState;
@@ -149,15 +152,17 @@ use diagnostics::Diagnostics;
 use durability::ShardJournal;
 use durability::acks::Acks;
 use durability::after_sync::AckTo;
-use base::journal::Journal;
-use base::message_ids::MessageIds;
 use event::Events;
 use feed::Feeds;
 use retained::Retained;
 use routing::Router;
 use routing::shadow_queues::ShadowQueues;
 use scheduler::Scheduler;
-use scopes::{Announcer, Arrivals, ClaimLog, Claims, Directory, History, StartNumbers, Notes, Offers, Outboxes, Protection, ProtocolLog, QueueRows, Refusing, Releases, Replaying, Room, SessionRows, ShadowReaders, DeviceActivity, Spans, Subscriptions, SysTree, Transit, Unfinished, Why};
+use scopes::{
+    Announcer, Arrivals, ClaimLog, Claims, DeviceActivity, Directory, History, Notes, Offers,
+    Outboxes, Protection, ProtocolLog, QueueRows, Refusing, Releases, Replaying, Room, SessionRows,
+    ShadowReaders, Spans, StartNumbers, Subscriptions, SysTree, Transit, Unfinished, Why,
+};
 use session::Sessions;
 
 /// Longest client id, topic filter and retained topic, bytes: together with a prefix they are keys of the store.
@@ -459,7 +464,8 @@ impl Shard {
             self.sessions.poll_expired(now.mono_ms, &mut due);
         }
         for index in due.drain(..) {
-            self.guard_effect(index, |shard| shard.session_timeout(index));
+            let session = SessionId::at(index as usize);
+            self.guard_effect(session, |shard| shard.session_timeout(session));
             self.run_cells(); // a mailbox is not made for the wills of thousands
         }
         self.scheduler.poll_restarts(now.mono_ms, &mut due);

@@ -69,7 +69,6 @@ impl Shard {
         }
     }
 
-
     /// Stops the channels of topics that have had no message for a while. The driver calls this every few seconds.
     pub fn retire_unused_channels(&mut self, now: Now) {
         self.set_now(now);

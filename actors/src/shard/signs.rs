@@ -12,7 +12,8 @@ use outpost_membership::TopicId;
 use outpost_model::{Message, Now, TopicTable};
 
 use crate::ports::Identity;
-use crate::shard::{ConnId, Connections, Event, Events, Sessions, DeviceActivity};
+use crate::session::SessionId;
+use crate::shard::{ConnId, Connections, DeviceActivity, Event, Events, Sessions};
 
 /// The name of the [`Event::Feed`] that wakes the reader.
 pub const SIGNS_SIGNAL: &str = "$signs";
@@ -219,7 +220,7 @@ impl Collector {
 
     pub(crate) fn sign_opened(
         &mut self,
-        session: u32,
+        session: SessionId,
         conn: ConnId,
         sessions: &Sessions,
         connections: &Connections,
@@ -242,7 +243,7 @@ impl Collector {
 
     pub(crate) fn sign_quarantined(
         &mut self,
-        session: u32,
+        session: SessionId,
         cause: &str,
         sessions: &Sessions,
         events: &mut Events,
@@ -309,7 +310,12 @@ impl Collector {
 }
 
 impl Sessions {
-    fn attendee(&self, session: u32, conn: ConnId, connections: &Connections) -> Option<Attendee> {
+    fn attendee(
+        &self,
+        session: SessionId,
+        conn: ConnId,
+        connections: &Connections,
+    ) -> Option<Attendee> {
         let connection = connections.get(conn)?;
         let (gateway, is_certified) = connections.entrance(connection);
         Some(Attendee {
@@ -366,7 +372,7 @@ impl DeviceActivity<'_> {
         Some(Signs { signs, is_deaf: self.journal.is_busy(), left_out })
     }
 
-    pub(crate) fn sign_closed(&mut self, session: u32, conn: ConnId) {
+    pub(crate) fn sign_closed(&mut self, session: SessionId, conn: ConnId) {
         if let Some(why) = self.signs.followed.get_mut(conn.index() as usize) {
             *why = 0;
         }
@@ -386,7 +392,12 @@ impl DeviceActivity<'_> {
 
     /// This node has accepted a message.
     #[inline]
-    pub(crate) fn sign_sensor(&mut self, message: &Message, from: Option<u32>, is_will: bool) {
+    pub(crate) fn sign_sensor(
+        &mut self,
+        message: &Message,
+        from: Option<SessionId>,
+        is_will: bool,
+    ) {
         let conn = from.and_then(|from| self.sessions.get(from)?.conn).filter(|_| !is_will);
         // The requests of a client to the node, for example to its shadow, are no readings.
         let guess =

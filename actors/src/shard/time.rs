@@ -50,7 +50,8 @@ impl Shard {
 
     /// At start, before anything is read that has an age.
     pub(crate) fn recover_ages(&mut self, floor_ms: u64) -> Result<(), ReadError> {
-        let (warn, next_seq) = (&mut |text| self.events.log(LogLevel::Warn, text), self.message_ids.upcoming());
+        let (warn, next_seq) =
+            (&mut |text| self.events.log(LogLevel::Warn, text), self.message_ids.upcoming());
         self.clocks.recover(floor_ms, next_seq, &self.config, &self.journal, self.now, warn)?;
         self.now = self.clocks.time(self.now);
         if self.clocks.is_uncertain() {

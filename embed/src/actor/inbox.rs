@@ -70,7 +70,8 @@ impl Inbox {
         if self.session.is_none() {
             let pause = if self.trouble.lock().is_some() { RETRY_AFTER } else { Duration::ZERO };
             let (client, mailbox, is_first) = (&self.client, &self.mailbox, !self.has_opened);
-            let attempt = || Box::pin(open(client.clone(), Arc::clone(mailbox), pause, is_first)) as _;
+            let attempt =
+                || Box::pin(open(client.clone(), Arc::clone(mailbox), pause, is_first)) as _;
             let opened = self.opening.get_or_insert_with(attempt).await;
             self.opening = None;
             *self.trouble.lock() = opened.as_ref().err().map(ToString::to_string);
@@ -90,8 +91,14 @@ impl Inbox {
                     let digest = digest(&publish);
                     let attempts = if is_repeat { self.attempts.of(digest) } else { 0 };
                     let message = Message::of_packet(publish);
-                    self.first =
-                        Some(First { message, packet_id, digest, is_repeat, attempts, given_up: None });
+                    self.first = Some(First {
+                        message,
+                        packet_id,
+                        digest,
+                        is_repeat,
+                        attempts,
+                        given_up: None,
+                    });
                 }
                 Err(why) => self.lose_session(&why),
             }
@@ -103,7 +110,9 @@ impl Inbox {
         let first = self.first.as_mut()?;
         if first.given_up.is_some() || first.attempts >= self.mailbox.attempts() {
             let count = first.attempts;
-            first.given_up.get_or_insert_with(|| format!("the process has ended during attempt {count} of {count}"));
+            first.given_up.get_or_insert_with(|| {
+                format!("the process has ended during attempt {count} of {count}")
+            });
             self.set_aside().await;
             return None;
         }
@@ -151,7 +160,8 @@ impl Inbox {
         let Some(First { message, given_up: Some(reason), .. }) = &self.first else { return };
         let (name, topic) = (&self.client.name, message.topic());
         let kept = keep_aside(&self.client, message, reason).await;
-        *self.trouble.lock() = kept.as_ref().err().map(|why| format!("cannot set a message aside: {why}"));
+        *self.trouble.lock() =
+            kept.as_ref().err().map(|why| format!("cannot set a message aside: {why}"));
         if kept.is_ok() {
             warn!("{name}: a message on {topic:?} is set aside: {reason}");
             self.acknowledge().await;

@@ -101,7 +101,9 @@ impl Mailbox {
     pub(super) fn check(&self, filters_max: usize) -> Result<(), String> {
         let count = self.subscriptions().len();
         if count > filters_max {
-            return Err(format!("its {count} filters are above limits.subscriptions_max = {filters_max}"));
+            return Err(format!(
+                "its {count} filters are above limits.subscriptions_max = {filters_max}"
+            ));
         }
         for filter in self.filters.iter().chain(&self.replies) {
             let checked = TopicFilter::new(filter.clone())
@@ -111,7 +113,8 @@ impl Mailbox {
             }
         }
         for (_, key) in &self.shadows {
-            key.wrong_name().map_or(Ok(()), |why| Err(format!("the shadow of {:?}: {why}", key.thing)))?;
+            key.wrong_name()
+                .map_or(Ok(()), |why| Err(format!("the shadow of {:?}: {why}", key.thing)))?;
         }
         if self.attempts_max == Some(0) {
             return Err("attempts_max is 0; a message needs at least one attempt".into());

@@ -18,7 +18,8 @@ pub(super) async fn find(client: &Client, entries: &[Arc<Entry>]) -> Vec<ListedP
     let mut found: Vec<_> = entries.iter().filter_map(|entry| closed_mailbox(entry)).collect();
     for session in sessions.iter().filter(|session| session.queued > 0 && !session.connected) {
         let (id, count) = (&*session.client_id, session.queued);
-        let messages = if count == 1 { "1 message".to_owned() } else { format!("{count} messages") };
+        let messages =
+            if count == 1 { "1 message".to_owned() } else { format!("{count} messages") };
         let name = &id[ACTOR_CLIENTS.len()..];
         if let Some(actor) = name.strip_suffix(ASIDE) {
             let is_shown = found.len() < SINGLY_LISTED_MAX;

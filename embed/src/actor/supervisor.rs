@@ -39,7 +39,8 @@ const NAME_BYTES_MAX: usize = 128;
 /// The role in `outpost actors`.
 const ROLE: &str = "application";
 
-type Begin = dyn Fn(Arc<Actors>, Arc<Entry>) -> BoxFuture<'static, Result<Life, String>> + Send + Sync;
+type Begin =
+    dyn Fn(Arc<Actors>, Arc<Entry>) -> BoxFuture<'static, Result<Life, String>> + Send + Sync;
 
 /// An actor that is not spawned yet.
 pub(crate) struct Spec {
@@ -172,7 +173,12 @@ impl Actors {
         self.entries.lock().iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    fn enter(&self, parent: Option<&str>, name: &str, mailbox: Mailbox) -> Result<Arc<Entry>, Error> {
+    fn enter(
+        &self,
+        parent: Option<&str>,
+        name: &str,
+        mailbox: Mailbox,
+    ) -> Result<Arc<Entry>, Error> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
             let why = format!("a name has 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 _ - .");
@@ -181,16 +187,20 @@ impl Actors {
         let name = parent.map_or_else(|| name.to_owned(), |parent| format!("{parent}/{name}"));
         let filters_max = self.config.borrow().limits.subscriptions_max;
         mailbox.check(filters_max).map_err(|why| refused(&name, &why))?;
-        let (mailbox, trouble, mut client) = (Arc::new(mailbox), Arc::default(), self.client.clone());
+        let (mailbox, trouble, mut client) =
+            (Arc::new(mailbox), Arc::default(), self.client.clone());
         client.name = format!("{ACTOR_CLIENTS}{name}").into();
         let attempts = Attempts::read(self.store.clone(), &name);
-        let inbox = Inbox::new(client.clone(), Arc::clone(&mailbox), attempts, Arc::clone(&trouble));
+        let inbox =
+            Inbox::new(client.clone(), Arc::clone(&mailbox), attempts, Arc::clone(&trouble));
         let (phase, has_tried) = (watch::Sender::new(Phase::Running), watch::Sender::new(false));
         let inbox = Arc::new(tokio::sync::Mutex::new(inbox));
         let entry = Entry { name: name.clone(), mailbox, client, inbox, trouble, phase, has_tried };
         match self.entries.lock().as_mut().ok_or(Error::Unavailable)?.entry(name) {
             btree_map::Entry::Vacant(place) => Ok(Arc::clone(place.insert(Arc::new(entry)))),
-            btree_map::Entry::Occupied(_) => Err(refused(&entry.name, "an actor of this name runs")),
+            btree_map::Entry::Occupied(_) => {
+                Err(refused(&entry.name, "an actor of this name runs"))
+            }
         }
     }
 
@@ -209,7 +219,10 @@ impl Actors {
         let close = async { entry.inbox.lock().await.close().await };
         let mut close = std::pin::pin!(close);
         if timeout(STOP_TIMEOUT, &mut close).await.is_err() {
-            warn!("application {} is dropped, because it has not stopped within STOP_TIMEOUT = {STOP_TIMEOUT:?}", entry.name);
+            warn!(
+                "application {} is dropped, because it has not stopped within STOP_TIMEOUT = {STOP_TIMEOUT:?}",
+                entry.name
+            );
             entry.phase.send_replace(Phase::Aborted);
             // An actor that blocks its thread cannot be dropped.
             _ = timeout(Duration::from_secs(1), close).await;
@@ -217,7 +230,8 @@ impl Actors {
         // A life that was cut short has left its children.
         self.stop_where(|child| child.parent() == Some(&entry.name)).await;
         let mut entries = self.entries.lock();
-        let is_listed = |all: &BTreeMap<_, _>| all.get(&entry.name).is_some_and(|it| Arc::ptr_eq(it, entry));
+        let is_listed =
+            |all: &BTreeMap<_, _>| all.get(&entry.name).is_some_and(|it| Arc::ptr_eq(it, entry));
         if entries.as_ref().is_none_or(is_listed) {
             entries.as_mut().map(|all| all.remove(&entry.name));
             self.tell_tree(TreeMsg::Remove(ROLE, entry.name.clone()));
@@ -236,9 +250,9 @@ impl Actors {
         let task = self.running_functions.task(name, move || {
             let (mut function, has_begun) = (run(client.clone()), has_begun.clone());
             poll_fn(move |cx| {
-                    let polled = function.as_mut().poll(cx);
-                    has_begun.send_if_modified(|is| !std::mem::replace(is, true));
-                    polled
+                let polled = function.as_mut().poll(cx);
+                has_begun.send_if_modified(|is| !std::mem::replace(is, true));
+                polled
             })
         });
         self.tell_tree(TreeMsg::Add(task.with_role(ROLE)));
@@ -281,20 +295,26 @@ impl Feature for Actors {
         Box::pin(async move {
             let all_set = join_all(flags.iter_mut().map(|flag| flag.wait_for(|is| *is).map(drop)));
             if timeout(START_WAIT, all_set).await.is_err() {
-                warn!("an application has not started within {START_WAIT:?}; devices are served meanwhile");
+                warn!(
+                    "an application has not started within {START_WAIT:?}; devices are served meanwhile"
+                );
             }
         })
     }
 
     fn describe<'a>(&'a self, children: &'a mut [ActorInfo]) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let entries: BTreeMap<_, _> = self.all().into_iter().map(|it| (it.name.clone(), it)).collect();
+            let entries: BTreeMap<_, _> =
+                self.all().into_iter().map(|it| (it.name.clone(), it)).collect();
             for child in children.iter_mut().filter(|child| child.role == ROLE) {
                 let Some(entry) = entries.get(&child.name) else { continue };
                 child.parent = entry.parent().map(str::to_owned).or(child.parent.take());
                 let id = entry.client.name.clone();
-                if let Ok(Some(queue)) = self.client.broker.with(move |shard, _| shard.queue(&id)).await {
-                    (child.mailbox, child.mailbox_max) = (queue.queued as usize, queue.messages_limit as usize);
+                if let Ok(Some(queue)) =
+                    self.client.broker.with(move |shard, _| shard.queue(&id)).await
+                {
+                    (child.mailbox, child.mailbox_max) =
+                        (queue.queued as usize, queue.messages_limit as usize);
                 }
             }
         })

@@ -16,7 +16,13 @@ struct Timer {
 
 impl Timers {
     /// Replaces the timer of this name. A time that the clock cannot hold never comes.
-    pub(super) fn set(&mut self, name: &str, wait: Duration, period: Option<Duration>, now: Instant) {
+    pub(super) fn set(
+        &mut self,
+        name: &str,
+        wait: Duration,
+        period: Option<Duration>,
+        now: Instant,
+    ) {
         match now.checked_add(wait) {
             Some(due) => _ = self.0.insert(name.to_owned(), Timer { due, period }),
             None => self.cancel(name),

@@ -10,6 +10,7 @@ use outpost_mqtt::packet::ReasonCode;
 
 use crate::ports::{Action, Identity, Standing};
 use crate::reserved::{DYNSEC_REQUESTS, DYNSEC_RESPONSES};
+use crate::session::SessionId;
 use crate::shard::bridge::Kind;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
@@ -35,7 +36,12 @@ pub struct ControlTicket {
 
 impl Shard {
     /// Passes a request to the driver. `false`: no rule allows it, and nothing was done.
-    pub(crate) fn take_control(&mut self, session: u32, payload: &Bytes, ack_to: AckTo) -> bool {
+    pub(crate) fn take_control(
+        &mut self,
+        session: SessionId,
+        payload: &Bytes,
+        ack_to: AckTo,
+    ) -> bool {
         let slot = &self.sessions[session];
         let (identity, Some(conn)) = (slot.identity(), slot.conn) else { return false };
         let Some(remote) = self.connections.get(conn).map(Connection::remote) else { return false };
@@ -93,7 +99,7 @@ impl Shard {
         self.access_timeout();
     }
 
-    fn send_control_response(&mut self, session: u32, payload: Bytes) {
+    fn send_control_response(&mut self, session: SessionId, payload: Bytes) {
         let mut subscriptions = self.sessions[session].subscriptions.iter();
         let subscription =
             subscriptions.find(|(filter, _)| pattern_matches(filter, DYNSEC_RESPONSES));

@@ -7,13 +7,14 @@ use outpost_mqtt::window::Delivery;
 use crate::cell::Turn;
 use crate::ledger::DropReason;
 use crate::ports::{Action, Gate};
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::{Access, Sessions, Shard};
 
 impl Access {
     pub(crate) fn may_receive(
         &self,
-        session: u32,
+        session: SessionId,
         topic: &str,
         sessions: &Sessions,
         gate: &dyn Gate,
@@ -30,7 +31,7 @@ impl Shard {
     /// Whether a delivery from a queue is forbidden, or is left to a login service. The caller writes any other delivery.
     pub(crate) fn withholds(
         &mut self,
-        session: u32,
+        session: SessionId,
         delivery: &Delivery,
         id: PacketId,
         dup: bool,
@@ -46,7 +47,13 @@ impl Shard {
     }
 
     /// Takes a forbidden delivery out of the window, in place of sending it.
-    pub(crate) fn withdraw(&mut self, session: u32, delivery: &Delivery, id: PacketId, dup: bool) {
+    pub(crate) fn withdraw(
+        &mut self,
+        session: SessionId,
+        delivery: &Delivery,
+        id: PacketId,
+        dup: bool,
+    ) {
         let cell = self.sessions[session].cell;
         // The client may hold the packet id, so the exchange goes on without the message.
         let is_under_way = dup && delivery.qos == QoS::ExactlyOnce;
@@ -74,7 +81,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn drop_revoked(&mut self, session: u32, delivery: &Delivery) {
+    pub(crate) fn drop_revoked(&mut self, session: SessionId, delivery: &Delivery) {
         let exit = self.notes().explain_drop(session, DropReason::Revoked, &delivery.message);
         self.reroute(delivery, false);
         let cost_bytes = delivery.message.cost_bytes() as u64;

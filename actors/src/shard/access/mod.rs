@@ -11,17 +11,18 @@ pub(crate) mod mount;
 mod review;
 pub(crate) mod service;
 
+use crate::session::SessionId;
 use crate::shard::Shard;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 use outpost_model::TopicFilter;
 
-use crate::reserved::{refusal, shadow_refusal};
-use crate::shard::routing::service::owner_refusal;
 use crate::cell::CellId;
 use crate::ports::{Action, Gate, Identity, Proof, Roles};
 use crate::reserved::is_control;
+use crate::reserved::{refusal, shadow_refusal};
+use crate::shard::routing::service::owner_refusal;
 use crate::shard::{ConnId, Router, Sessions};
 
 /// The part of a filter's topics that a client may read.
@@ -42,7 +43,7 @@ pub(crate) struct Access {
     /// By the index of the connection. Empty while all clients are anonymous.
     proofs: Vec<Proof>,
     /// [`Gate::device_roles`] by session, as of its last review.
-    device_roles: HashMap<u32, Roles>,
+    device_roles: HashMap<SessionId, Roles>,
     /// Subscriptions without [`Coverage::Whole`].
     narrowed: HashMap<CellId, Coverage>,
     /// Unanswered dynsec requests by connection. A client that ends its own login still gets the response.
@@ -89,7 +90,7 @@ impl Access {
     }
 
     /// Returns whether roles were kept for the session, and differ.
-    pub(crate) fn set_device_roles(&mut self, session: u32, roles: Option<&Roles>) -> bool {
+    pub(crate) fn set_device_roles(&mut self, session: SessionId, roles: Option<&Roles>) -> bool {
         let earlier = match roles {
             Some(roles) => self.device_roles.insert(session, Arc::clone(roles)),
             None => self.device_roles.remove(&session),
@@ -127,7 +128,7 @@ impl Access {
     /// The gate's decision for a session.
     pub(crate) fn is_allowed(
         &self,
-        session: u32,
+        session: SessionId,
         action: Action,
         topic: &str,
         sessions: &Sessions,

@@ -10,6 +10,7 @@ use bytestring::ByteString;
 use outpost_model::topic::check_name;
 use outpost_model::{SiteNames, TopicFilter};
 
+use crate::session::SessionId;
 use crate::shard::{NAME_BYTES_MAX, Sessions, Shard};
 
 /// The mount point of a client.
@@ -66,7 +67,7 @@ fn moved_filter(filter: &str, from: Option<&Mount>, to: Option<&Mount>) -> Strin
 
 impl Sessions {
     /// The whole filter for one that a client has sent.
-    pub(crate) fn mounted_filter(&self, session: u32, filter: ByteString) -> ByteString {
+    pub(crate) fn mounted_filter(&self, session: SessionId, filter: ByteString) -> ByteString {
         match self.get(session).and_then(|slot| slot.mount()) {
             Some(mount) => moved_filter(&filter, None, Some(mount)).into(),
             None => filter,
@@ -76,7 +77,7 @@ impl Sessions {
 
 impl Shard {
     /// Moves the subscriptions and the will of a session to another mount point.
-    pub(super) fn remount(&mut self, session: u32, to: Option<&Mount>) {
+    pub(super) fn remount(&mut self, session: SessionId, to: Option<&Mount>) {
         let slot = &mut self.sessions[session];
         if slot.mount() == to {
             return;

@@ -6,6 +6,7 @@ use outpost_mqtt::packet::ReasonCode;
 use crate::ledger::DropReason;
 use crate::ports::FEED_CLIENTS;
 use crate::ports::{Action, Gate, Identity, Standing};
+use crate::session::SessionId;
 use crate::shard::access::{Access, Coverage};
 use crate::shard::{ConnId, Connections, Events, LogLevel, Sessions, Shard};
 
@@ -22,7 +23,7 @@ const LOGGED: usize = 20;
 #[derive(Debug, Default)]
 pub(super) struct Review {
     /// The next session of the running review.
-    next: Option<u32>,
+    next: Option<usize>,
     /// The gate has changed since the last review began.
     is_requested: bool,
     not_before_ms: u64,
@@ -75,7 +76,7 @@ impl Access {
 }
 
 impl Shard {
-    pub(crate) fn report_narrowed(&mut self, session: u32, filter: &str, coverage: Coverage) {
+    pub(crate) fn report_narrowed(&mut self, session: SessionId, filter: &str, coverage: Coverage) {
         let identity = self.sessions[session].identity();
         let (action, outcome) = match coverage {
             Coverage::Nothing => (Action::Subscribe, "delivers nothing"),
@@ -99,7 +100,7 @@ impl Shard {
 
     /// Moves stored sessions to their mount points. Their subscriptions were checked as they were read.
     pub(crate) fn review_at_start(&mut self) {
-        for session in 0..self.sessions.end() {
+        for session in (0..self.sessions.end()).map(SessionId::at) {
             let Some(slot) =
                 self.sessions.get(session).filter(|it| !it.client_id.starts_with(FEED_CLIENTS))
             else {
@@ -116,7 +117,7 @@ impl Shard {
     }
 
     /// Brings the mount point and the subscriptions of a session in line with the rules.
-    pub(crate) fn review_rights(&mut self, session: u32) {
+    pub(crate) fn review_rights(&mut self, session: SessionId) {
         let Some(slot) =
             self.sessions.get(session).filter(|it| !it.client_id.starts_with(FEED_CLIENTS))
         else {
@@ -165,8 +166,9 @@ impl Shard {
         }
         let review = &mut self.access.review;
         review.is_requested &= review.next.is_some();
-        let (mut session, mut work) = (review.next.unwrap_or(0), 0);
-        while session < self.sessions.end() && work < REVIEWED_AT_ONCE_MAX {
+        let (mut index, mut work) = (review.next.unwrap_or(0), 0);
+        while index < self.sessions.end() && work < REVIEWED_AT_ONCE_MAX {
+            let session = SessionId::at(index);
             work += self.sessions.get(session).map_or(0, |slot| 1 + slot.subscriptions.len());
             let conn = self.sessions.get(session).and_then(|slot| slot.conn);
             if conn.is_some_and(|conn| !self.access.requests.contains_key(&conn)) {
@@ -175,16 +177,16 @@ impl Shard {
             self.end_if_removed(session);
             self.review_rights(session);
             self.settle();
-            session += 1;
+            index += 1;
         }
-        self.access.review.next = Some(session);
-        if session >= self.sessions.end() {
+        self.access.review.next = Some(index);
+        if index >= self.sessions.end() {
             self.access.end_review(&self.sessions, &mut self.events, self.now);
             self.look_for_lost_sessions();
         }
     }
 
-    pub(crate) fn review_login(&mut self, session: u32) {
+    pub(crate) fn review_login(&mut self, session: SessionId) {
         let Some(slot) = self.sessions.get(session) else { return };
         let Some(conn) = slot.conn else { return };
         let (identity, has_will) = (slot.identity(), slot.will.is_some());

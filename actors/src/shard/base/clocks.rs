@@ -15,9 +15,9 @@ use outpost_model::{Hlc, HlcClock, Message, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, AgesRecord};
-use crate::shard::base::config::ShardConfig;
 use crate::shard::base::clocks::leaps::Leaps;
 use crate::shard::base::clocks::times::Times;
+use crate::shard::base::config::ShardConfig;
 use crate::shard::base::journal::Journal;
 
 /// Key of [`AgesRecord`] in `Space::Meta`.
@@ -69,7 +69,8 @@ impl Clocks {
         self.ages = AgeClock::begin(kept.map(SavedAges::from), floor_ms, now);
         let end = read_row("last stamp", times::END_KEY, journal, warn)?;
         self.begin_times(&spans, end, next_seq, config, self.time(now));
-        self.leaps.before = read_row("clock leap", leaps::LEAPS_KEY, journal, warn)?.unwrap_or_default();
+        self.leaps.before =
+            read_row("clock leap", leaps::LEAPS_KEY, journal, warn)?.unwrap_or_default();
         Ok(())
     }
 
@@ -219,8 +220,6 @@ impl Clocks {
         restamped(message, self.ages.from_wall(message.accepted_wall_ms))
     }
 
-
-
     /// A new stamp for a retained message or for cluster state.
     pub(crate) fn new_stamp<H>(&mut self, journal: &mut Journal<H>, now: Now) -> Hlc {
         let (wall, before) = (self.wall_now(now), self.last_stamp());
@@ -243,8 +242,6 @@ impl Clocks {
         observed.map_err(|error| error.to_string())
     }
 }
-
-
 
 fn read_row<T: for<'b> minicbor::Decode<'b, ()>, H>(
     what: &'static str,

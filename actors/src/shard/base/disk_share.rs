@@ -162,7 +162,6 @@ impl ShardConfig {
     }
 }
 
-
 fn scale(value: u64, times: u64, by: u64) -> u64 {
     let scaled = u128::from(value) * u128::from(times) / u128::from(by.max(1));
     scaled.try_into().unwrap_or(u64::MAX)

@@ -9,9 +9,9 @@ use outpost_model::{Message, MessageId};
 use outpost_store::{Batch, Lsn, Op, ReadError, Space, Store, SubmitError, Urgency};
 
 use crate::record::{self, DeliveryRecord, WrittenBy};
-use crate::shard::base::disk_share::DiskUse;
 use crate::shard::base::bodies::Bodies;
 use crate::shard::base::body_sweep::BodySweep;
+use crate::shard::base::disk_share::DiskUse;
 use crate::shard::base::gathering::Gathering;
 use crate::shard::base::row_buffer::{RowBuffer, SMALL_BYTES};
 use crate::shard::base::summary::{Summary, Trust, is_summary};

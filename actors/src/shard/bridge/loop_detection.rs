@@ -17,6 +17,7 @@ use outpost_model::Now;
 use outpost_mqtt::packet::Publish;
 
 use crate::ports::{Action, Gate};
+use crate::session::SessionId;
 use crate::shard::bridge::Kind;
 use crate::shard::{Access, Bridges, Connections, Events, LogLevel, Sessions};
 
@@ -30,7 +31,7 @@ const USER_CHECKED_LINKS_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub(crate) struct LoopDetection {
     /// By session.
-    links: BTreeMap<u32, Link>,
+    links: BTreeMap<SessionId, Link>,
 }
 
 #[derive(Debug)]
@@ -44,7 +45,7 @@ struct Link {
 
 impl LoopDetection {
     /// Whether there is a second link to the same broker, in the other direction.
-    fn has_second_link(&self, session: u32) -> bool {
+    fn has_second_link(&self, session: SessionId) -> bool {
         self.links
             .get(&session)
             .is_some_and(|link| self.links.values().any(|other| link.is_reverse_of(other)))
@@ -52,7 +53,7 @@ impl LoopDetection {
 
     /// Sessions of the bridges that are linked.
     #[cfg(debug_assertions)]
-    pub(super) fn sessions(&self) -> impl Iterator<Item = u32> {
+    pub(super) fn sessions(&self) -> impl Iterator<Item = SessionId> {
         self.links.keys().copied()
     }
 }
@@ -66,7 +67,7 @@ impl Link {
 impl Bridges {
     pub(crate) fn watch_bridge(
         &mut self,
-        session: u32,
+        session: SessionId,
         sessions: &Sessions,
         connections: &Connections,
         events: &mut Events,
@@ -83,7 +84,7 @@ impl Bridges {
             return;
         }
         let foreign = || self.loops.links.iter().filter(|(_, link)| !link.is_own);
-        let is_of_user = |(other, link): &(&u32, &Link)| {
+        let is_of_user = |(other, link): &(&SessionId, &Link)| {
             link.ip == ip && sessions.get(**other).is_some_and(|other| other.user == slot.user)
         };
         let is_full = foreign().count() >= LOOP_CHECKED_LINKS_MAX
@@ -117,13 +118,18 @@ impl Bridges {
         }
     }
 
-    pub(crate) fn unwatch_bridge(&mut self, session: u32) {
+    pub(crate) fn unwatch_bridge(&mut self, session: SessionId) {
         self.loops.links.remove(&session);
         self.flushes.remove(&session);
     }
 
     /// Whether a message from a bridge came or left over the other link to the same broker before.
-    pub(crate) fn seen_on_other_link(&mut self, session: u32, publish: &Publish, now: Now) -> bool {
+    pub(crate) fn seen_on_other_link(
+        &mut self,
+        session: SessionId,
+        publish: &Publish,
+        now: Now,
+    ) -> bool {
         let Some(link) = self.loops.links.get(&session) else { return false };
         let (ip, is_own, now_ms) = (link.ip, link.is_own, now.mono_ms);
         let others = self.loops.links.values_mut();
@@ -134,7 +140,11 @@ impl Bridges {
     }
 
     /// Topic and payload of a message from a bridge, to remember once the message is accepted.
-    pub(crate) fn note_of(&self, session: u32, publish: &Publish) -> Option<(ByteString, Bytes)> {
+    pub(crate) fn note_of(
+        &self,
+        session: SessionId,
+        publish: &Publish,
+    ) -> Option<(ByteString, Bytes)> {
         let has_reverse_link = !self.loops.links.is_empty() && self.loops.has_second_link(session);
         has_reverse_link.then(|| (publish.topic.clone(), publish.payload.clone()))
     }
@@ -142,7 +152,7 @@ impl Bridges {
     /// Remembers a message from a bridge that was accepted.
     pub(crate) fn note_received(
         &mut self,
-        session: u32,
+        session: SessionId,
         (topic, payload): &(ByteString, Bytes),
         now: Now,
     ) {
@@ -155,7 +165,7 @@ impl Bridges {
     /// Remembers a message that is sent to a bridge for the first time.
     pub(crate) fn note_sent(
         &mut self,
-        session: u32,
+        session: SessionId,
         (topic, payload): (&str, &[u8]),
         access: &Access,
         sessions: &Sessions,

@@ -17,6 +17,7 @@ use outpost_mqtt::packet::{Connect, PacketId, Publish, ReasonCode, SubscribeOpti
 
 use crate::ledger::DropReason;
 use crate::ports::ACTOR_CLIENTS;
+use crate::session::SessionId;
 use crate::shard::bridge::loop_detection::LoopDetection;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
@@ -46,7 +47,7 @@ pub(crate) struct Bridges {
     states: BTreeMap<String, bool>,
     loops: LoopDetection,
     /// The connected bridges of other brokers, by session.
-    flushes: BTreeMap<u32, Flush>,
+    flushes: BTreeMap<SessionId, Flush>,
 }
 
 /// Topic of a bridge's state, before and after the bridge's name.
@@ -96,7 +97,7 @@ impl Bridges {
     /// Notes in a command how long it may have waited before it reached this node.
     pub(crate) fn note_command_age(
         &mut self,
-        session: u32,
+        session: SessionId,
         publish: &mut Publish,
         sessions: &Sessions,
         now: Now,
@@ -119,7 +120,7 @@ impl Bridges {
     /// Whether a message from a client is new here. `again`: the message was checked before and had to wait for room.
     pub(crate) fn judge_path(
         &mut self,
-        session: u32,
+        session: SessionId,
         publish: &mut Publish,
         again: bool,
         sessions: &Sessions,
@@ -178,7 +179,7 @@ impl Sessions {
     /// Subscription options of a bridge. MQTT 3.1.1 has none, so they are implied.
     pub(crate) fn options_of_bridge(
         &self,
-        session: u32,
+        session: SessionId,
         options: SubscribeOptions,
         connections: &Connections,
     ) -> SubscribeOptions {
@@ -193,7 +194,7 @@ impl Sessions {
     /// The properties of a message for a bridge, with the message's path. `None` when the receiver is no bridge.
     pub(crate) fn with_path(
         &self,
-        session: u32,
+        session: SessionId,
         message: &Message,
         clocks: &Clocks,
         config: &ShardConfig,
@@ -246,7 +247,6 @@ impl Connections {
     }
 }
 
-
 impl Shard {
     /// The sessions whose client id begins with `prefix`.
     pub fn sessions(&self, prefix: &str) -> Vec<SessionView> {
@@ -271,8 +271,15 @@ impl Shard {
                     let oldest_ms = session.outbound.oldest_ms().or_else(|| {
                         let first = session.outbound.first()?;
                         // The delivery logs a row that cannot be read.
-let Self { journal, clocks, config, now, .. } = self;
-QueueRows { events: &mut Events::default(), journal, clocks, config, now: *now }.first_accepted_ms(slot.number, first)
+                        let Self { journal, clocks, config, now, .. } = self;
+                        QueueRows {
+                            events: &mut Events::default(),
+                            journal,
+                            clocks,
+                            config,
+                            now: *now,
+                        }
+                        .first_accepted_ms(slot.number, first)
                     });
                     view.oldest_wall_ms = oldest_ms.map(|ms| self.clocks.to_wall(ms));
                 }
@@ -292,7 +299,12 @@ QueueRows { events: &mut Events::default(), journal, clocks, config, now: *now }
     }
 
     /// Takes a notice of another broker's bridge that it is up or down. The notice is not forwarded.
-    pub(crate) fn take_notice(&mut self, session: u32, publish: &Publish, ack_to: AckTo) -> bool {
+    pub(crate) fn take_notice(
+        &mut self,
+        session: SessionId,
+        publish: &Publish,
+        ack_to: AckTo,
+    ) -> bool {
         let Some(name) = bridge_of(&publish.topic) else { return false };
         let Some(slot) = self.sessions.get(session) else { return false };
         if slot.kind != Kind::Foreign {
@@ -305,7 +317,7 @@ QueueRows { events: &mut Events::default(), journal, clocks, config, now: *now }
         true
     }
 
-    pub(crate) fn bridge_left(&mut self, session: u32) {
+    pub(crate) fn bridge_left(&mut self, session: SessionId) {
         self.bridges.unwatch_bridge(session);
         let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id();

@@ -4,6 +4,7 @@ use outpost_model::NodeId;
 use outpost_mqtt::packet::{Connack, Connect, ReasonCode};
 
 use crate::ports::Identity;
+use crate::session::SessionId;
 use crate::shard::connection::enter::{Ended, Entrant, Waited};
 use crate::shard::connection::reject::Cause;
 use crate::shard::session::ownership::SessionAccess;
@@ -23,15 +24,24 @@ impl ClusterConnects<'_> {
         let (shard, Entrant { conn, connect, identity, .. }) = (self.0, entrant);
         let Shard { connections, sessions, cluster_state, config, .. } = shard;
         if entrant.waited == Waited::NotYet
-            && let Some(why) =
-                connections.why_outrun(*conn, connect, entrant.stays(), sessions, cluster_state, config)
+            && let Some(why) = connections.why_outrun(
+                *conn,
+                connect,
+                entrant.stays(),
+                sessions,
+                cluster_state,
+                config,
+            )
         {
             return shard.turn_away(entrant, Cause::Other(ReasonCode::ServerUnavailable, why));
         }
         let is_own = shard.connections.is_own(*conn);
-        if let Some(connack) =
-            shard.departures.refusal_elsewhere(&identity.client_id, is_own, &shard.sessions, shard.now)
-        {
+        if let Some(connack) = shard.departures.refusal_elsewhere(
+            &identity.client_id,
+            is_own,
+            &shard.sessions,
+            shard.now,
+        ) {
             shard.reject_to_other_server(*conn, connect, connack);
             return None;
         }
@@ -59,14 +69,15 @@ impl ClusterConnects<'_> {
             return None;
         }
         if entrant.is_clean {
-            let ended = shard.cluster().start_clean(&entrant.identity, entrant.existing.take(), stays);
+            let ended =
+                shard.cluster().start_clean(&entrant.identity, entrant.existing.take(), stays);
             return Some((entrant, ended));
         }
         entrant.existing = shard.cluster().unless_outdated(entrant.existing);
         shard.cluster().fetch_session(entrant).map(|entrant| (entrant, Ended::default()))
     }
 
-    pub(crate) fn new_session(self, identity: &Identity) -> u32 {
+    pub(crate) fn new_session(self, identity: &Identity) -> SessionId {
         let shard = self.0;
         let session = shard.sessions.new_session(identity, &shard.peers, &mut shard.scheduler);
         // Another node may still come with deliveries that have packet ids of this one.
@@ -80,7 +91,7 @@ impl ClusterConnects<'_> {
     }
 
     /// Whether the CONNACK may report an existing session as present. A session from a restored backup is not.
-    pub(crate) fn resume(self, session: u32) -> bool {
+    pub(crate) fn resume(self, session: SessionId) -> bool {
         let Shard { sessions, peers, scheduler, journal, .. } = self.0;
         let is_new = sessions.must_start_new(session, peers, scheduler, journal);
         if is_new {
@@ -90,13 +101,13 @@ impl ClusterConnects<'_> {
     }
 
     /// The session has its connection. Returns the age of a CONNECT that has waited for its session.
-    pub(crate) fn note_connected(self, session: u32, has_waited: bool) -> Option<u64> {
+    pub(crate) fn note_connected(self, session: SessionId, has_waited: bool) -> Option<u64> {
         self.0.arrivals().expect_after_connect(session);
         has_waited.then(|| self.0.claims().date_connect_back(session)).flatten()
     }
 
     /// Exchanges the subscriptions of the session with the other nodes, and begins its presence.
-    pub(crate) fn share_session(self, session: u32, is_present: bool, age_ms: Option<u64>) {
+    pub(crate) fn share_session(self, session: SessionId, is_present: bool, age_ms: Option<u64>) {
         let shard = self.0;
         shard.sync_subscriptions(session);
         if is_present {
@@ -108,7 +119,11 @@ impl ClusterConnects<'_> {
     }
 
     /// Returns the node that must close the client's earlier connection before the CONNACK.
-    pub(crate) fn announce_connection(self, session: u32, has_waited: bool) -> Option<NodeId> {
+    pub(crate) fn announce_connection(
+        self,
+        session: SessionId,
+        has_waited: bool,
+    ) -> Option<NodeId> {
         // A node that has passed the session on has closed its connection before.
         let predecessor = self.0.announcer().announce_connection(session).filter(|_| !has_waited);
         predecessor.filter(|node| self.0.peers.state_confirmed_by(*node).is_some())
@@ -118,7 +133,7 @@ impl ClusterConnects<'_> {
     pub(crate) fn welcome_after(
         self,
         node: NodeId,
-        to: (u32, ConnId),
+        to: (SessionId, ConnId),
         connect: Box<Connect>,
         connack: Box<Connack>,
     ) {
@@ -131,7 +146,12 @@ impl ClusterConnects<'_> {
     }
 
     /// Ends the earlier session of a client, here and at other nodes.
-    pub(crate) fn start_clean(self, identity: &Identity, existing: Option<u32>, stays: bool) -> Ended {
+    pub(crate) fn start_clean(
+        self,
+        identity: &Identity,
+        existing: Option<SessionId>,
+        stays: bool,
+    ) -> Ended {
         let (shard, client_id) = (self.0, &identity.client_id);
         let earlier = shard.directory().next_claim(client_id);
         let subscriptions = shard.earlier_subscriptions(identity, stays);
@@ -159,7 +179,7 @@ impl ClusterConnects<'_> {
     }
 
     /// Returns a session of this node, or ends it because its client has made a clean start at another node since.
-    pub(super) fn unless_outdated(self, mut session: Option<u32>) -> Option<u32> {
+    pub(super) fn unless_outdated(self, mut session: Option<SessionId>) -> Option<SessionId> {
         if let Some(outdated) = session.take_if(|it| self.0.arrivals().is_outdated(*it)) {
             self.0.end_session(outdated);
         }
@@ -170,7 +190,8 @@ impl ClusterConnects<'_> {
     fn fetch_session(self, entrant: Entrant) -> Option<Entrant> {
         let (shard, Entrant { identity, tenure, existing, waited, .. }) = (self.0, &entrant);
         let client_id = identity.client_id.clone();
-        let mut elsewhere = if shard.directory().claim_to_resume(identity, *tenure, entrant.stays()) {
+        let mut elsewhere = if shard.directory().claim_to_resume(identity, *tenure, entrant.stays())
+        {
             shard.takeover.recheck();
             shard.directory().linked_sources(&client_id)
         } else {
@@ -178,7 +199,8 @@ impl ClusterConnects<'_> {
         };
         if *waited == Waited::NotYet {
             let Shard { cluster_state, peers, config, now, .. } = shard;
-            elsewhere.append(&mut cluster_state.nodes_about_to_send(&client_id, peers, config, *now));
+            elsewhere
+                .append(&mut cluster_state.nodes_about_to_send(&client_id, peers, config, *now));
         }
         let moving = existing.filter(|session| shard.takeover.is_migrating(*session));
         if let Some(session) = moving {

@@ -11,6 +11,7 @@ use bytestring::ByteString;
 use outpost_mqtt::packet::{Auth, Connack, Connect, Packet, ReasonCode};
 
 use crate::ports::{Admission, Admitted, Identity, Method, Step};
+use crate::session::SessionId;
 use crate::shard::connection::reject::Cause;
 use crate::shard::connection::slot::Phase;
 use crate::shard::diagnostics::refusals::name;
@@ -169,7 +170,7 @@ impl Shard {
         self.connections.resume(conn, &mut self.events);
     }
 
-    fn renew_admission(&mut self, conn: ConnId, session: u32, admitted: Admitted) {
+    fn renew_admission(&mut self, conn: ConnId, session: SessionId, admitted: Admitted) {
         self.move_admission_end(conn, admitted.until_ms);
         self.access.set_proof(conn, admitted.proof);
         self.renew_will(session);
@@ -197,7 +198,7 @@ impl Shard {
         self.send_auth(conn, ReasonCode::ContinueAuthentication, Some(data));
     }
 
-    fn authenticate_again(&mut self, conn: ConnId, session: u32, data: Option<Bytes>) {
+    fn authenticate_again(&mut self, conn: ConnId, session: SessionId, data: Option<Bytes>) {
         let Some(connection) = self.connections.get(conn) else { return };
         let Some(auth) = connection.extras.auth() else { return };
         let Some(slot) = self.sessions.get(session) else { return };

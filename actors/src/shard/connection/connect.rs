@@ -9,17 +9,13 @@ use bytestring::ByteString;
 use outpost_mqtt::alias::SentAliases;
 use outpost_mqtt::packet::{Connect, ReasonCode, Version};
 
-use crate::shard::access::service::login::ask_login;
-use crate::ports::{
-    Admission, Credentials, FEED_CLIENTS, Identity, is_bound_to_node,
-};
+use crate::ports::{Admission, Credentials, FEED_CLIENTS, Identity, is_bound_to_node};
 use crate::shard::access::mount::mounted_name;
+use crate::shard::access::service::login::ask_login;
 use crate::shard::connection::enter::Waited;
 use crate::shard::connection::reject::Cause;
 use crate::shard::connection::slot::Phase;
-use crate::shard::{
-    ConnId, Connections, Event, MessageIds, Shard, ShardJournal,
-};
+use crate::shard::{ConnId, Connections, Event, MessageIds, Shard, ShardJournal};
 
 impl Connections {
     /// The CONNECT of a connection that waits for the check of its credentials.
@@ -28,9 +24,6 @@ impl Connections {
         connection.extras.take_connect()
     }
 }
-
-
-
 
 impl Shard {
     pub(crate) fn connect(&mut self, conn: ConnId, mut connect: Box<Connect>) {
@@ -163,8 +156,6 @@ impl Shard {
         }
     }
 }
-
-
 
 fn new_client_id(journal: &mut ShardJournal, message_ids: &mut MessageIds) -> ByteString {
     let id = message_ids.next(journal);

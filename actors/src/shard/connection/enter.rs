@@ -5,6 +5,7 @@ use outpost_model::NodeId;
 use outpost_mqtt::packet::{Connect, ReasonCode, Version};
 
 use crate::ports::{Identity, Standing, Tenure};
+use crate::session::SessionId;
 use crate::shard::connection::reject::Cause;
 use crate::shard::session::ownership::SessionAccess;
 use crate::shard::{ConnId, Sessions, Shard, ShardConfig};
@@ -29,7 +30,7 @@ pub(crate) struct Entrant {
     /// An earlier session of this client id is to end.
     pub(crate) is_clean: bool,
     /// The session of this client id at this node.
-    pub(crate) existing: Option<u32>,
+    pub(crate) existing: Option<SessionId>,
 }
 
 /// Where a clean start ends an earlier session. The CONNACK waits for that end, or a crash or the next CONNECT could bring the session back.
@@ -58,7 +59,8 @@ impl Shard {
         // Read before the checks, so that a removed device never gets the tenure of the next one.
         let tenure = self.gate.tenure(&identity);
         let is_clean = connect.clean_start;
-        let mut entrant = Entrant { conn, connect, identity, tenure, waited, is_clean, existing: None };
+        let mut entrant =
+            Entrant { conn, connect, identity, tenure, waited, is_clean, existing: None };
         if self.check_entrant(&mut entrant).is_none() || self.make_way(&mut entrant).is_none() {
             return;
         }
@@ -78,11 +80,13 @@ impl Shard {
         }
         self.cluster().check(entrant)?;
         if self.is_stopping_for(conn) {
-            return self.turn_away(entrant, Cause::Other(ReasonCode::ServerUnavailable, "the node stops"));
+            return self
+                .turn_away(entrant, Cause::Other(ReasonCode::ServerUnavailable, "the node stops"));
         }
         self.connections.take_bridge_will(conn, &mut entrant.connect);
         let Some(will) = &entrant.connect.will else { return Some(()) };
-        if !self.may_publish(&entrant.identity, &will.topic) && !self.gate.admits_forbidden_wills() {
+        if !self.may_publish(&entrant.identity, &will.topic) && !self.gate.admits_forbidden_wills()
+        {
             return self.turn_away(entrant, Cause::Will);
         }
         if !self.config.fits_format(Some(&will.properties), &will.payload) {
@@ -127,7 +131,9 @@ impl Shard {
             None if self.sessions.is_at_capacity(&self.budget, &self.config) => {
                 return self.turn_away(entrant, Cause::Full);
             }
-            None if stays && !self.connections.may_add_session(conn, identity, &mut self.budget) => {
+            None if stays
+                && !self.connections.may_add_session(conn, identity, &mut self.budget) =>
+            {
                 return self.turn_away(entrant, Cause::IdleMemory);
             }
             None => {}
@@ -138,7 +144,9 @@ impl Shard {
     /// Whether the CONNECT needs a write that the store cannot make.
     fn lacks_disk_for(&self, entrant: &Entrant) -> bool {
         let slot = entrant.existing.and_then(|session| self.sessions.get(session));
-        let needs_row = slot.is_some_and(|slot| slot.durable) || entrant.stays() || entrant.connect.will.is_some();
+        let needs_row = slot.is_some_and(|slot| slot.durable)
+            || entrant.stays()
+            || entrant.connect.will.is_some();
         (self.journal.failed().is_some() && needs_row)
             || (self.journal.stalled().is_some()
                 && Self::cannot_keep(slot, entrant.is_clean, asks_s(&entrant.connect)))

@@ -7,12 +7,12 @@ use outpost_mqtt::packet::{Packet, ReasonCode, Will};
 
 use crate::ledger::DropReason;
 use crate::ports::Action;
+use crate::session::SessionId;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::access::service::WaitingPacket;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{ConnId, Shard};
-
 
 impl Shard {
     /// An eighth of the connections is reserved for MQTT, because UDP addresses can be forged.
@@ -75,7 +75,7 @@ impl Shard {
         Ok(())
     }
 
-    pub(crate) fn store_will(&mut self, session: u32, conn: ConnId, will: Option<&Will>) {
+    pub(crate) fn store_will(&mut self, session: SessionId, conn: ConnId, will: Option<&Will>) {
         let number = self.sessions[session].number;
         self.set_will(session, will);
         self.announcer().announce_again(session);
@@ -99,7 +99,7 @@ impl Shard {
         }
         if !slot.durable {
             let identity = slot.identity();
-self.cluster().start_clean(&identity, None, true);
+            self.cluster().start_clean(&identity, None, true);
         }
         self.sessions[session].expiry_kept = false;
         self.session_rows().set_expiry(session, expiry_s);

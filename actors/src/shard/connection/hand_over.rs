@@ -96,4 +96,3 @@ impl Transit<'_> {
         HandedOver { count: in_transit - before, in_transit, has_more, is_awaited }
     }
 }
-

@@ -12,13 +12,13 @@ use outpost_mqtt::packet::{Packet, ReasonCode, Version};
 use crate::out_buffer::OutBuffer;
 use crate::ports::{BRIDGE_LISTENER, Origin};
 use crate::session::SessionMsg;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::connection::Connection;
 use crate::shard::connection::extras::Extras;
 use crate::shard::connection::hand_over::{HandedOver, Piece};
 use crate::shard::connection::outrun::Doubt;
 use crate::shard::connection::slot::Phase;
 use crate::shard::connection::traffic::Traffic;
-use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::{ConnId, Connections, Event, Events, Scheduler, Sessions, Shard};
 
 /// Packet type of PUBLISH in the first four bits of a packet (MQTT 5, §2.1.2).

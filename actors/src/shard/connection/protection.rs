@@ -2,6 +2,7 @@
 //!
 //! Both count only connections that have logged in, so a stranger cannot turn them against a device.
 
+use crate::shard::SessionId;
 use std::net::IpAddr;
 
 use outpost_flow::duplicate_id::Takeover;
@@ -140,7 +141,7 @@ impl Protection<'_> {
         conn: ConnId,
         reason: ReasonCode,
         detail: &str,
-    ) -> Option<(u32, String)> {
+    ) -> Option<(SessionId, String)> {
         let limit = match reason {
             ReasonCode::PacketTooLarge => Some("listen.mqtt.packet_max_bytes"),
             ReasonCode::ReceiveMaximumExceeded => Some("limits.receive_max"),
@@ -161,7 +162,7 @@ impl Protection<'_> {
         None
     }
 
-    fn count_failure(&mut self, conn: ConnId, reason: ReasonCode) -> Option<(u32, String)> {
+    fn count_failure(&mut self, conn: ConnId, reason: ReasonCode) -> Option<(SessionId, String)> {
         let device = self.connections.connected_device(conn, self.sessions)?;
         let policy = self.config.breaker;
         if self.connections.breakers.handle_failure(policy, device, self.now.mono_ms) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use outpost_flow::{Budget, Owner};
 
 use crate::ports::Identity;
+use crate::session::SessionId;
 use crate::shard::memory::{SESSION_BYTES, subscription_bytes};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{ConnId, Connections};
@@ -19,7 +20,7 @@ impl Connections {
     /// For a new subscription. Counts that subscription.
     pub(crate) fn may_subscribe(
         &self,
-        (session, slot): (u32, &SessionSlot),
+        (session, slot): (SessionId, &SessionSlot),
         filter: &str,
         budget: &mut Budget,
     ) -> bool {
@@ -27,7 +28,9 @@ impl Connections {
         match owner {
             None => true,
             Some(owner) if slot.durable => budget.idle.take(owner, subscription_bytes(filter)),
-            Some(_) => budget.idle.borrow(Owner::Session(session), subscription_bytes(filter)),
+            Some(_) => {
+                budget.idle.borrow(Owner::Session(session.into()), subscription_bytes(filter))
+            }
         }
     }
 

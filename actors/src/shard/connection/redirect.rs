@@ -5,7 +5,9 @@ use outpost_mqtt::packet::{Connack, Disconnect, Packet, ReasonCode, Version};
 
 use crate::shard::bridge::Kind;
 use crate::shard::connection::slot::Phase;
-use crate::shard::{ConnId, Connections, Departures, Event, Kicked, LogLevel, Redirect, Sessions, Shard};
+use crate::shard::{
+    ConnId, Connections, Departures, Event, Kicked, LogLevel, Redirect, Sessions, Shard,
+};
 
 /// Connected clients that are redirected in one step of a tenth of a second. Fewer: a full node takes long to empty;
 /// more: the other server has all of them at once.
@@ -16,9 +18,6 @@ const STEP_MS: u64 = 100;
 /// Clients that a drain disconnects in a second; `--rate` lowers it. Fewer: a full node takes long to empty; more: the
 /// other nodes get all of them at once.
 pub const DRAIN_RATE_MAX: u32 = 10 * MOVED_AT_ONCE_MAX as u32;
-
-
-
 
 /// All clients are sent away.
 #[derive(Debug)]

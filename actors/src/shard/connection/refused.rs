@@ -9,6 +9,7 @@ use outpost_mqtt::error::DecodeError;
 use outpost_mqtt::packet::{Publish, ReasonCode, Version};
 
 use crate::ledger::DropReason;
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
@@ -103,7 +104,12 @@ impl Shard {
     }
 
     /// Refuses a publish that has just arrived. Its answer follows those of the held publishes (MQTT-4.6.0-2).
-    pub(crate) fn refuse_in_order(&mut self, session: u32, publish: &Publish, reason: ReasonCode) {
+    pub(crate) fn refuse_in_order(
+        &mut self,
+        session: SessionId,
+        publish: &Publish,
+        reason: ReasonCode,
+    ) {
         let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) else { return };
         let Some(connection) = self.connections.get_mut(conn) else { return };
         if publish.qos == QoS::AtMostOnce || connection.held_publishes() == 0 {
@@ -127,7 +133,7 @@ impl Shard {
     /// Counts a refused publish, notes it for `outpost why`, and answers it.
     pub(crate) fn refuse_publish(
         &mut self,
-        session: u32,
+        session: SessionId,
         publish: &Publish,
         ack_to: AckTo,
         reason: ReasonCode,
@@ -148,7 +154,7 @@ impl Shard {
     }
 
     #[inline]
-    pub(crate) fn ack_to(&self, session: u32, conn: ConnId, publish: &Publish) -> AckTo {
+    pub(crate) fn ack_to(&self, session: SessionId, conn: ConnId, publish: &Publish) -> AckTo {
         publish.packet_id.map_or(AckTo::None, |id| {
             let (number, received_ms) = (self.sessions[session].number, self.now.mono_ms);
             AckTo::Client { session, number, conn, id, qos: publish.qos, received_ms }
@@ -156,7 +162,7 @@ impl Shard {
     }
 
     /// A client has exceeded the receive maximum.
-    pub(crate) fn note_excess(&mut self, session: u32) {
+    pub(crate) fn note_excess(&mut self, session: SessionId) {
         let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) else { return };
         let Some(connection) = self.connections.get_mut(conn) else { return };
         connection.extras.refused_mut().has_exceeded = true;

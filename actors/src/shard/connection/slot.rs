@@ -6,6 +6,7 @@ use outpost_mqtt::codec::Decoder;
 use outpost_mqtt::packet::{Connect, Publish, Version};
 
 use crate::out_buffer::OutBuffer;
+use crate::session::SessionId;
 use crate::shard::connection::extras::{Extras, Remote};
 use crate::shard::connection::refused::EXCESS_SILENCE_MS;
 use crate::shard::connection::traffic::Traffic;
@@ -26,7 +27,7 @@ pub(super) enum Phase {
     /// Admitted. The session comes from another node.
     Fetching,
     /// Connected to this session.
-    Open(u32),
+    Open(SessionId),
     /// Writing its last bytes.
     Closing,
 }
@@ -147,7 +148,7 @@ impl Connection {
     }
 
     /// The session, from admission to the end of the connection.
-    pub(crate) fn session(&self) -> Option<u32> {
+    pub(crate) fn session(&self) -> Option<SessionId> {
         match self.phase {
             Phase::Open(session) => Some(session),
             _ => None,

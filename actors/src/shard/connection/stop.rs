@@ -6,6 +6,7 @@
 use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
 
+use crate::session::SessionId;
 use crate::shard::connection::slot::Phase;
 use crate::shard::{ConnId, Connections, Scheduler, Sessions, Shard};
 
@@ -26,7 +27,12 @@ pub(crate) struct Stopping {
 }
 
 impl Connections {
-    fn has_open_exchange(&self, session: u32, sessions: &Sessions, scheduler: &Scheduler) -> bool {
+    fn has_open_exchange(
+        &self,
+        session: SessionId,
+        sessions: &Sessions,
+        scheduler: &Scheduler,
+    ) -> bool {
         let Some(slot) = sessions.get(session) else { return false };
         let body = scheduler.session(slot.cell);
         let connection = slot.conn.and_then(|conn| self.get(conn));
@@ -83,7 +89,7 @@ impl Shard {
             let conn = ConnId { index: index as u32, generation: connection.generation };
             self.is_stopping_for(conn).then_some((conn, session))
         });
-        let mut open: Vec<(ConnId, u32)> = open.collect();
+        let mut open: Vec<(ConnId, SessionId)> = open.collect();
         // Clients with a will go first, so that the other clients of this node get those wills.
         open.sort_by_key(|(_, session)| self.sessions[*session].will.is_none());
         // The next messages of a publisher come through another node, and must not overtake those in an outbox here.

@@ -5,6 +5,7 @@ use outpost_mqtt::packet::{Connack, Connect, Version};
 use outpost_mqtt::session::keep_alive_override;
 
 use crate::ports::{Action, Gate, Identity};
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::Kind;
@@ -18,7 +19,7 @@ impl Shard {
     pub(super) fn welcome(
         &mut self,
         conn: ConnId,
-        session: u32,
+        session: SessionId,
         connect: Box<Connect>,
         session_present: bool,
         ended: Ended,
@@ -103,7 +104,7 @@ impl Shard {
     /// Sends the CONNACK, as everything it says is durable. Other packets may follow.
     pub(crate) fn welcome_now(
         &mut self,
-        session: u32,
+        session: SessionId,
         conn: ConnId,
         connect: Box<Connect>,
         connack: Box<Connack>,
@@ -127,7 +128,11 @@ impl Shard {
 }
 
 /// Prefix for a client's response topics, if it may read there (MQTT 5, §3.2.2.3.15, §4.10.1).
-fn response_information(identity: &Identity, gate: &dyn Gate, config: &ShardConfig) -> Option<ByteString> {
+fn response_information(
+    identity: &Identity,
+    gate: &dyn Gate,
+    config: &ShardConfig,
+) -> Option<ByteString> {
     let template = config.response_information.as_deref()?;
     let user = identity.user.as_deref();
     let used = [("%c", Some(&*identity.client_id)), ("%u", user)];

@@ -7,6 +7,7 @@ use outpost_mqtt::packet::Version;
 
 use crate::ledger::DropReason;
 use crate::ports::is_bound_to_node;
+use crate::session::SessionId;
 use crate::shard::diagnostics::refusals::Refusal;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Diagnostics, Scheduler, Sessions, ShardConfig};
@@ -176,12 +177,12 @@ impl Sessions {
         let last = filter.after.saturating_add(CLIENTS_SCANNED_MAX);
         // By slot: a client that stays appears once, although others come and go between two pages.
         let mut index = filter.after;
-        while index < self.end() as usize {
+        while index < self.end() {
             if page.clients.len() >= limit || index >= last {
                 page.next = Some(index);
                 return page;
             }
-            if let Some(slot) = self.get(index as u32)
+            if let Some(slot) = self.get(SessionId::at(index))
                 && connections.fits(filter, slot)
             {
                 page.clients.push(scheduler.client_info(slot, now, connections));

@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 
 use crate::ports::Identity;
 use crate::reserved::below_jobs;
+use crate::session::SessionId;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Diagnostics, Sessions};
 
@@ -47,7 +48,7 @@ impl Diagnostics {
 
     pub(crate) fn send_connection_change(
         &mut self,
-        session: u32,
+        session: SessionId,
         is_connected: bool,
         sessions: &Sessions,
     ) {
@@ -66,7 +67,7 @@ impl Diagnostics {
 
     pub(crate) fn send_subscription_change(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &str,
         is_subscribed: bool,
         sessions: &Sessions,
@@ -88,7 +89,7 @@ impl Diagnostics {
 
     fn send_change(
         &mut self,
-        session: u32,
+        session: SessionId,
         change: impl FnOnce(&SessionSlot) -> ConnectionChange,
         sessions: &Sessions,
     ) {

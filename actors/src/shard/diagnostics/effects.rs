@@ -4,6 +4,7 @@ use outpost_flow::outcomes::RefusedSender;
 use outpost_flow::standstill::Standstills;
 use outpost_model::{NodeId, Now};
 
+use crate::session::SessionId;
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, GroupBacklog, Peers, Scheduler, Sessions, Shard};
@@ -52,7 +53,7 @@ pub(crate) struct EffectWatch {
 enum Queue {
     Outbox(NodeId),
     /// The index of the session, and its number, which is never reused.
-    Session(u32, u64),
+    Session(SessionId, u64),
 }
 
 impl Shard {

@@ -61,7 +61,9 @@ impl Diagnostics {
         // At its limit a queue may shrink as well, because it drops messages, or because the limit follows the disk. Neither
         // that queue nor the sum of its kind is draining then.
         let are_full = parts.each_ref().map(Load::is_full);
-        let disk_left = config.disk_share.map_or(u64::MAX, |share| journal.disk_left(share, sessions.queued_bytes() + peers.backlog_bytes().sum::<u64>()));
+        let disk_left = config.disk_share.map_or(u64::MAX, |share| {
+            journal.disk_left(share, sessions.queued_bytes() + peers.backlog_bytes().sum::<u64>())
+        });
         let largest = sessions.iter().map(|(_, it)| it).max_by_key(|it| it.queued_bytes);
         let largest = largest.filter(|it| it.queued > 0);
         let largest_queue = largest.map(|it| (it.client_id.to_string(), it.queued_bytes));

@@ -12,6 +12,7 @@ use super::incident::digest;
 use super::protocol_line::{ProtocolLine, ProtocolSubject as Subject};
 use super::refusals::cut;
 use crate::record::{self, PartKind, SessionClaimRecord, SessionPart};
+use crate::session::SessionId;
 use crate::shard::cluster::takeover::directory::SESSION;
 use crate::shard::{ClaimLog, Event, ProtocolLog};
 
@@ -57,7 +58,7 @@ impl ProtocolLog<'_> {
 
     /// A session has entered a phase of its move. `peer` is the other end.
     #[inline]
-    pub(crate) fn moved(&mut self, step: &'static str, session: u32, peer: Option<NodeId>) {
+    pub(crate) fn moved(&mut self, step: &'static str, session: SessionId, peer: Option<NodeId>) {
         self.write(Subject::Move, move |log| {
             let slot = log.sessions.get(session)?;
             let (peer, queued) = (peer.map(|id| log.peers.name(id)), Some(slot.queued.into()));
@@ -95,7 +96,13 @@ impl ProtocolLog<'_> {
     }
 
     #[inline]
-    pub(crate) fn parking(&mut self, step: &'static str, session: u32, id: MessageId, topic: &str) {
+    pub(crate) fn parking(
+        &mut self,
+        step: &'static str,
+        session: SessionId,
+        id: MessageId,
+        topic: &str,
+    ) {
         self.write(Subject::Parking, move |log| {
             Some(with_message(of_client(step, log.sessions.client_id(session)?), id, topic))
         });
@@ -103,7 +110,13 @@ impl ProtocolLog<'_> {
 
     /// The verdict on a message for a session that moves or keeps receipts.
     #[inline]
-    pub(crate) fn verdict(&mut self, verdict: Verdict, session: u32, id: MessageId, topic: &str) {
+    pub(crate) fn verdict(
+        &mut self,
+        verdict: Verdict,
+        session: SessionId,
+        id: MessageId,
+        topic: &str,
+    ) {
         self.write(Subject::Verdict, move |log| {
             let (step, kind) = match verdict {
                 Verdict::New(_) => ("new", None),
@@ -119,7 +132,13 @@ impl ProtocolLog<'_> {
 
     /// A moved message has a new id, but the session has had its content.
     #[inline]
-    pub(crate) fn copy(&mut self, kind: &'static str, session: u32, id: MessageId, topic: &str) {
+    pub(crate) fn copy(
+        &mut self,
+        kind: &'static str,
+        session: SessionId,
+        id: MessageId,
+        topic: &str,
+    ) {
         self.write(Subject::Verdict, move |log| {
             let line = of_client("repeat", log.sessions.client_id(session)?);
             Some(with_message(ProtocolLine { kind: Some(kind), ..line }, id, topic))

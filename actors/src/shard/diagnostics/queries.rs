@@ -8,7 +8,6 @@ use outpost_model::{Message, Now, TopicFilter};
 use outpost_telemetry::{Ending, Outcome, Recorder, Step};
 use tokio::sync::mpsc;
 
-use crate::shard::feed::write::unrouted_message;
 use crate::shard::diagnostics::actor_groups::ActorGroup;
 use crate::shard::diagnostics::incident::Incident;
 use crate::shard::diagnostics::outlook::Outlook;
@@ -16,12 +15,13 @@ use crate::shard::diagnostics::queues::{Drained, QueueInfo};
 use crate::shard::diagnostics::trace::{TraceInfo, TraceTarget};
 use crate::shard::diagnostics::why::{Source, SourceWhy, TopicWhy};
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::routing::recording::Recording;
+use crate::shard::feed::write::unrouted_message;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{LocalPublish, 
+use crate::shard::routing::recording::Recording;
+use crate::shard::{
     ActorInfo, ClientDetail, ClientFilter, ClientOrder, ClientPage, ConnectionChange, DrainPhase,
-    ListenerStats, Login, Present, Refusal, RetainedInfo, RetainedPage, Shard, Throughput,
-    TopClients,
+    ListenerStats, LocalPublish, Login, Present, Refusal, RetainedInfo, RetainedPage, Shard,
+    Throughput, TopClients,
 };
 
 impl Shard {
@@ -236,13 +236,19 @@ impl Shard {
         self.why().queue(client_id)
     }
 
-
     /// Appends a message to the queue of one session, whatever its subscriptions. `false`: the client has no session.
     pub fn queue_for(&mut self, client_id: &str, local: LocalPublish, now: Now) -> bool {
         self.set_now(now);
         let Some(session) = self.sessions.of_client(client_id) else { return false };
-        let message = &unrouted_message(local, &mut self.journal, &mut self.ledger, self.now, &mut self.message_ids);
-        let outgoing = Outgoing { message, qos: message.qos, retain: false, ids: &[], waits: false };
+        let message = &unrouted_message(
+            local,
+            &mut self.journal,
+            &mut self.ledger,
+            self.now,
+            &mut self.message_ids,
+        );
+        let outgoing =
+            Outgoing { message, qos: message.qos, retain: false, ids: &[], waits: false };
         self.enqueue_here(session, outgoing, None);
         self.settle();
         true

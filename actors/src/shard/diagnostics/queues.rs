@@ -5,9 +5,10 @@ use outpost_model::Now;
 use outpost_mqtt::window::{Delivery, Outbound};
 
 use crate::ledger::{DropReason, Exit};
+use crate::session::SessionId;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::queue::ReadFailure;
-use crate::shard::{Clocks, Events, LogLevel, ShardJournal, Why, Shard};
+use crate::shard::{Clocks, Events, LogLevel, Shard, ShardJournal, Why};
 
 /// Messages in one page of a queue.
 pub const QUEUE_PAGE_MAX: usize = 256;
@@ -87,12 +88,7 @@ impl Why<'_> {
 
 impl Shard {
     /// Deliveries after a sequence number, in order. `None` when the client has no session.
-    pub fn queue_page(
-        &mut self,
-        client_id: &str,
-        after: u64,
-        now: Now,
-    ) -> Option<QueuePage> {
+    pub fn queue_page(&mut self, client_id: &str, after: u64, now: Now) -> Option<QueuePage> {
         self.set_now(now);
         let session = self.sessions.of_client(client_id)?;
         let slot = self.sessions.get(session)?;
@@ -109,15 +105,14 @@ impl Shard {
         }
         let from = cold.start.max(after + 1);
         // A disk that does not answer ends the page.
-        let rows = cold_rows(number, from, cold.end, QUEUE_PAGE_MAX + 1, &mut self.events, &self.journal)
-            .unwrap_or_default();
+        let rows =
+            cold_rows(number, from, cold.end, QUEUE_PAGE_MAX + 1, &mut self.events, &self.journal)
+                .unwrap_or_default();
         for (seq, row) in rows {
             if page.is_full() {
                 return Some(page.finish());
             }
-            if let Ok((delivery, _)) =
-                self.queue_rows().read_delivery(seq, &row)
-            {
+            if let Ok((delivery, _)) = self.queue_rows().read_delivery(seq, &row) {
                 page.push(&delivery, "on_disk", &self.clocks, now);
             }
         }
@@ -125,7 +120,7 @@ impl Shard {
         Some(page.finish())
     }
 
-    pub(crate) fn drain_queue(&mut self, session: u32, upto: u64) -> Option<Drained> {
+    pub(crate) fn drain_queue(&mut self, session: SessionId, upto: u64) -> Option<Drained> {
         let slot = self.sessions.get(session)?;
         let (cell, number) = (slot.cell, slot.number);
         let body = self.scheduler.session_mut(cell)?;
@@ -135,8 +130,14 @@ impl Shard {
         let mut again = more_in_memory;
         if !more_in_memory && cold.start < upto.min(cold.end) {
             let end = upto.min(cold.end);
-            let found =
-                cold_rows(number, cold.start, end, DRAIN_AT_ONCE_MAX, &mut self.events, &self.journal);
+            let found = cold_rows(
+                number,
+                cold.start,
+                end,
+                DRAIN_AT_ONCE_MAX,
+                &mut self.events,
+                &self.journal,
+            );
             let readable = self.journal.is_readable() && found.is_some();
             let rows = found.unwrap_or_default();
             let all = readable && rows.len() < DRAIN_AT_ONCE_MAX;
@@ -174,7 +175,6 @@ impl Shard {
     }
 }
 
-
 #[derive(Default)]
 struct Page {
     messages: Vec<QueuedMessage>,
@@ -203,7 +203,9 @@ impl Page {
             expires_in_s: message.expiry_left_s(clocks.time(now).wall_ms),
             payload_hex: payload.is_err().then(|| hex::encode(&message.payload)),
             payload: payload.ok(),
-            user_properties: user.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+            user_properties: user
+                .map(|(name, value)| (name.to_string(), value.to_string()))
+                .collect(),
         });
     }
 
@@ -215,11 +217,14 @@ impl Page {
 
 /// Synced rows of deliveries with sequence numbers from `from` up to but not including `end`, in order. `None`: the disk does
 /// not answer.
-pub(crate) fn cold_rows(number: u64,
+pub(crate) fn cold_rows(
+    number: u64,
     from: u64,
     end: u64,
     limit: usize,
-    events: &mut Events, journal: &ShardJournal) -> Option<Vec<(u64, Bytes)>> {
+    events: &mut Events,
+    journal: &ShardJournal,
+) -> Option<Vec<(u64, Bytes)>> {
     if from >= end {
         return Some(Vec::new());
     }

@@ -14,6 +14,7 @@ use serde::Serialize;
 use crate::ledger::{DropReason, Exit};
 use crate::ports::Action;
 use crate::reserved::refusal;
+use crate::session::SessionId;
 use crate::shard::diagnostics::incident::{Incident, IncidentKind, canonical};
 use crate::shard::feed::Fate;
 use crate::shard::session::slot::SessionSlot;
@@ -242,7 +243,7 @@ impl Diagnostics {
 }
 
 impl Sessions {
-    fn client_id_of(&self, session: u32) -> ByteString {
+    fn client_id_of(&self, session: SessionId) -> ByteString {
         self.get(session).map(SessionSlot::client_id).unwrap_or_default()
     }
 }
@@ -274,7 +275,7 @@ impl Notes<'_> {
     }
 
     /// Drops a delivery that the ledger counts as owed, and that is in no queue.
-    pub(crate) fn drop_message(&mut self, session: u32, why: DropReason, message: &Message) {
+    pub(crate) fn drop_message(&mut self, session: SessionId, why: DropReason, message: &Message) {
         let exit = self.explain_drop(session, why, message);
         self.ledger.count_exit(exit);
     }
@@ -283,7 +284,7 @@ impl Notes<'_> {
     #[must_use]
     pub(crate) fn explain_drop(
         &mut self,
-        session: u32,
+        session: SessionId,
         why: DropReason,
         message: &Message,
     ) -> Exit {
@@ -302,7 +303,7 @@ impl Notes<'_> {
     #[must_use]
     pub(crate) fn explain_stored_drop(
         &mut self,
-        session: u32,
+        session: SessionId,
         why: DropReason,
         subject: Subject<'_>,
     ) -> Exit {
@@ -310,14 +311,20 @@ impl Notes<'_> {
         self.note_exit(session, why, subject)
     }
 
-    fn note_exit(&mut self, session: u32, why: DropReason, subject: Subject<'_>) -> Exit {
+    fn note_exit(&mut self, session: SessionId, why: DropReason, subject: Subject<'_>) -> Exit {
         self.note_drop(session, why, 1, subject.topic);
-        self.spans().span_dropped(Step::Deliver(Some(session)), subject, why);
+        self.spans().span_dropped(Step::Deliver(Some(session.into())), subject, why);
         Exit::Dropped(why)
     }
 
     /// Notes dropped deliveries that the ledger already counts as dropped.
-    pub(crate) fn note_drop(&mut self, session: u32, why: DropReason, count: u64, topic: &str) {
+    pub(crate) fn note_drop(
+        &mut self,
+        session: SessionId,
+        why: DropReason,
+        count: u64,
+        topic: &str,
+    ) {
         let wall_ms = self.clocks.wall_now(self.now).wall_ms;
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let drops = slot.drops_mut();
@@ -345,7 +352,7 @@ impl Notes<'_> {
 
     pub(crate) fn note_exceeded(
         &mut self,
-        session: u32,
+        session: SessionId,
         topic: &str,
         reason: ReasonCode,
         detail: String,
@@ -354,7 +361,7 @@ impl Notes<'_> {
         self.note(RefusalKind::LimitExceeded, subject, name(reason), detail.into(), 1);
     }
 
-    pub(crate) fn note_revoked(&mut self, session: u32, filter: &str, detail: String) {
+    pub(crate) fn note_revoked(&mut self, session: SessionId, filter: &str, detail: String) {
         let subject = (self.sessions.client_id_of(session), filter);
         let why = name(ReasonCode::NotAuthorized);
         self.note(RefusalKind::SubscriptionRevoked, subject, why, detail.into(), 1);
@@ -364,7 +371,7 @@ impl Notes<'_> {
 impl Refusing<'_> {
     pub(crate) fn note_publish_refused(
         &mut self,
-        session: u32,
+        session: SessionId,
         publish: &Publish,
         reason: ReasonCode,
     ) {
@@ -379,7 +386,7 @@ impl Refusing<'_> {
 
     pub(crate) fn note_subscribe_refused(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &str,
         reason: ReasonCode,
     ) {
@@ -401,7 +408,7 @@ impl Refusing<'_> {
     /// Names the deciding access rule, where there is one.
     pub(super) fn refusal_detail(
         &self,
-        session: u32,
+        session: SessionId,
         action: Action,
         topic: &str,
         reason: ReasonCode,
@@ -445,7 +452,7 @@ impl Refusing<'_> {
 
     pub(crate) fn note_disconnected(
         &mut self,
-        session: u32,
+        session: SessionId,
         reason: Cow<'static, str>,
         detail: &'static str,
     ) {

@@ -15,6 +15,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::ports::{Action, Identity};
 use crate::record;
+use crate::session::SessionId;
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::session::slot::SessionSlot;
@@ -73,7 +74,7 @@ struct Stored {
 impl Refusing<'_> {
     pub(super) fn count_refused_publish(
         &mut self,
-        session: u32,
+        session: SessionId,
         publish: &Publish,
         reason: ReasonCode,
     ) {
@@ -111,7 +112,7 @@ impl Refusing<'_> {
 
     pub(super) fn count_refused_subscription(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &str,
         reason: ReasonCode,
     ) {
@@ -148,7 +149,12 @@ impl Refusing<'_> {
 
 impl Notes<'_> {
     /// A client tries a subscription only once, so one refusal counts. Tools for people try `$SYS` in any case.
-    pub(crate) fn count_lost_subscription(&mut self, session: u32, filter: &str, is_denied: bool) {
+    pub(crate) fn count_lost_subscription(
+        &mut self,
+        session: SessionId,
+        filter: &str,
+        is_denied: bool,
+    ) {
         let Some(slot) = self.sessions.get(session).filter(|_| !is_sys(filter)) else { return };
         let connection = sent_by(slot, self.connections).map(|sent| sent.connection);
         let (client_id, now_ms) = (slot.client_id(), self.now.mono_ms);

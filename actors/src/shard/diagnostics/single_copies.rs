@@ -14,8 +14,8 @@ use outpost_store::{Space, Store};
 
 use crate::record::{self, DeliveryRecord};
 use crate::shard::Shard;
-use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::base::disk_queue::DiskQueue;
+use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::session::overtaking::OVERTAKEN_FROM;
 
 /// The first rows of a long queue, among which its oldest message is: younger messages may have overtaken that message.

@@ -7,13 +7,13 @@ use outpost_telemetry::{Ending, Outcome, Span, Step, Subject};
 
 use crate::ledger::{DropReason, Ledger};
 use crate::ports::Action;
+use crate::session::SessionId;
 use crate::shard::diagnostics::refusals::name;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{Clocks, Diagnostics, Notes, Refusing, ShardConfig, Spans};
 
 /// An older message has waited in a queue, or is a retained one for a new subscription.
 const FRESH_MS: u64 = 1_000;
-
 
 impl Diagnostics {
     pub(crate) fn configure_spans(&mut self, ledger: &Ledger, config: &ShardConfig) {
@@ -53,10 +53,9 @@ impl Diagnostics {
     }
 }
 
-
 impl Spans<'_> {
     /// Samples a new message of this node, and begins its `accept`.
-    pub(crate) fn span_accept(&mut self, message: &mut Message, from: Option<u32>) {
+    pub(crate) fn span_accept(&mut self, message: &mut Message, from: Option<SessionId>) {
         if self.diagnostics.is_sample_due(self.ledger) {
             self.diagnostics.sampler.mark(message, self.ledger.accepted, self.now.mono_ms);
         }
@@ -76,9 +75,9 @@ impl Spans<'_> {
     }
 
     /// Begins `deliver`, except for an old retained message, whose trace would never end.
-    pub(crate) fn span_deliver(&mut self, session: u32, outgoing: Outgoing<'_>) {
+    pub(crate) fn span_deliver(&mut self, session: SessionId, outgoing: Outgoing<'_>) {
         if !outgoing.retain || self.message_age_ms(outgoing.message) < FRESH_MS {
-            self.span_begin(Step::Deliver(Some(session)), outgoing.message);
+            self.span_begin(Step::Deliver(Some(session.into())), outgoing.message);
         }
     }
 
@@ -138,7 +137,13 @@ impl Spans<'_> {
     }
 
     #[cold]
-    fn begin_sampled(&mut self, step: Step, message: &Message, from: Option<u32>, ago_ms: u64) {
+    fn begin_sampled(
+        &mut self,
+        step: Step,
+        message: &Message,
+        from: Option<SessionId>,
+        ago_ms: u64,
+    ) {
         let recorder = &mut self.diagnostics.recorder;
         if !recorder.is_pending(step, message.id) && recorder.admit(self.now.mono_ms) {
             let mut span = self.new_span(step, Subject::of(message), from);
@@ -148,12 +153,12 @@ impl Spans<'_> {
     }
 
     #[cold]
-    fn new_span(&mut self, step: Step, subject: Subject<'_>, from: Option<u32>) -> Span {
+    fn new_span(&mut self, step: Step, subject: Subject<'_>, from: Option<SessionId>) -> Span {
         let (node, random) = (self.config.node, self.diagnostics.sampler.random());
         let (session, peer) = match step {
             Step::Accept => (from, subject.id.map(|id| id.node).filter(|origin| *origin != node)),
             Step::Store => (None, None),
-            Step::Deliver(session) => (session, None),
+            Step::Deliver(slot) => (slot.map(|slot| SessionId::at(slot as usize)), None),
             Step::Forward(peer) => (None, Some(peer)),
         };
         let slot = session.and_then(|session| self.sessions.get(session));
@@ -179,7 +184,7 @@ impl Refusing<'_> {
     #[cold]
     pub(crate) fn span_refused(
         &mut self,
-        from: Option<u32>,
+        from: Option<SessionId>,
         publish: &Publish,
         reason: ReasonCode,
     ) {

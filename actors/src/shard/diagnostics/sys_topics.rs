@@ -170,7 +170,6 @@ impl Connections {
     }
 }
 
-
 impl SysTree<'_> {
     /// Updates the figures for a new subscriber.
     pub(crate) fn refresh_sys_for_subscriber(&mut self) {
@@ -191,7 +190,8 @@ impl SysTree<'_> {
                 continue;
             }
             let published = known.map(|value| value.published.clone());
-            let message = sys_message(&topic, text.into(), self.journal, self.now, &mut self.message_ids);
+            let message =
+                sys_message(&topic, text.into(), self.journal, self.now, &mut self.message_ids);
             // Subscribers get the first figure of a topic with their subscription.
             let published = published.unwrap_or_else(|| message.payload.clone());
             self.diagnostics.sys.values.insert(topic, Value { message, published });
@@ -303,7 +303,8 @@ impl SysTree<'_> {
             return None;
         }
         let topic = node_topic(name);
-        let message = sys_message(&topic, state.into(), self.journal, self.now, &mut self.message_ids);
+        let message =
+            sys_message(&topic, state.into(), self.journal, self.now, &mut self.message_ids);
         let values = &mut self.diagnostics.sys.values;
         if state == "forgotten" {
             values.remove(&topic);
@@ -326,10 +327,13 @@ struct SessionSums {
     in_flight: u64,
 }
 
-fn sys_message(topic: &str,
+fn sys_message(
+    topic: &str,
     payload: Bytes,
     journal: &mut ShardJournal,
-    now: Now, message_ids: &mut MessageIds) -> Arc<Message> {
+    now: Now,
+    message_ids: &mut MessageIds,
+) -> Arc<Message> {
     Arc::new(Message {
         id: message_ids.next(journal),
         topic: topic.into(),

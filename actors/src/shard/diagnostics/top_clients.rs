@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ledger::DropReason;
 use crate::ports::FEED_CLIENTS;
+use crate::session::SessionId;
 use crate::shard::diagnostics::clients::{CLIENTS_SCANNED_MAX, ClientFilter, ClientInfo};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Diagnostics, Scheduler, Sessions};
@@ -71,9 +72,9 @@ impl Diagnostics {
         scheduler: &Scheduler,
     ) -> TopClients {
         let refused = self.refusals.by_client();
-        let end = sessions.end() as usize;
+        let end = sessions.end();
         let last = filter.after.saturating_add(CLIENTS_SCANNED_MAX).min(end);
-        let slots = (filter.after..last).filter_map(|index| sessions.get(index as u32));
+        let slots = (filter.after..last).filter_map(|index| sessions.get(SessionId::at(index)));
         let measures = |slot: &SessionSlot| connections.measures(slot, &refused, now);
         // The queues of rules and sinks are no absent clients. A prefix such as `$feed/` still finds them.
         let is_listed = |id: &str| !id.starts_with(FEED_CLIENTS) || !filter.prefix.is_empty();

@@ -9,6 +9,7 @@ use outpost_mqtt::packet::{Ack, Packet, PacketId, Publish};
 use serde::Serialize;
 
 use crate::reserved::is_control;
+use crate::session::SessionId;
 use crate::shard::diagnostics::refusals::{Refusal, name};
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{Clocks, ConnId, Diagnostics, Event, Events, Notes, Sessions};
@@ -188,7 +189,7 @@ impl Diagnostics {
     #[cold]
     pub(crate) fn trace_accepted(
         &mut self,
-        from: Option<u32>,
+        from: Option<SessionId>,
         message: &Message,
         sessions: &Sessions,
         clocks: &Clocks,
@@ -281,7 +282,7 @@ impl Notes<'_> {
     #[cold]
     pub(crate) fn trace_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         outgoing: Outgoing<'_>,
         packet_id: Option<PacketId>,
         dup: bool,

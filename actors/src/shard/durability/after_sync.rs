@@ -8,6 +8,7 @@ use outpost_model::{Message, MessageId, NodeId, QoS};
 use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, ReasonCode, Version};
 use outpost_mqtt::window::SentMark;
 
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{ConnId, Event, Sessions, Shard};
@@ -17,7 +18,7 @@ use crate::shard::{ConnId, Event, Sessions, Shard};
 pub(crate) enum AfterSync {
     /// Sends CONNACK. All other packets of this connection wait behind it.
     Welcome {
-        session: u32,
+        session: SessionId,
         number: u64,
         conn: ConnId,
         connect: Box<Connect>,
@@ -25,19 +26,19 @@ pub(crate) enum AfterSync {
     },
     /// Releases QoS 2 deliveries below `upto`: their packet ids are safe to use once their rows are durable.
     Rows {
-        session: u32,
+        session: SessionId,
         number: u64,
         upto: u64,
     },
     /// Lets the reader of a feed have the entries below `upto`.
     Feed {
-        session: u32,
+        session: SessionId,
         number: u64,
         upto: u64,
     },
     /// Restarts the cell of a session from disk.
     Revive {
-        session: u32,
+        session: SessionId,
         number: u64,
     },
     /// Sends a hello, whose claims are durable now.
@@ -49,7 +50,7 @@ pub(crate) enum AfterSync {
         state_seen: u64,
     },
     Packet {
-        session: u32,
+        session: SessionId,
         number: u64,
         conn: ConnId,
         packet: Packet,
@@ -89,31 +90,31 @@ pub(crate) enum AfterSync {
     },
     /// Sends the queue of a session that migrates to another node.
     Leave {
-        session: u32,
+        session: SessionId,
         step: u64,
     },
     /// Loads the queue of a session that has migrated here, or stays after all.
     Arrive {
-        session: u32,
+        session: SessionId,
         step: u64,
     },
     /// Loads deliveries below `upto`.
     Load {
-        session: u32,
+        session: SessionId,
         number: u64,
         from: u64,
         count: usize,
         upto: u64,
     },
     Shorten {
-        session: u32,
+        session: SessionId,
         number: u64,
     },
     /// Deletes rows of an ended session.
     Sweep(EndedSession),
     /// Searches the rows of a full queue for expired messages.
     Expire {
-        session: u32,
+        session: SessionId,
         number: u64,
         from: u64,
     },
@@ -122,7 +123,7 @@ pub(crate) enum AfterSync {
 #[cfg(debug_assertions)]
 impl AfterSync {
     /// Slot and number of the session whose later packets wait behind this one.
-    pub(crate) fn holds_back(&self) -> Option<(u32, u64)> {
+    pub(crate) fn holds_back(&self) -> Option<(SessionId, u64)> {
         match self {
             Self::Welcome { session, number, .. }
             | Self::Packet { session, number, .. }
@@ -153,7 +154,7 @@ pub(crate) struct EndedSession {
 pub(crate) enum AckTo {
     None,
     Client {
-        session: u32,
+        session: SessionId,
         number: u64,
         conn: ConnId,
         id: PacketId,
@@ -167,11 +168,11 @@ pub(crate) enum AckTo {
 
 impl Sessions {
     /// The session in this slot, unless the slot was reused since.
-    pub(crate) fn slot_of(&mut self, session: u32, number: u64) -> Option<&mut SessionSlot> {
+    pub(crate) fn slot_of(&mut self, session: SessionId, number: u64) -> Option<&mut SessionSlot> {
         self.get_mut(session).filter(|slot| slot.number == number)
     }
 
-    fn unhold(&mut self, session: u32, number: u64) -> bool {
+    fn unhold(&mut self, session: SessionId, number: u64) -> bool {
         let slot = self.slot_of(session, number);
         slot.map(|slot| slot.held = slot.held.saturating_sub(1)).is_some()
     }
@@ -240,9 +241,7 @@ impl Shard {
             AfterSync::Transient { peer, message } => {
                 self.outboxes().send_transient(peer, message, None)
             }
-            AfterSync::Retained { peer, feed_seq } => {
-                self.retained_durable(peer, feed_seq)
-            }
+            AfterSync::Retained { peer, feed_seq } => self.retained_durable(peer, feed_seq),
             AfterSync::Share { peer, link, seen, upto } => {
                 self.share_durable(peer, link, seen, upto)
             }
@@ -262,9 +261,7 @@ impl Shard {
             }
             AfterSync::Shorten { session, number } => self.shorten_read(session, number),
             AfterSync::Sweep(ended) => self.sweep(ended),
-            AfterSync::Expire { session, number, from } => {
-                self.expire_rows(session, number, from)
-            }
+            AfterSync::Expire { session, number, from } => self.expire_rows(session, number, from),
         }
     }
 

@@ -7,6 +7,7 @@ use outpost_model::{Now, QoS};
 use outpost_mqtt::packet::{Packet, Publish, ReasonCode};
 
 use crate::channel::Recipient;
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
@@ -21,9 +22,8 @@ const DISK: &str = "this node's disk takes no writes now (full or failing); try 
 const QUEUE: &str =
     "no room: a receiver's queue or the memory of this node is full; try again later";
 
-
 impl Sessions {
-    pub(crate) fn reread_later(&mut self, session: u32, now: Now) {
+    pub(crate) fn reread_later(&mut self, session: SessionId, now: Now) {
         if self.get(session).is_some_and(|slot| slot.conn.is_some()) {
             self.wake_at(session, now.mono_ms + REREAD_MS);
         }
@@ -36,7 +36,7 @@ impl Sessions {
         ack_to: AckTo,
         recipients: &[Recipient],
     ) -> bool {
-        let keeps = |session: u32| self.get(session).is_some_and(|s| s.durable);
+        let keeps = |session: SessionId| self.get(session).is_some_and(|s| s.durable);
         let is_written = match ack_to {
             AckTo::Client { session, qos: QoS::ExactlyOnce, .. } => keeps(session),
             _ => false,
@@ -105,7 +105,7 @@ impl Shard {
 
     /// Reads rows again that could not be read while the disk was away.
     fn read_again(&mut self) {
-        let waiting: Vec<u32> = self.sessions.iter().map(|(index, _)| index).collect();
+        let waiting: Vec<SessionId> = self.sessions.iter().map(|(index, _)| index).collect();
         for session in waiting {
             self.transmit_again(session);
         }
@@ -113,7 +113,7 @@ impl Shard {
     }
 
     /// Lets a connected session send what it can.
-    pub(crate) fn transmit_again(&mut self, session: u32) {
+    pub(crate) fn transmit_again(&mut self, session: SessionId) {
         let Some(slot) = self.sessions.get(session) else { return };
         if slot.conn.is_some() && slot.next_seq > 1 {
             let cell = slot.cell;
@@ -132,11 +132,7 @@ impl Shard {
 
 impl Shard {
     /// Adds a reason string to an acknowledgement that refuses a message for lack of room.
-    pub(crate) fn explain_quota(
-        &self,
-        session: u32,
-        packet: &mut Packet,
-    ) {
+    pub(crate) fn explain_quota(&self, session: SessionId, packet: &mut Packet) {
         if let Packet::Puback(ack) | Packet::Pubrec(ack) = packet
             && ack.reason == ReasonCode::QuotaExceeded
             && ack.reason_string.is_none()

@@ -13,17 +13,18 @@ use crate::ports::Identity;
 use crate::record::{
     self, DeliveryRecord, QueueHead, RetainedFloor, SessionRecord, SubscriptionRecord,
 };
-use crate::shard::durability::after_sync::{AfterSync, EndedSession};
+use crate::session::SessionId;
 use crate::shard::base::disk_queue::{DiskQueue, seq_of};
 use crate::shard::base::message_ids;
 use crate::shard::base::summary::{Trust, visit_except};
+use crate::shard::durability::after_sync::{AfterSync, EndedSession};
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::heads;
 use crate::shard::session::queue::received_id;
 use crate::shard::session::slot::Deadline;
 use crate::shard::{Events, LogLevel, Sessions, Shard, ShardConfig};
 
-type Numbers = hashbrown::HashMap<u64, u32>;
+type Numbers = hashbrown::HashMap<u64, SessionId>;
 
 /// The queue of one session on disk.
 #[derive(Default)]
@@ -41,7 +42,7 @@ const BACK_WITHIN_S: u64 = 300;
 impl Sessions {
     fn count_owed(
         &mut self,
-        session: u32,
+        session: SessionId,
         head: &QueueHead,
         events: &mut Events,
         ledger: &mut Ledger,
@@ -250,18 +251,18 @@ impl Shard {
         })
     }
 
-    fn recover_subscription(&mut self, session: u32, filter: &[u8], value: &[u8]) -> Option<()> {
+    fn recover_subscription(
+        &mut self,
+        session: SessionId,
+        filter: &[u8],
+        value: &[u8],
+    ) -> Option<()> {
         let filter = TopicFilter::new(std::str::from_utf8(filter).ok()?).ok()?;
         let record: SubscriptionRecord = record::decode("subscription", value).ok()?;
         if self.sessions[session].subscriptions.len() < self.config.subscriptions_max
             || self.feeds.contains(session)
         {
-            self.insert_subscription(
-                session,
-                &filter,
-                options_of(record.options),
-                record.id,
-            );
+            self.insert_subscription(session, &filter, options_of(record.options), record.id);
         }
         Some(())
     }
@@ -270,7 +271,7 @@ impl Shard {
     fn recover_queues(&mut self, numbers: &Numbers, trust: Trust) -> Result<(), ReadError> {
         let (store, heads) = (self.journal.shared_store(), heads::read(trust, &mut self.journal)?);
         let mut orphans = BTreeSet::new();
-        let mut queues: BTreeMap<u32, RecoveredQueue> = BTreeMap::new();
+        let mut queues: BTreeMap<SessionId, RecoveredQueue> = BTreeMap::new();
         for (number, head) in &heads {
             let Some(session) = numbers.get(number) else {
                 orphans.insert(*number);
@@ -353,7 +354,7 @@ impl Shard {
         }
     }
 
-    fn recover_deliveries(&mut self, session: u32, head: &QueueHead) {
+    fn recover_deliveries(&mut self, session: SessionId, head: &QueueHead) {
         self.sessions.count_owed(session, head, &mut self.events, &mut self.ledger, &self.config);
         if head.is_unsorted {
             self.takeover.note_unsorted(session);

@@ -13,8 +13,8 @@ use outpost_store::{Batch, Op, ReadError, Space, Store};
 use crate::record::{self, DeliveryRecord, RetainedFloor, SessionRecord};
 use crate::shard::base::disk_queue::{DiskQueue, seq_of};
 use crate::shard::base::message_ids;
-use crate::shard::durability::recover::number_of;
 use crate::shard::base::summary::{Summary, is_summary};
+use crate::shard::durability::recover::number_of;
 use crate::shard::retained::replication::FLOOR_KEY;
 
 /// Rows written at once. Fewer: more syncs; more: more memory.

@@ -15,6 +15,7 @@ use crate::ports::{FEED_CLIENTS, Identity};
 use crate::record::FeedRecord;
 use crate::reserved::OF_DEVICE;
 use crate::rules::ResultOrigin;
+use crate::session::SessionId;
 use crate::shard::base::clocks::CLOCK_AHEAD_MS_MAX;
 use crate::shard::feed::events::{AWS_EVENTS, NODE_EVENTS, QUARANTINED, quarantine};
 use crate::shard::feed::{Feed, FeedEntry, FeedError, FeedSpec, FeedView};
@@ -50,7 +51,7 @@ impl Shard {
 
     /// The feeds whose name begins with `prefix`.
     pub fn feeds(&self, prefix: &str) -> Vec<FeedView> {
-        let view = |(session, feed): (&u32, &Feed)| {
+        let view = |(session, feed): (&SessionId, &Feed)| {
             let slot = &self.sessions[*session];
             let dropped = |why: &DropReason| slot.drops().map_or(0, |drops| drops.count_of(*why));
             FeedView {
@@ -97,7 +98,7 @@ impl Shard {
         self.shadow_readers().announce_shadow_reader(name);
     }
 
-    fn new_feed(&mut self, name: &str, record: FeedRecord) -> u32 {
+    fn new_feed(&mut self, name: &str, record: FeedRecord) -> SessionId {
         let client_id = ByteString::from(format!("{FEED_CLIENTS}{name}"));
         // Earlier releases allow clients this id.
         if let Some(session) = self.sessions.of_client(&client_id) {
@@ -130,11 +131,6 @@ impl Shard {
         self.set_now(now);
         self.outboxes().send_health_to_hub(events);
     }
-
-
-
-
-
 
     /// Whether `limits.queue_full` holds back messages on this topic for a feed now.
     pub fn feed_refuses(&self, feed: &str, topic: &str) -> bool {
@@ -190,7 +186,6 @@ impl Shard {
     pub fn may_forward(&self, to: NodeId) -> bool {
         self.peers.may_forward(to)
     }
-
 
     /// Deletes the stranded entries up to and including `seq`, in the batch of this turn.
     pub fn ack_stranded(&mut self, feed: &str, peer: NodeId, seq: u64) {

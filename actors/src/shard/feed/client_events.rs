@@ -11,6 +11,7 @@ use super::events::{
     AUTHENTICATED, AUTHORIZED, AWS_EVENTS, CONNACK, CONNECTED, DISCONNECTED, SUBSCRIBED,
     UNSUBSCRIBED,
 };
+use crate::session::SessionId;
 use crate::shard::bridge::Kind;
 use crate::shard::diagnostics::refusals::name;
 use crate::shard::{ConnId, Connections, Feeds, NAME_BYTES_MAX, Sessions, Shard};
@@ -50,7 +51,11 @@ impl Feeds {
 }
 
 impl Sessions {
-    pub(super) fn remote_of(&self, session: u32, connections: &Connections) -> Option<SocketAddr> {
+    pub(super) fn remote_of(
+        &self,
+        session: SessionId,
+        connections: &Connections,
+    ) -> Option<SocketAddr> {
         Some(connections.get(self.get(session)?.conn?)?.remote())
     }
 }
@@ -58,7 +63,7 @@ impl Sessions {
 impl Shard {
     pub(crate) fn raise_connected(
         &mut self,
-        (session, conn): (u32, ConnId),
+        (session, conn): (SessionId, ConnId),
         connect: &Connect,
         kind: Kind,
         expiry_s: u32,
@@ -117,7 +122,7 @@ impl Shard {
         });
     }
 
-    pub(crate) fn raise_disconnected(&mut self, session: u32, conn: ConnId) {
+    pub(crate) fn raise_disconnected(&mut self, session: SessionId, conn: ConnId) {
         let [emqx, aws] = self.feeds.departure.take().unwrap_or(UNEXPLAINED);
         let found = self
             .feeds
@@ -150,7 +155,7 @@ impl Shard {
     /// The filters of one SUBSCRIBE that were granted, or those that one UNSUBSCRIBE has removed.
     pub(crate) fn raise_subscriptions(
         &mut self,
-        session: u32,
+        session: SessionId,
         filters: &[(ByteString, QoS)],
         is_subscribed: bool,
     ) {
@@ -179,7 +184,7 @@ impl Shard {
     #[inline]
     pub(crate) fn raise_authorized(
         &mut self,
-        session: u32,
+        session: SessionId,
         action: &str,
         topic: &str,
         is_allowed: bool,
@@ -202,7 +207,7 @@ impl Shard {
 
     fn raise_for_aws(
         &mut self,
-        session: u32,
+        session: SessionId,
         kind: &str,
         what: &str,
         fields: impl FnOnce() -> Value,

@@ -5,9 +5,10 @@ use outpost_model::topic::{check_name, pattern_matches};
 use outpost_model::{Now, QoS};
 use serde_json::{Value, json};
 
-use crate::shard::feed::write::unrouted_message;
 use crate::channel::Recipient;
 use crate::rules::POLL_EVENTS;
+use crate::session::SessionId;
+use crate::shard::feed::write::unrouted_message;
 use crate::shard::routing::publish::Audience;
 use crate::shard::{Feeds, LocalPublish, Sessions, Shard};
 
@@ -93,7 +94,7 @@ impl Watched {
 
 impl Feeds {
     /// A session has a new filter, also from the disk.
-    pub(crate) fn watch_events(&mut self, session: u32, filter: &str) {
+    pub(crate) fn watch_events(&mut self, session: SessionId, filter: &str) {
         if self.contains(session) {
             self.watched.add(filter);
         }
@@ -111,19 +112,21 @@ impl Feeds {
     }
 }
 
-
 impl Shard {
     pub(super) fn add_event(
         &mut self,
-        feeds: &[u32],
+        feeds: &[SessionId],
         (topic, json): (&str, Bytes),
         qos: QoS,
-        from: Option<u32>,
+        from: Option<SessionId>,
     ) {
-        let message = unrouted_message(LocalPublish { qos, ..LocalPublish::new(topic, json) },
+        let message = unrouted_message(
+            LocalPublish { qos, ..LocalPublish::new(topic, json) },
             &mut self.journal,
             &mut self.ledger,
-            self.now, &mut self.message_ids);
+            self.now,
+            &mut self.message_ids,
+        );
         for feed in feeds {
             let entry = self.new_entry(*feed, &message, from);
             self.add_entry(*feed, entry, false);
@@ -167,7 +170,7 @@ impl Shard {
 }
 
 impl Shard {
-    pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
+    pub(crate) fn raise_quarantined(&mut self, session: SessionId, cause: &str) {
         self.signs.sign_quarantined(session, cause, &self.sessions, &mut self.events);
         self.raise(QUARANTINED, Some(session), |parts| {
             quarantine(&parts.sessions[session].client_id, "client", cause)
@@ -178,7 +181,7 @@ impl Shard {
     pub(super) fn raise(
         &mut self,
         topic: &str,
-        from: Option<u32>,
+        from: Option<SessionId>,
         fields: impl FnOnce(&Self) -> Value,
     ) {
         let feeds = self.readers_of(topic);
@@ -197,13 +200,13 @@ impl Shard {
         self.add_event(&feeds, (topic, event.to_string().into()), QoS::AtLeastOnce, from);
     }
 
-    pub(crate) fn readers_of(&self, topic: &str) -> Vec<u32> {
+    pub(crate) fn readers_of(&self, topic: &str) -> Vec<SessionId> {
         if self.feeds.by_session.is_empty() || check_name(topic).is_err() {
             return Vec::new();
         }
         let feed =
             |recipient| if let Recipient::Feed(feed) = recipient { Some(feed) } else { None };
-        let reads = |feed: &u32| {
+        let reads = |feed: &SessionId| {
             (!FREQUENT.contains(&topic) && topic != ALARM)
                 || self.sessions[*feed].subscriptions.get(topic).is_some()
         };

@@ -23,7 +23,7 @@ use crate::ledger::DropReason;
 use crate::record;
 use crate::reserved::is_job_notification;
 use crate::shard::diagnostics::sys_topics::is_sys;
-use crate::shard::{Clocks, Feeds, Outboxes, Peers, Sessions, ShardConfig, Shard};
+use crate::shard::{Clocks, Feeds, Outboxes, Peers, Sessions, Shard, ShardConfig};
 
 /// The name of the feed follows.
 const TOPICS: &str = "$CONTROL/";
@@ -50,7 +50,6 @@ struct Parcel<'a> {
 pub fn is_of_each_node(topic: &str) -> bool {
     is_sys(topic) || topic.starts_with(super::events::NODE_EVENTS) || is_job_notification(topic)
 }
-
 
 impl Feeds {
     /// Whether an event has an entry that `limits.queue_full` holds back now.

@@ -3,8 +3,8 @@
 use outpost_model::{Message, NodeId, Share};
 use serde_json::Value;
 
-use crate::shard::feed::write::unrouted_message;
 use super::events::{HEALTH, is_alarm};
+use crate::shard::feed::write::unrouted_message;
 use crate::shard::{LocalPublish, Outboxes, Peers};
 
 /// A real event has under 2 KB.
@@ -20,10 +20,13 @@ impl Outboxes<'_> {
             if has_thing(&share, &event["device"]) {
                 let mut event = event.clone();
                 event["timestamp"] = self.clocks.wall_ms(self.now).into();
-                let message = unrouted_message(LocalPublish::new(HEALTH, event.to_string()),
+                let message = unrouted_message(
+                    LocalPublish::new(HEALTH, event.to_string()),
                     self.journal,
                     self.ledger,
-                    self.now, &mut self.message_ids);
+                    self.now,
+                    &mut self.message_ids,
+                );
                 self.enqueue_peer(hub, true, None, false, message);
             }
         }

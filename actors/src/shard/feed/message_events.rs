@@ -12,14 +12,15 @@ use outpost_telemetry::Subject;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::shard::routing::service::service_of;
 use super::Feeds;
 use super::client_events::with_peer;
 use super::events::{ACKED, DELIVERED, DELIVERY_DROPPED, DROPPED};
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::rules::INGEST_TOPICS;
-use crate::shard::{Clocks, Connections, Sessions, ShardConfig, Shard};
+use crate::session::SessionId;
+use crate::shard::routing::service::service_of;
+use crate::shard::{Clocks, Connections, Sessions, Shard, ShardConfig};
 
 /// Messages whose publisher is kept for `from_clientid` and `from_username`. The events of an older message have null there.
 const PUBLISHERS_KEPT: usize = 16_384;
@@ -84,7 +85,7 @@ impl Feeds {
     #[cold]
     pub(crate) fn note_published(
         &mut self,
-        session: u32,
+        session: SessionId,
         message: &Message,
         recipients: &[Recipient],
         sessions: &Sessions,
@@ -111,7 +112,7 @@ impl Feeds {
     pub(crate) fn note_fate(
         &mut self,
         fate: Fate,
-        session: u32,
+        session: SessionId,
         message: &Message,
         qos: QoS,
         sessions: &Sessions,
@@ -133,7 +134,7 @@ impl Feeds {
     #[inline]
     pub(crate) fn note_lost(
         &mut self,
-        session: u32,
+        session: SessionId,
         why: DropReason,
         subject: &Subject<'_>,
         sessions: &Sessions,
@@ -155,7 +156,7 @@ impl Feeds {
     fn note_event(
         &mut self,
         fate: Fate,
-        session: u32,
+        session: SessionId,
         (id, topic): (MessageId, ByteString),
         message: Option<Message>,
         sessions: &Sessions,
@@ -194,7 +195,7 @@ impl Feeds {
     }
 
     /// `None` for a feed, whose drops must not raise further events.
-    fn client_of(&self, session: u32, sessions: &Sessions) -> Option<Client> {
+    fn client_of(&self, session: SessionId, sessions: &Sessions) -> Option<Client> {
         let slot = sessions.get(session).filter(|_| !self.contains(session))?;
         Some(Client { id: slot.client_id(), user: slot.user.clone() })
     }

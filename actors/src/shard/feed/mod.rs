@@ -33,10 +33,11 @@ pub(crate) use message_events::Fate;
 use crate::ports::FEED_CLIENTS;
 use crate::record::FeedRecord;
 use crate::rules::ResultOrigin;
+use crate::session::SessionId;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::slot::Deadline;
-use crate::shard::{Event, Events, NAME_BYTES_MAX, Sessions, ShardJournal, Shard};
+use crate::shard::{Event, Events, NAME_BYTES_MAX, Sessions, Shard, ShardJournal};
 
 /// The prefix of the feeds of rules.
 pub const RULE_FEEDS: &str = "rule/";
@@ -99,10 +100,10 @@ pub struct FeedView {
 
 #[derive(Debug, Default)]
 pub(crate) struct Feeds {
-    by_session: BTreeMap<u32, Feed>,
-    by_name: BTreeMap<Arc<str>, u32>,
+    by_session: BTreeMap<SessionId, Feed>,
+    by_name: BTreeMap<Arc<str>, SessionId>,
     /// Feeds with entries that do not wait for a sync yet.
-    unannounced: BTreeSet<u32>,
+    unannounced: BTreeSet<SessionId>,
     /// Feeds with entries that were synced since the last [`Shard::take_ready_feeds`].
     ready: BTreeSet<Arc<str>>,
     /// Of the result that is being routed.
@@ -113,7 +114,7 @@ pub(crate) struct Feeds {
     /// The events that a feed names, of those that cost work before they are raised.
     watched: events::Watched,
     /// By session, while a feed reads disconnects.
-    connects: BTreeMap<u32, client_events::Connected>,
+    connects: BTreeMap<SessionId, client_events::Connected>,
     messages: message_events::MessageEvents,
     moments: moments::Moments,
 }
@@ -134,11 +135,11 @@ struct Feed {
 }
 
 impl Feeds {
-    pub(crate) fn contains(&self, session: u32) -> bool {
+    pub(crate) fn contains(&self, session: SessionId) -> bool {
         self.by_session.contains_key(&session)
     }
 
-    pub(crate) fn sessions(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> {
         self.by_session.keys().copied()
     }
 
@@ -146,16 +147,16 @@ impl Feeds {
         !self.by_session.is_empty()
     }
 
-    pub(crate) fn record(&self, session: u32) -> Option<FeedRecord> {
+    pub(crate) fn record(&self, session: SessionId) -> Option<FeedRecord> {
         self.by_session.get(&session).map(|feed| feed.record)
     }
 
     /// Whether a session is a feed without the messages of other nodes.
-    pub(crate) fn is_local(&self, session: u32) -> bool {
+    pub(crate) fn is_local(&self, session: SessionId) -> bool {
         self.record(session).is_some_and(|record| !record.cluster)
     }
 
-    pub(crate) fn is_of_rule(&self, session: u32) -> bool {
+    pub(crate) fn is_of_rule(&self, session: SessionId) -> bool {
         self.by_session.get(&session).is_some_and(|feed| feed.name.starts_with(RULE_FEEDS))
     }
 
@@ -171,16 +172,21 @@ impl Feeds {
         self.by_name.keys().filter(move |name| name.starts_with(prefix))
     }
 
-    fn find(&self, name: &str) -> Option<u32> {
+    fn find(&self, name: &str) -> Option<SessionId> {
         self.by_name.get(name).copied()
     }
 
-    fn of(&mut self, session: u32) -> &mut Feed {
+    fn of(&mut self, session: SessionId) -> &mut Feed {
         self.by_session.get_mut(&session).expect("only close_feed ends the session of a feed")
     }
 
     /// Turns a new or recovered session into a feed, which does not expire.
-    pub(crate) fn make_feed(&mut self, session: u32, record: FeedRecord, sessions: &mut Sessions) {
+    pub(crate) fn make_feed(
+        &mut self,
+        session: SessionId,
+        record: FeedRecord,
+        sessions: &mut Sessions,
+    ) {
         sessions.cancel_wake(session);
         let slot = &mut sessions[session];
         slot.expires_ms = Deadline::NEVER;
@@ -208,7 +214,7 @@ impl Feeds {
 
     pub(crate) fn feed_synced(
         &mut self,
-        session: u32,
+        session: SessionId,
         number: u64,
         upto: u64,
         sessions: &mut Sessions,
@@ -225,7 +231,7 @@ impl Feeds {
 }
 
 impl Shard {
-    fn set_feed_filters(&mut self, session: u32, filters: &[TopicFilter]) {
+    fn set_feed_filters(&mut self, session: SessionId, filters: &[TopicFilter]) {
         let fits =
             |f: &&TopicFilter| f.share_group().is_none() && f.as_str().len() <= NAME_BYTES_MAX;
         let wanted: BTreeMap<_, _> = filters.iter().filter(fits).map(|f| (f.as_str(), f)).collect();

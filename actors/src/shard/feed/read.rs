@@ -6,23 +6,23 @@ use bytes::Bytes;
 use outpost_model::{MessageId, NodeId, Now};
 use outpost_telemetry::{Step, Subject};
 
-use crate::shard::diagnostics::queues::cold_rows;
 use super::{FeedEntry, FeedError};
 use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord};
+use crate::session::SessionId;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::base::journal::has_reached;
+use crate::shard::diagnostics::queues::cold_rows;
 use crate::shard::session::queue::ReadFailure;
-use crate::shard::{Events, Scheduler, Sessions, ShardJournal, Shard};
+use crate::shard::{Events, Scheduler, Sessions, Shard, ShardJournal};
 
 /// Rows of one scan.
 const PAGE_ROWS: usize = 128;
 
-
 impl Sessions {
     fn rows_below(
         &self,
-        session: u32,
+        session: SessionId,
         end: u64,
         scheduler: &Scheduler,
         journal: &ShardJournal,
@@ -48,7 +48,7 @@ impl Sessions {
     /// The next rows between `after` and `end`, both excluded.
     fn feed_rows(
         &self,
-        session: u32,
+        session: SessionId,
         after: u64,
         end: u64,
         scheduler: &Scheduler,
@@ -90,10 +90,12 @@ impl Shard {
         Ok(self.dated(session, entries))
     }
 
-    fn dated(&self, session: u32, mut entries: Vec<FeedEntry>) -> Vec<FeedEntry> {
+    fn dated(&self, session: SessionId, mut entries: Vec<FeedEntry>) -> Vec<FeedEntry> {
         let is_of_rule = self.feeds.is_of_rule(session);
         for entry in &mut entries {
-            if let Some(time) = self.clocks.time_of_entry(&entry.message, entry.seq, entry.wall_ms, is_of_rule) {
+            if let Some(time) =
+                self.clocks.time_of_entry(&entry.message, entry.seq, entry.wall_ms, is_of_rule)
+            {
                 let by_ms = time.wall_ms.wrapping_sub(entry.wall_ms).cast_signed();
                 entry.arrived_ms = entry.arrived_ms.map(|ms| ms.saturating_add_signed(by_ms));
                 (entry.wall_ms, entry.is_time_uncertain) = (time.wall_ms, time.is_uncertain);
@@ -165,7 +167,9 @@ impl Shard {
     pub fn ack_feed_ahead(
         &mut self,
         name: &str,
-        (seq, topic): (u64, &str), now: Now) -> Result<(), FeedError> {
+        (seq, topic): (u64, &str),
+        now: Now,
+    ) -> Result<(), FeedError> {
         self.set_now(now);
         let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
         let feed = self.feeds.of(session);
@@ -186,14 +190,14 @@ impl Shard {
     }
 
     /// `None`: a full queue has dropped the entry, or a restart has taken it from memory.
-    fn feed_row(&self, session: u32, seq: u64) -> Result<Option<Bytes>, FeedError> {
+    fn feed_row(&self, session: SessionId, seq: u64) -> Result<Option<Bytes>, FeedError> {
         let slot = &self.sessions[session];
         let body = self.scheduler.session(slot.cell).ok_or(FeedError::Unreadable)?;
         let row = DiskQueue::Session(slot.number).get(seq, self.journal.store());
         Ok(row.map_err(|_| FeedError::Unreadable)?.filter(|_| body.outbound.cold().contains(&seq)))
     }
 
-    fn delete_below(&mut self, session: u32, end: u64, rows: Vec<(u64, Bytes)>) {
+    fn delete_below(&mut self, session: SessionId, end: u64, rows: Vec<(u64, Bytes)>) {
         for (seq, row) in rows {
             if self.feeds.of(session).ahead.remove(&seq).is_none() {
                 self.delete_entry(session, seq, &row);
@@ -213,7 +217,7 @@ impl Shard {
 
     fn stored_entries(
         &mut self,
-        session: u32,
+        session: SessionId,
         mut after: u64,
         count_max: usize,
         bytes_max: usize,
@@ -233,8 +237,7 @@ impl Shard {
             }
             for (seq, row) in page {
                 after = seq;
-                let Some(entry) = self.read_entry(session, seq, &row)?
-                else {
+                let Some(entry) = self.read_entry(session, seq, &row)? else {
                     continue;
                 };
                 bytes += entry.message.cost_bytes();
@@ -246,7 +249,7 @@ impl Shard {
         }
     }
 
-    fn delete_entry(&mut self, session: u32, seq: u64, row: &[u8]) {
+    fn delete_entry(&mut self, session: SessionId, seq: u64, row: &[u8]) {
         let record = decode(row);
         let id = MessageId { node: NodeId(record.node), seq: record.seq };
         let exit = if self.feeds.of(session).damaged.contains(&seq) {
@@ -258,9 +261,9 @@ impl Shard {
     }
 
     #[must_use]
-    fn entry_delivered(&mut self, session: u32, id: MessageId) -> Exit {
+    fn entry_delivered(&mut self, session: SessionId, id: MessageId) -> Exit {
         self.sessions.note_reading(session, &mut self.connections, self.now);
-        self.spans().span_end(Step::Deliver(Some(session)), id);
+        self.spans().span_end(Step::Deliver(Some(session.into())), id);
         Exit::Delivered
     }
 }
@@ -274,7 +277,7 @@ impl Shard {
     /// `None`: the row is damaged, or has gone ahead.
     fn read_entry(
         &mut self,
-        session: u32,
+        session: SessionId,
         seq: u64,
         row: &[u8],
     ) -> Result<Option<FeedEntry>, FeedError> {

@@ -11,10 +11,10 @@ use outpost_membership::timeline::property::StatedTime;
 use outpost_model::{Message, Now};
 use outpost_mqtt::packet::Publish;
 
-use crate::shard::feed::write::unrouted_message;
 use super::FeedEntry;
 use crate::channel::Recipient;
-use crate::shard::{Clocks, Feeds, LocalPublish, Sessions, ShardConfig, Why, Shard};
+use crate::shard::feed::write::unrouted_message;
+use crate::shard::{Clocks, Feeds, LocalPublish, Sessions, Shard, ShardConfig, Why};
 
 impl LocalPublish {
     /// Gives a rule's result the age that its cause had on arrival, for example from a wait in Kafka or behind a bridge.
@@ -93,17 +93,24 @@ impl Why<'_> {
     }
 }
 
-
 impl Shard {
     /// Adds a result to one feed. `false`: there is no such feed.
     pub fn append_result(
         &mut self,
         feed: &str,
         local: LocalPublish,
-        origin: impl FnOnce(&mut FeedEntry), now: Now) -> bool {
+        origin: impl FnOnce(&mut FeedEntry),
+        now: Now,
+    ) -> bool {
         self.set_now(now);
         let Some(session) = self.feeds.find(feed) else { return false };
-        let message = unrouted_message(local, &mut self.journal, &mut self.ledger, self.now, &mut self.message_ids);
+        let message = unrouted_message(
+            local,
+            &mut self.journal,
+            &mut self.ledger,
+            self.now,
+            &mut self.message_ids,
+        );
         let mut entry = self.new_entry(session, &message, None);
         (entry.arrived_ms, entry.source) = (Some(entry.wall_ms), Some(self.config.node));
         origin(&mut entry);

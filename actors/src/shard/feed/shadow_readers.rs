@@ -7,6 +7,7 @@ use bytes::Bytes;
 use outpost_model::NodeId;
 
 use crate::rules::INGEST_TOPICS;
+use crate::session::SessionId;
 use crate::shard::{ClusterState, Feeds, Peers, ShadowReaders, ShardConfig};
 
 /// Prefix of the key of an entry; the node id and the feed's name follow. The value is empty.
@@ -21,7 +22,7 @@ impl Feeds {
     pub(crate) fn stands_in_for(
         &self,
         origin: NodeId,
-        feed: u32,
+        feed: SessionId,
         peers: &Peers,
         cluster_state: &ClusterState,
         config: &ShardConfig,

@@ -10,10 +10,11 @@ use outpost_telemetry::Step;
 use super::{FeedEntry, is_event_topic};
 use crate::ledger::{DropReason, Ledger};
 use crate::record::{DeliveryRecord, EntryRecord};
+use crate::session::SessionId;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::overtaking::SHORT_QUEUE;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{LocalPublish, MessageIds, Scheduler, Sessions, ShardJournal, Shard};
+use crate::shard::{LocalPublish, MessageIds, Scheduler, Sessions, Shard, ShardJournal};
 
 /// Bytes of QoS 0 entries that a feed keeps in memory. Further entries go to disk.
 const BUFFER_BYTES: usize = 4 << 20;
@@ -21,7 +22,7 @@ const BUFFER_BYTES: usize = 4 << 20;
 impl Sessions {
     fn write_feed_row(
         &mut self,
-        session: u32,
+        session: SessionId,
         entry: &FeedEntry,
         scheduler: &mut Scheduler,
         journal: &mut ShardJournal,
@@ -57,10 +58,14 @@ impl Sessions {
     }
 }
 
-
 impl Shard {
     /// Adds a routed message. `from` is the publishing session.
-    pub(crate) fn enqueue_feed(&mut self, session: u32, message: &Arc<Message>, from: Option<u32>) {
+    pub(crate) fn enqueue_feed(
+        &mut self,
+        session: SessionId,
+        message: &Arc<Message>,
+        from: Option<SessionId>,
+    ) {
         if is_event_topic(&message.topic) {
             return;
         }
@@ -70,9 +75,9 @@ impl Shard {
 
     pub(super) fn new_entry(
         &mut self,
-        session: u32,
+        session: SessionId,
         message: &Arc<Message>,
-        from: Option<u32>,
+        from: Option<SessionId>,
     ) -> FeedEntry {
         // Message numbers are reserved on disk, and each start begins at a random distance from the last one.
         let seq = self.message_ids.next(&mut self.journal).seq.max(self.sessions[session].next_seq);
@@ -102,7 +107,12 @@ impl Shard {
     }
 
     /// `is_admitted`: the publisher would have been refused if `limits.queue_full` demanded it.
-    pub(super) fn add_entry(&mut self, session: u32, mut entry: FeedEntry, is_admitted: bool) {
+    pub(super) fn add_entry(
+        &mut self,
+        session: SessionId,
+        mut entry: FeedEntry,
+        is_admitted: bool,
+    ) {
         if !self.feeds.is_of_rule(session) {
             entry.shift_ms = self.feeds.moments.shift_ms(entry.wall_ms, entry.seq);
         }
@@ -120,7 +130,7 @@ impl Shard {
             );
         }
         self.ledger.owed += 1;
-        self.spans().span_begin(Step::Deliver(Some(session)), message);
+        self.spans().span_begin(Step::Deliver(Some(session.into())), message);
         if message.qos == QoS::AtMostOnce {
             let feed = self.feeds.of(session);
             let bytes = feed.buffer_bytes + message.cost_bytes();
@@ -158,21 +168,15 @@ impl crate::shard::Feeds {
 }
 
 /// Accepts a message that only feeds receive.
-pub(crate) fn unrouted_message(local: LocalPublish,
+pub(crate) fn unrouted_message(
+    local: LocalPublish,
     journal: &mut ShardJournal,
     ledger: &mut Ledger,
-    now: Now, message_ids: &mut MessageIds) -> Arc<Message> {
+    now: Now,
+    message_ids: &mut MessageIds,
+) -> Arc<Message> {
     let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
     let (id, accepted_wall_ms) = (message_ids.next(journal), now.wall_ms);
     ledger.accept_wanted(1);
-    Arc::new(Message {
-        id,
-        topic,
-        payload,
-        qos,
-        retain,
-        properties,
-        accepted_wall_ms,
-        expiry_s,
-    })
+    Arc::new(Message { id, topic, payload, qos, retain, properties, accepted_wall_ms, expiry_s })
 }

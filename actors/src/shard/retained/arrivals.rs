@@ -6,10 +6,10 @@ use std::sync::Arc;
 use outpost_model::{LwwStamp, Message, NodeId, Now, QoS, TopicFilter};
 
 use crate::channel::Recipient;
+use crate::session::SessionId;
 use crate::shard::retained::expiry::due_ms;
 use crate::shard::retained::unsettled::{Seen, Shown, Unsettled, Value, Watcher};
-use crate::shard::{Events, Peers, Retained, Sessions, ShardConfig, Shard};
-
+use crate::shard::{Events, Peers, Retained, Sessions, Shard, ShardConfig};
 
 /// Whether a retained message is from the same node as an event, and later.
 pub(super) fn is_next(entry: Value, event: Value) -> bool {
@@ -35,7 +35,7 @@ impl Retained {
     /// on its way, or may be a will that such an entry replaces.
     pub(crate) fn note_subscribed(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &TopicFilter,
         sessions: &Sessions,
     ) {
@@ -53,7 +53,12 @@ impl Retained {
     }
 
     /// A session got a retained message for a SUBSCRIBE.
-    pub(crate) fn note_replayed(&mut self, session: u32, message: &Message, sessions: &Sessions) {
+    pub(crate) fn note_replayed(
+        &mut self,
+        session: SessionId,
+        message: &Message,
+        sessions: &Sessions,
+    ) {
         let unsettled = &mut self.unsettled;
         let Some(slot) = sessions.get(session).filter(|_| unsettled.has_room_for_seen(1)) else {
             return;
@@ -71,7 +76,7 @@ impl Retained {
     fn note_publisher(
         &mut self,
         message: &Message,
-        from: Option<u32>,
+        from: Option<SessionId>,
         recipients: &[Recipient],
         sessions: &Sessions,
     ) {
@@ -192,14 +197,13 @@ impl Sessions {
     }
 }
 
-
 impl Shard {
     /// Notes that a message with the retain flag is delivered. Returns the recipients that are to get it, or `None` for all.
     /// `from` is the publishing session, if on this node.
     pub(crate) fn route_retained(
         &mut self,
         message: &Message,
-        from: Option<u32>,
+        from: Option<SessionId>,
         recipients: &[Recipient],
     ) -> Option<Vec<Recipient>> {
         if message.id.node == self.config.node {

@@ -20,6 +20,7 @@ use outpost_model::{Message, MessageId, NodeId, Now, QoS};
 use super::arrivals::is_next;
 use crate::channel::Recipient;
 use crate::ledger::DropReason;
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::retained::unsettled::{SETTLE_MS, Seen, Unsettled, Value, Watcher};
 use crate::shard::{Events, Retained, Sessions, Shard, ShardConfig};
@@ -45,7 +46,7 @@ struct Lacking {
     /// Connected clients without room, and sessions that wait for the writer's outbox.
     later: Vec<(Watcher, Recipient)>,
     /// Sessions whose client is away and whose queue is full.
-    full: Vec<(Watcher, u32)>,
+    full: Vec<(Watcher, SessionId)>,
 }
 
 impl Retained {
@@ -57,7 +58,7 @@ impl Retained {
     /// Publishers are not stored, so each session may have published a message from before this start.
     fn may_have_published(
         &self,
-        session: u32,
+        session: SessionId,
         topic: &str,
         sessions: &Sessions,
         config: &ShardConfig,
@@ -323,9 +324,7 @@ impl Shard {
             RetainedNote::Will { seq, since, .. } => {
                 self.retained.peer_will(MessageId { node: id, seq }, since, &self.peers);
             }
-            RetainedNote::Question { number, topics } => {
-                self.peer_question(id, number, &topics)
-            }
+            RetainedNote::Question { number, topics } => self.peer_question(id, number, &topics),
             RetainedNote::Answer { number, busy, is_express } => {
                 if self.peer_answer(id, number, &busy, is_express) {
                     self.review_unsettled();

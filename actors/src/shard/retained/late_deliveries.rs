@@ -7,6 +7,7 @@
 use outpost_model::{Message, NodeId};
 
 use crate::record::DeliveryRecord;
+use crate::session::SessionId;
 use crate::shard::Shard;
 use crate::shard::retained::unsettled::{Seen, Watcher};
 
@@ -25,7 +26,7 @@ impl Shard {
     /// there. False when the delivery is skipped.
     pub(crate) fn admit_late_retained(
         &mut self,
-        session: u32,
+        session: SessionId,
         (record, was_queued): (&DeliveryRecord, bool),
         message: &Message,
     ) -> bool {
@@ -36,7 +37,8 @@ impl Shard {
         // Without an entry, the topic was cleared and all nodes have confirmed that, or the entry is still on its way.
         let stamp = self.retained.retained_stamp(topic);
         if stamp.is_none()
-            && (record.is_will.is_some() || self.retained.room(&self.config, &self.budget).is_full())
+            && (record.is_will.is_some()
+                || self.retained.room(&self.config, &self.budget).is_full())
         {
             return true;
         }

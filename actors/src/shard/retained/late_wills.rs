@@ -16,7 +16,7 @@ use outpost_membership::{Lane, PeerFrame, RetainedMark, RetainedNote};
 use outpost_model::{Hlc, LwwEntry, LwwStamp, Message, MessageId, NodeId};
 
 use crate::shard::retained::{Kept, Retained};
-use crate::shard::{Event, Events, Peers, ShardConfig, Shard};
+use crate::shard::{Event, Events, Peers, Shard, ShardConfig};
 
 /// Retained wills that a node remembers, of its own and of other nodes each. Fewer: after a long cut, subscribers may get a late
 /// will before they get the retained message again; more: some 40 bytes of memory each.

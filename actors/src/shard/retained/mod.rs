@@ -364,8 +364,10 @@ impl Shard {
 
     /// A stamp for an entry that this node writes now.
     pub(crate) fn own_stamp(&mut self) -> LwwStamp {
-        let stamp =
-            LwwStamp { hlc: self.clocks.new_stamp(&mut self.journal, self.now), node: self.config.node };
+        let stamp = LwwStamp {
+            hlc: self.clocks.new_stamp(&mut self.journal, self.now),
+            node: self.config.node,
+        };
         if self.retained.own.note(stamp.hlc) {
             self.retained.write_retained_floor(&self.clocks, &mut self.journal);
         }

@@ -8,7 +8,7 @@ use outpost_membership::{PeerFrame, QUESTION_TOPICS_MAX, RetainedNote, TopicId};
 use outpost_model::{LwwStamp, NodeId, Now};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Event, Events, Peers, Retained, ShardConfig, ShardJournal, Shard};
+use crate::shard::{Event, Events, Peers, Retained, Shard, ShardConfig, ShardJournal};
 
 /// Bytes of topic names in one question, and one name more. Fewer: more round trips after a cut; more: a question delays retained
 /// messages and shadows on a slow link.

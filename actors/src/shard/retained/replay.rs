@@ -6,8 +6,9 @@ use std::sync::Arc;
 use outpost_model::{Message, QoS, TopicFilter};
 use outpost_mqtt::packet::PacketId;
 
-use crate::shard::diagnostics::sys_topics::is_sys;
+use crate::session::SessionId;
 use crate::shard::base::limits::SHED_DIVISOR;
+use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{Access, Connections, Replaying, Retained, Sessions, ShardConfig};
 
@@ -41,14 +42,14 @@ impl Replay {
 /// Replays of all sessions. A session without room is skipped until it may have room: there can be thousands of them.
 #[derive(Debug, Default)]
 pub(super) struct Replays {
-    of_session: BTreeMap<u32, VecDeque<Replay>>,
+    of_session: BTreeMap<SessionId, VecDeque<Replay>>,
     /// Sessions that may have room.
-    ready: BTreeSet<u32>,
+    ready: BTreeSet<SessionId>,
 }
 
 /// The messages that a session gets in one step of a replay.
 pub(crate) struct ReplayStep {
-    pub(crate) session: u32,
+    pub(crate) session: SessionId,
     messages: Vec<Arc<Message>>,
     due: Replay,
     /// The topic after which the next step begins.
@@ -70,44 +71,44 @@ impl ReplayStep {
 
 impl Replays {
     /// Begins a replay for a subscription that has none.
-    fn push(&mut self, session: u32, due: Replay) {
+    fn push(&mut self, session: SessionId, due: Replay) {
         let replays = self.of_session.entry(session).or_default();
 
         replays.push_back(due);
         self.ready.insert(session);
     }
 
-    fn forget(&mut self, session: u32, filter: &str) {
+    fn forget(&mut self, session: SessionId, filter: &str) {
         if let Some(replays) = self.of_session.get_mut(&session) {
             replays.retain(|due| due.filter.as_str() != filter);
         }
         self.forget_if_done(session);
     }
 
-    fn forget_if_done(&mut self, session: u32) {
+    fn forget_if_done(&mut self, session: SessionId) {
         if self.of_session.get(&session).is_some_and(VecDeque::is_empty) {
             self.forget_all(session);
         }
     }
 
     /// Begins the replay of a subscription again.
-    fn replace(&mut self, session: u32, due: Replay) {
+    fn replace(&mut self, session: SessionId, due: Replay) {
         self.forget(session, due.filter.as_str());
         self.push(session, due);
     }
 
-    fn forget_all(&mut self, session: u32) {
+    fn forget_all(&mut self, session: SessionId) {
         self.of_session.remove(&session);
         self.ready.remove(&session);
     }
 
     /// A session may have room now. True when it has replays and was not ready before.
-    fn wake(&mut self, session: u32) -> bool {
+    fn wake(&mut self, session: SessionId) -> bool {
         self.of_session.contains_key(&session) && self.ready.insert(session)
     }
 
     /// The SUBACK of a SUBSCRIBE was sent. `None`: the connection is gone, and with it all its SUBACKs.
-    fn answered(&mut self, session: u32, packet_id: Option<PacketId>) {
+    fn answered(&mut self, session: SessionId, packet_id: Option<PacketId>) {
         let Some(replays) = self.of_session.get_mut(&session) else { return };
         for due in replays.iter_mut() {
             if packet_id.is_none() || due.unanswered == packet_id {
@@ -118,7 +119,7 @@ impl Replays {
     }
 
     /// The next replay of the first session that `has_room`. Sessions without room wait for [`Replays::wake`].
-    fn take(&mut self, has_room: impl Fn(u32) -> bool) -> Option<(u32, Replay)> {
+    fn take(&mut self, has_room: impl Fn(SessionId) -> bool) -> Option<(SessionId, Replay)> {
         while let Some(session) = self.ready.first().copied() {
             let replays = self.of_session.get_mut(&session).filter(|_| has_room(session));
             let is_answered = |due: &Replay| due.unanswered.is_none();
@@ -132,7 +133,7 @@ impl Replays {
         None
     }
 
-    fn put_back(&mut self, session: u32, due: Replay) {
+    fn put_back(&mut self, session: SessionId, due: Replay) {
         self.of_session.entry(session).or_default().push_front(due);
     }
 
@@ -157,7 +158,7 @@ impl Retained {
         !self.replays.ready.is_empty()
     }
 
-    pub(crate) fn queue_replay(&mut self, session: u32, replay: Replay, is_new: bool) {
+    pub(crate) fn queue_replay(&mut self, session: SessionId, replay: Replay, is_new: bool) {
         if is_new {
             self.replays.push(session, replay);
         } else {
@@ -165,20 +166,20 @@ impl Retained {
         }
     }
 
-    pub(crate) fn cancel_replay(&mut self, session: u32, filter: &str) {
+    pub(crate) fn cancel_replay(&mut self, session: SessionId, filter: &str) {
         self.replays.forget(session, filter);
     }
 
-    pub(crate) fn cancel_replays(&mut self, session: u32) {
+    pub(crate) fn cancel_replays(&mut self, session: SessionId) {
         self.replays.forget_all(session);
     }
 
-    pub(crate) fn wake_replays(&mut self, session: u32) -> bool {
+    pub(crate) fn wake_replays(&mut self, session: SessionId) -> bool {
         self.replays.wake(session)
     }
 
     /// The SUBACK of a SUBSCRIBE was sent, so its replays may follow. `None`: the connection is gone.
-    pub(crate) fn suback_sent(&mut self, session: u32, packet_id: Option<PacketId>) {
+    pub(crate) fn suback_sent(&mut self, session: SessionId, packet_id: Option<PacketId>) {
         self.replays.answered(session, packet_id);
     }
 }
@@ -186,7 +187,7 @@ impl Retained {
 impl Sessions {
     pub(super) fn has_retained_turn(
         &self,
-        session: u32,
+        session: SessionId,
         access: &Access,
         connections: &Connections,
         config: &ShardConfig,

@@ -12,7 +12,9 @@ use crate::record::{self, RetainedFloor};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::{Kept, from_wire, to_wire};
-use crate::shard::{Clocks, Event, Events, LogLevel, Peers, Retained, ShardConfig, ShardJournal, Shard};
+use crate::shard::{
+    Clocks, Event, Events, LogLevel, Peers, Retained, Shard, ShardConfig, ShardJournal,
+};
 
 /// Removals dropped in one turn. More: the turn after a peer has come back takes longer; fewer: removals use memory for longer.
 pub(crate) const COLLECTED_AT_ONCE: usize = 1_024;
@@ -187,8 +189,14 @@ impl Shard {
         {
             self.write_again(&topic);
         }
-        if self.retained.is_late(&topic, &entry, &self.peers, &self.clocks, &mut self.journal, &self.config)
-        {
+        if self.retained.is_late(
+            &topic,
+            &entry,
+            &self.peers,
+            &self.clocks,
+            &mut self.journal,
+            &self.config,
+        ) {
             if entry.value.is_some() {
                 // The peer still has the message, and this node may be the last one that remembers the removal.
                 self.merge_marked(&topic, LwwEntry { value: None, stamp: entry.stamp }, None);

@@ -4,6 +4,7 @@
 use outpost_flow::{Budget, Owner, Pressure};
 use outpost_model::{LwwEntry, Message, NodeId};
 
+use crate::session::SessionId;
 use crate::shard::memory::RETAINED_BYTES;
 use crate::shard::retained::{Kept, Retained};
 use crate::shard::{NAME_BYTES_MAX, ShardConfig};
@@ -66,14 +67,14 @@ impl Retained {
     }
 
     /// Counts a message that a client is about to retain in the client's ration.
-    pub(crate) fn charge_ration(&self, session: u32, message: &Message, budget: &mut Budget) {
+    pub(crate) fn charge_ration(&self, session: SessionId, message: &Message, budget: &mut Budget) {
         if budget.idle.is_rationed() && !message.payload.is_empty() {
             let before = self.get(&message.topic).map(|old| old.payload.len().max(GROWTH_BYTES));
             let added = match before {
                 Some(before) => message.payload.len().saturating_sub(before) as u64,
                 None => bytes_of(message) + RETAINED_BYTES,
             };
-            budget.idle.charge(Owner::Session(session), added);
+            budget.idle.charge(Owner::Session(session.into()), added);
         }
     }
 }
@@ -81,19 +82,27 @@ impl Retained {
 impl Room<'_> {
     /// Whether a client of this node, or the node itself, may retain a message of this size. A new topic needs room below the
     /// limits. A topic that has a message can always replace it, but not with a larger one while memory is short.
-    pub(crate) fn takes_own(&self, from: Option<u32>, topic: &str, payload_bytes: usize) -> bool {
-        let has_room = self.budget.idle.has_room_for(from.map(Owner::Session).as_ref());
+    pub(crate) fn takes_own(
+        &self,
+        from: Option<SessionId>,
+        topic: &str,
+        payload_bytes: usize,
+    ) -> bool {
+        let has_room = self
+            .budget
+            .idle
+            .has_room_for(from.map(|session| Owner::Session(session.into())).as_ref());
         self.fits(topic, payload_bytes, self.is_full(), !has_room || self.lacks_memory())
     }
 
     /// The key of a limit that refuses such a message, and that does not free itself when queues drain.
     pub(crate) fn lasting_limit(
         &self,
-        session: u32,
+        session: SessionId,
         topic: &str,
         payload_bytes: usize,
     ) -> Option<&'static str> {
-        let has_room = self.budget.idle.has_room_for(Some(&Owner::Session(session)));
+        let has_room = self.budget.idle.has_room_for(Some(&Owner::Session(session.into())));
         let key = if self.is_full() { "limits.retained_max" } else { "limits.memory_bytes_max" };
         (!self.fits(topic, payload_bytes, self.is_full(), !has_room)).then_some(key)
     }

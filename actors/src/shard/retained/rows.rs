@@ -8,7 +8,7 @@ use outpost_store::Space;
 
 use crate::record;
 use crate::shard::retained::{shares, to_wire};
-use crate::shard::{Retained, ShardJournal, Shard};
+use crate::shard::{Retained, Shard, ShardJournal};
 
 /// How soon the row of an entry is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

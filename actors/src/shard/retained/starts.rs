@@ -12,7 +12,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::record;
 use crate::shard::retained::Kept;
-use crate::shard::{Event, Peers, Retained, ShardJournal, Shard};
+use crate::shard::{Event, Peers, Retained, Shard, ShardJournal};
 
 /// Before the node id in `Space::Meta`.
 const PREFIX: &[u8] = b"starts/";

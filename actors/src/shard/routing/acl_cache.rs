@@ -6,6 +6,7 @@
 use crate::cell::CellId;
 use crate::ports::{Action, Gate};
 use crate::reserved::refusal;
+use crate::session::SessionId;
 use crate::shard::{Access, ConnId, Router, Sessions, ShardConfig};
 
 /// Pairs of client and topic in the ACL cache. Lower: with many publishers the access rules are evaluated again for known
@@ -63,7 +64,7 @@ impl Router {
     /// Whether the connected client of a session may publish on a topic. The cache keeps a yes when the topic has a channel.
     pub(super) fn may_publish_now(
         &mut self,
-        (session, conn): (u32, ConnId),
+        (session, conn): (SessionId, ConnId),
         topic: &str,
         access: &Access,
         sessions: &Sessions,

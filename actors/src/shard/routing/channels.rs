@@ -12,6 +12,7 @@ use crate::channel::{
     Channel, ClusterGroup, Destination, Receivers, Recipient, Source, Subscribers,
 };
 use crate::reserved::is_control;
+use crate::session::SessionId;
 use crate::shard::memory::CHANNEL_BYTES;
 use crate::shard::routing::Route;
 use crate::shard::scheduler::Cell;
@@ -78,11 +79,11 @@ impl Receivers for Shard {
         self.signs.interest_in(topic)
     }
 
-    fn is_local_feed(&self, feed: u32) -> bool {
+    fn is_local_feed(&self, feed: SessionId) -> bool {
         self.feeds.is_local(feed)
     }
 
-    fn reads_for(&self, node: NodeId, feed: u32) -> bool {
+    fn reads_for(&self, node: NodeId, feed: SessionId) -> bool {
         self.feeds.stands_in_for(node, feed, &self.peers, &self.cluster_state, &self.config)
     }
 
@@ -174,7 +175,7 @@ impl Feeds {
         &self,
         cell: CellId,
         found: &mut Vec<Recipient>,
-        of_session: &mut HashMap<u32, usize>,
+        of_session: &mut HashMap<SessionId, usize>,
         scheduler: &Scheduler,
     ) {
         let Some(subscriber) = scheduler.subscriber(cell) else { return };
@@ -205,7 +206,7 @@ impl Subscriptions<'_> {
             return Vec::new(); // a peer of an older version may allow clients to publish there
         }
         let mut found: Vec<Recipient> = Vec::new();
-        let mut of_session: HashMap<u32, usize> = HashMap::new();
+        let mut of_session: HashMap<SessionId, usize> = HashMap::new();
         self.router.table.matches(topic, |route| match *route {
             Route::Group(group)
                 if self.router.has_reader(group, topic, self.access, self.sessions, self.gate) =>

@@ -12,14 +12,15 @@ use outpost_mqtt::window::Delivery;
 use outpost_telemetry::context::{TRACEPARENT, WATCHED, is_sampled, without};
 use outpost_telemetry::{Sampler, Step};
 
-use crate::shard::routing::from_leaf::renumbered;
 use crate::channel::{Channel, Publish, Recipient, Source, Subscribers};
 use crate::ledger::DropReason;
+use crate::session::SessionId;
 use crate::session::SessionMsg;
+use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::connection::Connection;
 use crate::shard::feed::Fate;
-use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::routing::channels::{Addressed, CHARGED_RECIPIENTS};
+use crate::shard::routing::from_leaf::renumbered;
 use crate::shard::{ConnId, Event, Sessions, Shard};
 use crate::subscriber::{Grant, Offer};
 
@@ -98,7 +99,7 @@ impl LastFrame {
 
 impl Sessions {
     /// The connection of an ordinary client with no QoS 0 message queued.
-    pub(super) fn plain_connection(&self, session: u32) -> Option<ConnId> {
+    pub(super) fn plain_connection(&self, session: SessionId) -> Option<ConnId> {
         let slot = self.get(session)?;
         slot.conn.filter(|_| slot.is_plain() && slot.qos0_buffer.is_none())
     }
@@ -111,7 +112,7 @@ impl Shard {
         &mut self,
         to: &Addressed,
         message: &Arc<Message>,
-        from: Option<u32>,
+        from: Option<SessionId>,
         waits: bool,
     ) {
         let publish = Publish { message, source: to.source, recipients: &to.recipients };
@@ -142,17 +143,15 @@ impl Shard {
         {
             return self.deliver_to_all(message, from, waits, &others);
         }
-        let lacking = message
-            .retain
-            .then(|| self.route_retained(message, from, recipients))
-            .flatten();
+        let lacking =
+            message.retain.then(|| self.route_retained(message, from, recipients)).flatten();
         self.deliver_to_all(message, from, waits, lacking.as_deref().unwrap_or(recipients));
     }
 
     pub(crate) fn deliver_to_all(
         &mut self,
         message: &Arc<Message>,
-        from: Option<u32>,
+        from: Option<SessionId>,
         waits: bool,
         recipients: &[Recipient],
     ) {
@@ -239,7 +238,7 @@ impl Shard {
 
     /// Writes a QoS 0 message to a client with nothing queued and no options of its own, as most are. `false`: the recipient is
     /// not like that, and nothing was done.
-    fn deliver_plain(&mut self, session: u32, outgoing: Outgoing<'_>) -> bool {
+    fn deliver_plain(&mut self, session: SessionId, outgoing: Outgoing<'_>) -> bool {
         let Outgoing { message, qos, retain, ids, .. } = outgoing;
         let is_plain =
             qos == QoS::AtMostOnce && ids.is_empty() && !is_sampled(message.properties.as_deref());
@@ -277,7 +276,7 @@ impl Shard {
     }
 
     /// Delivers a QoS 0 message to a session whose client is connected, and drops one whose client is away.
-    pub(crate) fn deliver_at_once(&mut self, session: u32, outgoing: Outgoing<'_>) {
+    pub(crate) fn deliver_at_once(&mut self, session: SessionId, outgoing: Outgoing<'_>) {
         let conn = self.sessions.get(session).and_then(|s| s.conn);
         match conn.filter(|conn| self.connections.get(*conn).is_some_and(Connection::is_welcomed)) {
             None => self.notes().drop_message(session, DropReason::Offline, outgoing.message),
@@ -296,9 +295,9 @@ impl Shard {
     }
 
     /// Writes a QoS 0 message for a client.
-    pub(crate) fn write_qos0(&mut self, session: u32, conn: ConnId, outgoing: Outgoing<'_>) {
+    pub(crate) fn write_qos0(&mut self, session: SessionId, conn: ConnId, outgoing: Outgoing<'_>) {
         if self.write_publish(session, conn, outgoing, None, false) {
-            self.spans().span_end(Step::Deliver(Some(session)), outgoing.message.id);
+            self.spans().span_end(Step::Deliver(Some(session.into())), outgoing.message.id);
             self.ledger.delivered += 1;
             self.delivery_latency.record_delivery(outgoing.message, outgoing.retain, self.now);
         } else {
@@ -309,7 +308,7 @@ impl Shard {
     /// Writes a delivery from a session's queue to its client.
     pub(crate) fn deliver(
         &mut self,
-        session: u32,
+        session: SessionId,
         delivery: &Delivery,
         id: Option<PacketId>,
         dup: bool,
@@ -327,14 +326,14 @@ impl Shard {
     #[inline]
     pub(crate) fn write_delivery_to(
         &mut self,
-        session: u32,
+        session: SessionId,
         conn: ConnId,
         delivery: &Delivery,
         id: Option<PacketId>,
         dup: bool,
     ) {
         if !delivery.retain {
-            self.spans().span_resume(Step::Deliver(Some(session)), &delivery.message);
+            self.spans().span_resume(Step::Deliver(Some(session.into())), &delivery.message);
         }
         let outgoing = Outgoing::of(delivery);
         if self.connections.get(conn).is_some_and(Connection::is_welcomed)
@@ -349,7 +348,7 @@ impl Shard {
     /// `false`: the packet is larger than the client takes, and nothing was written.
     fn write_publish(
         &mut self,
-        session: u32,
+        session: SessionId,
         conn: ConnId,
         outgoing: Outgoing<'_>,
         id: Option<PacketId>,
@@ -414,7 +413,7 @@ impl Shard {
         is_written
     }
 
-    fn skip_too_large(&mut self, session: u32, id: PacketId, qos: QoS) {
+    fn skip_too_large(&mut self, session: SessionId, id: PacketId, qos: QoS) {
         let Some(slot) = self.sessions.get(session) else { return };
         let cell = slot.cell;
         self.send(cell, SessionMsg::Skip(id, qos, End::TooLarge));

@@ -18,8 +18,9 @@ use outpost_mqtt::session::Session;
 
 use crate::cell::CellId;
 use crate::channel::Recipient;
-use crate::shard::connection::Connection;
+use crate::session::SessionId;
 use crate::shard::base::limits::SHED_DIVISOR;
+use crate::shard::connection::Connection;
 use crate::shard::routing::channels::NameBytes;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{
@@ -33,7 +34,7 @@ pub(super) const RUN_BYTES_MAX: usize = 2 * 1024;
 /// Successive plain messages of one client on one topic.
 #[derive(Clone, Copy)]
 struct Incoming<'a> {
-    from: u32,
+    from: SessionId,
     version: Version,
     run: PlainRun<'a>,
 }
@@ -90,7 +91,6 @@ impl Sessions {
         connection.is_some_and(|to| incoming.fits(to, config.out_bytes_max))
     }
 }
-
 
 impl Shard {
     /// Handles packets at the front of `input` without the decoder, at most `count_max`. Returns their bytes and what they
@@ -229,7 +229,7 @@ impl Shard {
     }
 
     /// Whether a client's messages may skip the ordinary path: no trace or probe runs, no cell has work, memory is not short.
-    pub(super) fn is_fast_path_open(&self, session: u32) -> bool {
+    pub(super) fn is_fast_path_open(&self, session: SessionId) -> bool {
         let is_watched = self.scheduler.is_probed()
             || self.diagnostics.is_tracing()
             || self.feeds.watches_messages();
@@ -243,7 +243,7 @@ impl Shard {
 
     /// Copies frames to a recipient of the same protocol version with nothing queued. `false`: the recipient is not like that,
     /// and nothing was done.
-    fn pass_frames(&mut self, session: u32, incoming: Incoming<'_>) -> bool {
+    fn pass_frames(&mut self, session: SessionId, incoming: Incoming<'_>) -> bool {
         let Some(conn) = self.sessions.plain_connection(session) else { return false };
         let Some(writer) = self.connections.writer(conn) else { return false };
         if !incoming.fits(writer.connection(), self.config.out_bytes_max) {
@@ -260,9 +260,12 @@ impl Shard {
 }
 
 /// The first message of a run, for recipients on the ordinary path.
-fn first_of_run(incoming: Incoming<'_>,
+fn first_of_run(
+    incoming: Incoming<'_>,
     journal: &mut ShardJournal,
-    now: Now, message_ids: &mut MessageIds) -> Arc<Message> {
+    now: Now,
+    message_ids: &mut MessageIds,
+) -> Arc<Message> {
     let payload = incoming.run.payloads(incoming.version).next().unwrap_or_default();
     // A topic with a channel is valid UTF-8.
     let topic = String::from_utf8_lossy(incoming.run.topic).into_owned();

@@ -20,6 +20,7 @@ use outpost_mqtt::window::{Delivery, packet_id_of};
 use crate::cell::{CellId, Turn};
 use crate::channel::Recipient;
 use crate::out_buffer::OutBuffer;
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::routing::deliver::Outgoing;
@@ -32,7 +33,7 @@ use crate::subscriber::Offer;
 
 #[derive(Clone, Copy)]
 struct Incoming<'a> {
-    from: u32,
+    from: SessionId,
     version: Version,
     plain: PlainAcked<'a>,
 }
@@ -79,7 +80,7 @@ impl Sessions {
     /// or is encoded for this recipient.
     fn takes_qos1(
         &self,
-        session: u32,
+        session: SessionId,
         incoming: &Incoming<'_>,
         connections: &Connections,
         scheduler: &Scheduler,
@@ -96,7 +97,7 @@ impl Sessions {
     }
 
     /// Writes the newest delivery of a session.
-    fn write_qos1(&self, session: u32, plain: PlainAcked<'_>, connections: &mut Connections) {
+    fn write_qos1(&self, session: SessionId, plain: PlainAcked<'_>, connections: &mut Connections) {
         let slot = &self[session];
         let (Some(conn), id) = (slot.conn, packet_id_of(slot.next_seq - 1)) else { return };
         let Some(writer) = connections.writer(conn) else { return };
@@ -238,7 +239,7 @@ impl Shard {
     }
 
     /// Whether a session's client may publish now and no earlier answer to it is pending.
-    fn may_answer_at_once(&self, session: u32) -> bool {
+    fn may_answer_at_once(&self, session: SessionId) -> bool {
         let slot = self.sessions.get(session);
         let Some(slot) = slot.filter(|slot| slot.held == 0) else { return false };
         let Some(body) = self.scheduler.session(slot.cell) else { return false };
@@ -282,7 +283,7 @@ impl Shard {
 
     /// Adds the message to a recipient's window. `false`: the session's cell panicked, and the failure is handled as on the
     /// ordinary path.
-    fn push_qos1(&mut self, session: u32, message: &Arc<Message>) -> bool {
+    fn push_qos1(&mut self, session: SessionId, message: &Arc<Message>) -> bool {
         self.ledger.owed += 1;
         let cost_bytes = message.cost_bytes() as u64;
         let slot = &mut self.sessions[session];

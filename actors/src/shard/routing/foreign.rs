@@ -13,6 +13,7 @@ use outpost_shadow::{Limits, Statement, notification_id, parse_topic};
 
 use crate::channel::{Recipient, Source, Subscribers};
 use crate::ledger::DropReason;
+use crate::session::SessionId;
 use crate::shadow_driver::FOREIGN_TOPICS;
 use crate::shard::bridge::Kind;
 use crate::shard::durability::after_sync::AckTo;
@@ -54,7 +55,7 @@ impl Shard {
     }
 
     /// The same for a message that has waited at another node while its client was served here. Returns whether the hub has taken the message.
-    pub(crate) fn divert_moved(&mut self, session: u32, message: &Message) -> bool {
+    pub(crate) fn divert_moved(&mut self, session: SessionId, message: &Message) -> bool {
         let thing = self.thing_to_check(message);
         let is_for_device = thing.is_some_and(|thing| self.is_device(session, &thing, None));
         if is_for_device {
@@ -110,7 +111,12 @@ impl Shard {
         (is_decided || parse_topic(&message.topic).is_none()).then_some(key.thing)
     }
 
-    fn is_device(&self, session: u32, thing: &str, subscribers: Option<&Subscribers>) -> bool {
+    fn is_device(
+        &self,
+        session: SessionId,
+        thing: &str,
+        subscribers: Option<&Subscribers>,
+    ) -> bool {
         let Some(slot) = self.sessions.get(session).filter(|slot| slot.kind == Kind::Client) else {
             return false;
         };
@@ -122,7 +128,7 @@ impl Shard {
             || filters.any(|filter| filter.split('/').nth(2) == Some(thing))
     }
 
-    fn ask_for_check(&mut self, session: u32, message: &Message) {
+    fn ask_for_check(&mut self, session: SessionId, message: &Message) {
         let service = Service::Shadows;
         self.events.push_back(Event::Request {
             service,

@@ -11,11 +11,12 @@ use outpost_membership::EventTarget;
 use outpost_membership::wire::{BODY_BYTES_MAX, USER_PROPERTIES_MAX};
 use outpost_model::{Message, MessageId, NodeId, QoS};
 
-use crate::shard::routing::service::owner_refusal;
 use crate::channel::{Recipient, Source};
 use crate::ledger::DropReason;
+use crate::session::SessionId;
 use crate::shard::diagnostics::refusals::cut;
 use crate::shard::feed::events::{ALARM, HEALTH};
+use crate::shard::routing::service::owner_refusal;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{
     Events, MessageIds, NAME_BYTES_MAX, Peers, Sessions, Shard, ShardConfig, ShardJournal,
@@ -33,7 +34,7 @@ impl Peers {
         &self,
         hub: NodeId,
         message: &mut Message,
-        from: Option<u32>,
+        from: Option<SessionId>,
         sessions: &Sessions,
     ) {
         let client_id = from.and_then(|from| sessions.get(from)).map(SessionSlot::client_id);
@@ -99,7 +100,6 @@ impl Peers {
         message
     }
 }
-
 
 impl Shard {
     /// Routes an event of a leaf, or drops it. `numbered`: the event's sequence number is written to disk.
@@ -269,8 +269,11 @@ fn is_like_a_publish(message: &Message) -> bool {
 
 /// A message under a new number of this node, with its first id as the origin. The other end of a leaf link accepts only the
 /// numbers of this node, and only in order.
-pub(crate) fn renumbered(message: &Message,
-    journal: &mut ShardJournal, message_ids: &mut MessageIds) -> Arc<Message> {
+pub(crate) fn renumbered(
+    message: &Message,
+    journal: &mut ShardJournal,
+    message_ids: &mut MessageIds,
+) -> Arc<Message> {
     let mut copy = Message { id: message_ids.next(journal), ..message.clone() };
     copy.properties.get_or_insert_default().origin = Some(message.origin());
     Arc::new(copy)

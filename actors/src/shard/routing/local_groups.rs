@@ -10,6 +10,7 @@ use outpost_model::{QoS, TopicFilter};
 
 use crate::cell::CellId;
 use crate::ports::Gate;
+use crate::session::SessionId;
 use crate::shard::routing::Route;
 use crate::shard::{Access, Router, Sessions, Shard};
 
@@ -34,7 +35,7 @@ struct Group {
 
 #[derive(Debug, Clone)]
 pub(super) struct Member {
-    pub(super) session: u32,
+    pub(super) session: SessionId,
     pub(super) subscriber: CellId,
     pub(super) qos: QoS,
 }
@@ -107,7 +108,7 @@ impl Router {
         });
     }
 
-    pub(super) fn leave_group(&mut self, name: &str, session: u32) {
+    pub(super) fn leave_group(&mut self, name: &str, session: SessionId) {
         self.change_group(name, |group| {
             let Some(index) = group.members.iter().position(|it| it.session == session) else {
                 return;
@@ -145,7 +146,7 @@ impl Router {
     }
 
     /// The sessions of a group's members.
-    pub(crate) fn members_of(&self, id: u32) -> impl Iterator<Item = u32> {
+    pub(crate) fn members_of(&self, id: u32) -> impl Iterator<Item = SessionId> {
         self.members_in_turn(id).map(|(_, member)| member.session)
     }
 
@@ -225,7 +226,7 @@ impl Router {
 
     fn has_room(&self, id: u32, sessions: &Sessions) -> bool {
         let Some(group) = self.groups.all.get(&id) else { return false };
-        let takes = |session: u32| !sessions.lacks_room(&sessions[session]);
+        let takes = |session: SessionId| !sessions.lacks_room(&sessions[session]);
         match self.backlogs.waiting(&group.name, sessions) {
             Some(backlog) => !sessions.lacks_room(backlog),
             None => !sessions.is_node_queue_full() || self.members_of(id).any(takes),
@@ -233,7 +234,7 @@ impl Router {
     }
 
     /// The session of a group's backlog.
-    pub(crate) fn backlog_of(&self, id: u32) -> Option<u32> {
+    pub(crate) fn backlog_of(&self, id: u32) -> Option<SessionId> {
         self.backlogs.session_of(&self.groups.all.get(&id)?.name)
     }
 

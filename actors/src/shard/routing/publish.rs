@@ -9,11 +9,10 @@ use outpost_model::{Hlc, Message, MessageProperties, Now, QoS};
 use outpost_mqtt::packet::{Publish, ReasonCode, Version};
 use outpost_shadow::ChangeOrigin;
 
-use crate::shard::routing::service::reads_shadow;
-use crate::shard::routing::service::service_of;
 use crate::channel::{Recipient, Source};
 use crate::reserved::DYNSEC_REQUESTS;
 use crate::rules::INGEST_TOPICS;
+use crate::session::SessionId;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::access::service::WaitingPacket;
 use crate::shard::bridge::{Kind, Taken};
@@ -22,6 +21,8 @@ use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::service::SERVICE_REQUESTS_MAX;
+use crate::shard::routing::service::reads_shadow;
+use crate::shard::routing::service::service_of;
 use crate::shard::{Access, ConnId, Peers, Retained, Room, Router, Sessions, Shard, ShardConfig};
 
 /// The receivers a message may reach.
@@ -37,7 +38,7 @@ pub(crate) enum Audience {
     /// later writes that this node has not seen.
     Will { connected: Hlc },
     /// Subscribers on all nodes, and this session.
-    AndRequester(u32),
+    AndRequester(SessionId),
     /// The receivers of a shadow's `delta` or `documents`.
     Shadow(ChangeOrigin),
 }
@@ -107,7 +108,7 @@ impl Retained {
     /// A bridge brings retained messages again with each new link. A hardware device must not repeat such a command.
     fn is_replayed_command(
         &self,
-        session: u32,
+        session: SessionId,
         publish: &Publish,
         sessions: &Sessions,
         config: &ShardConfig,
@@ -120,7 +121,7 @@ impl Retained {
 
     fn lacks_retained_room(
         &self,
-        from: Option<u32>,
+        from: Option<SessionId>,
         publish: &Publish,
         budget: &Budget,
         config: &ShardConfig,
@@ -133,12 +134,11 @@ impl Retained {
 
 impl Sessions {
     /// Whether a client's accepted QoS 2 messages are on disk: as packet ids of a durable session, or through the row of its will.
-    fn is_noted(&self, session: u32) -> bool {
+    fn is_noted(&self, session: SessionId) -> bool {
         let slot = self.get(session);
         slot.is_none_or(|slot| slot.durable || slot.will_kept)
     }
 }
-
 
 impl Room<'_> {
     pub(crate) fn is_full(&self, recipient: &Recipient) -> bool {
@@ -164,7 +164,7 @@ impl Room<'_> {
 
 impl Shard {
     /// Handles a PUBLISH as its client has sent it.
-    pub(crate) fn take_publish(&mut self, session: u32, mut publish: Publish) {
+    pub(crate) fn take_publish(&mut self, session: SessionId, mut publish: Publish) {
         if let Some(mount) = self.sessions.get(session).and_then(|slot| slot.mount()) {
             let Some(topic) = mounted_name(Some(mount), &publish.topic) else {
                 return self.refuse_in_order(session, &publish, ReasonCode::TopicNameInvalid);
@@ -179,7 +179,12 @@ impl Shard {
     }
 
     /// Handles a PUBLISH of a client. `again`: the publish was held back before.
-    pub(crate) fn route_from_client(&mut self, session: u32, mut publish: Publish, again: bool) {
+    pub(crate) fn route_from_client(
+        &mut self,
+        session: SessionId,
+        mut publish: Publish,
+        again: bool,
+    ) {
         let Some(conn) = self.sessions.get(session).and_then(|s| s.conn) else {
             return;
         };
@@ -285,7 +290,7 @@ impl Shard {
     }
 
     /// MQTT 3.1.1 cannot refuse a retained message without room. It waits for memory, or else loses only its retain flag.
-    fn route_unretained(&mut self, session: u32, conn: ConnId, mut publish: Box<Publish>) {
+    fn route_unretained(&mut self, session: SessionId, conn: ConnId, mut publish: Box<Publish>) {
         let room = self.retained.room(&self.config, &self.budget);
         let Some(key) = room.lasting_limit(session, &publish.topic, publish.payload.len()) else {
             return self.connections.hold_publish(conn, publish);
@@ -298,7 +303,13 @@ impl Shard {
     }
 
     /// Rejects a payload that is not UTF-8 as declared. QoS 0 has no acknowledgement, so the client gets a DISCONNECT.
-    fn refuse_format(&mut self, session: u32, conn: ConnId, publish: &Publish, ack_to: AckTo) {
+    fn refuse_format(
+        &mut self,
+        session: SessionId,
+        conn: ConnId,
+        publish: &Publish,
+        ack_to: AckTo,
+    ) {
         let reason = ReasonCode::PayloadFormatInvalid;
         self.refuse_publish(session, publish, ack_to, reason);
         if ack_to == AckTo::None {
@@ -325,7 +336,7 @@ impl Shard {
     pub(super) fn route(
         &mut self,
         publish: Publish,
-        from: Option<u32>,
+        from: Option<SessionId>,
         ack_to: AckTo,
     ) -> Result<(), (Box<Publish>, ReasonCode)> {
         self.route_within(publish, from, ack_to, Audience::All)
@@ -334,7 +345,7 @@ impl Shard {
     pub(crate) fn route_within(
         &mut self,
         publish: Publish,
-        from: Option<u32>,
+        from: Option<SessionId>,
         ack_to: AckTo,
         audience: Audience,
     ) -> Result<(), (Box<Publish>, ReasonCode)> {

@@ -13,6 +13,7 @@ use outpost_mqtt::packet::Version;
 use outpost_mqtt::plain::PlainRun;
 
 use crate::cell::CellId;
+use crate::session::SessionId;
 use crate::shard::{Event, History, Router, Scheduler, ShardConfig};
 
 /// The name in the [`Event::Feed`] that announces the first message of a batch.
@@ -33,7 +34,7 @@ pub struct Recording {
     texts: String,
     payloads: Vec<u8>,
     /// The bytes of each session in the second half of the batch.
-    late_bytes: BTreeMap<Option<u32>, usize>,
+    late_bytes: BTreeMap<Option<SessionId>, usize>,
     pub overload: Option<Missed>,
     pub too_large: Option<Missed>,
 }
@@ -100,7 +101,7 @@ impl Recording {
     }
 
     /// The second half is shared, so that one sender cannot push out the messages of all others.
-    fn admits(&mut self, from: Option<u32>, bytes: usize) -> bool {
+    fn admits(&mut self, from: Option<SessionId>, bytes: usize) -> bool {
         if !(RECORDING_BYTES_MAX / 2..RECORDING_BYTES_MAX).contains(&self.bytes()) {
             return self.bytes() < RECORDING_BYTES_MAX;
         }
@@ -122,7 +123,7 @@ impl Router {
 
 impl History<'_> {
     /// `from` is the publishing session.
-    pub(super) fn record(&mut self, message: &Message, from: Option<u32>) {
+    pub(super) fn record(&mut self, message: &Message, from: Option<SessionId>) {
         let is_of_leaf = message.origin() != message.id;
         let time = self.clocks.time_to_record(is_of_leaf.then_some(message), self.now);
         let Message { qos, retain, .. } = *message;
@@ -132,7 +133,7 @@ impl History<'_> {
 
     /// Records a run of QoS 0 messages, which the fast path passes on as bytes.
     #[inline(never)]
-    pub(super) fn record_run(&mut self, run: PlainRun<'_>, version: Version, from: u32) {
+    pub(super) fn record_run(&mut self, run: PlainRun<'_>, version: Version, from: SessionId) {
         // A topic with a channel is valid UTF-8.
         let topic = str::from_utf8(run.topic).unwrap_or_default();
         for payload in run.payloads(version) {
@@ -142,7 +143,7 @@ impl History<'_> {
         }
     }
 
-    fn record_parts(&mut self, head: Head, topic: &str, payload: &[u8], from: Option<u32>) {
+    fn record_parts(&mut self, head: Head, topic: &str, payload: &[u8], from: Option<SessionId>) {
         let is_short =
             self.budget.pressure() >= Pressure::Shed || self.diagnostics.sheds(Step::History);
         let (batch, wall_ms) = (&mut self.router.recording, head.time.wall_ms);

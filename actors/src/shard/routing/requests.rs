@@ -13,6 +13,7 @@ use outpost_model::{Message, Now};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::ledger::DropReason;
+use crate::session::SessionId;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::service::Service;
 use crate::shard::routing::shadow_queues::{Entry, Request};
@@ -93,7 +94,7 @@ impl Shard {
         &mut self,
         service: Service,
         message: &Message,
-        from: Option<u32>,
+        from: Option<SessionId>,
         ack_to: AckTo,
     ) {
         let from = from.and_then(|session| self.sessions.get(session));

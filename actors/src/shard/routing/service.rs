@@ -9,6 +9,7 @@
 use crate::channel::Recipient;
 use crate::ports::Gate;
 use crate::reserved::{OF_ALARMS, OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs, shadow_refusal};
+use crate::session::SessionId;
 use crate::shard::ALARM_EVENTS;
 use crate::shard::bridge::Kind;
 use crate::shard::routing::publish::Audience;
@@ -36,7 +37,6 @@ impl Service {
     }
 }
 
-
 impl Access {
     /// The requester, if it may read the answer and no subscription brings it.
     pub(super) fn unsubscribed_requester(
@@ -46,7 +46,7 @@ impl Access {
         recipients: &[Recipient],
         sessions: &Sessions,
         gate: &dyn Gate,
-    ) -> Option<u32> {
+    ) -> Option<SessionId> {
         let Audience::AndRequester(requester) = audience else { return None };
         let is_requester = |one: &Recipient| matches!(one, Recipient::Session { session, .. } if *session == requester);
         (!recipients.iter().any(is_requester) && self.may_receive(requester, topic, sessions, gate))
@@ -58,7 +58,7 @@ impl Sessions {
     /// The reason why a session may not publish on a topic of the node.
     pub(crate) fn owner_refusal_for(
         &self,
-        session: u32,
+        session: SessionId,
         topic: &str,
         config: &ShardConfig,
         gate: &dyn Gate,

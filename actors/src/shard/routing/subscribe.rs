@@ -12,6 +12,7 @@ use outpost_store::Space;
 use crate::cell::CellId;
 use crate::ports::{Action, Gate};
 use crate::record::{self, SubscriptionRecord};
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::access::Coverage;
 use crate::shard::access::service::WaitingPacket;
@@ -64,7 +65,7 @@ impl Retained {
 }
 
 impl Sessions {
-    fn may_unsubscribe(&self, session: u32, filter: &str, gate: &dyn Gate) -> bool {
+    fn may_unsubscribe(&self, session: SessionId, filter: &str, gate: &dyn Gate) -> bool {
         let (slot, pattern) = (self.get(session), TopicFilter::pattern_of(filter));
         slot.is_none_or(|slot| {
             let who = slot.identity();
@@ -75,7 +76,7 @@ impl Sessions {
 
     pub(crate) fn write_subscription(
         &self,
-        session: u32,
+        session: SessionId,
         filter: &str,
         options: SubscribeOptions,
         id: Option<u32>,
@@ -99,7 +100,7 @@ impl Scheduler {
 impl Shard {
     fn add_subscription(
         &mut self,
-        session: u32,
+        session: SessionId,
         text: &ByteString,
         options: SubscribeOptions,
         id: Option<u32>,
@@ -161,7 +162,7 @@ impl Shard {
     /// Adds a subscription to the tables. The caller writes the row.
     pub(crate) fn insert_subscription(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &TopicFilter,
         options: SubscribeOptions,
         id: Option<u32>,
@@ -208,7 +209,7 @@ impl Shard {
     /// Changes the options of a subscription in place, so that no message is missed (MQTT-3.8.4-3), here or at a peer.
     pub(crate) fn change_subscription(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &TopicFilter,
         options: SubscribeOptions,
         id: Option<u32>,
@@ -227,7 +228,7 @@ impl Shard {
         self.announce_subscription(session, name, old_qos, false);
     }
 
-    pub(crate) fn remove_subscription(&mut self, session: u32, filter: &str) -> bool {
+    pub(crate) fn remove_subscription(&mut self, session: SessionId, filter: &str) -> bool {
         let Some(slot) = self.sessions.get_mut(session) else { return false };
         let Some((_, cell)) = slot.subscriptions.remove(filter) else { return false };
         let durable = slot.durable;
@@ -267,7 +268,7 @@ impl Shard {
     }
 
     /// Sends peers that a member of the session's share groups connected (`more`) or disconnected.
-    pub(crate) fn announce_live(&mut self, session: u32, more: bool) {
+    pub(crate) fn announce_live(&mut self, session: SessionId, more: bool) {
         if !self.peers.counts_interest() {
             return;
         }
@@ -283,7 +284,7 @@ impl Shard {
 }
 
 impl Shard {
-    pub(crate) fn subscribe(&mut self, session: u32, request: Subscribe) {
+    pub(crate) fn subscribe(&mut self, session: SessionId, request: Subscribe) {
         if self.access.is_asked(session, &self.sessions) {
             return self.judge_packet(session, WaitingPacket::Subscribe(request, Vec::new()));
         }
@@ -293,7 +294,7 @@ impl Shard {
     /// `refusals` has, for each filter, the reason why a login service has refused it.
     pub(crate) fn subscribe_except(
         &mut self,
-        session: u32,
+        session: SessionId,
         request: Subscribe,
         refusals: &[Option<Arc<str>>],
     ) {
@@ -309,12 +310,7 @@ impl Shard {
             }
             let outcome = match refusal {
                 Some(Some(_)) => Err(ReasonCode::NotAuthorized),
-                _ => self.add_subscription(
-                    session,
-                    &filter,
-                    options,
-                    request.subscription_id,
-                ),
+                _ => self.add_subscription(session, &filter, options, request.subscription_id),
             };
             let is_denied = matches!(outcome, Err(ReasonCode::NotAuthorized));
             self.raise_authorized(session, "subscribe", &filter, !is_denied);
@@ -367,7 +363,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn unsubscribe(&mut self, session: u32, request: Unsubscribe) {
+    pub(crate) fn unsubscribe(&mut self, session: SessionId, request: Unsubscribe) {
         let mut reasons = Vec::with_capacity(request.filters.len());
         let (mut removed, before) = (Vec::new(), self.cluster_state.last_seq());
         for filter in request.filters {

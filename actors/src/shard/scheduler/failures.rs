@@ -5,8 +5,9 @@ use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::cell::CellId;
+use crate::session::SessionId;
 use crate::shard::scheduler::Cell;
-use crate::shard::{Connections, LogLevel, Scheduler, Sessions, ShardJournal, Shard};
+use crate::shard::{Connections, LogLevel, Scheduler, Sessions, Shard, ShardJournal};
 
 impl Scheduler {
     /// A session's cell lost a message. Its client is disconnected and retries; the session's slot
@@ -53,7 +54,7 @@ impl Scheduler {
 
     /// Role and name.
     pub(crate) fn name_of(&self, id: CellId, sessions: &Sessions) -> (&'static str, String) {
-        let client = |session: u32| sessions.get(session).map_or("?", |s| &*s.client_id);
+        let client = |session: SessionId| sessions.get(session).map_or("?", |s| &*s.client_id);
         match self.cell(id) {
             Some(Cell::Session(session)) => ("session", client(session.slot).to_owned()),
             Some(Cell::Channel(channel)) => ("channel", channel.topic().to_string()),
@@ -89,7 +90,9 @@ impl Shard {
             self.sessions.session_crashed(session, &mut self.connections);
         }
         match verdict {
-            RestartDecision::RestartNow => self.scheduler.revive(id, &self.sessions, &mut self.journal),
+            RestartDecision::RestartNow => {
+                self.scheduler.revive(id, &self.sessions, &mut self.journal)
+            }
             RestartDecision::RestartAfter(ms) => {
                 self.scheduler.restart_at(id, self.now.mono_ms + ms)
             }

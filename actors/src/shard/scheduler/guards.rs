@@ -15,6 +15,7 @@ use outpost_model::{NodeId, Now};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::cell::{Panic, panic_text};
+use crate::session::SessionId;
 use crate::shard::connection::Connection;
 use crate::shard::{ConnId, Scheduler, Shard};
 
@@ -45,7 +46,7 @@ impl Shard {
     #[inline]
     pub(crate) fn guard_effect<T>(
         &mut self,
-        session: u32,
+        session: SessionId,
         step: impl FnOnce(&mut Self) -> T,
     ) -> Option<T> {
         let probed = |shard: &mut Self| {
@@ -63,7 +64,7 @@ impl Shard {
     #[inline]
     pub(crate) fn guard_recipient<T>(
         &mut self,
-        session: u32,
+        session: SessionId,
         step: impl FnOnce(&mut Self) -> T,
     ) -> Option<T> {
         let done = catch_unwind(AssertUnwindSafe(|| step(self)));
@@ -111,7 +112,7 @@ impl Shard {
 
     /// The session is restarted like after a panic in one of its handlers.
     #[cold]
-    fn fail_session(&mut self, session: u32, panic: &Panic) {
+    fn fail_session(&mut self, session: SessionId, panic: &Panic) {
         let cell = self.sessions.get(session).map(|slot| slot.cell);
         if let Some(cell) = cell.filter(|cell| !self.scheduler.is_down(*cell)) {
             let verdict = self.scheduler.cells.fail(cell, self.now.mono_ms, panic);

@@ -9,6 +9,7 @@ use outpost_mqtt::session::{Effect, Session};
 
 use crate::cell::{Actor, CellId, Cells, Turn};
 use crate::channel::Channel;
+use crate::session::SessionId;
 use crate::session::{SessionActor, SessionMsg};
 use crate::shard::Probe;
 use crate::subscriber::Subscriber;
@@ -112,7 +113,7 @@ impl Scheduler {
     }
 
     /// The slot of the session in this cell.
-    pub(crate) fn slot_of(&self, cell: CellId) -> Option<u32> {
+    pub(crate) fn slot_of(&self, cell: CellId) -> Option<SessionId> {
         match self.cells.state(cell)? {
             Cell::Session(session) => Some(session.slot),
             Cell::Channel(_) | Cell::Subscriber(_) => None,

@@ -12,6 +12,7 @@ use outpost_telemetry::Step;
 use crate::cell::{CellId, Turn};
 use crate::channel::Channel;
 use crate::ledger::{DropReason, Exit};
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::feed::Fate;
 use crate::shard::scheduler::Cell;
@@ -229,7 +230,7 @@ impl Shard {
         self.scheduler.in_turn = false;
     }
 
-    fn apply_effects(&mut self, session: u32) {
+    fn apply_effects(&mut self, session: SessionId) {
         let mut fx = std::mem::take(&mut self.scheduler.effects);
         for effect in fx.drain(..) {
             if self.guard_effect(session, |shard| shard.apply_session(session, effect)).is_none() {
@@ -240,7 +241,7 @@ impl Shard {
         std::mem::swap(&mut self.scheduler.effects, &mut fx);
     }
 
-    fn apply_session(&mut self, session: u32, effect: Effect) {
+    fn apply_session(&mut self, session: SessionId, effect: Effect) {
         match effect {
             Effect::Send(mut packet) => {
                 self.explain_quota(session, &mut packet);
@@ -272,7 +273,12 @@ impl Shard {
         }
     }
 
-    pub(crate) fn delivery_ended(&mut self, session: u32, delivery: &Delivery, end: End) -> Exit {
+    pub(crate) fn delivery_ended(
+        &mut self,
+        session: SessionId,
+        delivery: &Delivery,
+        end: End,
+    ) -> Exit {
         let message = &delivery.message;
         let exit = match end {
             End::Delivered => {
@@ -293,11 +299,11 @@ impl Shard {
             End::Refused => self.notes().explain_drop(session, DropReason::Refused, message),
             End::TooLarge => self.notes().explain_drop(session, DropReason::TooLarge, message),
         };
-        self.spans().span_end(Step::Deliver(Some(session)), message.id);
+        self.spans().span_end(Step::Deliver(Some(session.into())), message.id);
         exit
     }
 
-    pub(crate) fn send_to_client(&mut self, session: u32, packet: &Packet) {
+    pub(crate) fn send_to_client(&mut self, session: SessionId, packet: &Packet) {
         if let Some(conn) = self.sessions.get(session).and_then(|s| s.conn) {
             self.send_packet(conn, packet);
         }

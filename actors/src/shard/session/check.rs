@@ -1,8 +1,8 @@
 //! Assertions about the table of sessions, for debug builds.
 
 use crate::shard::CHECKED_MAX;
-use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::base::journal::Journal;
+use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::Sessions;
 use crate::shard::session::slot::{Deadline, SessionSlot};
 

@@ -11,9 +11,10 @@ use outpost_telemetry::Step;
 use crate::channel::Destination;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
-use crate::shard::durability::after_sync::{AfterSync, EndedSession};
+use crate::session::SessionId;
 use crate::shard::base::disk_queue::{DiskQueue, seq_of};
 use crate::shard::base::summary::Summary;
+use crate::shard::durability::after_sync::{AfterSync, EndedSession};
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::{LogLevel, Shard};
 
@@ -22,14 +23,14 @@ const SWEEP_ROWS: usize = 512;
 
 impl Shard {
     /// Ends a session and publishes its will.
-    pub(crate) fn end_session(&mut self, session: u32) {
+    pub(crate) fn end_session(&mut self, session: SessionId) {
         self.publish_will(session);
         self.announcer().end_presence(session);
         let Some(slot) = self.sessions.get(session) else { return };
         let filters: Vec<_> = slot.subscriptions.iter().cloned().collect();
         let queued = slot.queued as usize;
         self.spans().span_queue_ended(
-            Step::Deliver(Some(session)),
+            Step::Deliver(Some(session.into())),
             queued,
             DropReason::SessionEnded,
         );
@@ -37,10 +38,10 @@ impl Shard {
             self.remove_subscription(session, &filter);
         }
         self.takeover.drop_parked(session, &self.sessions, &mut self.journal, &mut self.ledger);
-        self.sessions.wheel.cancel(session);
+        self.sessions.wheel.cancel(session.into());
         self.sessions.end_link_wait(session, &mut self.connections);
         self.sessions.overtaking.forget(session, &mut self.journal);
-        self.budget.idle.forget(&Owner::Session(session));
+        self.budget.idle.forget(&Owner::Session(session.into()));
         self.retained.cancel_replays(session);
         if self.config.logs_protocol && self.takeover.is_in_move(session) {
             self.protocol_log().moved("ended", session, None);
@@ -48,7 +49,7 @@ impl Shard {
         let is_from_backup = self.sessions.is_from_backup(session, &self.peers);
         let is_outlived = is_from_backup && self.is_of_removed_device(session);
         let replaced_at = is_from_backup.then(|| self.replaced_at(session)).flatten();
-        let slot = self.sessions.slots.remove(session as usize);
+        let slot = self.sessions.slots.remove(session.index());
         self.sessions.remove_from_index(&slot.client_id, session);
         self.diagnostics.note_login_ended(&slot, &self.clocks, self.now);
         self.takeover.forget(session);

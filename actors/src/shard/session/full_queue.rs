@@ -12,14 +12,18 @@ use outpost_model::NodeId;
 use outpost_mqtt::window::Delivery;
 use outpost_telemetry::Subject;
 
-use crate::shard::diagnostics::queues::cold_rows;
 use crate::ledger::DropReason;
 use crate::ports::FEED_CLIENTS;
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
+use crate::shard::diagnostics::queues::cold_rows;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::queue::ReadFailure;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Connections, DiskShare, Events, LogLevel, Peers, Retained, Sessions, ShardConfig, ShardJournal, Shard};
+use crate::shard::{
+    Connections, DiskShare, Events, LogLevel, Peers, Retained, Sessions, Shard, ShardConfig,
+    ShardJournal,
+};
 
 /// Rows of a full queue read from disk at once. Fewer: more reads for a queue that stays full; more: memory for each of them.
 const OLDEST_ROWS_MAX: usize = 32;
@@ -43,9 +47,9 @@ pub(crate) type OldestRows = VecDeque<(u64, Bytes)>;
 #[derive(Debug, Default)]
 pub(crate) struct FullQueues {
     /// Index and number of sessions that end because their queue is full.
-    pub(super) ending: BTreeSet<(u32, u64)>,
+    pub(super) ending: BTreeSet<(SessionId, u64)>,
     /// Sessions whose queue is made shorter once its rows can be read.
-    pub(super) unread: BTreeSet<u32>,
+    pub(super) unread: BTreeSet<SessionId>,
     /// Time of the next comparison of all queues.
     compare_ms: u64,
     /// Time of the next log line about queues in memory.
@@ -91,7 +95,6 @@ fn larger(limits: QuotaLimits, raised: Option<&QuotaLimits>) -> QuotaLimits {
 fn exceeds(is: QuotaLimits, limits: QuotaLimits) -> bool {
     is.messages > limits.messages || is.bytes > limits.bytes
 }
-
 
 impl Sessions {
     pub(super) fn is_over_quota(
@@ -156,7 +159,7 @@ impl Sessions {
     /// Lets a queue be as long as the queues of so many sessions together.
     pub(crate) fn widen_queue(
         &mut self,
-        session: u32,
+        session: SessionId,
         width: usize,
         connections: &mut Connections,
         config: &ShardConfig,
@@ -205,7 +208,12 @@ impl Sessions {
         larger(limits, self.full_queues.raised.all.as_ref())
     }
 
-    pub(crate) fn mark_full(&mut self, session: u32, events: &mut Events, config: &ShardConfig) {
+    pub(crate) fn mark_full(
+        &mut self,
+        session: SessionId,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
         let Some(slot) = self.get(session) else { return };
         if slot.full || !self.is_over_quota(slot, 1, config) {
             return;
@@ -226,7 +234,7 @@ impl Sessions {
 
     fn oldest_row(
         &mut self,
-        session: u32,
+        session: SessionId,
         cold: std::ops::Range<u64>,
         journal: &ShardJournal,
         events: &mut Events,
@@ -254,7 +262,7 @@ impl Sessions {
     #[inline]
     pub(crate) fn has_spare_room(
         &self,
-        session: u32,
+        session: SessionId,
         budget: &Budget,
         config: &ShardConfig,
     ) -> bool {
@@ -274,13 +282,11 @@ impl Sessions {
     }
 }
 
-
-
 impl Shard {
     /// Makes room for one more message in the queue of a session. Returns `false` when the new message is to be dropped
     /// instead.
-    pub(crate) fn make_room(&mut self, session: u32, topic: &str) -> bool {
-        let slot = &self.sessions.slots[session as usize];
+    pub(crate) fn make_room(&mut self, session: SessionId, topic: &str) -> bool {
+        let slot = &self.sessions.slots[session.index()];
         let (number, limits) = (slot.number, slot.queue_limits(&self.config));
         if u64::from(slot.queued) <= limits.messages && slot.queued_bytes <= limits.bytes {
             self.sessions.full_queues.raised.sessions.remove(&number);
@@ -307,7 +313,7 @@ impl Shard {
     }
 
     /// Drops the oldest messages of a session until there is room for `more`. Returns `false` when none can be dropped.
-    pub(super) fn shorten(&mut self, session: u32, more: u32) -> bool {
+    pub(super) fn shorten(&mut self, session: SessionId, more: u32) -> bool {
         while self
             .sessions
             .get(session)
@@ -328,7 +334,7 @@ impl Shard {
         true
     }
 
-    fn evict_oldest(&mut self, session: u32) -> Eviction {
+    fn evict_oldest(&mut self, session: SessionId) -> Eviction {
         let Some(slot) = self.sessions.get(session) else { return Eviction::Nothing };
         let (cell, sent) = (slot.cell, slot.sent());
         let config = &self.config;
@@ -349,7 +355,7 @@ impl Shard {
     }
 
     /// Drops the first of the deliveries that are on disk only.
-    fn evict_from_disk(&mut self, session: u32) -> Eviction {
+    fn evict_from_disk(&mut self, session: SessionId) -> Eviction {
         let slot = &self.sessions[session];
         let (cell, is_loading) = (slot.cell, slot.loading().is_some());
         let Some(body) = self.scheduler.session(cell) else {
@@ -364,14 +370,11 @@ impl Shard {
             self.sessions.oldest_row(session, body.outbound.cold(), &self.journal, &mut self.events)
         };
         let Some((seq, row)) = found else { return Eviction::Later };
-        let (topic, message, cost_bytes) =
-            match self.queue_rows().oldest_of(seq, &row) {
-                Ok(found) => found,
-                Err(ReadFailure::Later) => return Eviction::Later,
-                Err(ReadFailure::Damaged(message, cost_bytes)) => {
-                    (String::new(), message, cost_bytes)
-                }
-            };
+        let (topic, message, cost_bytes) = match self.queue_rows().oldest_of(seq, &row) {
+            Ok(found) => found,
+            Err(ReadFailure::Later) => return Eviction::Later,
+            Err(ReadFailure::Damaged(message, cost_bytes)) => (String::new(), message, cost_bytes),
+        };
         if self.config.refuses_any() && self.config.when_full(&topic) == QueueFull::Refuse {
             self.sessions[session].oldest_rows().push_front((seq, row));
             return Eviction::Nothing;

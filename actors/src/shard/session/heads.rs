@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, QueueHead};
+use crate::session::SessionId;
 use crate::shard::base::summary::{Summary, Trust};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Scheduler, Sessions, ShardConfig, ShardJournal, Takeover};
@@ -14,7 +15,7 @@ use crate::shard::{Scheduler, Sessions, ShardConfig, ShardJournal, Takeover};
 impl Sessions {
     /// A delivery was deleted, or inserted before the end of the queue.
     #[inline]
-    pub(crate) fn note_queue_changed(&mut self, session: u32) {
+    pub(crate) fn note_queue_changed(&mut self, session: SessionId) {
         if self[session].has_head() {
             self.heads_due.insert(session);
         }
@@ -22,7 +23,7 @@ impl Sessions {
 
     /// A delivery was added at the end of the queue.
     #[inline]
-    pub(crate) fn note_queue_grew(&mut self, session: u32, config: &ShardConfig) {
+    pub(crate) fn note_queue_grew(&mut self, session: SessionId, config: &ShardConfig) {
         let slot = &self[session];
         if slot.durable && slot.queued.is_multiple_of(config.paging.head_rows) {
             self.heads_due.insert(session);
@@ -53,7 +54,7 @@ impl Sessions {
     }
 
     /// At a start: a queue that was counted row by row gets a head, if it needs one.
-    pub(crate) fn note_queue_counted(&mut self, session: u32) {
+    pub(crate) fn note_queue_counted(&mut self, session: SessionId) {
         self.heads_due.insert(session);
     }
 }
@@ -74,7 +75,7 @@ pub(crate) fn read(
 }
 
 fn head_of(
-    session: u32,
+    session: SessionId,
     slot: &SessionSlot,
     scheduler: &Scheduler,
     takeover: &Takeover,

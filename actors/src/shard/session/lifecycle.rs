@@ -7,6 +7,7 @@ use outpost_store::Space;
 
 use crate::ports::Identity;
 use crate::record::{self, SessionRecord};
+use crate::session::SessionId;
 use crate::session::{SessionActor, SessionMsg};
 use crate::shard::cluster::peers::interest::bound_filter;
 use crate::shard::durability::after_sync::AfterSync;
@@ -24,11 +25,11 @@ impl Sessions {
         identity: &Identity,
         peers: &Peers,
         scheduler: &mut Scheduler,
-    ) -> u32 {
+    ) -> SessionId {
         self.last_number += 1;
         let number = self.last_number;
         let entry = self.slots.vacant_entry();
-        let session = entry.key() as u32;
+        let session = SessionId::at(entry.key());
         let cell = scheduler.spawn(Cell::Session(SessionActor::new(session)));
         let mut slot = SessionSlot::new(identity, number, cell);
         slot.renewals = peers.renewals();
@@ -39,19 +40,19 @@ impl Sessions {
         session
     }
 
-    pub(crate) fn arm_session(&mut self, session: u32) {
+    pub(crate) fn arm_session(&mut self, session: SessionId) {
         let slot = &self[session];
         if let Some(due_ms) =
             slot.will_due_ms().get().into_iter().chain(slot.expires_ms.get()).min()
         {
-            self.wheel.set(session, due_ms);
+            self.wheel.set(session.into(), due_ms);
         }
     }
 }
 
 impl SessionRows<'_> {
     /// Sets how long the session outlives its connection. A session that was durable once stays on disk until its end.
-    pub(crate) fn set_expiry(&mut self, session: u32, expiry_s: u32) {
+    pub(crate) fn set_expiry(&mut self, session: SessionId, expiry_s: u32) {
         let slot = &mut self.sessions[session];
         slot.expiry_s = expiry_s;
         if expiry_s > 0 && !slot.durable {
@@ -60,13 +61,13 @@ impl SessionRows<'_> {
         }
     }
 
-    pub(crate) fn write_session(&mut self, session: u32, left_wall_ms: Option<u64>) {
+    pub(crate) fn write_session(&mut self, session: SessionId, left_wall_ms: Option<u64>) {
         let unsure = self.sessions.sent_mark(session, self.takeover, self.scheduler).unsure();
         self.write_session_row(session, left_wall_ms, unsure);
     }
 
     /// Writes the session's row again, while its client stays connected or away.
-    pub(crate) fn rewrite_session_row(&mut self, session: u32) {
+    pub(crate) fn rewrite_session_row(&mut self, session: SessionId) {
         let slot = &self.sessions[session];
         let Some(expires_ms) = slot.expires_ms.get() else {
             return self.write_connected(session, u16::MAX);
@@ -79,11 +80,11 @@ impl SessionRows<'_> {
     }
 
     /// Writes the session's row as its client connects with this receive maximum.
-    pub(crate) fn write_connected(&mut self, session: u32, in_flight_max: u16) {
+    pub(crate) fn write_connected(&mut self, session: SessionId, in_flight_max: u16) {
         self.write_session_row(session, None, usize::from(in_flight_max).min(HOT_MAX) as u8);
     }
 
-    fn write_session_row(&mut self, session: u32, left_wall_ms: Option<u64>, unsure: u8) {
+    fn write_session_row(&mut self, session: SessionId, left_wall_ms: Option<u64>, unsure: u8) {
         let slot = &self.sessions[session];
         if !slot.durable {
             return;
@@ -114,7 +115,7 @@ impl SessionRows<'_> {
     }
 
     /// Writes the subscriptions of a session that becomes durable.
-    fn rewrite_session(&mut self, session: u32) {
+    fn rewrite_session(&mut self, session: SessionId) {
         let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
         for (filter, cell) in subscriptions {
             let Some((options, id)) = self.scheduler.subscription_of(cell) else { continue };
@@ -139,7 +140,7 @@ impl SessionRows<'_> {
 
 impl Shard {
     /// Sends a packet once all rows of this session are durable.
-    pub(crate) fn send_when_durable(&mut self, session: u32, packet: Packet) {
+    pub(crate) fn send_when_durable(&mut self, session: SessionId, packet: Packet) {
         // After the store has failed, held packets never leave: later ones must not wait for them.
         let has_failed = self.journal.failed().is_some();
         let Some(slot) = self.sessions.get_mut(session) else { return };
@@ -157,7 +158,7 @@ impl Shard {
     }
 
     /// Sends a packet. Retained messages may follow a SUBACK.
-    pub(crate) fn send_answer(&mut self, session: u32, conn: ConnId, packet: &Packet) {
+    pub(crate) fn send_answer(&mut self, session: SessionId, conn: ConnId, packet: &Packet) {
         self.send_packet(conn, packet);
         if let Packet::Suback(suback) = packet {
             self.retained.suback_sent(session, Some(suback.packet_id));
@@ -166,7 +167,7 @@ impl Shard {
 
     pub(crate) fn handle_disconnect(
         &mut self,
-        session: u32,
+        session: SessionId,
         will: bool,
         session_expiry_s: Option<u32>,
     ) {
@@ -192,7 +193,7 @@ impl Shard {
     }
 
     /// The connection of a session has ended, for any reason.
-    pub(crate) fn session_left(&mut self, session: u32, conn: ConnId) {
+    pub(crate) fn session_left(&mut self, session: SessionId, conn: ConnId) {
         let (now_ms, wall_ms) = (self.now.mono_ms, self.now.wall_ms);
         let Some(slot) = self.sessions.get_mut(session) else { return };
         if slot.conn != Some(conn) {
@@ -240,7 +241,7 @@ impl Shard {
         self.sessions.arm_session(session);
     }
 
-    pub(crate) fn session_timeout(&mut self, session: u32) {
+    pub(crate) fn session_timeout(&mut self, session: SessionId) {
         let now_ms = self.now.mono_ms;
         let Some(slot) = self.sessions.get(session) else { return };
         if slot.conn.is_some() {

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use outpost_flow::{Budget, Class};
 use outpost_model::Now;
 
-use crate::shard::connection::Connection;
+use crate::session::SessionId;
 use crate::shard::base::limits::SHED_DIVISOR;
+use crate::shard::connection::Connection;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Events, LogLevel, Sessions, Shard, ShardConfig};
@@ -28,7 +29,7 @@ const BUFFER_LIMIT: &str = "a sixteenth of limits.write_buffer_bytes_max";
 #[derive(Debug, Default)]
 pub(crate) struct LinkWaits {
     /// By session: when the receiver counts as silent. `None`: it is silent, and no link waits for it.
-    until_ms: BTreeMap<u32, Option<u64>>,
+    until_ms: BTreeMap<SessionId, Option<u64>>,
     due_ms: Option<u64>,
     /// Waits since the start.
     pub(crate) count: u64,
@@ -41,7 +42,7 @@ pub(crate) fn is_memory_crowded(budget: &Budget) -> bool {
 
 impl LinkWaits {
     /// Begins a wait, or goes on with one. False when the receiver is silent.
-    fn begin(&mut self, session: u32, now: Now) -> bool {
+    fn begin(&mut self, session: SessionId, now: Now) -> bool {
         let until_ms = *self.until_ms.entry(session).or_insert_with(|| {
             self.count += 1;
             Some(now.mono_ms + LINK_WAIT_MS_MAX)
@@ -55,7 +56,7 @@ impl Shard {
     /// Whether a link should wait before it passes a QoS 0 message to this session. Below a sixteenth of its limit, a write buffer
     /// drops nothing, however short memory is. The rest of the buffer stays free for live messages. The link also waits for a
     /// persistent session whose client has lately left, as at a restart of this node.
-    pub(crate) fn buffer_makes_link_wait(&mut self, session: u32) -> bool {
+    pub(crate) fn buffer_makes_link_wait(&mut self, session: SessionId) -> bool {
         let Some(slot) = self.sessions.get(session) else { return false };
         let Some(conn) = slot.conn.filter(|_| self.is_welcomed(session)) else {
             let left_ms = slot.expires_ms.get().map(|at| at.saturating_sub(self.now.mono_ms));
@@ -75,13 +76,13 @@ impl Shard {
     }
 
     /// Whether the client of a session is connected and has got its CONNACK.
-    pub(crate) fn is_welcomed(&self, session: u32) -> bool {
+    pub(crate) fn is_welcomed(&self, session: SessionId) -> bool {
         let conn = self.sessions.get(session).and_then(|slot| slot.conn);
         conn.and_then(|conn| self.connections.get(conn)).is_some_and(Connection::is_welcomed)
     }
 
     /// A client has taken bytes of its write buffer, which has `left` bytes now.
-    pub(crate) fn note_buffer_read(&mut self, session: u32, left: usize) {
+    pub(crate) fn note_buffer_read(&mut self, session: SessionId, left: usize) {
         let (sessions, now_ms) = (&mut self.sessions, self.now.mono_ms);
         if !sessions.link_waits.until_ms.contains_key(&session) {
             return;
@@ -114,7 +115,12 @@ impl Sessions {
     }
 
     /// Whether a link should wait for a crowded session, whose client or feed is connected.
-    pub(crate) fn makes_link_wait(&mut self, session: u32, events: &mut Events, now: Now) -> bool {
+    pub(crate) fn makes_link_wait(
+        &mut self,
+        session: SessionId,
+        events: &mut Events,
+        now: Now,
+    ) -> bool {
         let waits = self.link_waits.begin(session, now);
         if waits {
             let effect = "messages from other nodes wait there until its queue has room";
@@ -131,7 +137,12 @@ impl Sessions {
 
     /// A receiver has acknowledged a delivery.
     #[inline]
-    pub(crate) fn note_reading(&mut self, session: u32, connections: &mut Connections, now: Now) {
+    pub(crate) fn note_reading(
+        &mut self,
+        session: SessionId,
+        connections: &mut Connections,
+        now: Now,
+    ) {
         if let Some(until_ms) = self.link_waits.until_ms.get_mut(&session) {
             *until_ms = Some(now.mono_ms + LINK_WAIT_MS_MAX);
             connections.retry_held_publishes();
@@ -142,14 +153,14 @@ impl Sessions {
     }
 
     /// The client has left. Its time keeps running, so that a client cannot hold the link by connecting again and again.
-    pub(crate) fn pause_link_wait(&self, session: u32, connections: &mut Connections) {
+    pub(crate) fn pause_link_wait(&self, session: SessionId, connections: &mut Connections) {
         if self.link_waits.until_ms.contains_key(&session) {
             connections.retry_held_publishes();
         }
     }
 
     /// The session has ended.
-    pub(crate) fn end_link_wait(&mut self, session: u32, connections: &mut Connections) {
+    pub(crate) fn end_link_wait(&mut self, session: SessionId, connections: &mut Connections) {
         if self.link_waits.until_ms.remove(&session).is_some() {
             connections.retry_held_publishes();
         }
@@ -180,7 +191,7 @@ impl Sessions {
         }
         for (session, until_ms) in &mut waits.until_ms {
             if until_ms.take_if(|until_ms| *until_ms <= now.mono_ms).is_some()
-                && let Some(slot) = self.slots.get(*session as usize)
+                && let Some(slot) = self.slots.get(session.index())
             {
                 let text = format!(
                     "queue.silent: client {:?} has taken nothing for {} s; messages from other nodes no longer wait for \

@@ -33,6 +33,7 @@ use outpost_flow::TimerWheel;
 use slab::Slab;
 
 use crate::ports::Tenure;
+use crate::session::SessionId;
 use crate::shard::base::journal::has_reached;
 use crate::shard::session::full_queue::FullQueues;
 use crate::shard::session::index::SessionIndex;
@@ -65,52 +66,52 @@ pub(crate) struct Sessions {
     watermarks: Watermarks,
     queue_expiry: QueueExpiry,
     /// Sessions whose head row is written in this turn.
-    heads_due: BTreeSet<u32>,
+    heads_due: BTreeSet<SessionId>,
     /// Sessions of absent clients that may have deliveries in memory.
-    loaded: BTreeSet<u32>,
+    loaded: BTreeSet<SessionId>,
     link_waits: LinkWaits,
     /// By the index of the session. Empty while no client is a device.
     tenures: Vec<Option<Tenure>>,
     pub(crate) overtaking: Overtaking,
 }
 
-impl Index<u32> for Sessions {
+impl Index<SessionId> for Sessions {
     type Output = SessionSlot;
 
-    fn index(&self, session: u32) -> &SessionSlot {
-        &self.slots[session as usize]
+    fn index(&self, session: SessionId) -> &SessionSlot {
+        &self.slots[session.index()]
     }
 }
 
-impl IndexMut<u32> for Sessions {
-    fn index_mut(&mut self, session: u32) -> &mut SessionSlot {
-        &mut self.slots[session as usize]
+impl IndexMut<SessionId> for Sessions {
+    fn index_mut(&mut self, session: SessionId) -> &mut SessionSlot {
+        &mut self.slots[session.index()]
     }
 }
 
 impl Sessions {
-    pub(crate) fn client_id(&self, session: u32) -> Option<&str> {
+    pub(crate) fn client_id(&self, session: SessionId) -> Option<&str> {
         self.get(session).map(|slot| &*slot.client_id)
     }
 
-    pub(crate) fn get(&self, session: u32) -> Option<&SessionSlot> {
-        self.slots.get(session as usize)
+    pub(crate) fn get(&self, session: SessionId) -> Option<&SessionSlot> {
+        self.slots.get(session.index())
     }
 
-    pub(crate) fn get_mut(&mut self, session: u32) -> Option<&mut SessionSlot> {
-        self.slots.get_mut(session as usize)
+    pub(crate) fn get_mut(&mut self, session: SessionId) -> Option<&mut SessionSlot> {
+        self.slots.get_mut(session.index())
     }
 
-    pub(crate) fn contains(&self, session: u32) -> bool {
-        self.slots.contains(session as usize)
+    pub(crate) fn contains(&self, session: SessionId) -> bool {
+        self.slots.contains(session.index())
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &SessionSlot)> {
-        self.slots.iter().map(|(index, slot)| (index as u32, slot))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (SessionId, &SessionSlot)> {
+        self.slots.iter().map(|(index, slot)| (SessionId::at(index), slot))
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut SessionSlot)> {
-        self.slots.iter_mut().map(|(index, slot)| (index as u32, slot))
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (SessionId, &mut SessionSlot)> {
+        self.slots.iter_mut().map(|(index, slot)| (SessionId::at(index), slot))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -131,12 +132,12 @@ impl Sessions {
     }
 
     /// Sets the timer of a session, milliseconds of the monotonic clock. A session has one timer.
-    pub(crate) fn wake_at(&mut self, session: u32, due_ms: u64) {
-        self.wheel.set(session, due_ms);
+    pub(crate) fn wake_at(&mut self, session: SessionId, due_ms: u64) {
+        self.wheel.set(session.into(), due_ms);
     }
 
-    pub(crate) fn cancel_wake(&mut self, session: u32) {
-        self.wheel.cancel(session);
+    pub(crate) fn cancel_wake(&mut self, session: SessionId) {
+        self.wheel.cancel(session.into());
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<u64> {
@@ -194,8 +195,8 @@ impl Sessions {
     }
 
     /// The indexes of all sessions are below this one.
-    pub(crate) fn end(&self) -> u32 {
-        self.slots.capacity() as u32
+    pub(crate) fn end(&self) -> usize {
+        self.slots.capacity()
     }
 
     pub(crate) fn new(now_ms: u64) -> Self {

@@ -15,6 +15,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::ports::FEED_CLIENTS;
 use crate::record;
+use crate::session::SessionId;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::base::summary::{Summary, Trust};
 use crate::shard::{Events, Scheduler, Sessions, ShardConfig, ShardJournal, Takeover};
@@ -46,11 +47,11 @@ const MOVE_EVERY_MS: u64 = 50;
 #[derive(Debug, Default)]
 pub(crate) struct Overtaking {
     /// By session. `None`: the queue has too many topics.
-    indexes: BTreeMap<u32, Option<Index>>,
+    indexes: BTreeMap<SessionId, Option<Index>>,
     /// Sessions with a topic that wants to move.
-    waiting: BTreeSet<u32>,
+    waiting: BTreeSet<SessionId>,
     /// Sessions whose index is written in this turn.
-    unwritten: BTreeSet<u32>,
+    unwritten: BTreeSet<SessionId>,
     next_move_ms: u64,
     memory_bytes: usize,
     /// Deliveries that have moved, since the start.
@@ -74,14 +75,19 @@ impl Overtaking {
 
     /// The client has acknowledged a delivery. A look at every sixteenth one keeps the front close enough.
     #[inline]
-    pub(crate) fn note_done(&mut self, session: u32, seq: u64) {
+    pub(crate) fn note_done(&mut self, session: SessionId, seq: u64) {
         if seq.is_multiple_of(16) && !self.indexes.is_empty() {
             self.change(session, |index| index.topics.advance(seq + 1));
         }
     }
 
     /// The entries of a feed that may go ahead, out of those that are `readable` and not acknowledged.
-    pub(crate) fn take_due(&mut self, session: u32, readable: Range<u64>, now: Now) -> Vec<u64> {
+    pub(crate) fn take_due(
+        &mut self,
+        session: SessionId,
+        readable: Range<u64>,
+        now: Now,
+    ) -> Vec<u64> {
         let take = |Index { topics, .. }: &mut Index| {
             topics.advance(readable.start);
             // The entries before the front are older than the index, and may be of any topic.
@@ -92,14 +98,14 @@ impl Overtaking {
     }
 
     /// An entry of a feed was delivered ahead of its turn.
-    pub(crate) fn note_ahead(&mut self, session: u32, seq: u64, topic: &str) {
+    pub(crate) fn note_ahead(&mut self, session: SessionId, seq: u64, topic: &str) {
         self.moved += 1;
         self.change(session, |index| index.topics.remove(hash_of(topic), seq));
     }
 
     /// Drops the index of a queue that is short, or whose rows were changed by another part. The deliveries in the queue then stay
     /// where they are.
-    pub(crate) fn forget(&mut self, session: u32, journal: &mut ShardJournal) {
+    pub(crate) fn forget(&mut self, session: SessionId, journal: &mut ShardJournal) {
         let Some(Some(Index { number, mut topics, .. })) = self.indexes.remove(&session) else {
             return;
         };
@@ -113,7 +119,7 @@ impl Overtaking {
     }
 
     /// Changes the index of a session, and keeps the totals.
-    fn change<T>(&mut self, session: u32, change: impl FnOnce(&mut Index) -> T) -> Option<T> {
+    fn change<T>(&mut self, session: SessionId, change: impl FnOnce(&mut Index) -> T) -> Option<T> {
         let index = self.indexes.get_mut(&session)?.as_mut()?;
         let before = index.topics.memory_bytes();
         let result = change(index);
@@ -130,11 +136,11 @@ impl Overtaking {
     /// Makes room after the index of `session` has grown. Returns the session that has lost its index.
     fn make_room(
         &mut self,
-        session: u32,
+        session: SessionId,
         topics: usize,
         journal: &mut ShardJournal,
         config: &ShardConfig,
-    ) -> Option<u32> {
+    ) -> Option<SessionId> {
         let bytes_max = Some(config.memory_bytes_max / MEMORY_SHARE).filter(|bytes| *bytes > 0);
         let bytes_max = bytes_max.unwrap_or(u64::MAX);
         let largest = if topics > INDEXED_TOPICS_MAX {
@@ -173,14 +179,14 @@ impl Sessions {
     /// Notes the delivery that was just added to a queue that is not short.
     pub(crate) fn index_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         (seq, topic): (u64, &str),
         takeover: &Takeover,
         (journal, events): (&mut ShardJournal, &mut Events),
         config: &ShardConfig,
         now: Now,
     ) {
-        let (slot, overtaking) = (&self.slots[session as usize], &mut self.overtaking);
+        let (slot, overtaking) = (&self.slots[session.index()], &mut self.overtaking);
         if !config.queue_overtaking {
             return overtaking.forget(session, journal);
         }
@@ -248,13 +254,13 @@ impl Sessions {
 
     fn move_quiet_topics(
         &mut self,
-        session: u32,
+        session: SessionId,
         takeover: &Takeover,
         scheduler: &mut Scheduler,
         journal: &mut ShardJournal,
         now: Now,
     ) -> Option<()> {
-        let slot = &self.slots[session as usize];
+        let slot = &self.slots[session.index()];
         let (number, is_durable) = (slot.number, slot.durable);
         let queue = &mut scheduler.session_mut(slot.cell)?.outbound;
         let first = if is_durable { queue.cold().next() } else { Some(queue.first_unsent()? + 1) }?;
@@ -329,7 +335,7 @@ impl Sessions {
     /// At a start, after the queues are counted. Without full trust, the rows of the indexes are deleted.
     pub(crate) fn read_topics(
         &mut self,
-        session_of: impl Fn(u64) -> Option<u32>,
+        session_of: impl Fn(u64) -> Option<SessionId>,
         trust: Trust,
         journal: &mut ShardJournal,
     ) -> Result<(), ReadError> {
@@ -345,7 +351,11 @@ impl Sessions {
         Ok(())
     }
 
-    fn restore_index(&mut self, session: u32, rows: &[(Vec<u8>, Option<Vec<u64>>)]) -> Option<()> {
+    fn restore_index(
+        &mut self,
+        session: SessionId,
+        rows: &[(Vec<u8>, Option<Vec<u64>>)],
+    ) -> Option<()> {
         let slot = self.get(session).filter(|slot| slot.queued > SHORT_QUEUE)?;
         let ((key, front), rows) = rows.split_first()?;
         let front = front.as_ref().filter(|_| Summary::number(key, 1) == Some(FRONT))?.first()?;

@@ -2,6 +2,7 @@
 //! client that had none. Another user replaces the session when the client id is listed with that user, or is the name of that device.
 
 use crate::ports::Identity;
+use crate::session::SessionId;
 use crate::shard::{Claims, Events, LogLevel, Router, Sessions};
 
 /// Access of a client to the session of its client id, on this node or another.
@@ -16,7 +17,7 @@ pub(crate) enum SessionAccess {
 impl Sessions {
     pub(crate) fn log_replaced_user(
         &self,
-        existing: Option<u32>,
+        existing: Option<SessionId>,
         identity: &Identity,
         events: &mut Events,
     ) {
@@ -33,7 +34,7 @@ impl Sessions {
     /// Gives the session to this user, with the roles of its token.
     pub(crate) fn assign_user(
         &mut self,
-        session: u32,
+        session: SessionId,
         identity: &Identity,
         router: &mut Router,
         events: &mut Events,
@@ -57,7 +58,7 @@ impl Claims<'_> {
     pub(crate) fn session_access(
         &mut self,
         identity: &Identity,
-        existing: Option<u32>,
+        existing: Option<SessionId>,
     ) -> SessionAccess {
         let here = existing.and_then(|session| self.sessions.get(session));
         // Two nodes without a link can each have admitted another user. Each of these users keeps the session at that node.
@@ -75,7 +76,7 @@ impl Claims<'_> {
     }
 
     /// Whether an anonymous client has begun the session when its id belonged to this device already.
-    fn has_anonymous_squatter(&self, identity: &Identity, existing: Option<u32>) -> bool {
+    fn has_anonymous_squatter(&self, identity: &Identity, existing: Option<SessionId>) -> bool {
         if identity.user.is_none() {
             return false;
         }

@@ -10,8 +10,9 @@ use outpost_mqtt::window::Delivery;
 use outpost_telemetry::{Step, Subject};
 
 use crate::ledger::DropReason;
-use crate::shard::connection::Connection;
+use crate::session::SessionId;
 use crate::shard::base::limits::SHED_DIVISOR;
+use crate::shard::connection::Connection;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{ConnId, Shard};
 
@@ -20,7 +21,12 @@ pub(crate) type Qos0Buffer = Option<Box<VecDeque<Delivery>>>;
 
 impl Shard {
     /// Sends a QoS 0 message to a connected client, or keeps or drops the message.
-    pub(crate) fn enqueue_qos0(&mut self, session: u32, conn: ConnId, outgoing: Outgoing<'_>) {
+    pub(crate) fn enqueue_qos0(
+        &mut self,
+        session: SessionId,
+        conn: ConnId,
+        outgoing: Outgoing<'_>,
+    ) {
         let (out, limit) = self.out_use(conn);
         let short = self.budget.pressure() >= Pressure::Shed;
         let Some(slot) = self.sessions.get_mut(session) else { return };
@@ -51,7 +57,7 @@ impl Shard {
 
     fn buffer_qos0(
         &mut self,
-        session: u32,
+        session: SessionId,
         conn: ConnId,
         outgoing: Outgoing<'_>,
         policy: Overload,
@@ -100,12 +106,16 @@ impl Shard {
         }
     }
 
-    pub(crate) fn drop_qos0_buffer(&mut self, session: u32) {
+    pub(crate) fn drop_qos0_buffer(&mut self, session: SessionId) {
         let ring = self.sessions.get_mut(session).and_then(|slot| slot.qos0_buffer.take());
         for delivery in ring.iter().flat_map(|ring| ring.iter()) {
             self.ledger.drop(DropReason::Offline, 1);
             let subject = Subject::of(&delivery.message);
-            self.spans().span_dropped(Step::Deliver(Some(session)), subject, DropReason::Offline);
+            self.spans().span_dropped(
+                Step::Deliver(Some(session.into())),
+                subject,
+                DropReason::Offline,
+            );
         }
     }
 

@@ -14,16 +14,19 @@ use outpost_telemetry::Subject;
 
 use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord};
+use crate::session::SessionId;
 use crate::session::SessionMsg;
-use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::base::journal::has_reached;
+use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::session::hot_share::{SMALL_MESSAGE_BYTES, share_bytes};
 use crate::shard::session::overtaking::SHORT_QUEUE;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Events, LogLevel, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
+use crate::shard::{
+    Events, LogLevel, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
+};
 
 pub(crate) enum ReadFailure {
     /// The disk did not answer. The row may be there.
@@ -51,7 +54,7 @@ fn received_key(number: u64, id: PacketId) -> Vec<u8> {
 impl Sessions {
     /// The sequence number of the session's next delivery. Where sessions can migrate, the number leads to one of this
     /// node's packet ids.
-    pub(crate) fn next_seq(&mut self, session: u32, takeover: &Takeover) -> u64 {
+    pub(crate) fn next_seq(&mut self, session: SessionId, takeover: &Takeover) -> u64 {
         let slot = &mut self[session];
         if let Some(ids) = takeover.packet_ids().filter(|_| slot.durable) {
             slot.next_seq = ids.next(slot.next_seq);
@@ -62,7 +65,7 @@ impl Sessions {
     /// How far the deliveries of a session were sent, in memory and on disk.
     pub(crate) fn sent_mark(
         &self,
-        session: u32,
+        session: SessionId,
         takeover: &Takeover,
         scheduler: &Scheduler,
     ) -> SentMark {
@@ -83,7 +86,7 @@ impl Sessions {
     /// Counts one more delivery in the quotas.
     pub(crate) fn count_queued(
         &mut self,
-        session: u32,
+        session: SessionId,
         bytes: u64,
         events: &mut Events,
         budget: &mut Budget,
@@ -101,7 +104,7 @@ impl Sessions {
 
     pub(crate) fn write_received(
         &mut self,
-        session: u32,
+        session: SessionId,
         id: PacketId,
         taken: bool,
         scheduler: &Scheduler,
@@ -114,7 +117,7 @@ impl Sessions {
 
     pub(crate) fn write_received_row(
         &mut self,
-        session: u32,
+        session: SessionId,
         received: ReceivedId,
         taken: bool,
         journal: &mut ShardJournal,
@@ -134,20 +137,19 @@ impl Sessions {
     }
 }
 
-
 impl Shard {
     #[allow(clippy::inline_always, reason = "a call would build the whole scope for each delivery")]
     #[inline(always)]
     pub(crate) fn forget_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         seq: u64,
         message: MessageId,
         cost_bytes: u64,
         exit: Exit,
     ) {
         self.ledger.count_exit(exit);
-        let Some(slot) = self.sessions.slots.get_mut(session as usize) else { return };
+        let Some(slot) = self.sessions.slots.get_mut(session.index()) else { return };
         slot.queued = slot.queued.saturating_sub(1);
         slot.queued_bytes = slot.queued_bytes.saturating_sub(cost_bytes);
         if slot.queued == 0 {
@@ -197,7 +199,7 @@ impl Shard {
     /// node.
     pub(crate) fn enqueue(
         &mut self,
-        session: u32,
+        session: SessionId,
         outgoing: Outgoing<'_>,
         share: Option<Arc<str>>,
     ) {
@@ -223,7 +225,7 @@ impl Shard {
     /// Queues a message for a session that stays on this node.
     pub(crate) fn enqueue_here(
         &mut self,
-        session: u32,
+        session: SessionId,
         outgoing: Outgoing<'_>,
         share: Option<Arc<str>>,
     ) {
@@ -310,7 +312,7 @@ impl Shard {
 
     pub(crate) fn write_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         delivery: &Delivery,
         progress: SendProgress,
     ) {
@@ -342,7 +344,7 @@ impl Shard {
         self.journal.put_delivery(&key, &record.at(progress));
     }
 
-    pub(crate) fn write_released(&mut self, session: u32, delivery: &Delivery) {
+    pub(crate) fn write_released(&mut self, session: SessionId, delivery: &Delivery) {
         if self.sessions.get(session).is_some_and(|s| s.durable) {
             self.sessions[session].ids_mark = self.journal.mark();
             self.write_delivery(session, delivery, SendProgress::Released);
@@ -351,7 +353,7 @@ impl Shard {
 
     /// Ends a delivery. Its row is deleted, and after the last receiver the message body. Nothing waits for that batch:
     /// a crash before it means a duplicate.
-    pub(crate) fn delivery_done(&mut self, session: u32, delivery: &Delivery, end: End) {
+    pub(crate) fn delivery_done(&mut self, session: SessionId, delivery: &Delivery, end: End) {
         let exit = self.delivery_ended(session, delivery, end);
         self.sessions.note_reading(session, &mut self.connections, self.now);
         self.sessions.overtaking.note_done(session, delivery.seq);
@@ -360,7 +362,7 @@ impl Shard {
     }
 
     /// Loads deliveries from disk, for which the session's cell has room.
-    pub(crate) fn want_load(&mut self, session: u32, from: u64, mut count: usize) {
+    pub(crate) fn want_load(&mut self, session: SessionId, from: u64, mut count: usize) {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         if slot.loading() == Some(from) {
             return;
@@ -401,7 +403,14 @@ impl Shard {
         self.journal.hold_for_reading(AfterSync::Load { session, number, from, count, upto });
     }
 
-    pub(crate) fn load(&mut self, session: u32, number: u64, from: u64, count: usize, upto: u64) {
+    pub(crate) fn load(
+        &mut self,
+        session: SessionId,
+        number: u64,
+        from: u64,
+        count: usize,
+        upto: u64,
+    ) {
         self.load_from(session, number, from, count, Some(upto));
     }
 
@@ -409,7 +418,7 @@ impl Shard {
     /// Returns `false` when there are none of the latter, and changes nothing then.
     fn load_from(
         &mut self,
-        session: u32,
+        session: SessionId,
         number: u64,
         from: u64,
         count: usize,
@@ -505,7 +514,7 @@ impl Shard {
 
     /// Loads deliveries that an earlier process may have sent, which rows do not record. `false`
     /// when the disk cannot be read now.
-    pub(crate) fn load_possibly_sent(&mut self, session: u32) -> bool {
+    pub(crate) fn load_possibly_sent(&mut self, session: SessionId) -> bool {
         let mut last = None;
         loop {
             let Some(slot) = self.sessions.get(session) else { return true };
@@ -529,7 +538,7 @@ impl Shard {
     }
 
     /// Shortens a queue whose rows can be read now.
-    pub(crate) fn shorten_read(&mut self, session: u32, number: u64) {
+    pub(crate) fn shorten_read(&mut self, session: SessionId, number: u64) {
         if self.sessions.slot_of(session, number).is_some()
             && !self.takeover.is_migrating(session)
             && self.load_possibly_sent(session)

@@ -6,10 +6,11 @@ use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
-use crate::shard::durability::after_sync::AfterSync;
+use crate::session::SessionId;
 use crate::shard::base::disk_queue::DiskQueue;
+use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Sessions, ShardJournal, Shard};
+use crate::shard::{Sessions, Shard, ShardJournal};
 
 /// Pause between two searches of all full queues. Shorter: more reads from disk; longer: expired messages hold
 /// publishers back for longer.
@@ -59,13 +60,13 @@ impl Sessions {
         journal.hold_for_reading(AfterSync::Expire { session, number, from });
     }
 
-    fn next_full(&mut self) -> Option<(u32, u64)> {
+    fn next_full(&mut self) -> Option<(SessionId, u64)> {
         while self.queue_expiry.session < self.slots.capacity() {
             let slot = self.slots.get(self.queue_expiry.session);
             let all = self.watermarks.all.is_full();
             let is_full = |s: &&SessionSlot| s.full || (all && s.queued > 0);
             if let Some(slot) = slot.filter(|s| is_full(s) && s.conn.is_none() && s.durable) {
-                return Some((self.queue_expiry.session as u32, slot.number));
+                return Some((SessionId::at(self.queue_expiry.session), slot.number));
             }
             (self.queue_expiry.session, self.queue_expiry.from) =
                 (self.queue_expiry.session + 1, 0);
@@ -74,22 +75,21 @@ impl Sessions {
     }
 }
 
-
 impl Shard {
     /// Rows that were deleted by the previous step are gone from disk: reads the next ones.
-    pub(crate) fn expire_rows(&mut self, session: u32, number: u64, from: u64) {
+    pub(crate) fn expire_rows(&mut self, session: SessionId, number: u64, from: u64) {
         self.sessions.queue_expiry.reading = false;
         self.sessions.queue_expiry.due_ms = self.now.mono_ms + EXPIRE_STEP_MS;
         (self.sessions.queue_expiry.session, self.sessions.queue_expiry.from) =
             match self.expire_some(session, number, from) {
-                Some(next) => (session as usize, next),
-                None => (session as usize + 1, 0),
+                Some(next) => (session.index(), next),
+                None => (session.index() + 1, 0),
             };
     }
 
     /// Deletes expired deliveries from disk. Returns the sequence number to go on from. Deliveries in memory expire
     /// when they are to be sent.
-    fn expire_some(&mut self, session: u32, number: u64, from: u64) -> Option<u64> {
+    fn expire_some(&mut self, session: SessionId, number: u64, from: u64) -> Option<u64> {
         let slot = self.sessions.slot_of(session, number)?;
         if slot.conn.is_some() || slot.loading().is_some() {
             return None; // the client is back, and messages expire as they are sent

@@ -49,13 +49,12 @@ impl QueueRows<'_> {
     }
 
     /// When the first message of a queue on disk was accepted, from the sequence number `from` on.
-    pub(crate) fn first_accepted_ms(
-        &mut self,
-        number: u64,
-        from: u64,
-    ) -> Option<u64> {
-        let (_, row) =
-            DiskQueue::Session(number).page(from..u64::MAX, 1, self.journal.store()).ok()?.rows.pop()?;
+    pub(crate) fn first_accepted_ms(&mut self, number: u64, from: u64) -> Option<u64> {
+        let (_, row) = DiskQueue::Session(number)
+            .page(from..u64::MAX, 1, self.journal.store())
+            .ok()?
+            .rows
+            .pop()?;
         let (delivery, _) = self.read_delivery(from, &row).ok()?;
         Some(delivery.message.accepted_wall_ms)
     }
@@ -80,11 +79,7 @@ impl QueueRows<'_> {
 
     /// Whether the message of a row has expired. The row alone may be wrong, as the time the node was down is an
     /// estimate at first.
-    pub(crate) fn has_expired(
-        &mut self,
-        seq: u64,
-        row: &[u8],
-    ) -> bool {
+    pub(crate) fn has_expired(&mut self, seq: u64, row: &[u8]) -> bool {
         if self.clocks.are_ages_exact() {
             return true;
         }

@@ -4,13 +4,14 @@
 
 use outpost_mqtt::session::Session;
 
+use crate::session::SessionId;
 use crate::shard::{
     ClusterState, Feeds, Peers, Scheduler, Sessions, ShardConfig, ShardJournal, Takeover,
 };
 
 impl Sessions {
     /// Whether a session is from a backup of any node, and its client has not connected since.
-    pub(crate) fn is_from_backup(&self, session: u32, peers: &Peers) -> bool {
+    pub(crate) fn is_from_backup(&self, session: SessionId, peers: &Peers) -> bool {
         let slot = &self[session];
         slot.is_from_other_backup()
             || (slot.renewals != peers.renewals() && !peers.was_only_renamed_since(slot.renewals))
@@ -19,7 +20,7 @@ impl Sessions {
     /// Whether CONNACK must report a new session to a client that comes back, because its packet ids are not known.
     pub(crate) fn must_start_new(
         &mut self,
-        session: u32,
+        session: SessionId,
         peers: &Peers,
         scheduler: &mut Scheduler,
         journal: &mut ShardJournal,
@@ -39,13 +40,13 @@ impl Sessions {
     }
 
     /// Whether a session was copied with another node's disk, and no client has been here since.
-    pub(crate) fn is_copied(&self, session: u32, peers: &Peers) -> bool {
+    pub(crate) fn is_copied(&self, session: SessionId, peers: &Peers) -> bool {
         peers.was_copied_since(self[session].renewals)
     }
 
     /// A copied session goes to an owner that expects it from this node. So the first node has no newer one, and the client has used
     /// packet ids on the disk that the copy has replaced. From now on it is a session from a backup.
-    pub(crate) fn end_copy(&mut self, session: u32, peers: &Peers) {
+    pub(crate) fn end_copy(&mut self, session: SessionId, peers: &Peers) {
         if self.is_copied(session, peers) {
             self[session].renewals = peers.renewals();
             self[session].set_from_other_backup(true);
@@ -63,7 +64,7 @@ impl Sessions {
         config: &ShardConfig,
     ) {
         let Some(ids) = takeover.packet_ids() else { return };
-        for session in 0..self.end() {
+        for session in (0..self.end()).map(SessionId::at) {
             // Several skips could come round to the id of a delivery that is at another node.
             let is_settled = self.get(session).is_some_and(|slot| {
                 self.has_qos_2(session, scheduler)

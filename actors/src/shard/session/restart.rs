@@ -8,6 +8,7 @@ use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Outbound, SentMark};
 use outpost_store::{ReadError, Space};
 
+use crate::session::SessionId;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::session::queue::received_id;
@@ -15,12 +16,12 @@ use crate::shard::{Connections, Events, LogLevel, Scheduler, Sessions, ShardJour
 
 impl Sessions {
     /// Whether a session's cell is being restarted or in quarantine.
-    pub(crate) fn is_session_down(&self, session: u32, scheduler: &Scheduler) -> bool {
+    pub(crate) fn is_session_down(&self, session: SessionId, scheduler: &Scheduler) -> bool {
         self.get(session).is_some_and(|slot| scheduler.is_down(slot.cell))
     }
 
     /// Disconnects the client of a session whose cell has panicked.
-    pub(crate) fn session_crashed(&mut self, session: u32, connections: &mut Connections) {
+    pub(crate) fn session_crashed(&mut self, session: SessionId, connections: &mut Connections) {
         let Some(slot) = self.get_mut(session) else { return };
         let conn = slot.conn;
         slot.set_loading(None);
@@ -32,7 +33,7 @@ impl Sessions {
 
     /// Restarts a cell once all rows of its session can be read. A QoS 2 packet id that was stored or deleted a moment
     /// ago must not be missed.
-    pub(crate) fn revive_when_readable(&self, session: u32, journal: &mut ShardJournal) {
+    pub(crate) fn revive_when_readable(&self, session: SessionId, journal: &mut ShardJournal) {
         let Some(slot) = self.get(session) else { return };
         let number = slot.number;
         journal.hold_for_reading(AfterSync::Revive { session, number });
@@ -41,7 +42,7 @@ impl Sessions {
     /// Restarts a cell with the state that is on disk.
     pub(crate) fn revive_session(
         &mut self,
-        session: u32,
+        session: SessionId,
         scheduler: &mut Scheduler,
         journal: &ShardJournal,
         events: &mut Events,
@@ -69,8 +70,10 @@ impl Sessions {
     }
 }
 
-
-pub(crate) fn read_received(number: u64, journal: &ShardJournal) -> Result<Vec<ReceivedId>, ReadError> {
+pub(crate) fn read_received(
+    number: u64,
+    journal: &ShardJournal,
+) -> Result<Vec<ReceivedId>, ReadError> {
     let prefix = [&number.to_be_bytes()[..], &[1]].concat();
     let rows = journal.store().scan(Space::Queues, &prefix, &[], usize::from(u16::MAX))?;
     Ok(rows.iter().filter_map(|(key, row)| received_id(key, row)).collect())

@@ -6,23 +6,24 @@ use outpost_mqtt::packet::ReasonCode;
 use crate::ledger::DropReason;
 use crate::ports::{Gate, Tenure};
 use crate::record::{PartKind, SessionPart};
+use crate::session::SessionId;
 use crate::shard::{Sessions, Shard};
 
 const REMOVED: &str = "the device was removed";
 
 impl Sessions {
-    pub(crate) fn tenure(&self, session: u32) -> Option<Tenure> {
-        self.tenures.get(session as usize).copied().flatten()
+    pub(crate) fn tenure(&self, session: SessionId) -> Option<Tenure> {
+        self.tenures.get(session.index()).copied().flatten()
     }
 
     pub(crate) fn tenure_of(&self, client_id: &str) -> Option<Tenure> {
         self.tenure(self.of_client(client_id)?)
     }
 
-    pub(crate) fn set_tenure(&mut self, session: u32, tenure: Option<Tenure>) {
+    pub(crate) fn set_tenure(&mut self, session: SessionId, tenure: Option<Tenure>) {
         if self.tenure(session) != tenure {
-            self.tenures.resize(self.tenures.len().max(session as usize + 1), None);
-            self.tenures[session as usize] = tenure;
+            self.tenures.resize(self.tenures.len().max(session.index() + 1), None);
+            self.tenures[session.index()] = tenure;
             self[session].expiry_kept = false; // the row on disk is out of date
         }
     }
@@ -31,7 +32,7 @@ impl Sessions {
 impl Shard {
     /// Brings the tenure of a session up to date, and returns whether the session may go on. A session from an earlier
     /// release has no tenure, and belongs to the present device.
-    pub(crate) fn review_tenure(&mut self, session: u32) -> bool {
+    pub(crate) fn review_tenure(&mut self, session: SessionId) -> bool {
         let Some(slot) = self.sessions.get(session) else { return true };
         let Some(user) = &slot.user else { return true };
         let kept = self.sessions.tenure(session);
@@ -49,7 +50,7 @@ impl Shard {
 
 impl Shard {
     /// Ends the session of a removed device, without its will.
-    pub(crate) fn end_if_removed(&mut self, session: u32) {
+    pub(crate) fn end_if_removed(&mut self, session: SessionId) {
         if self.review_tenure(session) {
             return;
         }

@@ -3,11 +3,12 @@
 use outpost_flow::{Budget, Class};
 use outpost_mqtt::window::Outbound;
 
+use crate::session::SessionId;
 use crate::shard::{Scheduler, Sessions, ShardConfig, Takeover};
 
 impl Sessions {
     /// The session of an absent client has deliveries in memory.
-    pub(crate) fn note_loaded(&mut self, session: u32) {
+    pub(crate) fn note_loaded(&mut self, session: SessionId) {
         self.loaded.insert(session);
     }
 
@@ -31,7 +32,7 @@ impl Sessions {
         }
     }
 
-    fn unload(&mut self, session: u32, takeover: &Takeover, scheduler: &mut Scheduler) {
+    fn unload(&mut self, session: SessionId, takeover: &Takeover, scheduler: &mut Scheduler) {
         let Some(slot) = self.get(session).filter(|slot| slot.durable && slot.conn.is_none())
         else {
             return;

@@ -3,6 +3,7 @@
 use outpost_flow::quota::MARKS;
 use outpost_flow::{Level, Quota, QuotaLimits};
 
+use crate::session::SessionId;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{Connections, Events, LogLevel, Peers, Sessions, ShardConfig};
@@ -102,7 +103,12 @@ impl Sessions {
 
     /// Logs when the queue of a session crosses a watermark.
     #[inline]
-    pub(crate) fn mark_queue(&mut self, session: u32, events: &mut Events, config: &ShardConfig) {
+    pub(crate) fn mark_queue(
+        &mut self,
+        session: SessionId,
+        events: &mut Events,
+        config: &ShardConfig,
+    ) {
         let Some(slot) = self.get(session) else { return };
         let is_low = u64::from(slot.queued) * 2 < u64::from(config.queue_messages_max)
             && slot.queued_bytes < config.queue_bytes_max / 2;
@@ -113,7 +119,7 @@ impl Sessions {
 
     /// The queue is above a mark, or at least half full. All marks are above the half.
     #[inline(never)]
-    fn mark_long_queue(&mut self, session: u32, events: &mut Events, config: &ShardConfig) {
+    fn mark_long_queue(&mut self, session: SessionId, events: &mut Events, config: &ShardConfig) {
         let slot = &mut self[session];
         let QuotaLimits { messages: messages_max, bytes: bytes_max } = slot.queue_limits(config);
         let percent = (u64::from(slot.queued) * 100 / messages_max.max(1))
@@ -140,7 +146,6 @@ impl Sessions {
         events.log(LogLevel::Warn, format!("queue.high: {mark} % reached by {text}"));
     }
 }
-
 
 /// Logs the new level of a quota. Returns the number of marks crossed upwards.
 pub(crate) fn log_level(

@@ -10,6 +10,7 @@ use outpost_store::{ReadError, Space};
 use crate::ledger::{DropReason, Ledger};
 use crate::ports::{Credential, Identity, Proof};
 use crate::record;
+use crate::session::SessionId;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::{Deadline, PendingWill};
@@ -31,7 +32,12 @@ const PAGE: usize = 256;
 const RETRY_MS: u64 = 1_000;
 
 impl Sessions {
-    fn credential(&self, session: u32, access: &Access, connections: &Connections) -> Credential {
+    fn credential(
+        &self,
+        session: SessionId,
+        access: &Access,
+        connections: &Connections,
+    ) -> Credential {
         let Some(conn) = self[session].conn else { return Credential::default() };
         let certificate = connections.origin(conn).and_then(|origin| origin.certificate);
         Credential { proof: access.proof(conn), certificate: certificate.map(|it| it.id) }
@@ -40,7 +46,7 @@ impl Sessions {
     /// Starts the will delay of a client that is gone, on disk too.
     pub(crate) fn start_will(
         &mut self,
-        session: u32,
+        session: SessionId,
         delay_ms: u64,
         presence: &Presences,
         journal: &mut ShardJournal,
@@ -59,7 +65,7 @@ impl Sessions {
     /// Gives the will another topic. `None` keeps the old one.
     pub(crate) fn move_will(
         &mut self,
-        session: u32,
+        session: SessionId,
         moved: impl FnOnce(&str) -> Option<ByteString>,
         presence: &Presences,
         journal: &mut ShardJournal,
@@ -75,7 +81,7 @@ impl Sessions {
     /// Writes the row of a session's will again, with the time that is left of its delay.
     pub(crate) fn rewrite_will(
         &mut self,
-        session: u32,
+        session: SessionId,
         presence: &Presences,
         journal: &mut ShardJournal,
         config: &ShardConfig,
@@ -96,7 +102,7 @@ impl Sessions {
     /// The record of a session's will, if it has one.
     pub(crate) fn will_record(
         &self,
-        session: u32,
+        session: SessionId,
         due_wall_ms: Option<u64>,
         presence: &Presences,
         config: &ShardConfig,
@@ -110,7 +116,7 @@ impl Sessions {
 
     fn write_will(
         &mut self,
-        session: u32,
+        session: SessionId,
         due_wall_ms: Option<u64>,
         presence: &Presences,
         journal: &mut ShardJournal,
@@ -125,7 +131,7 @@ impl Sessions {
         journal.put(Space::Meta, key_of(&slot.client_id), record::encode(&record));
     }
 
-    fn unwrite_will(&mut self, session: u32, journal: &mut ShardJournal) {
+    fn unwrite_will(&mut self, session: SessionId, journal: &mut ShardJournal) {
         let slot = &mut self[session];
         if std::mem::take(&mut slot.will_kept) {
             let key = key_of(&slot.client_id);
@@ -134,10 +140,8 @@ impl Sessions {
     }
 }
 
-
-
 impl Announcer<'_> {
-    pub(crate) fn forget_will(&mut self, session: u32) {
+    pub(crate) fn forget_will(&mut self, session: SessionId) {
         if let Some(slot) = self.sessions.get_mut(session) {
             slot.will = None;
             self.sessions.unwrite_will(session, self.journal);
@@ -148,7 +152,7 @@ impl Announcer<'_> {
 
 impl Shard {
     /// Replaces the will of a client that connects. Returns whether a new one is written to disk.
-    pub(crate) fn set_will(&mut self, session: u32, will: Option<&Will>) -> bool {
+    pub(crate) fn set_will(&mut self, session: SessionId, will: Option<&Will>) -> bool {
         let pending = |will| {
             Box::new(PendingWill {
                 will,
@@ -173,7 +177,7 @@ impl Shard {
     }
 
     /// A connected client has logged in again, with another token for example.
-    pub(crate) fn renew_will(&mut self, session: u32) {
+    pub(crate) fn renew_will(&mut self, session: SessionId) {
         let credential = self.sessions.credential(session, &self.access, &self.connections);
         if let Some(pending) =
             self.sessions[session].will.as_mut().filter(|it| it.credential != credential)
@@ -190,7 +194,7 @@ impl Shard {
     }
 
     /// Takes the delayed will out of a session that is handed over. Returns its row, and the time until it is due.
-    pub(crate) fn take_will_to_move(&mut self, session: u32) -> Option<(ByteVec, u64)> {
+    pub(crate) fn take_will_to_move(&mut self, session: SessionId) -> Option<(ByteVec, u64)> {
         let slot = &self.sessions[session];
         let due_ms = slot.will_due_ms().get()?;
         if self.gate.has_withdrawn(&slot.identity(), slot.will.as_ref()?.credential) {
@@ -204,7 +208,7 @@ impl Shard {
     }
 
     /// Gives a session the will that has come with it, unless its client has connected meanwhile.
-    pub(crate) fn receive_will(&mut self, session: u32, moved: Option<(ByteVec, u64)>) {
+    pub(crate) fn receive_will(&mut self, session: SessionId, moved: Option<(ByteVec, u64)>) {
         let slot = &self.sessions[session];
         let is_away = slot.conn.is_none() && self.cluster_state.is_handed_over(&slot.client_id);
         let Some((row, left_ms)) = moved.filter(|_| is_away) else { return };
@@ -234,7 +238,7 @@ impl Shard {
     }
 
     /// Publishes the will, in the batch that deletes its row: exactly once, also over a crash.
-    pub(crate) fn publish_will(&mut self, session: u32) {
+    pub(crate) fn publish_will(&mut self, session: SessionId) {
         if self.presence.is_will_outdated(
             session,
             &self.cluster_state,
@@ -247,7 +251,7 @@ impl Shard {
         self.announcer().settle_presence(session);
     }
 
-    fn route_will(&mut self, session: u32) {
+    fn route_will(&mut self, session: SessionId) {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let Some(pending) = slot.will.take() else { return };
         let will = &pending.will;

@@ -20,11 +20,11 @@ mod timer;
 
 pub(crate) use actor::lower_timer_slack;
 pub use actor::{DataThreadActor, DataThreadSpec};
-pub use local_subscriptions::LOCAL_SUBSCRIPTIONS_MAX;
 pub use handle::{
     Command, ControlAnswer, DataThreadHandle, DataThreadPorts, Drops, NewLink, Request, ShardWork,
     Unavailable,
 };
+pub use local_subscriptions::LOCAL_SUBSCRIPTIONS_MAX;
 pub use thread::DataThread;
 
 /// Name of the data thread's actor.

@@ -12,6 +12,7 @@ use super::CLIENT_QUESTIONS_MAX;
 use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::questions::{Purpose, Question};
+use crate::session::SessionId;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{Access, Scheduler, Sessions, Shard};
 
@@ -53,14 +54,14 @@ impl Held {
 
 impl Access {
     /// Whether deliveries wait in order, so that no further retained messages should be sent now.
-    pub(crate) fn holds_deliveries(&self, session: u32) -> bool {
+    pub(crate) fn holds_deliveries(&self, session: SessionId) -> bool {
         self.asked.all.get(&session).is_some_and(|asked| !asked.deliveries.all.is_empty())
     }
 }
 
 impl Sessions {
     /// A full queue or an early acknowledgement may have ended the delivery meanwhile.
-    fn is_in_window(&self, session: u32, delivery: &Delivery, scheduler: &Scheduler) -> bool {
+    fn is_in_window(&self, session: SessionId, delivery: &Delivery, scheduler: &Scheduler) -> bool {
         let body = scheduler.session(self[session].cell);
         body.is_some_and(|body| body.outbound.iter().any(|(sent, _)| sent.seq == delivery.seq))
     }
@@ -70,7 +71,7 @@ impl Shard {
     /// Writes or drops a delivery to a connected client, now or when its verdict has come.
     pub(crate) fn judge_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         delivery: Delivery,
         id: Option<PacketId>,
         dup: bool,
@@ -101,7 +102,7 @@ impl Shard {
         self.ledger.owed -= u64::from(id.is_none());
     }
 
-    pub(super) fn release_deliveries(&mut self, session: u32) {
+    pub(super) fn release_deliveries(&mut self, session: SessionId) {
         let mut index = 0;
         while let Some(asked) = self.access.asked.all.get(&session)
             && let Some(one) = asked.deliveries.all.get(index)
@@ -133,7 +134,7 @@ impl Shard {
     }
 
     /// The session's window sends the other deliveries again on the next connection.
-    pub(super) fn drop_held_deliveries(&mut self, session: u32, held: HeldDeliveries) {
+    pub(super) fn drop_held_deliveries(&mut self, session: SessionId, held: HeldDeliveries) {
         for one in held.all.into_iter().filter(|one| one.id.is_none()) {
             self.ledger.owed += 1;
             self.notes().drop_message(session, DropReason::Offline, &one.delivery.message);
@@ -142,7 +143,7 @@ impl Shard {
 
     /// A service that is not asked about deliveries has to allow a subscription that matches. The session may have kept the
     /// subscription from an earlier login.
-    fn service_lets_receive(&mut self, session: u32, topic: &ByteString) -> Option<bool> {
+    fn service_lets_receive(&mut self, session: SessionId, topic: &ByteString) -> Option<bool> {
         if self.gate.asks_about_deliveries() {
             let question = Question::new(Action::Receive, topic.clone());
             return self.verdict(session, &question, Purpose::Delivery);
@@ -172,7 +173,12 @@ impl Shard {
         verdict
     }
 
-    fn finish_delivery(&mut self, session: u32, Held { delivery, id, dup }: &Held, allows: bool) {
+    fn finish_delivery(
+        &mut self,
+        session: SessionId,
+        Held { delivery, id, dup }: &Held,
+        allows: bool,
+    ) {
         let Some(conn) = self.sessions[session].conn else { return };
         match (
             *id,

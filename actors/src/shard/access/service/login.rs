@@ -8,7 +8,6 @@ use crate::ports::{Credentials, Origin};
 use crate::questions::LoginQuestion;
 use crate::shard::{ConnId, Event, Events};
 
-
 pub(crate) fn ask_login(conn: ConnId, origin: Origin, connect: &Connect, events: &mut Events) {
     // Copied, as they would keep their whole packet in memory.
     let credentials = Credentials {

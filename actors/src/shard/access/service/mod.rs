@@ -21,6 +21,7 @@ use outpost_mqtt::packet::ReasonCode;
 use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::questions::{AccessQuestion, LoginAnswer, Purpose, Question, Verdict};
+use crate::session::SessionId;
 use crate::shard::connection::Connection;
 use crate::shard::connection::reject::Cause;
 use crate::shard::session::slot::SessionSlot;
@@ -41,7 +42,7 @@ const UNDECIDED: &str = "the login service has not decided in time";
 /// The connected clients that have needed a verdict, by session.
 #[derive(Debug, Default)]
 pub(super) struct AskedClients {
-    all: HashMap<u32, Box<Asked>>,
+    all: HashMap<SessionId, Box<Asked>>,
     verdict_bytes: usize,
 }
 
@@ -58,22 +59,22 @@ struct Asked {
 
 impl Access {
     /// Whether a login service decides the rights of this session.
-    pub(crate) fn is_asked(&self, session: u32, sessions: &Sessions) -> bool {
+    pub(crate) fn is_asked(&self, session: SessionId, sessions: &Sessions) -> bool {
         !self.is_open && sessions.get(session).is_some_and(SessionSlot::is_asked)
     }
 
     /// The service's reason for the latest refusal of a session's packet.
-    pub(crate) fn service_refusal(&self, session: u32) -> Option<&str> {
+    pub(crate) fn service_refusal(&self, session: SessionId) -> Option<&str> {
         self.asked.all.get(&session)?.refusal.as_deref()
     }
 
-    fn asked(&mut self, session: u32) -> &mut Asked {
+    fn asked(&mut self, session: SessionId) -> &mut Asked {
         self.asked.all.entry(session).or_default()
     }
 
     fn ask(
         &mut self,
-        session: u32,
+        session: SessionId,
         question: &Question,
         purpose: Purpose,
         sessions: &Sessions,
@@ -150,7 +151,11 @@ impl Shard {
     }
 
     /// Whether the client may read a topic without a subscription. `None`: the service is being asked.
-    pub(crate) fn service_lets_read(&mut self, session: u32, topic: &ByteString) -> Option<bool> {
+    pub(crate) fn service_lets_read(
+        &mut self,
+        session: SessionId,
+        topic: &ByteString,
+    ) -> Option<bool> {
         if !self.access.is_asked(session, &self.sessions) {
             return Some(true);
         }
@@ -161,7 +166,7 @@ impl Shard {
     }
 
     /// The connection of a session has ended. Nothing that has waited is accepted or delivered.
-    pub(crate) fn forget_asked(&mut self, session: u32) {
+    pub(crate) fn forget_asked(&mut self, session: SessionId) {
         if self.access.asked.all.is_empty() {
             return;
         }
@@ -174,7 +179,12 @@ impl Shard {
     }
 
     /// Whether the connected client of a session may do this. `None`: an answer will come.
-    fn verdict(&mut self, session: u32, question: &Question, purpose: Purpose) -> Option<bool> {
+    fn verdict(
+        &mut self,
+        session: SessionId,
+        question: &Question,
+        purpose: Purpose,
+    ) -> Option<bool> {
         let (now_ms, version) = (self.now.mono_ms, self.access.version);
         let known = self.access.asked(session).verdicts.get(question, now_ms, version);
         if !matches!(known, Known::Fresh(_)) {
@@ -209,7 +219,7 @@ impl Shard {
         allows
     }
 
-    fn keep_verdict(&mut self, session: u32, question: &Question, verdict: Verdict) {
+    fn keep_verdict(&mut self, session: SessionId, question: &Question, verdict: Verdict) {
         let slot = &self.sessions[session];
         let forbids_will = !verdict.allows
             && question.action == Action::Publish

@@ -9,6 +9,7 @@ use super::CLIENT_QUESTIONS_MAX;
 use crate::ports::Action;
 use crate::questions::{Purpose, Question};
 use crate::reserved::refusal;
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::{Access, Shard};
 
@@ -32,19 +33,19 @@ pub(super) fn of_will(will: &Will) -> Question {
 }
 
 impl Access {
-    pub(crate) fn has_waiting_packet(&self, session: u32) -> bool {
+    pub(crate) fn has_waiting_packet(&self, session: SessionId) -> bool {
         self.asked.all.get(&session).is_some_and(|asked| asked.packet.is_some())
     }
 
     /// Makes this the reason that `Access::service_refusal` gives.
-    pub(crate) fn set_service_refusal(&mut self, session: u32, why: Option<&Arc<str>>) {
+    pub(crate) fn set_service_refusal(&mut self, session: SessionId, why: Option<&Arc<str>>) {
         self.asked(session).refusal = why.cloned();
     }
 }
 
 impl Shard {
     /// Carries out or refuses a packet when its verdicts are known. Until then the connection is not read.
-    pub(crate) fn judge_packet(&mut self, session: u32, mut packet: WaitingPacket) {
+    pub(crate) fn judge_packet(&mut self, session: SessionId, mut packet: WaitingPacket) {
         let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) else { return };
         let verdict = match &mut packet {
             // The node refuses these by itself.
@@ -84,7 +85,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn release_packet(&mut self, session: u32) {
+    pub(super) fn release_packet(&mut self, session: SessionId) {
         let asked = self.access.asked.all.get_mut(&session);
         let Some(packet) = asked.and_then(|asked| asked.packet.take()) else { return };
         self.judge_packet(session, packet);
@@ -96,7 +97,7 @@ impl Shard {
     }
 
     /// A publish gets no answer, and its packet id is free again.
-    pub(super) fn drop_waiting_packet(&mut self, session: u32, packet: &WaitingPacket) {
+    pub(super) fn drop_waiting_packet(&mut self, session: SessionId, packet: &WaitingPacket) {
         let WaitingPacket::Publish(publish) = packet else { return };
         let (qos, reason) = (publish.qos, ReasonCode::ServerBusy);
         self.ledger.refused += 1;
@@ -110,7 +111,7 @@ impl Shard {
     /// Adds the verdicts on the next filters to `refusals`. `None` until all filters are decided.
     fn judge_filters(
         &mut self,
-        session: u32,
+        session: SessionId,
         request: &Subscribe,
         refusals: &mut Vec<Option<Arc<str>>>,
     ) -> Option<bool> {

@@ -34,7 +34,6 @@ impl Leaps {
 }
 
 impl Clocks {
-
     /// Records a leap if the stamps have advanced from `before` by much more than the time that has passed.
     pub(super) fn note_leap<H>(&mut self, before: Hlc, journal: &mut Journal<H>, now: Now) {
         let advance_ms = self.last_stamp().ms().saturating_sub(before.ms());

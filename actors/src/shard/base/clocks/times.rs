@@ -170,9 +170,14 @@ impl Clocks {
         by_age.any(|ms| ms.abs_diff(wall_ms) > within_ms)
     }
 
-
     /// The corrected time of the entry `seq` of a feed, which was written at `wall_ms`.
-    pub(crate) fn time_of_entry(&self, message: &Message, seq: u64, wall_ms: u64, is_of_rule: bool) -> Option<StatedTime> {
+    pub(crate) fn time_of_entry(
+        &self,
+        message: &Message,
+        seq: u64,
+        wall_ms: u64,
+        is_of_rule: bool,
+    ) -> Option<StatedTime> {
         let times = &self.times;
         if let Some(stated) = StatedTime::of(message) {
             return Some(StatedTime { wall_ms, ..stated });
@@ -224,7 +229,6 @@ impl Clocks {
     }
 }
 
-
 /// The spans of the timeline. `next_seq` is the number of the next message, and `now` the time of the shard.
 impl Clocks {
     /// Whether the wall clock may be wrong now.
@@ -239,7 +243,13 @@ impl Clocks {
     }
 
     /// A trusted clock agrees with the wall clock.
-    pub(crate) fn confirm<H>(&mut self, basis: Basis, next_seq: u64, journal: &mut Journal<H>, now: Now) {
+    pub(crate) fn confirm<H>(
+        &mut self,
+        basis: Basis,
+        next_seq: u64,
+        journal: &mut Journal<H>,
+        now: Now,
+    ) {
         if self.times.timeline.present().basis < basis {
             let at = self.moment(next_seq, now);
             self.times.timeline.observe(at, basis);
@@ -259,7 +269,14 @@ impl Clocks {
     }
 
     /// At start, after the clock for ages. `end` is the row of [`END_KEY`].
-    pub(super) fn begin_times(&mut self, kept: &[SpanRecord], end: Option<(u64, u64)>, next_seq: u64, config: &ShardConfig, now: Now) {
+    pub(super) fn begin_times(
+        &mut self,
+        kept: &[SpanRecord],
+        end: Option<(u64, u64)>,
+        next_seq: u64,
+        config: &ShardConfig,
+        now: Now,
+    ) {
         let mut spans: Vec<_> = kept.iter().map(SpanRecord::span).collect();
         if let Some(last) = spans.last_mut() {
             let end_ms =
@@ -276,7 +293,8 @@ impl Clocks {
         };
         let (node, started_ms) = (config.node, now.wall_ms);
         self.times = Times { node, machine, started_ms, end_kept_ms: started_ms, ..Times::new() };
-        self.times.timeline = Timeline::begin(spans, machine.boot, self.moment(next_seq, now), basis);
+        self.times.timeline =
+            Timeline::begin(spans, machine.boot, self.moment(next_seq, now), basis);
     }
 
     fn moment(&self, seq: u64, now: Now) -> Moment {

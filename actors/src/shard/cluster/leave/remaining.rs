@@ -3,6 +3,7 @@
 use outpost_model::{NodeId, Now, counted};
 
 use crate::ports::{ACTOR_CLIENTS, BRIDGE_CLIENTS, FEED_CLIENTS, is_bound_to_node};
+use crate::session::SessionId;
 use crate::shard::cluster::leave::DrainPhase;
 use crate::shard::cluster::leave::steps::{LEAVE_WILL_WAIT_MS_MAX, Leaving};
 use crate::shard::cluster::peers::peer::Peer;
@@ -145,7 +146,7 @@ impl Peers {
 impl Takeover {
     fn has_arrived(
         &self,
-        session: u32,
+        session: SessionId,
         cluster_state: &ClusterState,
         sessions: &Sessions,
         config: &ShardConfig,
@@ -313,7 +314,7 @@ impl Unfinished<'_> {
     }
 
     /// Whether a forced leave need not wait for a session, which only forwards the messages of absent nodes.
-    fn may_abandon(&self, session: u32) -> bool {
+    fn may_abandon(&self, session: SessionId) -> bool {
         self.departures.is_forced()
             && self.takeover.is_known_at(
                 session,

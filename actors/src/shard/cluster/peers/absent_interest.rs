@@ -15,8 +15,7 @@ use outpost_membership::swim::MEMBERS_MAX;
 use outpost_model::{NodeId, Now, TopicFilter};
 
 use crate::shard::cluster::peers::peer::Peer;
-use crate::shard::{Events, LogLevel, Peers, Router, ShardConfig, ShardJournal, Shard};
-
+use crate::shard::{Events, LogLevel, Peers, Router, Shard, ShardConfig, ShardJournal};
 
 impl Peer {
     /// The store that the filters and the outbox are for. 0: unknown.
@@ -198,7 +197,13 @@ impl Shard {
         }
         let changes = self.peers.get(node).map(|peer| peer.changes_to(filters));
         for frame in changes.into_iter().flatten() {
-            self.peers.apply_interest(node, &frame, &mut self.router, &mut self.connections, &mut self.journal)?;
+            self.peers.apply_interest(
+                node,
+                &frame,
+                &mut self.router,
+                &mut self.connections,
+                &mut self.journal,
+            )?;
             self.peers.note_member_filters(node, &frame, &mut self.events, self.now);
         }
         self.peers.store_version(node, version, &mut self.journal);

@@ -9,6 +9,7 @@ use outpost_model::{NodeId, Now, QoS};
 
 use crate::channel::{ClusterGroup, Recipient};
 use crate::record::{self, SessionPart};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::inbox::Arrived;
 use crate::shard::session::link_waits::LINK_WAIT_MS_MAX;
 use crate::shard::{LogLevel, Peers, Shard};
@@ -19,13 +20,13 @@ pub(super) struct Pace {
     /// The first and the last wait, with no long pause between any two.
     waits_ms: Option<(u64, u64)>,
     /// The sessions of the last wait.
-    readers: Vec<u32>,
+    readers: Vec<SessionId>,
     /// The start of the present comparison, and the age of the first event at that time.
     began: (u64, u64),
     /// For each session, how long the backlog has waited for it since that start.
-    waited_ms: BTreeMap<u32, u64>,
+    waited_ms: BTreeMap<SessionId, u64>,
     /// The session with the longest waits in the last comparison.
-    slowest: Option<u32>,
+    slowest: Option<SessionId>,
 }
 
 impl Pace {
@@ -36,7 +37,7 @@ impl Pace {
 
     /// The first event waits for these sessions. If that event is no younger than the first one was [`LINK_WAIT_MS_MAX`] ago,
     /// returns the sessions that have caused most of the waiting.
-    fn handle_wait(&mut self, readers: &[u32], age_ms: u64, now_ms: u64) -> Vec<u32> {
+    fn handle_wait(&mut self, readers: &[SessionId], age_ms: u64, now_ms: u64) -> Vec<SessionId> {
         let Some((first_ms, last_ms)) = self.waits_ms.filter(|_| self.is_held(now_ms)) else {
             let (waits_ms, began) = (Some((now_ms, now_ms)), (now_ms, age_ms));
             *self = Self { waits_ms, readers: readers.to_vec(), began, ..Self::default() };
@@ -60,7 +61,7 @@ impl Pace {
 
 impl Peers {
     /// Each link whose backlog has waited for a receiver for longer than [`LINK_WAIT_MS_MAX`], with the session and the time.
-    pub(crate) fn held_links(&self, now: Now) -> impl Iterator<Item = (NodeId, u32, u64)> {
+    pub(crate) fn held_links(&self, now: Now) -> impl Iterator<Item = (NodeId, SessionId, u64)> {
         self.every().filter_map(move |(id, peer)| {
             peer.inbox.stalled().next()?;
             [&peer.inbox.pace, &peer.inbox.queue_pace].into_iter().find_map(|pace| {
@@ -90,7 +91,7 @@ impl Shard {
         }
         let mut readers = Vec::new();
         for recipient in self.recipients_of(id, event).iter().flatten() {
-            let mut sessions: Vec<u32> = match recipient {
+            let mut sessions: Vec<SessionId> = match recipient {
                 Recipient::Feed(session) => vec![*session],
                 _ if event.message.qos == QoS::AtMostOnce => continue,
                 Recipient::Session { session, qos, .. } if *qos > QoS::AtMostOnce => vec![*session],
@@ -102,12 +103,12 @@ impl Shard {
                 }
                 _ => continue,
             };
-            let is_reading = |it: &u32| {
+            let is_reading = |it: &SessionId| {
                 let slot = &self.sessions[*it];
                 slot.conn.is_some() || self.feeds.contains(*it) || slot.is_backlog()
             };
             sessions.retain(|it| self.sessions.contains(*it) && is_reading(it));
-            let is_crowded = |it: &u32| {
+            let is_crowded = |it: &SessionId| {
                 self.sessions.is_crowded(&self.sessions[*it], &self.budget, &self.config)
             };
             if sessions.iter().all(is_crowded) {
@@ -129,7 +130,7 @@ impl Shard {
         if self.config.overload.iter().any(|(filter, _)| filter.matches(&message.topic)) {
             return false;
         }
-        let mut readers: Vec<u32> = Vec::new();
+        let mut readers: Vec<SessionId> = Vec::new();
         for recipient in self.recipients_of(id, event).iter().flatten() {
             match recipient {
                 Recipient::Session { session, qos, .. } => {
@@ -161,12 +162,12 @@ impl Shard {
         !readers.is_empty()
     }
 
-    fn is_outrun(&self, id: NodeId, session: u32) -> bool {
+    fn is_outrun(&self, id: NodeId, session: SessionId) -> bool {
         let both = self.peers.all.get(&id).zip(self.sessions.get(session));
         both.is_some_and(|(peer, slot)| peer.inbox.outrun.contains_key(&slot.number))
     }
 
-    fn awaits_buffer(&mut self, id: NodeId, session: u32) -> bool {
+    fn awaits_buffer(&mut self, id: NodeId, session: SessionId) -> bool {
         let number = self.sessions.get(session).map(|slot| slot.number);
         let outrun = self.peers.all.get_mut(&id).map(|peer| &mut peer.inbox.outrun);
         if let Some((outrun, number)) = outrun.filter(|all| !all.is_empty()).zip(number) {
@@ -180,7 +181,7 @@ impl Shard {
     }
 
     /// The link no longer waits for the write buffer of this session, as long as the backlog lasts.
-    fn outrun(&mut self, id: NodeId, session: u32) {
+    fn outrun(&mut self, id: NodeId, session: SessionId) {
         let (Some(slot), Some(peer)) = (self.sessions.get(session), self.peers.all.get_mut(&id))
         else {
             return;
@@ -196,7 +197,7 @@ impl Shard {
     }
 
     /// Whether one of the events that wait in a link is for a receiver other than these sessions and the outrun ones.
-    fn holds_up_others(&mut self, id: NodeId, readers: &[u32]) -> bool {
+    fn holds_up_others(&mut self, id: NodeId, readers: &[SessionId]) -> bool {
         let waiting = self.peers.all.get(&id).map(|peer| peer.inbox.stalled().cloned().collect());
         let waiting: Vec<Arrived> = waiting.unwrap_or_default();
         waiting.iter().any(|event| {
@@ -214,7 +215,7 @@ impl Shard {
     }
 
     /// The sessions of this node in a share group. Other recipients have none.
-    fn group_members(&self, recipient: &Recipient) -> Vec<u32> {
+    fn group_members(&self, recipient: &Recipient) -> Vec<SessionId> {
         let group = match recipient {
             Recipient::Group(group) => Some(*group),
             Recipient::ClusterGroup(shared) => shared.here,

@@ -5,12 +5,12 @@ use outpost_model::NodeId;
 use outpost_store::Space;
 
 use crate::record;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::cluster::takeover::TOPIC;
 use crate::shard::diagnostics::single_copies::{Front, SingleCopies};
-use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::{Clocks, ClusterState, Peers, Retained, ShardConfig, ShardJournal};
 
 /// The messages that a peer has not acknowledged.

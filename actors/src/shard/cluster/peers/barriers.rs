@@ -8,7 +8,7 @@ use outpost_model::NodeId;
 
 use crate::record::PartKind;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Events, Peers, ShardJournal, Shard};
+use crate::shard::{Events, Peers, Shard, ShardJournal};
 
 /// Barriers of one peer that wait for the peer's outbox. Fewer: under load a barrier replaces the one before it, and both wait
 /// longer; more: a peer that keeps asking takes more memory.

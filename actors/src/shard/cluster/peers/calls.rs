@@ -6,6 +6,7 @@ use bytes::Bytes;
 use outpost_membership::frame::InterestSync;
 use outpost_model::{Message, NodeId};
 
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::cluster::peers::nodes::NodesView;
 use crate::shard::cluster::peers::subacks::Needs;
@@ -124,16 +125,19 @@ impl Shard {
                     self.now,
                 );
             }
-            InterestSync::Versions { is_all, versions } => {
-                self.peer_versions(id, is_all, versions)
-            }
+            InterestSync::Versions { is_all, versions } => self.peer_versions(id, is_all, versions),
             InterestSync::Filters(part) => self.peer_filters(id, part)?,
             InterestSync::ShadowTopics(_) => return Err("a frame for leaves".to_owned()),
         }
         Ok(())
     }
 
-    pub(crate) fn answer_when_confirmed(&mut self, session: u32, answer: SessionMsg, needs: Needs) {
+    pub(crate) fn answer_when_confirmed(
+        &mut self,
+        session: SessionId,
+        answer: SessionMsg,
+        needs: Needs,
+    ) {
         let Self { peers, sessions, events, config, now, .. } = self;
         if let Some((cell, answer)) =
             peers.hold_answer((session, answer), needs, sessions, events, config, *now)

@@ -8,11 +8,11 @@ use outpost_model::NodeId;
 use outpost_store::Space;
 
 use crate::record;
+use crate::shard::base::disk_queue::DiskQueue;
+use crate::shard::base::summary::Summary;
 use crate::shard::cluster::peers::paging::UNSYNCED_ROWS;
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::base::disk_queue::DiskQueue;
-use crate::shard::base::summary::Summary;
 use crate::shard::{Outboxes, Peers, ShardJournal};
 
 #[derive(Debug, Default)]

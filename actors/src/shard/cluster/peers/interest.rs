@@ -8,10 +8,13 @@ use outpost_membership::interest::{LocalInterest, PEER_FILTERS_MAX, PeerInterest
 use outpost_model::{NodeId, Now, QoS};
 use outpost_store::Space;
 
+use crate::session::SessionId;
 use crate::shard::cluster::peers::links::interest_key;
 use crate::shard::diagnostics::interest::InterestStats;
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{Connections, Events, LogLevel, Peers, Router, ShardConfig, ShardJournal, Shard};
+use crate::shard::{
+    Connections, Events, LogLevel, Peers, Router, Shard, ShardConfig, ShardJournal,
+};
 
 /// Name of the limit for filters that cannot be widened, for the log.
 pub(crate) const UNWIDENED_LIMIT: &str =
@@ -193,7 +196,7 @@ impl Shard {
     /// Sends peers an added (`more`) or removed subscription of a session.
     pub(crate) fn announce_subscription(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &str,
         qos: QoS,
         more: bool,

@@ -8,7 +8,7 @@ use outpost_model::{NodeId, Now};
 use outpost_store::{ReadError, Space};
 
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Clocks, Events, Peers, ShardConfig, ShardJournal, Shard};
+use crate::shard::{Clocks, Events, Peers, Shard, ShardConfig, ShardJournal};
 
 /// Prefix of a node's id in `Space::Meta`, for the version of its durable filters. This node has such a row too.
 const VERSION_PREFIX: &[u8] = b"interest_version/";
@@ -218,7 +218,6 @@ impl Shard {
         }
     }
 }
-
 
 fn version_key(id: NodeId) -> Vec<u8> {
     [VERSION_PREFIX, &id.0.to_be_bytes()].concat()

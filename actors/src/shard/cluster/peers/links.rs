@@ -7,13 +7,13 @@ use outpost_model::{Hlc, LwwPeer, NodeId, Now};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 use outpost_store::Space;
 
-use crate::shard::cluster::peers::peer_clocks::clock_frame;
-use crate::shard::cluster::peers::interest_sync::forget_interest_version;
 use crate::ledger::{DropReason, Ledger};
 use crate::record::{self, PeerRecord};
 use crate::shard::cluster::peers::custody::{FORMER_IDS_MAX, Loss};
 use crate::shard::cluster::peers::identity::EARLIER_IDS_MAX;
 use crate::shard::cluster::peers::inbox::{Arrived, Inbox};
+use crate::shard::cluster::peers::interest_sync::forget_interest_version;
+use crate::shard::cluster::peers::peer_clocks::clock_frame;
 use crate::shard::cluster::peers::send_window::SEND_WINDOW_MAX;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{Event, Events, LogLevel, Peers, Shard, ShardConfig, ShardJournal, Takeover};
@@ -127,7 +127,6 @@ impl Peers {
         }
     }
 }
-
 
 impl Shard {
     pub fn peer_up(&mut self, id: NodeId, now: Now) {
@@ -401,9 +400,7 @@ impl Shard {
             PeerFrame::RuleRoles(roles) => {
                 self.peers.peer_roles(id, roles, &self.feeds, &mut self.journal, &mut self.events)
             }
-            PeerFrame::Retained { feed_seq, entry } => {
-                self.peer_retained(id, feed_seq, entry)?
-            }
+            PeerFrame::Retained { feed_seq, entry } => self.peer_retained(id, feed_seq, entry)?,
             PeerFrame::RetainedNote(note) => self.peer_retained_note(id, note),
             PeerFrame::RetainedSeen { feed_seq } => self.retained_confirmed(id, feed_seq),
             PeerFrame::StateHello { feed_seq } => {

@@ -10,9 +10,9 @@ use outpost_telemetry::{Step, Subject};
 
 use crate::ledger::DropReason;
 use crate::record::{self, OutboxRecord};
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::session::watermarks::log_level;
 use crate::shard::{
     Connections, Events, LogLevel, Outboxes, Peers, Sessions, ShardConfig, ShardJournal,
@@ -237,7 +237,6 @@ impl Peers {
         shares_of(&self.own_message(owed.seq, config).to_bytes(), &row)
     }
 }
-
 
 impl Outboxes<'_> {
     /// Queues or sends a message for a peer. `waits` is as in [`crate::shard::routing::deliver::Outgoing`]: the peer could not

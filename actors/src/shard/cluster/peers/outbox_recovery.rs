@@ -6,10 +6,10 @@ use outpost_model::NodeId;
 use outpost_store::{ReadError, Space};
 
 use crate::record::{OutboxHead, WrittenBy};
-use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::base::disk_queue::{DiskQueue, HELD};
 use crate::shard::base::summary::{Summary, Trust, visit_except};
+use crate::shard::cluster::peers::outbox::Owed;
+use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::{LogLevel, Outboxes};
 
 /// Held messages under the keys of version 0.1, with their node. That version had all of them in memory.

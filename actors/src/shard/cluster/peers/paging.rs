@@ -10,14 +10,14 @@ use outpost_store::{ReadError, Space};
 
 use crate::ledger::DropReason;
 use crate::record::{self, OutboxHead};
+use crate::shard::base::disk_queue::DiskQueue;
+use crate::shard::base::summary::Summary;
 use crate::shard::cluster::peers::deletions::Deletions;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::durability::outage::REREAD_MS;
-use crate::shard::base::summary::Summary;
 use crate::shard::{LogLevel, Outboxes, Peers, ShardConfig, ShardJournal};
 
 /// Rows read at once. Fewer: more scans; more: a turn takes longer.

@@ -3,9 +3,9 @@
 //! Retained messages and cluster state are ordered by stamps, so they are exchanged only with peers whose clocks are near.
 //! Entries that were stamped while this node's clock was ahead get correct stamps once the clock is right.
 
-use outpost_model::Message;
-use outpost_membership::takeover::ClockLead;
 use crate::shard::cluster::peers::Peer;
+use outpost_membership::takeover::ClockLead;
+use outpost_model::Message;
 use std::sync::Arc;
 
 use outpost_membership::PeerFrame;
@@ -14,7 +14,7 @@ use outpost_model::{Hlc, LwwMap, LwwPeer, NodeId, Now, SetBack};
 
 use crate::shard::base::clocks::EQUAL_MS;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Clocks, Event, Events, LogLevel, Peers, ShardJournal, Shard};
+use crate::shard::{Clocks, Event, Events, LogLevel, Peers, Shard, ShardJournal};
 
 impl Peers {
     /// Whether the peer's clock is too far off to exchange anything that is ordered by stamps.
@@ -35,7 +35,6 @@ impl Peers {
         }
     }
 }
-
 
 impl Shard {
     /// A link begins with the time of the peer.
@@ -88,7 +87,13 @@ impl Shard {
         self.retained.set_own_span(own.map(|(first, last)| (right(first), right(last))));
         self.retained.write_retained_floor(&self.clocks, &mut self.journal);
         self.cluster_state.write_state_floor(&self.clocks, &mut self.journal);
-        self.presence.correct_presence(right, &mut self.sessions, &mut self.journal, &self.config, self.now);
+        self.presence.correct_presence(
+            right,
+            &mut self.sessions,
+            &mut self.journal,
+            &self.config,
+            self.now,
+        );
         self.peers.correct_lives(right, &mut self.journal, &self.config);
         self.peers.ask_peers_again(&set_back, &mut self.journal);
         let text = format!(
@@ -119,10 +124,13 @@ pub(crate) fn clock_frame(now: Now, clocks: &Clocks) -> PeerFrame {
 
 /// Sends the wall clock to a member with another time, if this node has not adopted that clock. When the clocks of both nodes
 /// were ahead, neither node would otherwise announce a time that confirms the wall clock of the other.
-pub(crate) fn offer_wall_clock(id: NodeId,
+pub(crate) fn offer_wall_clock(
+    id: NodeId,
     peers: &Peers,
     journal: &mut ShardJournal,
-    now: Now, clocks: &Clocks) {
+    now: Now,
+    clocks: &Clocks,
+) {
     if peers.get(id).is_some_and(|peer| peer.is_up() && peer.has_clock_skew)
         && let Some(ms) = clocks.stamps().doubted_wall_ms(clocks.wall_now(now))
     {
@@ -167,7 +175,13 @@ impl Peers {
     }
 
     /// A message with its time as this peer needs it. Released nodes support only wall-clock times.
-    pub(crate) fn with_time_for(&self, id: NodeId, mut message: Arc<Message>, clocks: &Clocks, now: Now) -> Arc<Message> {
+    pub(crate) fn with_time_for(
+        &self,
+        id: NodeId,
+        mut message: Arc<Message>,
+        clocks: &Clocks,
+        now: Now,
+    ) -> Arc<Message> {
         clocks.mark_unknown_age(&mut message, now);
         if self.hub() == Some(id) {
             clocks.state_time_for_hub(&mut message);

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use outpost_model::{NodeId, Now};
 
 use crate::cell::CellId;
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::{ConnId, Events, Peers, Sessions, ShardConfig};
 
@@ -35,7 +36,7 @@ pub(crate) struct Subacks {
 }
 
 struct Waiting {
-    session: u32,
+    session: SessionId,
     conn: ConnId,
     answer: SessionMsg,
     needs: Needs,
@@ -127,7 +128,7 @@ impl Peers {
     /// keeps its place behind the SUBACKs of its connection. Returns an answer that need not wait.
     pub(crate) fn hold_answer(
         &mut self,
-        (session, answer): (u32, SessionMsg),
+        (session, answer): (SessionId, SessionMsg),
         needs @ Needs { number, leaves, removal }: Needs,
         sessions: &Sessions,
         events: &mut Events,

@@ -18,10 +18,10 @@ use outpost_store::{ReadError, Space};
 
 use crate::record::OutboxHead;
 use crate::shard::ShardJournal;
-use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::base::journal::has_reached;
 use crate::shard::base::summary::Summary;
+use crate::shard::cluster::peers::outbox::Owed;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tail {

@@ -9,9 +9,9 @@ use outpost_model::NodeId;
 use outpost_store::Space;
 
 use crate::record::{self, PeerRecord};
+use crate::shard::base::journal::Journal;
 use crate::shard::cluster::peers::Peers;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::base::journal::Journal;
 
 /// Longest topic name kept with its cursor. Shorter: sessions that move carry more cursors; longer: more memory.
 const CURSOR_NAME_BYTES_MAX: usize = 256;

@@ -10,8 +10,6 @@ use crate::shard::cluster::peers::outbox::{Owed, OwedBody};
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{LogLevel, Outboxes, ShardJournal};
 
-
-
 /// Largest message that overtakes a backlog. Lower: more topics wait; higher: QoS 0 waits longer behind one message.
 const OVERTAKING_BYTES_MAX: u32 = 128 * 1024;
 

@@ -11,6 +11,7 @@ use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
 use super::Local;
 use crate::record;
+use crate::session::SessionId;
 use crate::shard::diagnostics::incident::digest;
 use crate::shard::session::will_record::WillRecord;
 use crate::shard::{
@@ -64,7 +65,7 @@ pub(super) fn key_of(client_id: &str) -> String {
 impl Presences {
     fn look_for_rival(
         &mut self,
-        session: u32,
+        session: SessionId,
         at: LwwStamp,
         peers: &Peers,
         sessions: &Sessions,
@@ -84,7 +85,7 @@ impl Presences {
 
     pub(super) fn connection_record(
         &self,
-        session: u32,
+        session: SessionId,
         peers: &Peers,
         sessions: &Sessions,
         config: &ShardConfig,
@@ -106,7 +107,7 @@ impl Presences {
     /// A connection is about to end. Its will counts if the client has sent a packet since the doubt arose.
     pub(crate) fn note_last_packet(
         &mut self,
-        session: u32,
+        session: SessionId,
         conn: ConnId,
         connections: &Connections,
     ) {
@@ -143,11 +144,10 @@ impl Connections {
     }
 }
 
-
 impl Announcer<'_> {
     /// Stamps the connection that a session has got. [`Announcer::announce_connection`] follows. `age_ms`: the CONNECT counts
     /// from so long ago.
-    pub(crate) fn begin_presence(&mut self, session: u32, age_ms: Option<u64>) {
+    pub(crate) fn begin_presence(&mut self, session: SessionId, age_ms: Option<u64>) {
         let client_id = &self.sessions[session].client_id;
         if self.peers.is_empty() || self.config.is_local_client(client_id) {
             return;
@@ -167,7 +167,7 @@ impl Announcer<'_> {
 
     /// Enters a new connection in the directory, now or when it has lasted. Returns the node that has to close an earlier
     /// connection of the client.
-    pub(crate) fn announce_connection(&mut self, session: u32) -> Option<NodeId> {
+    pub(crate) fn announce_connection(&mut self, session: SessionId) -> Option<NodeId> {
         let since = self.presence.since(session)?;
         let slot = &self.sessions[session];
         let earlier = self.cluster_state.connection_entry(&slot.client_id);
@@ -225,13 +225,13 @@ impl Announcer<'_> {
     }
 
     /// Announces a connection with a new stamp: it is older than the node's first peer, or its will has changed.
-    pub(crate) fn announce_again(&mut self, session: u32) {
+    pub(crate) fn announce_again(&mut self, session: SessionId) {
         self.begin_presence(session, None);
         self.write_connection(session);
     }
 
     /// Announces the connection of a session if the node had no peer at the time of the CONNECT.
-    pub(crate) fn review_presence(&mut self, session: u32) {
+    pub(crate) fn review_presence(&mut self, session: SessionId) {
         let slot = &self.sessions[session];
         let is_present = slot.conn.is_some() || slot.will.is_some();
         if is_present && !self.presence.local.contains_key(&session) {
@@ -240,7 +240,7 @@ impl Announcer<'_> {
     }
 
     /// Writes the entry of a connection that has its CONNACK.
-    fn write_connection(&mut self, session: u32) {
+    fn write_connection(&mut self, session: SessionId) {
         self.write_connection_entry(session, None, false);
     }
 
@@ -248,7 +248,7 @@ impl Announcer<'_> {
     /// that replaces another one.
     fn write_connection_entry(
         &mut self,
-        session: u32,
+        session: SessionId,
         connected_ms: Option<u64>,
         is_before_connack: bool,
     ) -> bool {
@@ -287,14 +287,14 @@ impl Announcer<'_> {
     }
 
     /// Removes the entry of a session that has neither a connection nor a pending will.
-    pub(crate) fn settle_presence(&mut self, session: u32) {
+    pub(crate) fn settle_presence(&mut self, session: SessionId) {
         let slot = self.sessions.get(session);
         if slot.is_some_and(|slot| slot.conn.is_none() && slot.will.is_none()) {
             self.end_presence(session);
         }
     }
 
-    pub(crate) fn end_presence(&mut self, session: u32) {
+    pub(crate) fn end_presence(&mut self, session: SessionId) {
         if self.presence.local.remove(&session).is_some_and(|local| !local.keeps_entry) {
             self.remove_own_connection(&self.sessions[session].client_id());
         }
@@ -316,7 +316,7 @@ impl Announcer<'_> {
         &mut self,
         client_id: &str,
         before: Option<NodeId>,
-    ) -> Option<u32> {
+    ) -> Option<SessionId> {
         let me = self.config.node;
         let entry = self.cluster_state.entry(&key_of(client_id));
         let stamp = entry?.stamp;
@@ -354,10 +354,10 @@ impl Announcer<'_> {
     /// `later` is `None` when that connection has ended already.
     fn meet_later_connection(
         &mut self,
-        session: u32,
+        session: SessionId,
         stamp: LwwStamp,
         later: Option<&ConnectionRecord>,
-    ) -> Option<u32> {
+    ) -> Option<SessionId> {
         let here = self
             .presence
             .connection_record(session, self.peers, self.sessions, self.config, self.now)
@@ -394,7 +394,7 @@ impl Announcer<'_> {
     }
 
     /// A connection has met a later one.
-    pub(crate) fn note_met(&mut self, session: u32) {
+    pub(crate) fn note_met(&mut self, session: SessionId) {
         if let Some(local) = self.presence.local.get_mut(&session) {
             // A late entry would be accepted only by the nodes that have dropped the later removal.
             (local.has_met, local.is_announced) = (true, true);

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use outpost_membership::presence::{Meeting, Presence, meet};
 use outpost_model::{Hlc, LwwStamp, NodeId, Now};
 
+use super::directory::{CONNECTION, ConnectionRecord, key_of};
+use crate::session::SessionId;
 use crate::shard::session::will::delete_will_row;
 use crate::shard::session::will::write_will_row;
-use super::directory::{CONNECTION, ConnectionRecord, key_of};
 use crate::shard::session::will_record::WillRecord;
 use crate::shard::{
     Announcer, ClusterState, LogLevel, Presences, Retained, Sessions, Shard, ShardConfig,
@@ -83,7 +84,7 @@ impl Presences {
     }
 
     /// Tracks the restored will of a session like the will of a connection that has just ended.
-    pub(crate) fn resume_presence(&mut self, session: u32, since: Option<Hlc>) {
+    pub(crate) fn resume_presence(&mut self, session: SessionId, since: Option<Hlc>) {
         if let Some(since) = since {
             let local = super::Local {
                 since,
@@ -99,7 +100,7 @@ impl Presences {
     /// Whether a will that is due would follow a later connection that has left this one open.
     pub(crate) fn is_will_outdated(
         &self,
-        session: u32,
+        session: SessionId,
         cluster_state: &ClusterState,
         sessions: &Sessions,
         config: &ShardConfig,
@@ -190,7 +191,7 @@ impl Announcer<'_> {
 
     /// Another node has claimed a session. Skips the will here, unless that node's CONNECT waits for the will or is the older
     /// one.
-    pub(crate) fn skip_will_before_claim(&mut self, session: u32, claim: LwwStamp) {
+    pub(crate) fn skip_will_before_claim(&mut self, session: SessionId, claim: LwwStamp) {
         let client_id = self.sessions[session].client_id();
         if self.cluster_state.is_handed_over(&client_id) {
             return; // no client has connected
@@ -219,7 +220,7 @@ impl Announcer<'_> {
         }
     }
 
-    pub(crate) fn skip_will(&mut self, session: u32) {
+    pub(crate) fn skip_will(&mut self, session: SessionId) {
         if self.sessions[session].will.is_some() {
             self.presence.wills_skipped += 1;
             self.forget_will(session);

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use outpost_membership::presence::Rivals;
 use outpost_model::{Hlc, NodeId, Now};
 
+use crate::session::SessionId;
 use crate::shard::cluster::presence::late_wills::HeldWills;
 use crate::shard::cluster::presence::predecessor::WaitingConnack;
 use crate::shard::{Peers, Sessions, ShardConfig, ShardJournal};
@@ -24,9 +25,9 @@ use crate::shard::{Peers, Sessions, ShardConfig, ShardJournal};
 #[derive(Debug, Default)]
 pub(crate) struct Presences {
     /// Sessions with a connection or a pending will. Empty on a node without peers.
-    local: hashbrown::HashMap<u32, Local>,
+    local: hashbrown::HashMap<SessionId, Local>,
     /// Connections that enter the directory if they last: when, the session, and the stamp of the CONNECT.
-    unannounced: VecDeque<(u64, u32, Hlc)>,
+    unannounced: VecDeque<(u64, SessionId, Hlc)>,
     /// CONNACKs by the node that has to close an earlier connection, the oldest first.
     waiting: BTreeMap<NodeId, VecDeque<WaitingConnack>>,
     /// Peers that have sent all their cluster state on the present link.
@@ -61,7 +62,7 @@ impl Presences {
     }
 
     /// The stamp of a session's last CONNECT.
-    pub(crate) fn since(&self, session: u32) -> Option<Hlc> {
+    pub(crate) fn since(&self, session: SessionId) -> Option<Hlc> {
         self.local.get(&session).map(|local| local.since)
     }
 

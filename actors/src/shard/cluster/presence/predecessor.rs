@@ -4,6 +4,7 @@
 use outpost_model::{LwwStamp, NodeId};
 use outpost_mqtt::packet::{Connack, Connect};
 
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{Announcer, ConnId};
@@ -20,7 +21,7 @@ pub(crate) struct WaitingConnack {
     pub(super) due_ms: u64,
     /// The change of the cluster state that the other node has to confirm.
     feed_seq: u64,
-    session: u32,
+    session: SessionId,
     number: u64,
     conn: ConnId,
     connect: Box<Connect>,
@@ -68,7 +69,7 @@ impl Announcer<'_> {
     pub(crate) fn wait_for_predecessor(
         &mut self,
         node: NodeId,
-        (session, conn): (u32, ConnId),
+        (session, conn): (SessionId, ConnId),
         connect: Box<Connect>,
         connack: Box<Connack>,
     ) {

@@ -10,6 +10,7 @@ use outpost_model::{Hlc, LwwEntry};
 
 use super::entries::{Known, SUBSCRIPTION, key_of, parts_of};
 use crate::record;
+use crate::session::SessionId;
 use crate::shard::{Directory, Shard};
 
 /// Prefix of a mark. The prefix of the client's entries follows, without [`SUBSCRIPTION`] and the zero byte.
@@ -26,7 +27,7 @@ impl Known {
 
 impl Shard {
     /// Ends a session before its expiry, as its client or an operator has asked.
-    pub(crate) fn end_on_request(&mut self, session: u32) {
+    pub(crate) fn end_on_request(&mut self, session: SessionId) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         let is_owner = slot.durable
             && match self.cluster_state.session_claim(&slot.client_id, &self.config) {

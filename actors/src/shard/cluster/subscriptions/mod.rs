@@ -14,6 +14,7 @@ use outpost_model::{Message, NodeId};
 use self::entries::{CLEAN_START, Known, REMOVED_FILTERS_MAX, key_of, parts_of};
 use crate::ports::Identity;
 use crate::record::{PartKind, SessionPart, SubscriptionEntry, SubscriptionRecord};
+use crate::session::SessionId;
 use crate::shard::Shard;
 use crate::shard::cluster::peers::custody::lost_key;
 use crate::shard::cluster::peers::peer::Peer;
@@ -26,14 +27,14 @@ pub(crate) struct Earlier(Option<Vec<Known>>);
 impl Shard {
     /// A client has subscribed to a filter, or has removed it. An unchanged subscription is written too, because the client may have
     /// removed it at another node in between.
-    pub(crate) fn share_subscription(&mut self, session: u32, filter: &str) {
+    pub(crate) fn share_subscription(&mut self, session: SessionId, filter: &str) {
         if self.has_entries(session) {
             self.write_subscription_entry(session, filter);
         }
     }
 
     /// Like [`Shard::share_subscription`], for a filter that the session did not have.
-    pub(crate) fn share_new_subscription(&mut self, session: u32, filter: &str) {
+    pub(crate) fn share_new_subscription(&mut self, session: SessionId, filter: &str) {
         if !self.has_entries(session) {
             return;
         }
@@ -49,7 +50,7 @@ impl Shard {
 
     /// The filters that a client has added after the loss of a store, which get no held messages. Without an entry from before the loss,
     /// a removal or a clean start, any filter may be one of the lost session.
-    pub(crate) fn filters_since_loss(&self, session: u32, lost: NodeId) -> BTreeSet<String> {
+    pub(crate) fn filters_since_loss(&self, session: SessionId, lost: NodeId) -> BTreeSet<String> {
         let Some(mark) = self.cluster_state.entry(&lost_key(lost)) else { return BTreeSet::new() };
         let all =
             self.cluster_state.subscriptions_of(&self.sessions[session].client_id, &self.config);
@@ -65,13 +66,13 @@ impl Shard {
             .collect()
     }
 
-    pub(crate) fn share_all_subscriptions(&mut self, session: u32) {
+    pub(crate) fn share_all_subscriptions(&mut self, session: SessionId) {
         for (filter, _) in self.sessions.subscriptions_to_send(session, &self.scheduler) {
             self.share_subscription(session, &filter);
         }
     }
 
-    pub(crate) fn limit_removed_filters(&mut self, session: u32) {
+    pub(crate) fn limit_removed_filters(&mut self, session: SessionId) {
         if self.has_entries(session) {
             let slot = &self.sessions[session];
             let (client_id, live) = (slot.client_id(), slot.subscriptions.len());
@@ -128,7 +129,7 @@ impl Shard {
     }
 
     /// Applies all entries of a session, and writes those that are missing.
-    pub(crate) fn sync_subscriptions(&mut self, session: u32) {
+    pub(crate) fn sync_subscriptions(&mut self, session: SessionId) {
         if !self.has_entries(session) {
             return;
         }
@@ -200,7 +201,7 @@ impl Shard {
         (held.accepted_wall_ms < at_ms && at_ms <= self.now.wall_ms).then_some(at_ms)
     }
 
-    pub(crate) fn has_entries(&mut self, session: u32) -> bool {
+    pub(crate) fn has_entries(&mut self, session: SessionId) -> bool {
         let slot = self.sessions.get(session).filter(|slot| slot.durable);
         let is_single = !self.config.expects_peers && self.peers.is_alone();
         let Some(slot) = slot.filter(|_| !(is_single && self.cluster_state.is_empty())) else {
@@ -211,7 +212,7 @@ impl Shard {
     }
 
     /// The entry for a filter, unless it is of another user, of a removed device or of another mount point.
-    fn entry_of(&self, session: u32, filter: &str) -> Option<Known> {
+    fn entry_of(&self, session: SessionId, filter: &str) -> Option<Known> {
         let slot = &self.sessions[session];
         let known = self.cluster_state.subscription(&slot.client_id, filter, &self.config)?;
         let SubscriptionEntry { user, tenure, rights, .. } = &known.entry;
@@ -223,7 +224,7 @@ impl Shard {
     }
 
     /// The entry that says what the session has now.
-    fn present_entry(&self, session: u32, filter: &str) -> SubscriptionEntry {
+    fn present_entry(&self, session: SessionId, filter: &str) -> SubscriptionEntry {
         let slot = &self.sessions[session];
         let found =
             slot.subscriptions.get(filter).and_then(|it| self.scheduler.subscription_of(it));
@@ -238,7 +239,7 @@ impl Shard {
         }
     }
 
-    fn write_subscription_entry(&mut self, session: u32, filter: &str) {
+    fn write_subscription_entry(&mut self, session: SessionId, filter: &str) {
         let SubscriptionEntry { began, was_removed, .. } =
             self.entry_of(session, filter).map(|it| it.entry).unwrap_or_default();
         let entry = SubscriptionEntry { began, was_removed, ..self.present_entry(session, filter) };
@@ -250,7 +251,7 @@ impl Shard {
 
     /// A discarded copy of a session takes the filters of the new session. A node that is cut off still sends by the old filters, and
     /// the client may have subscribed to these again. Without such a node, the forwarded messages would only overtake direct ones.
-    pub(crate) fn follow_new_session(&mut self, session: u32, filter: &str) {
+    pub(crate) fn follow_new_session(&mut self, session: SessionId, filter: &str) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         let claim = self.cluster_state.session_claim(&slot.client_id, &self.config);
         if claim.is_some_and(|(owner, it)| owner != me && it.discarded.nodes.contains(&me))
@@ -264,7 +265,7 @@ impl Shard {
     }
 
     /// Each copy of a session follows a removal. Only the owner writes entries.
-    fn sync_subscription(&mut self, session: u32, filter: &str) {
+    fn sync_subscription(&mut self, session: SessionId, filter: &str) {
         let known = self.entry_of(session, filter);
         if known.as_ref().is_some_and(|it| !it.is_live()) {
             if self.remove_subscription(session, filter) {
@@ -307,7 +308,7 @@ impl Shard {
         }
     }
 
-    fn add_from_entry(&mut self, session: u32, filter: &str, record: SubscriptionRecord) {
+    fn add_from_entry(&mut self, session: SessionId, filter: &str, record: SubscriptionRecord) {
         if self.sessions.is_from_backup(session, &self.peers) {
             self.arrivals().request_for_later_filters(session);
         }

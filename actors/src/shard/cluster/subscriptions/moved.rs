@@ -3,6 +3,7 @@
 use outpost_model::TopicFilter;
 
 use crate::record::SubscriptionRecord;
+use crate::session::SessionId;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::{NAME_BYTES_MAX, Shard};
 
@@ -10,7 +11,7 @@ impl Shard {
     /// Restores a subscription of a moved session. True when the session gets more messages than before.
     pub(crate) fn subscribe_again(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &str,
         record: SubscriptionRecord,
     ) -> bool {
@@ -24,7 +25,7 @@ impl Shard {
     /// Adds or changes a subscription that was made at another node. False: this node cannot take it.
     pub(crate) fn set_subscription(
         &mut self,
-        session: u32,
+        session: SessionId,
         filter: &str,
         record: SubscriptionRecord,
     ) -> bool {
@@ -36,7 +37,13 @@ impl Shard {
         let options = options_of(record.options);
         if slot.subscriptions.get(filter).is_some() {
             self.change_subscription(session, &parsed, options, record.id);
-            self.sessions.write_subscription(session, filter, options, record.id, &mut self.journal);
+            self.sessions.write_subscription(
+                session,
+                filter,
+                options,
+                record.id,
+                &mut self.journal,
+            );
             return true;
         }
         if slot.subscriptions.len() >= self.config.subscriptions_max {

@@ -10,6 +10,7 @@ use outpost_membership::takeover::may_take_over;
 use outpost_model::Hlc;
 
 use super::entries::{CLEAN_START, Known, key_of};
+use crate::session::SessionId;
 use crate::shard::Shard;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::{migration_key, session_key};
@@ -31,7 +32,7 @@ impl Shard {
     }
 
     /// Takes the expiry of a subscription's entry, if the client has raised that expiry since the backup.
-    pub(super) fn follow_longer_expiry(&mut self, session: u32, expiry_s: u32) {
+    pub(super) fn follow_longer_expiry(&mut self, session: SessionId, expiry_s: u32) {
         let expiry_s = expiry_s.min(self.config.session.session_expiry_s_max);
         let slot = &self.sessions[session];
         if expiry_s > slot.expiry_s
@@ -43,7 +44,7 @@ impl Shard {
     }
 
     /// When this node has given the client id of a session from a backup to another user.
-    pub(crate) fn replaced_at(&self, session: u32) -> Option<Hlc> {
+    pub(crate) fn replaced_at(&self, session: SessionId) -> Option<Hlc> {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         let (client_id, user) = (&*slot.client_id, slot.user.as_deref());
         let claim = self.cluster_state.session_claim(client_id, &self.config);
@@ -75,7 +76,7 @@ impl Shard {
     }
 
     /// Whether the entry for a filter of a session from a backup belongs to another user, whose claim may still be on its way.
-    pub(super) fn is_entry_of_successor(&self, session: u32, filter: &str) -> bool {
+    pub(super) fn is_entry_of_successor(&self, session: SessionId, filter: &str) -> bool {
         let slot = &self.sessions[session];
         let known = self.cluster_state.subscription(&slot.client_id, filter, &self.config);
         self.sessions.is_from_backup(session, &self.peers)
@@ -83,7 +84,7 @@ impl Shard {
     }
 
     /// The removals of these filters may have ended with a further clean start.
-    fn end_filters_before_clean_start(&mut self, session: u32) {
+    fn end_filters_before_clean_start(&mut self, session: SessionId) {
         let Some(clean_start) = self.entry_of(session, CLEAN_START) else { return };
         let lead = self.peers.get(clean_start.stamp.node).and_then(Peer::lead);
         let slot = &self.sessions[session];

@@ -10,6 +10,7 @@ use outpost_membership::takeover::expected_from;
 use super::entries::{CLEAN_START, Known, SUBSCRIPTION, key_of, parts_of};
 use crate::ports::Identity;
 use crate::record::SubscriptionEntry;
+use crate::session::SessionId;
 use crate::shard::Shard;
 use crate::shard::cluster::peers::custody::LOST;
 use crate::shard::cluster::takeover::directory::{migration_key, session_key};
@@ -99,13 +100,13 @@ impl Shard {
     }
 
     /// Gives an empty session the subscriptions and the held messages of the lost one.
-    pub(crate) fn fill_rebuilt(&mut self, session: u32) {
+    pub(crate) fn fill_rebuilt(&mut self, session: SessionId) {
         self.protocol_log().moved("rebuilt", session, None);
         self.arrivals().request_all_held(session);
         self.sync_subscriptions(session);
     }
 
-    pub(crate) fn is_of_removed_device(&self, session: u32) -> bool {
+    pub(crate) fn is_of_removed_device(&self, session: SessionId) -> bool {
         is_removed(
             &*self.gate,
             self.sessions[session].user.as_deref(),
@@ -142,7 +143,12 @@ impl Shard {
         self.cluster_state.entries(LOST).any(|(_, it)| it.value.is_some())
     }
 
-    fn open_empty(&mut self, identity: &Identity, entry: SubscriptionEntry, seq_below: u64) -> u32 {
+    fn open_empty(
+        &mut self,
+        identity: &Identity,
+        entry: SubscriptionEntry,
+        seq_below: u64,
+    ) -> SessionId {
         let session = self.sessions.new_session(identity, &self.peers, &mut self.scheduler);
         self.sessions.set_tenure(session, entry.tenure);
         let expiry_s = entry.expiry_s.min(self.config.session.session_expiry_s_max).max(1);
@@ -155,7 +161,7 @@ impl Shard {
     }
 
     /// The time at which the client has left is lost, so its expiry begins now.
-    pub(super) fn expire_after(&mut self, session: u32, expiry_s: u32) {
+    pub(super) fn expire_after(&mut self, session: SessionId, expiry_s: u32) {
         let now = self.now;
         self.sessions[session].expires_ms = Deadline::at(now.mono_ms + u64::from(expiry_s) * 1_000);
         self.session_rows().set_expiry(session, expiry_s);

@@ -4,6 +4,7 @@ use bytestring::ByteString;
 use outpost_model::NodeId;
 
 use crate::record::PartKind;
+use crate::session::SessionId;
 use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, MigrationState};
 use crate::shard::{Arrivals, Claims, Shard};
@@ -13,7 +14,7 @@ use crate::shard::{Arrivals, Claims, Shard};
 const UNSUBSCRIBED_BYTES_MAX: usize = 4 * 1024;
 
 impl Arrivals<'_> {
-    pub(crate) fn expect_more(&mut self, session: u32) {
+    pub(crate) fn expect_more(&mut self, session: SessionId) {
         let stay = self.takeover.migrations.next_step();
         let arrived = Arrived { stay, ..Arrived::default() };
         if !self.takeover.migrations.all.contains_key(&session) {
@@ -25,7 +26,7 @@ impl Arrivals<'_> {
     }
 
     /// A client has connected whose session was at another node, which may still send parts.
-    pub(crate) fn expect_after_connect(&mut self, session: u32) {
+    pub(crate) fn expect_after_connect(&mut self, session: SessionId) {
         if self.peers.is_alone() {
             return;
         }
@@ -44,7 +45,12 @@ impl Arrivals<'_> {
 
 impl Shard {
     /// Whether the connected client has removed a subscription that arrives from a node. That node then stops forwarding for it.
-    pub(super) fn reject_unsubscribed(&mut self, session: u32, from: NodeId, filter: &str) -> bool {
+    pub(super) fn reject_unsubscribed(
+        &mut self,
+        session: SessionId,
+        from: NodeId,
+        filter: &str,
+    ) -> bool {
         let (slot, arrived) =
             (&self.sessions[session], self.takeover.migrations.arrived_mut(session));
         let is_removed = slot.conn.is_some()
@@ -59,7 +65,7 @@ impl Shard {
     }
 
     /// Sends an unsubscription to nodes that still forward messages to an arrived session.
-    pub(crate) fn send_unsubscribed(&mut self, session: u32, filter: &str) {
+    pub(crate) fn send_unsubscribed(&mut self, session: SessionId, filter: &str) {
         self.takeover.close_receipts(session);
         let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
         let slot = &self.sessions[session];
@@ -83,7 +89,7 @@ impl Shard {
 impl Claims<'_> {
     /// Sends barriers to nodes that may not know the subscriptions of an arrived session yet, and writes to the directory which
     /// nodes do. Returns whether the move is over.
-    pub(crate) fn announce_arrival(&mut self, session: u32, barriers: &mut Asked) -> bool {
+    pub(crate) fn announce_arrival(&mut self, session: SessionId, barriers: &mut Asked) -> bool {
         let Some(slot) = self.sessions.get(session) else { return false };
         let client_id = slot.client_id();
         if self.takeover.pending.turns.is_waiting(&client_id) {
@@ -126,7 +132,7 @@ impl Claims<'_> {
 
     /// No node forwards messages to an arrived session any more. Forwarded messages may still come again from their publishers'
     /// nodes, so they are remembered until each node has passed a barrier.
-    fn end_arrival(&mut self, session: u32, barriers: &mut Asked) -> bool {
+    fn end_arrival(&mut self, session: SessionId, barriers: &mut Asked) -> bool {
         let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return false };
         if arrived.step.is_some() {
             return false; // its deliveries are not read yet

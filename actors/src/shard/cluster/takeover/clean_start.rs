@@ -15,6 +15,7 @@ use outpost_mqtt::window::SendProgress;
 
 use crate::ports::{Identity, Tenure};
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::{Arrivals, Directory};
 
@@ -26,17 +27,17 @@ const CLOCK_SLACK_MS: u64 = 5_000;
 pub(crate) struct LastConnects(Vec<u64>);
 
 impl LastConnects {
-    pub(crate) fn get(&self, session: u32) -> Option<u64> {
-        self.0.get(session as usize).copied().filter(|ms| *ms > 0)
+    pub(crate) fn get(&self, session: SessionId) -> Option<u64> {
+        self.0.get(session.index()).copied().filter(|ms| *ms > 0)
     }
 
-    pub(crate) fn set(&mut self, session: u32, ms: u64) {
-        self.0.resize(self.0.len().max(session as usize + 1), 0);
-        self.0[session as usize] = ms;
+    pub(crate) fn set(&mut self, session: SessionId, ms: u64) {
+        self.0.resize(self.0.len().max(session.index() + 1), 0);
+        self.0[session.index()] = ms;
     }
 
-    pub(super) fn forget(&mut self, session: u32) {
-        if let Some(ms) = self.0.get_mut(session as usize) {
+    pub(super) fn forget(&mut self, session: SessionId) {
+        if let Some(ms) = self.0.get_mut(session.index()) {
             *ms = 0;
         }
     }
@@ -133,7 +134,7 @@ impl Directory<'_> {
 
 impl Arrivals<'_> {
     /// Whether a clean start at another node has discarded this session, and the client has not been here since.
-    pub(crate) fn is_outdated(&self, session: u32) -> bool {
+    pub(crate) fn is_outdated(&self, session: SessionId) -> bool {
         let (me, client_id) = (self.config.node, &self.sessions[session].client_id);
         self.cluster_state.session_claim(client_id, self.config).is_some_and(|(owner, claim)| {
             let (lead, at_ms) = (self.peers.get(owner).and_then(Peer::lead), claim.discarded.at_ms);
@@ -171,7 +172,7 @@ impl Arrivals<'_> {
     /// A delivery of the discarded session, as the subscriptions of the present session ask for it.
     pub(super) fn wanted_delivery(
         &self,
-        session: u32,
+        session: SessionId,
         record: &DeliveryRecord,
         message: &Message,
     ) -> Option<DeliveryRecord> {

@@ -10,9 +10,10 @@ use outpost_mqtt::window::SendProgress;
 
 use crate::ledger::DropReason;
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::MigrationState;
-use crate::shard::{ClusterState, MessageIds, Peers, Sessions, ShardConfig, Shard};
+use crate::shard::{ClusterState, MessageIds, Peers, Sessions, Shard, ShardConfig};
 
 /// The result of [`Shard::without_copies`].
 pub(crate) enum Copied {
@@ -90,7 +91,7 @@ impl ClusterState {
 
 impl Sessions {
     /// Whether the session here still has a subscription for a message that the copy queued.
-    fn wants(&self, session: u32, record: &DeliveryRecord, topic: &str) -> bool {
+    fn wants(&self, session: SessionId, record: &DeliveryRecord, topic: &str) -> bool {
         let subscriptions = &self[session].subscriptions;
         match &record.share {
             Some(share) => subscriptions.get(share).is_some(),
@@ -103,7 +104,7 @@ impl Shard {
     /// Removes from a part of a copied session everything that the session here has as well.
     pub(crate) fn without_copies(
         &mut self,
-        (from, session): (NodeId, u32),
+        (from, session): (NodeId, SessionId),
         kind: PartKind,
         message: &Arc<Message>,
     ) -> Copied {

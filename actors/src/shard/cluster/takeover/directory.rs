@@ -12,12 +12,15 @@ use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId, Now};
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::record::{self, MigrationRecord, PartKind, SessionClaimRecord};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::cluster_state::OLDEST_STAMP;
 use crate::shard::cluster::peers::custody::LOST;
 use crate::shard::cluster::presence::directory::CONNECTION;
 use crate::shard::cluster::subscriptions::entries::{SUBSCRIPTION, local_prefix};
 use crate::shard::feed::shadow_readers::SHADOW_READER;
-use crate::shard::{Clocks, ClusterState, Directory, LogLevel, Sessions, Shard, ShardConfig, Takeover};
+use crate::shard::{
+    Clocks, ClusterState, Directory, LogLevel, Sessions, Shard, ShardConfig, Takeover,
+};
 
 /// Sessions compared with the directory in one turn. More: a turn takes longer; fewer: the comparison takes longer after a
 /// first link.
@@ -177,7 +180,7 @@ impl Sessions {
     /// Whether the client of a waiting session may have been here after the claim in the directory.
     fn may_be_newer(
         &self,
-        session: u32,
+        session: SessionId,
         cluster_state: &ClusterState,
         clocks: &Clocks,
         now: Now,
@@ -539,7 +542,7 @@ impl Shard {
     }
 
     /// Closes the connection of a session that another node has taken over.
-    pub(crate) fn close_session(&mut self, session: u32, why: &'static str) {
+    pub(crate) fn close_session(&mut self, session: SessionId, why: &'static str) {
         if let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) {
             self.protection().report_takeover(conn, why);
             self.close(conn, ReasonCode::SessionTakenOver, why);
@@ -550,15 +553,15 @@ impl Shard {
     pub(crate) fn review_timeout(&mut self) {
         self.continue_rebuilding();
         let Some(from) = self.takeover.pending.review_from else { return };
-        let upto = (from + REVIEWED_AT_ONCE).min(self.sessions.end() as usize);
+        let upto = (from + REVIEWED_AT_ONCE).min(self.sessions.end());
         for index in from..upto {
-            if let Some(slot) = self.sessions.get(index as u32) {
+            if let Some(slot) = self.sessions.get(SessionId::at(index)) {
                 let client_id = slot.client_id();
                 self.review(&client_id);
                 self.run_cells();
             }
         }
-        self.takeover.pending.review_from = (upto < self.sessions.end() as usize).then_some(upto);
+        self.takeover.pending.review_from = (upto < self.sessions.end()).then_some(upto);
     }
 
     /// Removes the directory entries of a node that is gone for good.

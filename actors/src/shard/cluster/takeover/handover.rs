@@ -10,6 +10,7 @@ use outpost_membership::takeover;
 use outpost_model::{Hlc, LwwEntry, NodeId};
 
 use crate::record::{self, SessionClaimRecord};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::{SESSION, record_of, session_key};
 use crate::shard::cluster::takeover::migrations::MigrationState;
@@ -25,7 +26,11 @@ fn is_handover(entry: &LwwEntry<Bytes>) -> bool {
 
 impl Takeover {
     /// Whether a leaving session still forwards the messages of one of these nodes, or has parts to send.
-    pub(crate) fn forwards_for(&self, session: u32, is_awaited: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn forwards_for(
+        &self,
+        session: SessionId,
+        is_awaited: impl Fn(NodeId) -> bool,
+    ) -> bool {
         match self.migrations.all.get(&session) {
             Some(MigrationState::Leaving(it)) => {
                 is_awaited(it.to) && it.senders.keys().any(|node| is_awaited(*node))
@@ -37,7 +42,7 @@ impl Takeover {
     /// Whether the new owner of a leaving session has all of it, and these nodes send its messages there.
     pub(crate) fn is_known_at(
         &self,
-        session: u32,
+        session: SessionId,
         mut nodes: impl Iterator<Item = NodeId>,
         cluster_state: &ClusterState,
         sessions: &Sessions,

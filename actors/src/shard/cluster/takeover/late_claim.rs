@@ -14,6 +14,7 @@
 use outpost_membership::SessionClaim;
 use outpost_model::NodeId;
 
+use crate::session::SessionId;
 use crate::shard::Claims;
 
 /// The age from which a claim has been held up. The stored time of a CONNECT may be wrong by as much, and must not disturb a usual move.
@@ -22,7 +23,7 @@ const LATE_MS: u64 = 2_000;
 impl Claims<'_> {
     /// A CONNECT that has waited for its session counts from the start of that wait, because its client may have connected elsewhere
     /// since. Returns the age of the CONNECT.
-    pub(crate) fn date_connect_back(&mut self, session: u32) -> Option<u64> {
+    pub(crate) fn date_connect_back(&mut self, session: SessionId) -> Option<u64> {
         let slot = &self.sessions[session];
         let (_, claim) = self.cluster_state.session_claim(&slot.client_id, self.config)?;
         let began_ms =

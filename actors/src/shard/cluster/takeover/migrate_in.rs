@@ -9,10 +9,10 @@ use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Delivery, Outbound, SendProgress};
 
-use crate::shard::session::restart::read_received;
 use crate::ledger::DropReason;
 use crate::ports::is_bound_to_node;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
+use crate::session::SessionId;
 use crate::session::SessionMsg;
 use crate::shard::cluster::takeover::copied_store::Copied;
 use crate::shard::cluster::takeover::first_part::received_of;
@@ -21,7 +21,10 @@ use crate::shard::cluster::takeover::migrations::{Arrived, Leaving, MigrationSta
 use crate::shard::cluster::takeover::moved_seqs::holds_id;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{ClusterState, LogLevel, NAME_BYTES_MAX, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
+use crate::shard::session::restart::read_received;
+use crate::shard::{
+    ClusterState, LogLevel, NAME_BYTES_MAX, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
+};
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
 /// above.
@@ -31,7 +34,7 @@ impl Takeover {
     /// Stores the unfinished QoS 2 packet ids of a session that comes back, before its client may connect.
     fn take_back_received(
         &mut self,
-        session: u32,
+        session: SessionId,
         received: &[ReceivedId],
         sessions: &mut Sessions,
         journal: &mut ShardJournal,
@@ -48,7 +51,7 @@ impl Takeover {
     }
 
     /// Whether all of a session was sent to another node.
-    pub(super) fn has_left(&self, session: u32) -> bool {
+    pub(super) fn has_left(&self, session: SessionId) -> bool {
         matches!(
             self.migrations.all.get(&session),
             Some(MigrationState::Leaving(Leaving { phase, .. })) if phase.has_sent_all()
@@ -60,7 +63,7 @@ impl Sessions {
     /// Whether a session began with a clean start, so that parts from other nodes are dropped.
     fn is_discarded(
         &self,
-        session: u32,
+        session: SessionId,
         cluster_state: &ClusterState,
         config: &ShardConfig,
     ) -> bool {
@@ -72,7 +75,7 @@ impl Sessions {
 
     pub(super) fn write_all_received(
         &mut self,
-        session: u32,
+        session: SessionId,
         received: &[ReceivedId],
         journal: &mut ShardJournal,
     ) {
@@ -84,7 +87,7 @@ impl Shard {
     /// Forwards a delivery to the new node of a session that has left.
     pub(super) fn forward_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         seq: u64,
         record: DeliveryRecord,
         message: &Arc<Message>,
@@ -216,7 +219,7 @@ impl Shard {
 
     fn receive_for(
         &mut self,
-        session: u32,
+        session: SessionId,
         (via, from): (NodeId, NodeId),
         kind: PartKind,
         message: &Arc<Message>,
@@ -294,7 +297,7 @@ impl Shard {
     /// `seq`: the sequence number at the earlier node, or 0 for a forwarded message.
     pub(super) fn receive_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         seq: u64,
         record: DeliveryRecord,
         message: &Arc<Message>,
@@ -319,12 +322,7 @@ impl Shard {
         if self.feeds.contains(session) {
             self.enqueue_feed(session, message, None);
         } else if self.takeover.has_left(session) {
-            self.forward_delivery(
-                session,
-                if holds_id { seq } else { 0 },
-                record,
-                message,
-            );
+            self.forward_delivery(session, if holds_id { seq } else { 0 }, record, message);
         } else if record.share.is_none()
             && self.takeover.is_second_copy(
                 session,
@@ -362,7 +360,7 @@ impl Shard {
     /// Inserts a delivery with its sequence number, and so with its packet id.
     fn insert_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         seq: u64,
         record: &DeliveryRecord,
         message: &Arc<Message>,
@@ -401,7 +399,7 @@ impl Shard {
     /// Appends a delivery to a session that has later ones already. `part` says whether the delivery was queued.
     fn append_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         part: (&DeliveryRecord, bool),
         message: &Arc<Message>,
     ) {
@@ -433,7 +431,7 @@ impl Shard {
     /// The last part from one node: subscribes the session. If the node was the session's last owner, the client may connect.
     fn arrive(
         &mut self,
-        session: u32,
+        session: SessionId,
         (via, from): (NodeId, NodeId),
         subscriptions: Vec<(String, SubscriptionRecord)>,
         given: Option<Given>,
@@ -507,7 +505,7 @@ impl Shard {
     }
 
     /// The deliveries of an arrived session can be read, so its client may connect.
-    pub(crate) fn open_arrived(&mut self, session: u32, step: u64) {
+    pub(crate) fn open_arrived(&mut self, session: SessionId, step: u64) {
         if self
             .takeover
             .migrations

@@ -10,29 +10,30 @@ use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{HOT_BYTES_MAX, SendProgress};
 use outpost_store::Space;
 
-use crate::shard::session::restart::read_received;
 use crate::channel::Recipient;
 use crate::ledger::{DropReason, Exit};
 use crate::record::{self, DeliveryRecord, PartKind, SubscriptionRecord};
+use crate::session::SessionId;
+use crate::shard::base::disk_queue::seq_of;
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
 use crate::shard::cluster::takeover::given::given_to_send;
 use crate::shard::cluster::takeover::migrations::{Arrived, Asked, Leaving, MigrationState};
 use crate::shard::cluster::takeover::rest::{Rest, SEQS_RESERVED};
 use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::base::disk_queue::seq_of;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::session::queue::ReadFailure;
+use crate::shard::session::restart::read_received;
 use crate::shard::session::slot::Deadline;
 use crate::shard::{LogLevel, Peers, Scheduler, Sessions, Shard, ShardConfig, Takeover};
 
 impl Takeover {
-    pub(crate) fn is_leaving(&self, session: u32) -> bool {
+    pub(crate) fn is_leaving(&self, session: SessionId) -> bool {
         matches!(self.migrations.all.get(&session), Some(MigrationState::Leaving(_)))
     }
 
     /// Whether a session has left and the outbox to its new node is full.
-    pub(crate) fn is_forwarding_full(&self, session: u32, peers: &Peers) -> bool {
+    pub(crate) fn is_forwarding_full(&self, session: SessionId, peers: &Peers) -> bool {
         match self.migrations.all.get(&session) {
             Some(MigrationState::Leaving(Leaving { to, phase, .. })) if phase.has_sent_all() => {
                 peers.is_peer_full(*to, true)
@@ -59,7 +60,7 @@ impl Takeover {
     }
 
     /// The fields of a session's row about its migration.
-    pub(crate) fn leaving_record(&self, session: u32) -> (Option<u64>, Option<bool>) {
+    pub(crate) fn leaving_record(&self, session: SessionId) -> (Option<u64>, Option<bool>) {
         match self.migrations.all.get(&session) {
             Some(MigrationState::Leaving(leaving)) => {
                 (Some(leaving.to.0), Some(leaving.phase.has_sent_all()))
@@ -79,13 +80,13 @@ impl Takeover {
 }
 
 impl Sessions {
-    fn retry_leaving_later(&mut self, session: u32, now: Now) {
+    fn retry_leaving_later(&mut self, session: SessionId, now: Now) {
         self.wake_at(session, now.mono_ms + REREAD_MS);
     }
 
     pub(crate) fn subscriptions_to_send(
         &self,
-        session: u32,
+        session: SessionId,
         scheduler: &Scheduler,
     ) -> Vec<(String, SubscriptionRecord)> {
         let all = self[session].subscriptions.iter();
@@ -100,7 +101,7 @@ impl Sessions {
 
 impl Shard {
     /// Begins to send a session to the node that its client has connected to.
-    pub(crate) fn migrate_out(&mut self, session: u32, to: NodeId) {
+    pub(crate) fn migrate_out(&mut self, session: SessionId, to: NodeId) {
         if !self.peers.contains(to) {
             return; // not a peer yet: its first link starts a comparison of all sessions
         }
@@ -146,7 +147,7 @@ impl Shard {
         }
     }
 
-    fn begin_leaving(&mut self, session: u32, to: NodeId, all_sent: bool) {
+    fn begin_leaving(&mut self, session: SessionId, to: NodeId, all_sent: bool) {
         let senders = self.peers.ids().map(|node| (node, None)).collect();
         let claimed_at = self.cluster_state.claimed_at(&self.sessions[session].client_id);
         let (step, given) =
@@ -180,7 +181,7 @@ impl Shard {
     }
 
     /// Does nothing for a session that does not leave.
-    fn advance_move(&mut self, session: u32, event: MoveEvent) {
+    fn advance_move(&mut self, session: SessionId, event: MoveEvent) {
         let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
         let before = leaving.phase;
         leaving.phase.handle(event);
@@ -191,7 +192,7 @@ impl Shard {
     }
 
     /// Tries again to read the deliveries of a leaving session.
-    pub(crate) fn retry_leaving(&mut self, session: u32) {
+    pub(crate) fn retry_leaving(&mut self, session: SessionId) {
         self.advance_move(session, MoveEvent::Retry);
         if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
             self.journal.hold_for_reading(AfterSync::Leave { session, step: leaving.step });
@@ -199,7 +200,7 @@ impl Shard {
     }
 
     /// At start: continues a migration.
-    pub(crate) fn recover_leaving(&mut self, session: u32, to: NodeId, all_sent: bool) {
+    pub(crate) fn recover_leaving(&mut self, session: SessionId, to: NodeId, all_sent: bool) {
         self.sessions[session].expires_ms = Deadline::NEVER;
         self.sessions.cancel_wake(session);
         // The owner does not have this node's new name.
@@ -218,7 +219,7 @@ impl Shard {
     }
 
     /// The deliveries of a leaving session can be read: sends some of them, and after the last one the subscriptions.
-    pub(crate) fn send_session(&mut self, session: u32, step: u64) {
+    pub(crate) fn send_session(&mut self, session: SessionId, step: u64) {
         let Some(leaving) =
             self.takeover.migrations.leaving_mut(session).filter(|leaving| leaving.step == step)
         else {
@@ -333,22 +334,21 @@ impl Shard {
     }
 
     /// Sends one delivery to the new owner. False when the message cannot be read now.
-    fn send_delivery(&mut self, session: u32, to: NodeId, key: &[u8], row: &[u8]) -> bool {
+    fn send_delivery(&mut self, session: SessionId, to: NodeId, key: &[u8], row: &[u8]) -> bool {
         self.sessions.overtaking.forget(session, &mut self.journal);
         let Some(seq) = seq_of(key) else {
             self.journal.delete(Space::Queues, key.to_vec()); // no delivery has such a key
             return true;
         };
-        let (delivery, progress) =
-            match self.queue_rows().read_delivery(seq, row) {
-                Ok(found) => found,
-                Err(ReadFailure::Later) => return false,
-                Err(ReadFailure::Damaged(message, cost_bytes)) => {
-                    let exit = Exit::Dropped(DropReason::Damaged);
-                    self.forget_delivery(session, seq, message, cost_bytes, exit);
-                    return true;
-                }
-            };
+        let (delivery, progress) = match self.queue_rows().read_delivery(seq, row) {
+            Ok(found) => found,
+            Err(ReadFailure::Later) => return false,
+            Err(ReadFailure::Damaged(message, cost_bytes)) => {
+                let exit = Exit::Dropped(DropReason::Damaged);
+                self.forget_delivery(session, seq, message, cost_bytes, exit);
+                return true;
+            }
+        };
         let slot = &mut self.sessions[session];
         let mut sent = slot.sent();
         let progress = sent.progress(&delivery, progress, self.now.wall_ms);
@@ -373,18 +373,12 @@ impl Shard {
         let kind = PartKind::Delivery { seq, record };
         self.outboxes().send_part(to, &client_id, user.as_deref(), kind, Some(message));
         self.takeover.count_moved(to, message.cost_bytes() as u64, &self.message_ids);
-        self.forget_delivery(
-            session,
-            seq,
-            message.id,
-            message.cost_bytes() as u64,
-            Exit::Moved,
-        );
+        self.forget_delivery(session, seq, message.id, message.cost_bytes() as u64, Exit::Moved);
         true
     }
 
     /// Sends the subscriptions after all deliveries, so that no newer message comes before an older one.
-    fn send_subscriptions(&mut self, session: u32, to: NodeId) {
+    fn send_subscriptions(&mut self, session: SessionId, to: NodeId) {
         let slot = &self.sessions[session];
         let (client_id, user, cell) = (slot.client_id(), slot.user.clone(), slot.cell);
         let before = self.takeover.migrations.given(session);
@@ -422,7 +416,7 @@ impl Shard {
         self.end_parking(session);
     }
 
-    pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {
+    pub(crate) fn continue_leaving(&mut self, session: SessionId, barriers: &mut Asked) {
         self.report_delay(session);
         if self.takeover.may_resume(session, &self.peers, &self.sessions, &self.config) {
             self.retry_leaving(session);
@@ -490,7 +484,7 @@ impl Shard {
         let all = self.takeover.migrations.all.iter();
         let theirs = all
             .filter(|(_, m)| matches!(m, MigrationState::Leaving(leaving) if leaving.to == node));
-        let theirs: Vec<u32> = theirs.map(|(session, _)| *session).collect();
+        let theirs: Vec<SessionId> = theirs.map(|(session, _)| *session).collect();
         for session in theirs {
             self.keep_session(session, false);
             if self.peers.holds_for(node) {
@@ -503,7 +497,7 @@ impl Shard {
 
     /// Ends the migration of a session, which stays here. Its deliveries are read from disk. `is_returning`: its deliveries at
     /// other nodes come back as well.
-    pub(crate) fn keep_session(&mut self, session: u32, is_returning: bool) {
+    pub(crate) fn keep_session(&mut self, session: SessionId, is_returning: bool) {
         self.takeover.forget_notified(session, &self.sessions);
         let phase = self.takeover.migrations.leaving_mut(session).map(|leaving| leaving.phase);
         let has_gone = self.takeover.migrations.is_rest(session);
@@ -550,7 +544,7 @@ impl Shard {
 
     /// Prepares a session that is about to migrate. After a handover the client is still away, so the session keeps
     /// the rest of its expiry interval, and its delayed will is not canceled. Returns whether the will moves along.
-    pub(crate) fn prepare_handover(&mut self, session: u32, heir: NodeId) -> bool {
+    pub(crate) fn prepare_handover(&mut self, session: SessionId, heir: NodeId) -> bool {
         let slot = &self.sessions[session];
         if !self.cluster_state.is_handed_over(&slot.client_id) {
             return false;

@@ -7,6 +7,7 @@ use outpost_membership::repeats::{Given, SeenMessages, Stay};
 use outpost_model::{Hlc, MessageId, NodeId};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 
+use crate::session::SessionId;
 use crate::shard::cluster::takeover::notifications::CatchUp;
 use crate::shard::cluster::takeover::pacing::Batch;
 use crate::shard::cluster::takeover::rest::Rest;
@@ -15,7 +16,7 @@ use crate::shard::cluster::takeover::taken::Taken;
 /// All sessions that migrate, by session.
 #[derive(Debug, Default)]
 pub(super) struct Migrations {
-    pub(super) all: BTreeMap<u32, MigrationState>,
+    pub(super) all: BTreeMap<SessionId, MigrationState>,
     /// Number of the newest step. Of a session's steps that wait for the disk, only the last one counts.
     pub(super) last_step: u64,
     pub(super) arrived_total: u64,
@@ -25,7 +26,7 @@ pub(super) struct Migrations {
     /// Messages of this turn that were sent on to other nodes, under other ids.
     pub(super) forwarded: BTreeSet<MessageId>,
     /// Sessions that have got deliveries from other nodes since their queues were sorted.
-    pub(super) unsorted: BTreeSet<u32>,
+    pub(super) unsorted: BTreeSet<SessionId>,
     /// The deliveries of leaving sessions in the outbox of each peer.
     pub(super) batches: BTreeMap<NodeId, Batch>,
     /// The events that full queues have taken for the sake of a move, since all queues last had room.
@@ -33,7 +34,7 @@ pub(super) struct Migrations {
     /// Monotonic time of the last `MoveDelayed` frame.
     pub(super) delay_reported_ms: Option<u64>,
     /// Sessions from this one on are to be checked.
-    pub(super) recheck_from: Option<u32>,
+    pub(super) recheck_from: Option<SessionId>,
     pub(super) packet_ids: Option<PacketIdRange>,
 }
 
@@ -138,7 +139,7 @@ impl MigrationState {
 impl Migrations {
     pub(super) fn recheck(&mut self) {
         if !self.all.is_empty() {
-            self.recheck_from = Some(0);
+            self.recheck_from = Some(SessionId::FIRST);
         }
     }
 
@@ -147,7 +148,7 @@ impl Migrations {
         self.recheck_from.is_some()
     }
 
-    pub(super) fn remove(&mut self, session: u32) {
+    pub(super) fn remove(&mut self, session: SessionId) {
         self.all.remove(&session);
         if self.all.is_empty() {
             self.seen = SeenMessages::default();
@@ -155,14 +156,14 @@ impl Migrations {
     }
 
     /// The number of the present stay of a session that migrates.
-    pub(super) fn stay(&self, session: u32) -> Option<u64> {
+    pub(super) fn stay(&self, session: SessionId) -> Option<u64> {
         let (MigrationState::Leaving(Leaving { stay, .. })
         | MigrationState::Arriving(Arriving { stay, .. })
         | MigrationState::Arrived(Arrived { stay, .. })) = self.all.get(&session)?;
         Some(*stay)
     }
 
-    pub(super) fn given(&self, session: u32) -> Given {
+    pub(super) fn given(&self, session: SessionId) -> Given {
         match self.all.get(&session) {
             Some(
                 MigrationState::Leaving(Leaving { given, .. })
@@ -178,7 +179,7 @@ impl Migrations {
     }
 
     /// The queue of a session that stays is read from the disk again. Returns the step.
-    pub(super) fn reopen(&mut self, session: u32) -> u64 {
+    pub(super) fn reopen(&mut self, session: SessionId) -> u64 {
         let step = self.next_step();
         let new = || MigrationState::Arrived(Arrived { stay: step, ..Arrived::default() });
         if let MigrationState::Arrived(arrived) = self.all.entry(session).or_insert_with(new) {
@@ -187,14 +188,14 @@ impl Migrations {
         step
     }
 
-    pub(super) fn leaving_mut(&mut self, session: u32) -> Option<&mut Leaving> {
+    pub(super) fn leaving_mut(&mut self, session: SessionId) -> Option<&mut Leaving> {
         match self.all.get_mut(&session)? {
             MigrationState::Leaving(leaving) => Some(leaving),
             _ => None,
         }
     }
 
-    pub(super) fn arrived_mut(&mut self, session: u32) -> Option<&mut Arrived> {
+    pub(super) fn arrived_mut(&mut self, session: SessionId) -> Option<&mut Arrived> {
         match self.all.get_mut(&session)? {
             MigrationState::Arrived(arrived) => Some(arrived),
             _ => None,

@@ -13,6 +13,7 @@ use outpost_membership::TopicId;
 use outpost_model::topic::pattern_matches;
 use outpost_model::{NodeId, Now};
 
+use crate::session::SessionId;
 use crate::shadow_driver::RESEND_TOPIC;
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, LOST, Loss};
 use crate::shard::cluster::takeover::receipts::Absences;
@@ -23,7 +24,7 @@ use crate::shard::{Arrivals, Event, Sessions, Shard, Takeover};
 
 impl Arrivals<'_> {
     /// Begins the receipts of a new session whose client had a session in a store that is lost.
-    pub(super) fn keep_receipts_if_lost(&mut self, session: u32) {
+    pub(super) fn keep_receipts_if_lost(&mut self, session: SessionId) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         if slot.subscriptions.len() > 0 {
             return;
@@ -54,7 +55,7 @@ impl Arrivals<'_> {
     }
 
     /// These stores are not among the earlier nodes of the session, so a holder serves the session only if it knows the client.
-    fn request_from_any(&mut self, session: u32) {
+    fn request_from_any(&mut self, session: SessionId) {
         let marks = self.cluster_state.entries(LOST);
         let nodes = marks.filter_map(|(key, _)| key[LOST.len()..].parse().ok().map(NodeId));
         let lost: Vec<NodeId> = nodes.filter(|node| self.loss_of(*node).is_some()).collect();
@@ -64,14 +65,14 @@ impl Arrivals<'_> {
     }
 
     /// A session that is built from its entries has none of the held messages.
-    pub(crate) fn request_all_held(&mut self, session: u32) {
+    pub(crate) fn request_all_held(&mut self, session: SessionId) {
         self.keep_receipts_if_lost(session);
         self.note_in_backup(session, Vec::new());
     }
 
     /// A node has lost its store, which may have got messages for the sessions that move between that node and this one.
     pub(crate) fn request_for_moves(&mut self, lost: NodeId) {
-        let was_there = |session: &u32| {
+        let was_there = |session: &SessionId| {
             self.peers.lost_stores_of(&self.sessions[*session].client_id).any(|it| it == lost)
         };
         let moving = self.takeover.migrations.all.keys().copied();
@@ -82,7 +83,7 @@ impl Arrivals<'_> {
     }
 
     /// The stores of some earlier nodes are lost, and the session may have its filters already.
-    pub(super) fn request_from(&mut self, session: u32, lost: Vec<NodeId>) {
+    pub(super) fn request_from(&mut self, session: SessionId, lost: Vec<NodeId>) {
         let absence = self.takeover.absences.all.get(&session);
         let is_first = !lost.is_empty() && absence.is_none_or(|it| it.lost.is_empty());
         self.keep_receipts(session, lost.clone(), lost);
@@ -93,7 +94,7 @@ impl Arrivals<'_> {
     }
 
     /// A session from a backup is about to get filters that the backup may lack.
-    pub(crate) fn request_for_later_filters(&mut self, session: u32) {
+    pub(crate) fn request_for_later_filters(&mut self, session: SessionId) {
         if self.takeover.absences.all.get(&session).is_some_and(|it| it.in_backup.is_some()) {
             return;
         }
@@ -110,7 +111,7 @@ impl Arrivals<'_> {
     }
 
     /// A backup sends its session to one that has begun during the outage. The receipts leave out what both ways bring.
-    pub(super) fn request_beside_backup(&mut self, session: u32, from: NodeId) {
+    pub(super) fn request_beside_backup(&mut self, session: SessionId, from: NodeId) {
         let absence = self.takeover.absences.all.get(&session);
         if absence.is_some_and(|it| it.nodes.contains(&from))
             && self.peers.restored_upto(from).is_some()
@@ -121,7 +122,7 @@ impl Arrivals<'_> {
     }
 
     /// No node holds the deltas of a lost store, because each node publishes its own. So a filter for one shadow gets the present delta.
-    pub(crate) fn request_delta(&mut self, session: u32, filter: &str) {
+    pub(crate) fn request_delta(&mut self, session: SessionId, filter: &str) {
         if self.takeover.absences.all.get(&session).is_some_and(|it| !it.lost.is_empty())
             && let Some(update) = update_topic_of(filter)
         {
@@ -136,7 +137,7 @@ impl Arrivals<'_> {
     }
 
     /// Notes and returns the earlier nodes of a session whose stores are lost by now.
-    pub(super) fn note_losses(&mut self, session: u32) -> Vec<(NodeId, Loss)> {
+    pub(super) fn note_losses(&mut self, session: SessionId) -> Vec<(NodeId, Loss)> {
         let Some(absence) = self.takeover.absences.all.get(&session) else { return Vec::new() };
         let losses = absence.nodes.iter().filter_map(|node| Some((*node, self.loss_of(*node)?)));
         // A backup that has the session passes its messages on.
@@ -152,7 +153,7 @@ impl Arrivals<'_> {
     }
 
     /// The outboxes serve the present filters of a session that stays in the backup.
-    fn request_beyond_backup(&mut self, session: u32, lost: Vec<NodeId>) {
+    fn request_beyond_backup(&mut self, session: SessionId, lost: Vec<NodeId>) {
         let lacks_more =
             self.takeover.absences.all.get(&session).is_some_and(|it| !it.lost.is_empty())
                 || self.takeover.is_in_move(session)
@@ -163,7 +164,7 @@ impl Arrivals<'_> {
         self.note_in_backup(session, served.map(|(filter, _)| TopicId::of(filter).0).collect());
     }
 
-    fn note_in_backup(&mut self, session: u32, filters: Vec<u64>) {
+    fn note_in_backup(&mut self, session: SessionId, filters: Vec<u64>) {
         self.takeover.absences.all.entry(session).and_modify(|it| it.in_backup = Some(filters));
         self.takeover.write_absence(session, self.sessions, self.journal);
     }
@@ -205,16 +206,17 @@ impl Shard {
         if is_mine {
             self.takeover.absences.replaced_until_ms = self.now.mono_ms + RECEIPTS_LINGER_MS;
         }
-        let is_kept =
-            |(session, slot): &(u32, &SessionSlot)| slot.durable && !self.feeds.is_local(*session);
+        let is_kept = |(session, slot): &(SessionId, &SessionSlot)| {
+            slot.durable && !self.feeds.is_local(*session)
+        };
         let sessions = self.sessions.iter().filter(is_kept);
-        for session in sessions.map(|(session, _)| session).collect::<Vec<u32>>() {
+        for session in sessions.map(|(session, _)| session).collect::<Vec<SessionId>>() {
             self.arrivals().keep_receipts(session, [node], is_mine.then_some(node));
         }
     }
 
     /// Rules and sinks may start only after the first link of a new store.
-    pub(crate) fn expect_held_for_feed(&mut self, session: u32) {
+    pub(crate) fn expect_held_for_feed(&mut self, session: SessionId) {
         if self.now.mono_ms < self.takeover.absences.replaced_until_ms
             && !self.feeds.is_local(session)
         {

@@ -42,6 +42,7 @@ use outpost_mqtt::packet_id_range::PacketIdRange;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart};
 use crate::reserved::is_job_notification;
+use crate::session::SessionId;
 #[cfg(debug_assertions)]
 use crate::shard::Connections;
 use crate::shard::cluster::takeover::migrations::{Asked, MigrationState, Migrations};
@@ -72,9 +73,9 @@ pub(crate) struct Takeover {
     /// The entry at which the search for lost sessions goes on.
     pub(crate) rebuild_from: Option<Arc<str>>,
     /// Sessions with subscriptions whose clients have got `session present = 0`.
-    pub(crate) reported_new: BTreeSet<u32>,
+    pub(crate) reported_new: BTreeSet<SessionId>,
     /// Sessions that a CONNECT has begun while this store could still turn out to be an older copy. They are not from that copy.
-    pub(crate) begun_early: BTreeSet<u32>,
+    pub(crate) begun_early: BTreeSet<SessionId>,
 }
 
 impl Takeover {
@@ -84,11 +85,11 @@ impl Takeover {
     }
 
     /// Whether a session is in any phase of a move, at either end.
-    pub(crate) fn is_in_move(&self, session: u32) -> bool {
+    pub(crate) fn is_in_move(&self, session: SessionId) -> bool {
         self.migrations.all.contains_key(&session)
     }
 
-    pub(crate) fn sessions_in_move(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn sessions_in_move(&self) -> impl Iterator<Item = SessionId> {
         self.migrations.all.keys().copied()
     }
 
@@ -131,7 +132,7 @@ impl Takeover {
         self.pending.recheck();
     }
 
-    pub(crate) fn forget(&mut self, session: u32) {
+    pub(crate) fn forget(&mut self, session: SessionId) {
         self.migrations.remove(session);
         self.migrations.unsorted.remove(&session);
         self.last_connects.forget(session);
@@ -141,11 +142,11 @@ impl Takeover {
     }
 
     /// Returns whether the queue was sorted until now.
-    pub(crate) fn note_unsorted(&mut self, session: u32) -> bool {
+    pub(crate) fn note_unsorted(&mut self, session: SessionId) -> bool {
         self.migrations.unsorted.insert(session)
     }
 
-    pub(crate) fn is_unsorted(&self, session: u32) -> bool {
+    pub(crate) fn is_unsorted(&self, session: SessionId) -> bool {
         self.migrations.unsorted.contains(&session)
     }
 
@@ -201,7 +202,7 @@ impl Takeover {
     }
 
     /// Whether a session's deliveries are still in transit or on disk, so that its client cannot have them yet.
-    pub(crate) fn is_migrating(&self, session: u32) -> bool {
+    pub(crate) fn is_migrating(&self, session: SessionId) -> bool {
         match self.migrations.all.get(&session) {
             Some(MigrationState::Leaving(_) | MigrationState::Arriving(_)) => true,
             Some(MigrationState::Arrived(arrived)) => arrived.step.is_some(),
@@ -212,7 +213,7 @@ impl Takeover {
     /// Sorts a queue that has got moved deliveries. Returns whether rows have changed, which can be read after their sync.
     fn sort_rows(
         &mut self,
-        session: u32,
+        session: SessionId,
         sessions: &mut Sessions,
         scheduler: &Scheduler,
         journal: &mut ShardJournal,
@@ -228,7 +229,7 @@ impl Takeover {
     }
 
     /// Reserves the next sequence number of a session whose earlier deliveries are still coming in.
-    pub(crate) fn reserve_next_seq(&mut self, session: u32, sessions: &mut Sessions) {
+    pub(crate) fn reserve_next_seq(&mut self, session: SessionId, sessions: &mut Sessions) {
         let next_seq = sessions.next_seq(session, self);
         if let Some(MigrationState::Arriving(arriving)) = self.migrations.all.get_mut(&session) {
             arriving.taken.insert(next_seq);
@@ -267,7 +268,6 @@ impl Retained {
         }
     }
 }
-
 
 impl Outboxes<'_> {
     pub(crate) fn send_part(
@@ -311,7 +311,7 @@ impl Shard {
     /// Handles a message for a migrating session. False when the message is to be queued here like any other.
     pub(crate) fn handle_migrating(
         &mut self,
-        session: u32,
+        session: SessionId,
         outgoing: &Outgoing<'_>,
         share: Option<&Arc<str>>,
     ) -> bool {
@@ -373,7 +373,7 @@ impl Shard {
     }
 
     /// A delivery has taken another way than those before it, perhaps a slower one.
-    fn note_moved_delivery(&mut self, session: u32) {
+    fn note_moved_delivery(&mut self, session: SessionId) {
         // After a crash the row still says that the client is connected, so a second crash would leave this delivery in doubt.
         if self.takeover.note_unsorted(session)
             && self.sessions[session].conn.is_none()
@@ -392,7 +392,7 @@ impl Shard {
         self.continue_handovers();
         let Some(from) = self.takeover.migrations.recheck_from.take() else { return };
         let mut all = self.takeover.migrations.all.range(from..).map(|(session, _)| *session);
-        let some: Vec<u32> = all.by_ref().take(MIGRATED_AT_ONCE).collect();
+        let some: Vec<SessionId> = all.by_ref().take(MIGRATED_AT_ONCE).collect();
         self.takeover.migrations.recheck_from = all.next();
         // All sessions of this turn share one barrier for each node.
         let mut asked = Asked::new();
@@ -478,9 +478,12 @@ impl Shard {
 }
 
 /// The event that carries a part, with a new id of this node.
-pub(crate) fn message_of_part(message: Option<&Message>,
+pub(crate) fn message_of_part(
+    message: Option<&Message>,
     journal: &mut ShardJournal,
-    now: Now, message_ids: &mut MessageIds) -> Arc<Message> {
+    now: Now,
+    message_ids: &mut MessageIds,
+) -> Arc<Message> {
     let id = message_ids.next(journal);
     Arc::new(match message {
         Some(message) => Message { id, ..message.clone() },

@@ -5,16 +5,17 @@ use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{SendProgress, packet_id_of};
 
 use crate::record::DeliveryRecord;
+use crate::session::SessionId;
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::cluster::takeover::migrate_in::SEQ_MAX;
 use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState};
-use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::{Scheduler, Sessions, ShardJournal, Takeover};
 
 impl Takeover {
     /// Whether a delivery can keep its sequence number: the number is free here, and the session has not been read past it.
     pub(super) fn keeps_seq(
         &mut self,
-        session: u32,
+        session: SessionId,
         seq: u64,
         sessions: &Sessions,
         scheduler: &Scheduler,
@@ -37,7 +38,7 @@ impl Takeover {
     /// Whether a sequence number of a session is free, and its packet id not in use.
     pub(super) fn is_free(
         &self,
-        session: u32,
+        session: SessionId,
         seq: u64,
         sessions: &Sessions,
         scheduler: &Scheduler,

@@ -16,6 +16,7 @@ use outpost_model::{Message, MessageId, NodeId, Now, QoS};
 use outpost_shadow::{is_notification, notification_id};
 
 use crate::reserved::may_match_notifications;
+use crate::session::SessionId;
 use crate::shadow_driver::CATCH_UP_TOPIC;
 use crate::shard::cluster::takeover::migrations::{Leaving, MigrationState};
 use crate::shard::routing::deliver::Outgoing;
@@ -46,7 +47,7 @@ pub(super) struct Notifications {
     /// The id of the last message, for its other recipients.
     last: Option<(MessageId, Option<u64>)>,
     /// By session and its number.
-    pub(super) held: BTreeMap<(u32, u64), Vec<Held>>,
+    pub(super) held: BTreeMap<(SessionId, u64), Vec<Held>>,
     held_count: usize,
     rounds: BTreeMap<NodeId, Round>,
 }
@@ -124,7 +125,7 @@ impl Takeover {
     /// Whether a message is a notification that a session must not get now: it is a second copy, or was held back.
     pub(crate) fn withholds_notification(
         &mut self,
-        session: u32,
+        session: SessionId,
         outgoing: Outgoing<'_>,
         peers: &Peers,
         sessions: &Sessions,
@@ -156,7 +157,7 @@ impl Takeover {
     /// Whether a session has had another node's copy of a notification. Otherwise this copy is remembered.
     pub(super) fn is_second_copy(
         &mut self,
-        session: u32,
+        session: SessionId,
         publisher: NodeId,
         message: &Message,
         peers: &Peers,
@@ -170,7 +171,7 @@ impl Takeover {
     }
 
     /// A session begins to leave, perhaps not for the first time.
-    pub(super) fn begin_catch_up(&mut self, session: u32, sessions: &Sessions) -> CatchUp {
+    pub(super) fn begin_catch_up(&mut self, session: SessionId, sessions: &Sessions) -> CatchUp {
         let before = self.migrations.leaving_mut(session);
         let before =
             before.map(|leaving| leaving.phase.has_sent_all() || leaving.catch_up.has_moved_on);
@@ -183,7 +184,7 @@ impl Takeover {
     /// Removes the remembered notifications of a session. Returns the ids and publishers of the newest ones, oldest first.
     pub(super) fn take_notified(
         &mut self,
-        session: u32,
+        session: SessionId,
         sessions: &Sessions,
     ) -> Option<Vec<(u64, u64)>> {
         let number = sessions[session].number;
@@ -197,14 +198,14 @@ impl Takeover {
 
     /// Forgets the notifications of a session whose move has changed its course. Their copies may have gone another way, where
     /// they count as second copies.
-    pub(super) fn forget_notified(&mut self, session: u32, sessions: &Sessions) {
+    pub(super) fn forget_notified(&mut self, session: SessionId, sessions: &Sessions) {
         self.take_notified(session, sessions);
     }
 
     /// Remembers the notifications that a session has had at its former node.
     pub(super) fn add_notified(
         &mut self,
-        session: u32,
+        session: SessionId,
         notified: &[(u64, u64)],
         sessions: &Sessions,
     ) {
@@ -218,7 +219,7 @@ impl Takeover {
     /// is passed, the new node publishes to the session itself, and only its earlier changes are missing.
     pub(super) fn awaits_shadows(
         &mut self,
-        session: u32,
+        session: SessionId,
         barrier: Option<u64>,
         peers: &Peers,
         sessions: &mut Sessions,
@@ -265,7 +266,7 @@ impl Takeover {
     }
 
     /// Whether the ids of a session's notifications may still be on their way to the session's new node.
-    fn awaits_notified(&self, session: u32, sessions: &Sessions) -> bool {
+    fn awaits_notified(&self, session: SessionId, sessions: &Sessions) -> bool {
         match self.migrations.all.get(&session) {
             Some(MigrationState::Leaving(Leaving { catch_up, .. })) => {
                 catch_up.has_moved_on && catch_up.stage != Stage::Done
@@ -286,9 +287,9 @@ impl Takeover {
     pub(super) fn take_due_notifications(
         &mut self,
         sessions: &Sessions,
-    ) -> Vec<((u32, u64), Vec<Held>)> {
+    ) -> Vec<((SessionId, u64), Vec<Held>)> {
         let mut held = std::mem::take(&mut self.notifications.held);
-        let is_due = |(session, number): &(u32, u64), _: &mut Vec<Held>| {
+        let is_due = |(session, number): &(SessionId, u64), _: &mut Vec<Held>| {
             sessions.get(*session).is_none_or(|slot| slot.number != *number)
                 || !self.awaits_notified(*session, sessions)
         };
@@ -300,7 +301,13 @@ impl Takeover {
 }
 
 impl Peers {
-    fn log_late_shadows(&self, session: u32, to: NodeId, sessions: &Sessions, events: &mut Events) {
+    fn log_late_shadows(
+        &self,
+        session: SessionId,
+        to: NodeId,
+        sessions: &Sessions,
+        events: &mut Events,
+    ) {
         let text = format!(
             "the shadows of node {} have not arrived within {} s (CATCH_UP_MS_MAX); client {:?}, which moved there, may have missed a change",
             self.name(to),

@@ -12,6 +12,7 @@
 use outpost_membership::move_phase::MovePhase;
 use outpost_model::{NodeId, Now};
 
+use crate::session::SessionId;
 use crate::shard::{Events, MessageIds, Peers, Sessions, ShardConfig, Takeover};
 
 /// Bytes by which full queues with the policy `refuse` grow, so that moving sessions get through a link. Lower: more clients miss
@@ -59,7 +60,7 @@ impl Takeover {
     /// Whether one more delivery of a leaving session may enter the outbox of a peer.
     pub(super) fn has_room_to_move(
         &mut self,
-        session: u32,
+        session: SessionId,
         to: NodeId,
         peers: &Peers,
         sessions: &Sessions,
@@ -105,7 +106,7 @@ impl Takeover {
     /// Whether a leaving session has waited for room, and has room now.
     pub(super) fn may_resume(
         &mut self,
-        session: u32,
+        session: SessionId,
         peers: &Peers,
         sessions: &Sessions,
         config: &ShardConfig,

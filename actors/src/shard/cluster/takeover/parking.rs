@@ -14,11 +14,14 @@ use outpost_store::{ReadError, Space};
 
 use crate::ledger::{DropReason, Ledger};
 use crate::record::{self, DeliveryRecord, ParkedRecord, PartKind};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrate_in::delivery_of;
 use crate::shard::cluster::takeover::repeats::forwarded;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::{ClusterState, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
+use crate::shard::{
+    ClusterState, LogLevel, Peers, Sessions, Shard, ShardConfig, ShardJournal, Takeover,
+};
 
 /// Bytes of the parked messages of all sessions. Lower: busy sessions lose their order in a move; higher: memory.
 /// `outpost_mqtt_moves_unordered_total`
@@ -29,9 +32,9 @@ const PREFIX: &[u8] = b"parked/";
 
 #[derive(Debug, Default)]
 pub(super) struct Parkings {
-    all: BTreeMap<u32, Parking<Parked>>,
+    all: BTreeMap<SessionId, Parking<Parked>>,
     /// Sessions that are looked at before the turn ends.
-    changed: BTreeSet<u32>,
+    changed: BTreeSet<SessionId>,
     /// No session has an earlier timeout.
     due_ms: Option<u64>,
     bytes: usize,
@@ -60,13 +63,13 @@ impl Parkings {
         self.bytes > 0 && self.all.values().any(|parking| parking.waits_for(node))
     }
 
-    pub(super) fn earlier_nodes(&self, session: u32) -> impl Iterator<Item = NodeId> {
+    pub(super) fn earlier_nodes(&self, session: SessionId) -> impl Iterator<Item = NodeId> {
         self.all.get(&session).into_iter().flat_map(Parking::earlier_nodes)
     }
 
     pub(super) fn handle_end(
         &mut self,
-        session: u32,
+        session: SessionId,
         node: NodeId,
         reports: bool,
         upstream: Option<Vec<u64>>,
@@ -79,7 +82,7 @@ impl Parkings {
 
     pub(super) fn handle_report(
         &mut self,
-        session: u32,
+        session: SessionId,
         node: NodeId,
         senders: &[u64],
         me: NodeId,
@@ -89,18 +92,18 @@ impl Parkings {
         });
     }
 
-    pub(super) fn handle_gone(&mut self, session: u32, node: NodeId) {
+    pub(super) fn handle_gone(&mut self, session: SessionId, node: NodeId) {
         self.change(session, |it| it.handle_gone(node));
     }
 
-    fn change(&mut self, session: u32, change: impl FnOnce(&mut Parking<Parked>)) {
+    fn change(&mut self, session: SessionId, change: impl FnOnce(&mut Parking<Parked>)) {
         if let Some(parking) = self.all.get_mut(&session) {
             change(parking);
             self.changed.insert(session);
         }
     }
 
-    fn handle_timeout(&mut self, peers: &Peers, now: Now) -> Vec<u32> {
+    fn handle_timeout(&mut self, peers: &Peers, now: Now) -> Vec<SessionId> {
         let (mut late, now_ms) = (Vec::new(), now.mono_ms);
         if self.due_ms.take_if(|due_ms| *due_ms <= now_ms).is_some() {
             for (session, parking) in &mut self.all {
@@ -125,7 +128,7 @@ impl Takeover {
     /// A session arrives: its messages wait for the linked nodes that have parts of it.
     pub(super) fn begin_parking(
         &mut self,
-        session: u32,
+        session: SessionId,
         peers: &Peers,
         cluster_state: &ClusterState,
         sessions: &Sessions,
@@ -164,7 +167,7 @@ impl Takeover {
     /// A session ends.
     pub(crate) fn drop_parked(
         &mut self,
-        session: u32,
+        session: SessionId,
         sessions: &Sessions,
         journal: &mut ShardJournal,
         ledger: &mut Ledger,
@@ -175,7 +178,7 @@ impl Takeover {
         }
     }
 
-    fn take_parked(&mut self, session: u32) -> Vec<Parked> {
+    fn take_parked(&mut self, session: SessionId) -> Vec<Parked> {
         let Some(mut parking) = self.parkings.all.remove(&session) else {
             return Vec::new();
         };
@@ -189,7 +192,7 @@ impl Takeover {
     }
 
     /// The new owner of a leaving session has parked messages.
-    pub(super) fn handle_parked(&mut self, session: u32, owner: NodeId) {
+    pub(super) fn handle_parked(&mut self, session: SessionId, owner: NodeId) {
         if let Some(leaving) = self.migrations.leaving_mut(session).filter(|it| it.to == owner) {
             leaving.reported = Some(0);
             self.recheck();
@@ -199,7 +202,7 @@ impl Takeover {
 
 impl Shard {
     /// Sends the new owner the nodes whose messages are still forwarded, if it has asked and they have changed.
-    pub(super) fn report_senders(&mut self, session: u32) {
+    pub(super) fn report_senders(&mut self, session: SessionId) {
         let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
         if leaving.reported.is_some_and(|count| count != leaving.senders.len()) {
             leaving.reported = Some(leaving.senders.len());
@@ -212,7 +215,7 @@ impl Shard {
 
 impl Shard {
     /// Parks a message from the node that accepted it, if older ones may still be on their way. False: it is not parked.
-    pub(super) fn park_direct(&mut self, session: u32, outgoing: &Outgoing<'_>) -> bool {
+    pub(super) fn park_direct(&mut self, session: SessionId, outgoing: &Outgoing<'_>) -> bool {
         let Some(parking) = self.takeover.parkings.all.get(&session) else { return false };
         let message = outgoing.message;
         // Notifications of shadows have their own order. A retained message is not forwarded under its id.
@@ -233,7 +236,7 @@ impl Shard {
     /// Like [`Shard::park_direct`], for a message that an earlier node of the session has forwarded.
     pub(super) fn park_forwarded(
         &mut self,
-        (session, via): (u32, NodeId),
+        (session, via): (SessionId, NodeId),
         record: &DeliveryRecord,
         message: &Arc<Message>,
     ) -> bool {
@@ -267,7 +270,7 @@ impl Shard {
 
     fn park(
         &mut self,
-        session: u32,
+        session: SessionId,
         id: Option<MessageId>,
         record: DeliveryRecord,
         message: &Arc<Message>,
@@ -331,12 +334,12 @@ impl Shard {
     }
 
     /// The move to this node is over, or the session has left. Its parked messages then follow as forwarded ones, and are parked again.
-    pub(super) fn end_parking(&mut self, session: u32) {
+    pub(super) fn end_parking(&mut self, session: SessionId) {
         let released = self.takeover.take_parked(session);
         self.unpark(session, released);
     }
 
-    fn unpark(&mut self, session: u32, released: Vec<Parked>) {
+    fn unpark(&mut self, session: SessionId, released: Vec<Parked>) {
         let number = self.sessions[session].number;
         for parked in released {
             self.takeover.delete_parked(number, &parked, &mut self.journal);
@@ -348,7 +351,7 @@ impl Shard {
         }
     }
 
-    fn queue_parked(&mut self, session: u32, record: DeliveryRecord, message: &Arc<Message>) {
+    fn queue_parked(&mut self, session: SessionId, record: DeliveryRecord, message: &Arc<Message>) {
         self.protocol_log().parking("released", session, record.message_id(), &message.topic);
         self.note_moved_delivery(session);
         if (record.node, record.seq) != (message.id.node.0, message.id.seq) {
@@ -371,7 +374,7 @@ impl Shard {
     /// At start, after the receipts.
     pub(crate) fn recover_parked(
         &mut self,
-        sessions: &hashbrown::HashMap<u64, u32>,
+        sessions: &hashbrown::HashMap<u64, SessionId>,
     ) -> Result<(), ReadError> {
         let store = self.journal.shared_store();
         store.visit(Space::Meta, PREFIX, &mut |key, row| {

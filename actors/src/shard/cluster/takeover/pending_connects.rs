@@ -9,17 +9,21 @@ use outpost_membership::takeover::BACKLOG_WAIT_MS_MAX;
 use outpost_model::{NodeId, Now, Role};
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
-use crate::shard::connection::enter::Waited;
 use crate::ports::Identity;
 use crate::record::PartKind;
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::{Asked, MigrationState};
 use crate::shard::cluster::takeover::progress::PROGRESS_MS;
 use crate::shard::cluster::takeover::turns::Turns;
 use crate::shard::connection::Connection;
+use crate::shard::connection::enter::Waited;
 use crate::shard::connection::reject::Cause;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{ClusterState, ConnId, LogLevel, Peers, Presences, Scheduler, Sessions, Shard, ShardConfig, ShardJournal, Takeover};
+use crate::shard::{
+    ClusterState, ConnId, LogLevel, Peers, Presences, Scheduler, Sessions, Shard, ShardConfig,
+    ShardJournal, Takeover,
+};
 
 /// Time that a CONNECT waits for parts of the session at other linked nodes, milliseconds. Shorter: older messages come after
 /// newer ones more often; longer: clients that wait only five seconds give up and try again.
@@ -65,7 +69,6 @@ impl PendingConnects {
         self.is_due = !self.deferred.is_empty() || self.turns.due_ms.is_some();
     }
 }
-
 
 #[derive(Debug)]
 struct Deferred {
@@ -148,7 +151,7 @@ impl Takeover {
     /// Puts the moved messages of a session in order, before its CONNECT completes. False: the CONNECT waits for the disk.
     fn sort_queue(
         &mut self,
-        session: u32,
+        session: SessionId,
         client_id: &str,
         sessions: &mut Sessions,
         scheduler: &Scheduler,
@@ -362,7 +365,7 @@ impl Shard {
     }
 
     /// A CONNECT finds its session in a move. `expects_more`: the CONNECT waits for other nodes.
-    pub(crate) fn hold_for_connect(&mut self, session: u32, expects_more: bool) {
+    pub(crate) fn hold_for_connect(&mut self, session: SessionId, expects_more: bool) {
         match self.takeover.migrations.all.get(&session) {
             Some(MigrationState::Arriving(_)) if expects_more => {}
             Some(MigrationState::Arrived(_)) => {

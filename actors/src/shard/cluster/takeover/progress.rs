@@ -5,6 +5,7 @@
 use outpost_membership::PeerFrame;
 use outpost_model::{NodeId, Now};
 
+use crate::session::SessionId;
 use crate::shard::{Peers, Shard};
 
 /// Interval at which progress is noted, reported and checked.
@@ -50,7 +51,7 @@ impl Peers {
 
 impl Shard {
     /// Reports to all peers that a leaving session waits for a backlog, if it does.
-    pub(super) fn report_delay(&mut self, session: u32) {
+    pub(super) fn report_delay(&mut self, session: SessionId) {
         let (migrations, now) = (&mut self.takeover.migrations, self.now);
         if !is_within(migrations.delay_reported_ms, PROGRESS_MS, now)
             && let Some(leaving) = migrations.leaving_mut(session)

@@ -13,6 +13,7 @@ use outpost_mqtt::window::SendProgress;
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, AbsenceRecord, DeliveryRecord};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::given::{given_of, rows_of};
 use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState};
@@ -35,11 +36,11 @@ type Rows = Option<Vec<(u64, u64, u64, u64)>>;
 /// The sessions with receipts.
 #[derive(Debug, Default)]
 pub(crate) struct Absences {
-    pub(super) all: BTreeMap<u32, Absence>,
+    pub(super) all: BTreeMap<SessionId, Absence>,
     /// Sessions that have ended, until their rows are deleted.
     pub(super) ended: Vec<Absence>,
     /// When to look at the sessions again, and the session to begin with.
-    pub(super) due: Option<(u64, u32)>,
+    pub(super) due: Option<(u64, SessionId)>,
     /// Until then, new sessions may be those of a store that this node has replaced.
     pub(super) replaced_until_ms: u64,
     /// Until then, new sessions may be those that this node has lost in a restore.
@@ -105,7 +106,7 @@ impl Takeover {
     /// Whether a node that has returned is still passing on copies, which only the receipts here can leave out.
     pub(crate) fn awaits_copies(
         &self,
-        session: u32,
+        session: SessionId,
         peers: &Peers,
         cluster_state: &ClusterState,
         sessions: &Sessions,
@@ -120,7 +121,7 @@ impl Takeover {
     /// Writes the nodes of a session's receipts, and the deliveries at its earlier node.
     pub(super) fn write_absence(
         &self,
-        session: u32,
+        session: SessionId,
         sessions: &Sessions,
         journal: &mut ShardJournal,
     ) {
@@ -144,7 +145,7 @@ impl Takeover {
         }
     }
 
-    pub(super) fn absence_to_send(&self, session: u32) -> Option<AbsenceRecord> {
+    pub(super) fn absence_to_send(&self, session: SessionId) -> Option<AbsenceRecord> {
         let absence = self.absences.all.get(&session)?;
         let numbers = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
         Some(AbsenceRecord {
@@ -175,7 +176,7 @@ impl Takeover {
     /// A delivery that gets no new receipt there keeps the old one.
     pub(super) fn take_receipt_back(
         &mut self,
-        session: u32,
+        session: SessionId,
         record: &DeliveryRecord,
         topic: &str,
         journal: &mut ShardJournal,
@@ -195,20 +196,20 @@ impl Takeover {
     }
 
     /// The session unsubscribes or leaves, so it may miss the next messages.
-    pub(crate) fn close_receipts(&mut self, session: u32) {
+    pub(crate) fn close_receipts(&mut self, session: SessionId) {
         if let Some(absence) = self.absences.all.get_mut(&session) {
             absence.receipts.close();
         }
     }
 
-    pub(super) fn receipts_to_send(&self, session: u32) -> Rows {
+    pub(super) fn receipts_to_send(&self, session: SessionId) -> Rows {
         let runs = self.absences.all.get(&session)?.receipts.iter();
         Some(runs.map(|run| (run.node.0, run.topic.0, run.first, run.last)).collect())
     }
 
     pub(super) fn receive_receipts(
         &mut self,
-        session: u32,
+        session: SessionId,
         rows: Rows,
         sessions: &Sessions,
         journal: &mut ShardJournal,
@@ -222,7 +223,7 @@ impl Takeover {
         }
     }
 
-    fn merge_run(&mut self, session: u32, run: Run) -> Vec<Run> {
+    fn merge_run(&mut self, session: SessionId, run: Run) -> Vec<Run> {
         let absences = &mut self.absences;
         let Some(absence) = absences.all.get_mut(&session) else { return Vec::new() };
         if absences.runs >= NODE_RECEIPT_RUNS_MAX {
@@ -256,7 +257,7 @@ impl Presences {
 }
 
 impl Sessions {
-    pub(crate) fn has_qos_2(&self, session: u32, scheduler: &Scheduler) -> bool {
+    pub(crate) fn has_qos_2(&self, session: SessionId, scheduler: &Scheduler) -> bool {
         let mut all = self[session].subscriptions.iter();
         all.any(|(_, cell)| {
             scheduler.subscription_of(*cell).is_some_and(|(it, _)| it.qos == QoS::ExactlyOnce)
@@ -264,11 +265,10 @@ impl Sessions {
     }
 }
 
-
 impl Arrivals<'_> {
     /// Begins the receipts of a session that expects parts, if these may be late. With QoS 2 it always has receipts,
     /// because a crash loses the ids in memory.
-    pub(super) fn keep_receipts_if_delayed(&mut self, session: u32) {
+    pub(super) fn keep_receipts_if_delayed(&mut self, session: SessionId) {
         let (me, slot) = (self.config.node, &self.sessions[session]);
         let claim = self
             .cluster_state
@@ -293,7 +293,7 @@ impl Arrivals<'_> {
 
     /// Begins the receipts of a session with a QoS 2 subscription, if its client may have been at a node whose claims are not
     /// known here. That node would queue the same messages, and pass them on later.
-    pub(crate) fn keep_receipts_if_cut(&mut self, session: u32) {
+    pub(crate) fn keep_receipts_if_cut(&mut self, session: SessionId) {
         let slot = &self.sessions[session];
         let unheard =
             || self.peers.ids().filter(|node| !self.presence.has_claims_of(*node, self.peers));
@@ -325,7 +325,7 @@ impl Arrivals<'_> {
     /// Begins the receipts of a session, or adds nodes to them.
     pub(super) fn keep_receipts(
         &mut self,
-        session: u32,
+        session: SessionId,
         nodes: impl IntoIterator<Item = NodeId>,
         lost: impl IntoIterator<Item = NodeId>,
     ) {
@@ -343,10 +343,10 @@ impl Arrivals<'_> {
         if absence.nodes.len() + absence.lost.len() > before {
             self.takeover.write_absence(session, self.sessions, self.journal);
         }
-        self.takeover.absences.due.get_or_insert((now_ms, 0));
+        self.takeover.absences.due.get_or_insert((now_ms, SessionId::FIRST));
     }
 
-    pub(super) fn receive_absence(&mut self, session: u32, record: Option<AbsenceRecord>) {
+    pub(super) fn receive_absence(&mut self, session: SessionId, record: Option<AbsenceRecord>) {
         let Some(AbsenceRecord { nodes, lost, in_backup, known: known_at, .. }) = record else {
             return;
         };
@@ -380,7 +380,7 @@ impl Arrivals<'_> {
 
     /// At start, after the sessions. Rows of sessions that have ended are deleted.
     pub(crate) fn recover_receipts(&mut self) -> Result<(), ReadError> {
-        let mut sessions: Option<BTreeMap<u64, u32>> = None;
+        let mut sessions: Option<BTreeMap<u64, SessionId>> = None;
         let store = self.journal.shared_store();
         store.visit(Space::Meta, PREFIX, &mut |key, row| {
             let all =
@@ -394,7 +394,7 @@ impl Arrivals<'_> {
         })
     }
 
-    fn recover_receipt_row(&mut self, session: u32, key: &[u8], row: &[u8]) -> Option<()> {
+    fn recover_receipt_row(&mut self, session: SessionId, key: &[u8], row: &[u8]) -> Option<()> {
         if key.len() > 8 {
             let (node, topic) = (NodeId(number_at(key, 1)?), TopicId(number_at(key, 2)?));
             let run = Run { node, topic, first: number_at(key, 3)?, last: number_at(row, 0)? };
@@ -425,7 +425,7 @@ impl Arrivals<'_> {
             ..Absence::default()
         };
         self.takeover.absences.all.insert(session, absence);
-        self.takeover.absences.due = Some((now_ms, 0));
+        self.takeover.absences.due = Some((now_ms, SessionId::FIRST));
         Some(())
     }
 }

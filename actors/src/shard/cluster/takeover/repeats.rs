@@ -6,22 +6,23 @@ use outpost_membership::repeats::{Candidate, Evidence, Stay, Verdict};
 use outpost_model::{Message, Now};
 use outpost_shadow::is_notification;
 
-use crate::shard::cluster::takeover::receipts::write_run;
-use crate::shard::cluster::takeover::receipts::delete_run;
 use crate::record::DeliveryRecord;
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::migrations::MigrationState;
+use crate::shard::cluster::takeover::receipts::delete_run;
+use crate::shard::cluster::takeover::receipts::write_run;
 use crate::shard::cluster::takeover::receipts::{NODE_RECEIPT_RUNS_MAX, needs_receipt};
 use crate::shard::{Arrivals, Events, Peers, Sessions, ShardConfig, ShardJournal, Takeover};
 
 impl Takeover {
     /// Whether a session has had a message during its present stay, or at its earlier node.
-    pub(super) fn has_had(&self, session: u32, candidate: &Candidate) -> bool {
+    pub(super) fn has_had(&self, session: SessionId, candidate: &Candidate) -> bool {
         let state = self.migrations.all.get(&session);
         state.is_some_and(|state| state.stay().has_had(candidate, &self.migrations.seen))
     }
 
-    fn admit(&mut self, session: u32, candidate: &Candidate) -> Verdict {
+    fn admit(&mut self, session: SessionId, candidate: &Candidate) -> Verdict {
         let stay = self.migrations.all.get(&session).map_or(Stay::Settled, MigrationState::stay);
         let absences = &mut self.absences;
         let has_room = absences.runs < NODE_RECEIPT_RUNS_MAX;
@@ -68,7 +69,7 @@ impl Takeover {
 
     fn decide(
         &mut self,
-        session: u32,
+        session: SessionId,
         candidate: &Candidate,
         sessions: &Sessions,
         journal: &mut ShardJournal,
@@ -98,7 +99,7 @@ impl Takeover {
 
 impl Arrivals<'_> {
     /// Decides on a message that comes from the node which accepted it.
-    pub(crate) fn is_new_directly(&mut self, session: u32, message: &Message) -> bool {
+    pub(crate) fn is_new_directly(&mut self, session: SessionId, message: &Message) -> bool {
         !self.takeover.has_migrations() || {
             let candidate = self.takeover.direct(message, self.peers, self.config, self.now);
             matches!(self.decide(session, &candidate, &message.topic), Verdict::New(_))
@@ -108,7 +109,7 @@ impl Arrivals<'_> {
     /// Decides on a delivery from another node of the session.
     pub(super) fn decide_forwarded(
         &mut self,
-        session: u32,
+        session: SessionId,
         record: &DeliveryRecord,
         topic: &str,
         holds_id: bool,
@@ -120,7 +121,7 @@ impl Arrivals<'_> {
         self.decide(session, &Candidate { holds_id, ..forwarded(record, topic) }, topic)
     }
 
-    fn decide(&mut self, session: u32, candidate: &Candidate, topic: &str) -> Verdict {
+    fn decide(&mut self, session: SessionId, candidate: &Candidate, topic: &str) -> Verdict {
         let Self { takeover, sessions, journal, events, config, now, .. } = self;
         let verdict = takeover.decide(session, candidate, sessions, journal, events, *now);
         // Any other session takes each message as new.

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use outpost_membership::SessionClaim;
 use outpost_model::{Message, NodeId};
 
-use crate::shard::cluster::takeover::message_of_part;
 use crate::record::{self, PartKind, SessionPart};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::custody::Loss;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::MIGRATED_AT_ONCE;
+use crate::shard::cluster::takeover::message_of_part;
 use crate::shard::cluster::takeover::migrate_out::fit_into_frame;
 use crate::shard::cluster::takeover::migrations::MigrationState;
 use crate::shard::{Claims, Sessions, Shard, Takeover};
@@ -56,13 +57,13 @@ impl Takeover {
         self.absences.due.map(|(due_ms, _)| due_ms)
     }
 
-    pub(crate) fn is_arriving_or_leaving(&self, session: u32) -> bool {
+    pub(crate) fn is_arriving_or_leaving(&self, session: SessionId) -> bool {
         let state = self.migrations.all.get(&session);
         matches!(state, Some(MigrationState::Leaving(_) | MigrationState::Arriving(_)))
     }
 
     /// The session moves. Its next node repeats the requests, and gets the answers.
-    pub(super) fn forget_requests(&mut self, session: u32) {
+    pub(super) fn forget_requests(&mut self, session: SessionId) {
         if let Some(absence) = self.absences.all.get_mut(&session) {
             absence.requests = Requests::default();
         }
@@ -114,7 +115,7 @@ impl Takeover {
 
 impl Claims<'_> {
     /// Claims a session that is here, if the directory has it at a forgotten node.
-    pub(super) fn adopt(&mut self, session: u32, forgotten: NodeId) {
+    pub(super) fn adopt(&mut self, session: SessionId, forgotten: NodeId) {
         let slot = &self.sessions[session];
         let (client_id, next_seq, is_away) = (slot.client_id(), slot.next_seq, slot.conn.is_none());
         let user = slot.user.as_deref().map(ToOwned::to_owned);
@@ -144,18 +145,18 @@ impl Shard {
             self.takeover.delete_receipts(&absence, &mut self.journal);
         }
         let mut all = self.takeover.absences.all.range(from..).map(|(session, _)| *session);
-        let some: Vec<u32> = all.by_ref().take(MIGRATED_AT_ONCE).collect();
+        let some: Vec<SessionId> = all.by_ref().take(MIGRATED_AT_ONCE).collect();
         let next = all.next();
         for session in some {
             self.look_at_absence(session);
         }
         let absences = &mut self.takeover.absences;
         let has_work = !absences.all.is_empty() || !absences.ended.is_empty();
-        let later = has_work.then_some((now_ms + LOOK_EVERY_MS, 0));
+        let later = has_work.then_some((now_ms + LOOK_EVERY_MS, SessionId::FIRST));
         absences.due = next.map(|session| (now_ms, session)).or(later);
     }
 
-    fn look_at_absence(&mut self, session: u32) {
+    fn look_at_absence(&mut self, session: SessionId) {
         self.claims().list_absent_nodes(session);
         let losses = self.arrivals().note_losses(session);
         let client_id = self.sessions[session].client_id();
@@ -213,7 +214,7 @@ impl Shard {
     }
 
     /// Sends the requests that are due. Returns whether all nodes have served all filters of the session.
-    fn send_requests(&mut self, session: u32) -> bool {
+    fn send_requests(&mut self, session: SessionId) -> bool {
         let me = self.config.node;
         let absence = self.takeover.absences.all.get_mut(&session);
         let Some(absence) = absence.filter(|absence| !absence.lost.is_empty()) else { return true };
@@ -259,7 +260,7 @@ impl Shard {
         is_served
     }
 
-    fn send_request(&mut self, session: u32, to: NodeId, lost: NodeId) {
+    fn send_request(&mut self, session: SessionId, to: NodeId, lost: NodeId) {
         let number = self.message_ids.next(&mut self.journal).seq;
         if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
             let request = Request { number: Some(number), is_current: true, is_refused: false };
@@ -299,7 +300,8 @@ impl Shard {
         message: Option<&Message>,
     ) {
         if to == self.config.node {
-            let message = message_of_part(message, &mut self.journal, self.now, &mut self.message_ids);
+            let message =
+                message_of_part(message, &mut self.journal, self.now, &mut self.message_ids);
             self.receive_part(to, &record::encode(part), &message);
         } else {
             self.pass_part_on(to, part, message);

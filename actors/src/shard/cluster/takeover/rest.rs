@@ -6,6 +6,7 @@
 use outpost_membership::Migration;
 use outpost_membership::repeats::Given;
 
+use crate::session::SessionId;
 use crate::shard::cluster::takeover::migrations::{Arrived, MigrationState, Migrations};
 use crate::shard::cluster::takeover::taken::Taken;
 use crate::shard::durability::after_sync::AfterSync;
@@ -49,7 +50,7 @@ impl Arrived {
 }
 
 impl Migrations {
-    pub(super) fn is_rest(&self, session: u32) -> bool {
+    pub(super) fn is_rest(&self, session: SessionId) -> bool {
         match self.all.get(&session) {
             Some(MigrationState::Leaving(leaving)) => {
                 leaving.is_rest || leaving.phase.has_sent_all()
@@ -62,7 +63,7 @@ impl Migrations {
 
 impl Claims<'_> {
     /// Whether this node has only the rest of a session, and a linked node is about to send the queue.
-    pub(super) fn holds_place(&self, session: u32) -> bool {
+    pub(super) fn holds_place(&self, session: SessionId) -> bool {
         let client_id = &self.sessions[session].client_id;
         self.takeover.migrations.is_rest(session)
             && !self.peers.sources_in_transit(client_id, self.cluster_state, self.config).is_empty()
@@ -71,7 +72,7 @@ impl Claims<'_> {
 
 impl Shard {
     /// The session that has just begun to arrive is a rest.
-    pub(super) fn open_rest(&mut self, session: u32) {
+    pub(super) fn open_rest(&mut self, session: SessionId) {
         let (slot, step) = (&mut self.sessions[session], self.takeover.migrations.next_step());
         slot.next_seq += SEQS_RESERVED;
         let arrived = Arrived {

@@ -8,9 +8,9 @@ use outpost_mqtt::window::{SendProgress, SentMark};
 use outpost_store::{Space, Store};
 
 use crate::record::{self, DeliveryRecord};
-use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::base::journal::Journal;
+use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::session::slot::SessionSlot;
 
 /// Deliveries at the front of a queue that are sorted. Fewer: a longer queue may keep a wrong order after a disturbed move; more: the

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_model::{Hlc, NodeId};
 
+use crate::session::SessionId;
 use crate::shard::{Claims, ClusterState, Peers, Shard, ShardConfig, Takeover};
 
 /// Time that a move waits until the other linked members have stored its claim. Shorter: a client that connects at two nodes in quick
@@ -44,7 +45,7 @@ impl Turns {
 
 impl Takeover {
     /// Whether the node that a session leaves for has claimed it again, and still waits for the answer.
-    pub(crate) fn owes_second_answer(&self, session: u32, client_id: &str) -> bool {
+    pub(crate) fn owes_second_answer(&self, session: SessionId, client_id: &str) -> bool {
         let turn = self.pending.turns.all.get(client_id);
         turn.is_some_and(|turn| self.leaving_record(session).0 == Some(turn.owner.0))
     }
@@ -52,7 +53,7 @@ impl Takeover {
 
 impl Claims<'_> {
     /// Whether a session that another node has claimed still stays here, by the first rule.
-    pub(super) fn awaits_other_claims(&mut self, session: u32, owner: NodeId) -> bool {
+    pub(super) fn awaits_other_claims(&mut self, session: SessionId, owner: NodeId) -> bool {
         let client_id = &*self.sessions[session].client_id;
         let claimed_at = self.cluster_state.claimed_at(client_id);
         let leaving = self.takeover.migrations.leaving_mut(session);
@@ -149,7 +150,7 @@ impl Shard {
     }
 
     /// A session waits by the first rule. Its row must not let a start take the new claim for answered.
-    pub(super) fn await_turn(&mut self, session: u32, client_id: &str) {
+    pub(super) fn await_turn(&mut self, session: SessionId, client_id: &str) {
         if self.takeover.owes_second_answer(session, client_id) {
             self.session_rows().write_session(session, None);
         }

@@ -16,6 +16,7 @@ use outpost_membership::takeover::may_take_over;
 use outpost_model::{LwwEntry, NodeId};
 
 use crate::record::{self, PartKind, SessionClaimRecord};
+use crate::session::SessionId;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::takeover::directory::{SESSION, session_key};
 use crate::shard::cluster::takeover::handover::decode;
@@ -52,7 +53,7 @@ impl Shard {
 
 impl Claims<'_> {
     /// A linked node is about to send its session, and a changed claim would restart that move. So the node is only noted until its link ends.
-    pub(super) fn handle_unlisted(&mut self, session: u32, node: NodeId) {
+    pub(super) fn handle_unlisted(&mut self, session: SessionId, node: NodeId) {
         if self.sessions[session].durable && node != self.config.node {
             self.arrivals().keep_receipts(session, [], []);
             self.takeover.absences.all.entry(session).and_modify(|it| _ = it.unlisted.insert(node));
@@ -61,7 +62,7 @@ impl Claims<'_> {
     }
 
     /// Adds the noted nodes that have no link to the session's claim.
-    pub(super) fn list_absent_nodes(&mut self, session: u32) {
+    pub(super) fn list_absent_nodes(&mut self, session: SessionId) {
         let Some(absence) = self.takeover.absences.all.get_mut(&session) else { return };
         let is_absent = |node: &NodeId| !self.peers.get(*node).is_some_and(Peer::is_up);
         for node in absence.unlisted.extract_if(.., is_absent).collect::<Vec<_>>() {
@@ -69,7 +70,7 @@ impl Claims<'_> {
         }
     }
 
-    fn list_in_claim(&mut self, session: u32, node: NodeId) {
+    fn list_in_claim(&mut self, session: SessionId, node: NodeId) {
         let (me, client_id) = (self.config.node, self.sessions[session].client_id());
         let key = session_key(&client_id);
         let own = self.cluster_state.entry(&key).filter(|it| it.stamp.node == me);

@@ -11,7 +11,7 @@ use outpost_membership::RetainedEntry;
 use outpost_model::{Hlc, LwwEntry, LwwStamp, NodeId, Share, topic};
 
 use crate::shard::retained::{Kept, from_wire};
-use crate::shard::{NAME_BYTES_MAX, Peers, Retained, ShardConfig, ShardJournal, Shard};
+use crate::shard::{NAME_BYTES_MAX, Peers, Retained, Shard, ShardConfig, ShardJournal};
 
 /// The leaf's state of its link.
 #[derive(Debug, Default)]

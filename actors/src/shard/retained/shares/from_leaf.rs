@@ -20,7 +20,7 @@ use crate::shard::retained::room::GROWTH_BYTES;
 use crate::shard::retained::shares::{bytes_of, literal_start};
 use crate::shard::retained::unsettled::Shown;
 use crate::shard::retained::{Kept, Retained};
-use crate::shard::{Clocks, Event, Events, Peers, ShardConfig, ShardJournal, Shard};
+use crate::shard::{Clocks, Event, Events, Peers, Shard, ShardConfig, ShardJournal};
 
 /// A message that has taken longer to the hub gets a mark, milliseconds.
 const LATE_MS: u64 = 200;

@@ -23,7 +23,7 @@ use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::send_window::SendWindow;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::retained::{Kept, Retained, to_wire};
-use crate::shard::{Clocks, Event, MessageIds, Peers, ShardConfig, ShardJournal, Shard};
+use crate::shard::{Clocks, Event, MessageIds, Peers, Shard, ShardConfig, ShardJournal};
 
 /// New filters above which one pass over all entries is cheaper than a search for each filter.
 const SEARCHED_FILTERS: usize = 16;

@@ -7,6 +7,7 @@ use outpost_model::{Message, QoS};
 use outpost_mqtt::window::{Delivery, SendProgress};
 
 use crate::ledger::DropReason;
+use crate::session::SessionId;
 use crate::shard::Shard;
 use crate::shard::base::limits::SHED_DIVISOR;
 use crate::shard::memory::BEHIND_MESSAGES;
@@ -181,7 +182,7 @@ impl Shard {
     fn reclaim(
         &mut self,
         name: &Arc<str>,
-        (session, number): (u32, u64),
+        (session, number): (SessionId, u64),
         budget: &mut usize,
     ) -> bool {
         while *budget > 0 {

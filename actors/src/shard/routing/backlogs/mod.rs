@@ -20,6 +20,7 @@ use std::sync::Arc;
 use outpost_model::{Message, NodeId, QoS};
 
 use crate::ledger::DropReason;
+use crate::session::SessionId;
 use crate::shard::cluster::leave::DrainPhase;
 use crate::shard::routing::backlogs::exchange::{Ask, Offer};
 use crate::shard::routing::backlogs::members::Pick;
@@ -48,7 +49,7 @@ pub(crate) struct Backlogs {
 #[derive(Debug, Default)]
 struct Backlog {
     /// The session with the queue, once a message has had to wait.
-    session: Option<u32>,
+    session: Option<SessionId>,
     /// [`Backlogs::feeds`] when this backlog has last done so.
     last_feed: u64,
     /// The group has had a member at some node since the start. Only such a group can end with its last member.
@@ -56,7 +57,7 @@ struct Backlog {
     /// The store has got a new name at this start, and had the deliveries below this number before.
     inherited_below: Option<u64>,
     /// Index and number of the sessions of absent clients that may hold messages of the group.
-    absent: BTreeSet<(u32, u64)>,
+    absent: BTreeSet<(SessionId, u64)>,
     /// The peers that this node wants to pass messages to, with the number of the link.
     asks: BTreeMap<NodeId, (u64, Ask)>,
     /// The peers that want to pass messages to this node.
@@ -97,7 +98,7 @@ impl Backlogs {
         self.activate(name).last_feed = self.feeds;
     }
 
-    pub(crate) fn session_of(&self, name: &str) -> Option<u32> {
+    pub(crate) fn session_of(&self, name: &str) -> Option<SessionId> {
         self.all.get(name)?.session
     }
 
@@ -123,7 +124,12 @@ impl Backlogs {
 
 impl Router {
     /// The client of a member has connected or left, or the session of an absent one has subscribed or got a message.
-    pub(crate) fn member_changed(&mut self, name: &Arc<str>, session: u32, slot: &SessionSlot) {
+    pub(crate) fn member_changed(
+        &mut self,
+        name: &Arc<str>,
+        session: SessionId,
+        slot: &SessionSlot,
+    ) {
         if slot.conn.is_none() && slot.durable {
             self.backlogs.activate(name).absent.insert((session, slot.number));
         } else if self.backlogs.all.contains_key(name) {
@@ -148,7 +154,7 @@ impl Shard {
     }
 
     /// The client of a session has connected or left.
-    pub(crate) fn note_group_member(&mut self, session: u32) {
+    pub(crate) fn note_group_member(&mut self, session: SessionId) {
         if self.router.groups.is_empty() && self.peers.is_empty() {
             return;
         }

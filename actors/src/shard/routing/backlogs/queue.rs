@@ -11,6 +11,7 @@ use outpost_telemetry::Step;
 
 use crate::ledger::Exit;
 use crate::ports::{FEED_CLIENTS, Identity};
+use crate::session::SessionId;
 use crate::shard::durability::outage::REREAD_MS;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::session::slot::Deadline;
@@ -18,7 +19,7 @@ use crate::shard::{LogLevel, Router, Sessions, Shard};
 
 impl Router {
     /// Makes a new or recovered session the backlog of its group. The session does not expire.
-    pub(crate) fn adopt_backlog(&mut self, session: u32, sessions: &mut Sessions) {
+    pub(crate) fn adopt_backlog(&mut self, session: SessionId, sessions: &mut Sessions) {
         sessions.cancel_wake(session);
         let slot = &mut sessions[session];
         slot.expires_ms = Deadline::NEVER;
@@ -55,7 +56,7 @@ impl Shard {
         self.enqueue_here(session, Outgoing { message, qos, retain, ids: &[], waits }, None);
     }
 
-    pub(super) fn open_backlog(&mut self, name: &Arc<str>, is_kept: bool) -> u32 {
+    pub(super) fn open_backlog(&mut self, name: &Arc<str>, is_kept: bool) -> SessionId {
         if let Some(session) = self.router.backlogs.activate(name).session {
             return session;
         }
@@ -119,12 +120,12 @@ impl Shard {
     }
 
     /// A backlog may be as long as the queues of all its members together.
-    fn widen_backlog(&mut self, session: u32, group: Option<u32>) {
+    fn widen_backlog(&mut self, session: SessionId, group: Option<u32>) {
         let members = group.map_or(0, |id| self.router.member_count(id));
         self.sessions.widen_queue(session, members, &mut self.connections, &self.config);
     }
 
-    pub(super) fn keep_on_disk(&mut self, session: u32) {
+    pub(super) fn keep_on_disk(&mut self, session: SessionId) {
         self.session_rows().set_expiry(session, u32::MAX);
         self.session_rows().write_session(session, None);
         let (cell, end) = (self.sessions[session].cell, self.sessions[session].next_seq);
@@ -142,7 +143,7 @@ impl Shard {
     }
 
     /// Loads the next deliveries of a session without a connection, if its memory has room. False while some are still to come.
-    pub(super) fn load_ahead(&mut self, session: u32) -> bool {
+    pub(super) fn load_ahead(&mut self, session: SessionId) -> bool {
         let wanted = |shard: &Self| {
             let body = shard.scheduler.session(shard.sessions.get(session)?.cell)?;
             Some((body.outbound.wants_load()?, body.outbound.len_hot()))
@@ -167,7 +168,7 @@ impl Shard {
     /// Takes the first message of a backlog for which `pick` finds a taker. `Err` ends the search.
     pub(super) fn take_from_backlog<T>(
         &mut self,
-        session: u32,
+        session: SessionId,
         pick: impl Fn(&Self, &Message) -> Result<Option<T>, ()>,
     ) -> Option<(Delivery, T)> {
         self.load_ahead(session);
@@ -198,7 +199,7 @@ impl Shard {
     /// cannot reach the limit of all queues.
     pub(super) fn move_delivery(
         &mut self,
-        session: u32,
+        session: SessionId,
         delivery: &Delivery,
         pass: impl FnOnce(&mut Self),
     ) {
@@ -207,7 +208,7 @@ impl Shard {
         if has_body {
             self.journal.share_body(id);
         }
-        self.spans().span_end(Step::Deliver(Some(session)), id);
+        self.spans().span_end(Step::Deliver(Some(session.into())), id);
         self.forget_delivery(session, delivery.seq, id, bytes, Exit::Moved);
         pass(self);
         if has_body {

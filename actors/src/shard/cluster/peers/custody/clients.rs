@@ -11,7 +11,7 @@ use outpost_store::Space;
 use super::Loss;
 use super::stores::{CLIENT, row_key};
 use crate::shard::cluster::takeover::directory::SESSION;
-use crate::shard::{Directory, Peers, ShardJournal, Shard};
+use crate::shard::{Directory, Peers, Shard, ShardJournal};
 
 /// Filters of a former store above which a further one is widened to its first level.
 const EXACT_FILTERS: usize = PEER_FILTERS_MAX - 1_024;
@@ -138,7 +138,11 @@ impl Shard {
         if let Some(it) =
             claim.and_then(|(owner, _)| self.cluster_state.migration(owner, client_id))
         {
-            self.peers.remove_client(client_id, |node| it.finished.contains(&node), &mut self.journal);
+            self.peers.remove_client(
+                client_id,
+                |node| it.finished.contains(&node),
+                &mut self.journal,
+            );
             self.router.receivers_changed();
         }
     }

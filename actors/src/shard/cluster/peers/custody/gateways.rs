@@ -7,13 +7,13 @@ use bytes::Bytes;
 use outpost_model::{Message, NodeId, Now, QoS};
 use outpost_store::{ReadError, Space};
 
-use crate::shard::routing::from_leaf::renumbered;
 use crate::shard::cluster::peers::custody::contents::Found;
 use crate::shard::cluster::peers::custody::held::FormerStore;
 use crate::shard::cluster::peers::custody::stores::{FILTER, row_key};
 use crate::shard::cluster::peers::custody::{HELD_MS_MAX, Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::tail::Page;
-use crate::shard::{LogLevel, Outboxes, Peers, ShardJournal, Shard};
+use crate::shard::routing::from_leaf::renumbered;
+use crate::shard::{LogLevel, Outboxes, Peers, Shard, ShardJournal};
 
 /// Pause between two looks at whether the fetch for a leaf has ended.
 const FETCH_RETRY_MS: u64 = 100;

@@ -14,13 +14,13 @@ use outpost_store::Space;
 use crate::channel::Recipient;
 use crate::ledger::{DropReason, Ledger};
 use crate::record::{self, FormerRecord, PartKind, SessionPart, WantedRecord};
+use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::cluster::peers::custody::contents::{Contents, Search};
 use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, address_of};
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::{Page, Tail};
 use crate::shard::cluster::takeover::receipts::needs_receipt;
-use crate::shard::base::disk_queue::DiskQueue;
 use crate::shard::{Outboxes, Peers, ShardConfig, ShardJournal};
 
 /// The names of held topics may take one part in so many of the memory budget. Without a name, a search reads all messages.

@@ -9,7 +9,7 @@ use crate::record::PeerRecord;
 use crate::shard::cluster::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES};
 use crate::shard::cluster::peers::outbox::Owed;
-use crate::shard::{LogLevel, Outboxes, Peers, ShardJournal, Shard};
+use crate::shard::{LogLevel, Outboxes, Peers, Shard, ShardJournal};
 
 impl Peers {
     fn resume_cursors(&mut self, id: NodeId, record: &PeerRecord, journal: &mut ShardJournal) {
@@ -76,7 +76,11 @@ impl Shard {
         }
         if !is_known {
             let acked = record.acked.max(stand_in.acked);
-            self.peers.resume_cursors(id, &PeerRecord { acked, ..record.clone() }, &mut self.journal);
+            self.peers.resume_cursors(
+                id,
+                &PeerRecord { acked, ..record.clone() },
+                &mut self.journal,
+            );
         }
     }
 

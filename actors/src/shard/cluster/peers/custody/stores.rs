@@ -7,7 +7,6 @@ use outpost_model::{NodeId, Now};
 use outpost_store::Space;
 use outpost_telemetry::Step;
 
-use crate::shard::cluster::takeover::message_of_part;
 use crate::ledger::DropReason;
 use crate::record::{self, FormerRecord, OutboxHead, PeerRecord};
 use crate::shard::cluster::peers::custody::held::{FormerStore, SYNC_RETRY_MS};
@@ -15,7 +14,8 @@ use crate::shard::cluster::peers::custody::{Loss, RETRY_MS, STEP_MESSAGES, addre
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::cluster::peers::tail::Tail;
-use crate::shard::{Events, LogLevel, LostStore, Outboxes, Peers, ShardJournal, Shard};
+use crate::shard::cluster::takeover::message_of_part;
+use crate::shard::{Events, LogLevel, LostStore, Outboxes, Peers, Shard, ShardJournal};
 
 /// Time that messages are held for a lost store, unless a cut keeps them from their receivers. Shorter: clients and volumes that return later miss them; longer: a node that
 /// is gone for good takes disk space for longer. `outpost_messages_dropped_total{reason="drained"}`
@@ -217,7 +217,8 @@ impl Outboxes<'_> {
                 && let Ok(Some((message, _))) = self.read_owed(id, owed.seq, false)
             {
                 // The present store may have later events already, so the part needs a new number. The former store keeps a copy.
-                let part = message_of_part(Some(&message), self.journal, self.now, &mut self.message_ids);
+                let part =
+                    message_of_part(Some(&message), self.journal, self.now, &mut self.message_ids);
                 self.enqueue_peer(id, true, owed.target.clone(), false, part);
                 self.hold_owed(id, Owed { is_taken: true, ..owed });
             } else {
@@ -351,7 +352,13 @@ impl Shard {
                 let former = self.peers.former_mut(id, self.now);
                 (former.record, former.until_ms) = (record, until_ms);
             }
-            FILTER => self.peers.add_former_filter(id, &name, &mut self.journal, &mut self.events, self.now),
+            FILTER => self.peers.add_former_filter(
+                id,
+                &name,
+                &mut self.journal,
+                &mut self.events,
+                self.now,
+            ),
             CLIENT => {
                 let after = row.try_into().map_or(0, u64::from_be_bytes); // empty in earlier releases
                 self.peers.former_mut(id, self.now).clients.insert(name, after);

@@ -5,7 +5,7 @@ use outpost_store::{ReadError, Space};
 
 use super::{IDENTITY_KEY, Identity, LIVES_MAX};
 use crate::record::{self, EarlierRecord, IdentityRecord, LifeRecord, WrittenBy};
-use crate::shard::{StartNumbers, LogLevel, Peers, ShardConfig};
+use crate::shard::{LogLevel, Peers, ShardConfig, StartNumbers};
 
 /// Bits of a start's random number that its first sequence numbers do not use: 2^40 numbers to begin at, and room for 2^24
 /// starts.

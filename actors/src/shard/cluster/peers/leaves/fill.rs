@@ -13,11 +13,11 @@ use outpost_membership::wire::BODY_BYTES_MAX;
 use outpost_model::{NodeId, Now};
 use outpost_store::ReadError;
 
-use crate::shard::routing::from_leaf::renumbered;
 use super::{FORMER_GATEWAY, Peer};
 use crate::record;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::routing::from_leaf::renumbered;
 use crate::shard::{LogLevel, Outboxes, Peers, Shard};
 
 /// Messages and bytes of one answer. One answer is on its way between two members at a time.

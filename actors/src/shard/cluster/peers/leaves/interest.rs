@@ -365,7 +365,13 @@ impl Shard {
             }
             _ => {}
         }
-        self.peers.apply_interest(id, &frame, &mut self.router, &mut self.connections, &mut self.journal)?;
+        self.peers.apply_interest(
+            id,
+            &frame,
+            &mut self.router,
+            &mut self.connections,
+            &mut self.journal,
+        )?;
         self.peers.announce_shadow_filters(id, &share, &mut self.events, self.now);
         let has_all = self.peers.all.get(&id).is_some_and(|peer| peer.interest_received);
         if let Some(link) = self.peers.leaf_link_mut(id).filter(|it| has_all && it.lacks_filters) {

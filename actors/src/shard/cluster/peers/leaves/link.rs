@@ -11,14 +11,16 @@ use outpost_membership::{Hello, PeerFrame, RetainedNote};
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{LwwPeer, NodeId, Now};
 
-use crate::shard::cluster::peers::links::drop_unsent_frames;
 use crate::shard::cluster::peers::identity::EARLIER_IDS_MAX;
 use crate::shard::cluster::peers::inbox::{Arrived, Inbox};
 use crate::shard::cluster::peers::interest_sync::Exchange;
 use crate::shard::cluster::peers::leaves::cursors::Fetch;
+use crate::shard::cluster::peers::links::drop_unsent_frames;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::{Clocks, Event, Events, Incident, IncidentKind, LogLevel, Peers, Shard, ShardConfig};
+use crate::shard::{
+    Clocks, Event, Events, Incident, IncidentKind, LogLevel, Peers, Shard, ShardConfig,
+};
 
 impl Peers {
     /// The rest of [`Shard::send_hello`] on a leaf link.
@@ -287,9 +289,7 @@ impl Shard {
                     link.release.qos0 = Some(0);
                 }
             }
-            PeerFrame::Retained { feed_seq, entry } => {
-                self.leaf_entry(id, feed_seq, entry)
-            }
+            PeerFrame::Retained { feed_seq, entry } => self.leaf_entry(id, feed_seq, entry),
             PeerFrame::RetainedNote(RetainedNote::Question { number, topics }) => {
                 self.retained.leaf_question(
                     id,
@@ -322,9 +322,7 @@ impl Shard {
                 self.peers.confirm_qos0(qos0);
                 self.outboxes().continue_release(seq);
             }
-            PeerFrame::Retained { feed_seq, entry } => {
-                self.hub_entry(id, feed_seq, entry)?
-            }
+            PeerFrame::Retained { feed_seq, entry } => self.hub_entry(id, feed_seq, entry)?,
             PeerFrame::RetainedNote(RetainedNote::ListBegins) => {
                 self.retained.list_begins(id, &mut self.peers, &mut self.journal, &self.config)
             }

@@ -11,11 +11,11 @@ use outpost_flow::{QueueFull, QuotaLimits};
 use outpost_membership::TopicId;
 use outpost_model::{Message, NodeId, Now};
 
-use crate::shard::routing::from_leaf::renumbered;
 use crate::ledger::DropReason;
 use crate::shard::cluster::peers::outbox::Owed;
 use crate::shard::cluster::peers::peer::Peer;
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::routing::from_leaf::renumbered;
 use crate::shard::{Outboxes, Peers, ShardJournal};
 
 /// Bytes of QoS 0 messages that a leaf remembers until its hub confirms them. Lower: a busy site loses the first readings of a
@@ -102,7 +102,6 @@ impl Peer {
         self.outbox.front().is_some_and(|first| first.is_qos0 || first.seq <= self.last_qos0)
     }
 }
-
 
 impl Outboxes<'_> {
     /// Whether a QoS 0 message for a peer goes into the outbox. `durable`: a persistent session of the peer wants the message.

@@ -10,6 +10,7 @@ use outpost_membership::leaf::CustodyNote;
 use outpost_model::NodeId;
 
 use crate::channel::Recipient;
+use crate::session::SessionId;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{Peers, Releases};
 
@@ -42,7 +43,7 @@ struct Waits {
     /// The last message in the outbox of each member.
     members: BTreeMap<NodeId, u64>,
     /// The number behind the last entry of each feed.
-    feeds: BTreeMap<u32, u64>,
+    feeds: BTreeMap<SessionId, u64>,
     /// A rule is among the feeds, and its results go into other feeds.
     has_rule: bool,
 }
@@ -179,7 +180,7 @@ impl Releases<'_> {
         waits.members.is_empty() && waits.feeds.is_empty()
     }
 
-    fn keep_open_feeds(&self, feeds: &mut BTreeMap<u32, u64>) {
+    fn keep_open_feeds(&self, feeds: &mut BTreeMap<SessionId, u64>) {
         feeds.retain(|feed, end| {
             let slot = self.sessions.get(*feed).filter(|_| self.feeds.contains(*feed));
             let body =
@@ -188,7 +189,7 @@ impl Releases<'_> {
         });
     }
 
-    fn feed_ends(&self) -> BTreeMap<u32, u64> {
+    fn feed_ends(&self) -> BTreeMap<SessionId, u64> {
         self.feeds.sessions().map(|feed| (feed, self.sessions[feed].next_seq)).collect()
     }
 
