@@ -105,7 +105,11 @@ impl Dialler {
                 context.bound.ip(),
                 context.bound.port()
             )),
-            _ => Err(format!("no node of this cluster answers at {addr}")),
+            None => Err(format!("no node of this cluster answers at {addr}")),
+            Some(Err(error)) => Err(format!(
+                "no node of this cluster answers at {addr}: {}",
+                cluster::reason(&error)
+            )),
         }
     }
 

@@ -22,6 +22,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::transfer::{self, read_all, within};
 use super::uplink::{self, Claim};
 use crate::cluster::{self, Context};
 use crate::sink::LinkHandle;
@@ -215,27 +216,25 @@ async fn welcome(
         (row.encode(), false)
     };
     let send = async {
-        let (mut to, _) = connection.open_bi().await.ok()?;
-        to.write_all(&answer).await.ok()?;
-        to.finish().ok()?;
+        let to = transfer::send(connection, &answer).await?;
         if is_large {
             // The leaf opens its lanes only when it has the row, so their time-outs must not begin earlier.
-            to.stopped().await.ok()?;
+            to.stopped().await?;
         }
-        Some(())
+        Ok(())
     };
-    let sent = timeout(if is_large { SHARE_WAIT } else { ROW_WAIT }, send).await.ok().flatten();
-    sent.ok_or_else(|| format!("leaf {} does not take its share", peer.name))?;
+    let sent = within(if is_large { SHARE_WAIT } else { ROW_WAIT }, send).await;
+    sent.map_err(|why| format!("leaf {} does not take its share: {why}", peer.name))?;
     Ok(Admitted { role: Role::Leaf(row), turn: Some(turn), claim: None })
 }
 
 async fn greeting(peer: &Identity, connection: &Connection) -> Result<Greeting, String> {
     let receive = async {
-        let (_, mut from) = connection.accept_bi().await.ok()?;
-        serde_json::from_slice(&from.read_to_end(GREETING_BYTES).await.ok()?).ok()
+        let (_, mut from) = connection.accept_bi().await?;
+        Ok(serde_json::from_slice(&read_all(&mut from, GREETING_BYTES).await?)?)
     };
-    let greeting = timeout(ROW_WAIT, receive).await.ok().flatten();
-    greeting.ok_or_else(|| format!("leaf {} has sent no valid greeting", peer.name))
+    let greeting = within(ROW_WAIT, receive).await;
+    greeting.map_err(|why| format!("leaf {} has sent no valid greeting: {why}", peer.name))
 }
 
 fn own_leaf(context: &Context, peer: &Identity) -> Result<Arc<Leaf>, String> {

@@ -11,6 +11,7 @@ mod issue;
 pub mod join;
 pub(crate) mod link;
 pub mod site_ca;
+mod transfer;
 pub(crate) mod uplink;
 
 use std::net::SocketAddr;

@@ -16,6 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{timeout, timeout_at};
 
 use super::link::{REFUSED_PAUSE, ROW_WAIT, SHARE_WAIT, TURN_WAIT};
+use super::transfer::{TransferError, read_all, send, within};
 use crate::cluster::Context;
 use crate::{dial, tls};
 
@@ -102,14 +103,11 @@ pub(super) async fn greet(
             greeting = greeting.with_share(share);
         }
         let greeting = serde_json::to_vec(&greeting).expect("texts and numbers");
-        let send = async {
-            let (mut to, _) = connection.open_bi().await.ok()?;
-            to.write_all(&greeting).await.ok()?;
-            to.finish().ok()
-        };
-        timeout(ROW_WAIT, send).await.ok().flatten().ok_or("the hub takes no greeting")?;
+        let sent = within(ROW_WAIT, send(connection, &greeting)).await;
+        sent.map_err(|why| format!("the hub takes no greeting: {why}"))?;
     }
-    let (bytes, began) = receive(connection).await.ok_or("the hub has sent no share")?;
+    let (bytes, began) =
+        receive(connection).await.map_err(|why| format!("the hub has sent no share: {why}"))?;
     let welcome = if has_greeting {
         let welcome = serde_json::from_slice::<Welcome>(&bytes).map_err(|why| why.to_string());
         welcome.and_then(|it| it.row.check().map(|()| it).map_err(|why| why.to_string()))
@@ -148,11 +146,11 @@ async fn claim(context: &Context, member: NodeId) -> Option<Claim> {
 }
 
 /// The hub's answer, and the time at which it began to arrive.
-async fn receive(connection: &Connection) -> Option<(Vec<u8>, Instant)> {
+async fn receive(connection: &Connection) -> Result<(Vec<u8>, Instant), TransferError> {
     let receive = async {
-        let (_, mut from) = connection.accept_bi().await.ok()?;
+        let (_, mut from) = connection.accept_bi().await?;
         let first_byte = Instant::now();
-        Some((from.read_to_end(LEAF_ROW_BYTES_MAX).await.ok()?, first_byte))
+        Ok((read_all(&mut from, LEAF_ROW_BYTES_MAX).await?, first_byte))
     };
     let (mut receive, began) = (std::pin::pin!(receive), Instant::now());
     loop {
@@ -166,8 +164,11 @@ async fn receive(connection: &Connection) -> Option<(Vec<u8>, Instant)> {
         if let Ok(bytes) = timeout(REFUSED_PAUSE, &mut receive).await {
             return bytes;
         }
-        if received() == before || began.elapsed() > TURN_WAIT + SHARE_WAIT {
-            return None;
+        if received() == before {
+            return Err(TransferError::Silent);
+        }
+        if began.elapsed() > TURN_WAIT + SHARE_WAIT {
+            return Err(TransferError::TimedOut(TURN_WAIT + SHARE_WAIT));
         }
     }
 }
