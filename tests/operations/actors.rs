@@ -124,7 +124,7 @@ async fn a_panic_after_a_journal_write_disconnects_all_clients_and_loses_no_ackn
             }
             bystander.ended().await;
             device.ended().await;
-            received.extend(device.received());
+            received.extend(device.waiting());
             device = come_back(node.mqtt(), "device").await;
             assert!(device.session_present, "{stage}: the session is on disk");
         }

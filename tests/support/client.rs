@@ -331,6 +331,11 @@ impl Client {
         (found, count)
     }
 
+    /// The messages that have arrived and were not taken yet.
+    pub fn waiting(&mut self) -> Vec<Message> {
+        std::iter::from_fn(|| self.messages.try_recv().ok()).collect()
+    }
+
     pub fn is_connected(&self) -> bool {
         self.ended.borrow().is_none()
     }

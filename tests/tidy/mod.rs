@@ -15,6 +15,7 @@ mod modules;
 mod openapi;
 mod reference;
 mod routes;
+mod shard;
 mod walks;
 
 /// A longer file holds a second thing.

@@ -159,7 +159,7 @@ fn graph(files: &[(String, String)]) -> Graph {
 }
 
 /// The paths that begin with `crate` or `super`, from the crate's root on.
-fn paths_in<'t>(mut here: Vec<&'t str>, text: &'t str) -> Vec<Vec<&'t str>> {
+pub(super) fn paths_in<'t>(mut here: Vec<&'t str>, text: &'t str) -> Vec<Vec<&'t str>> {
     let words = tokens(text);
     // For each open brace, whether it begins a module.
     let (mut rest, mut braces, mut paths) = (&words[..], Vec::new(), Vec::new());
@@ -211,7 +211,7 @@ fn read_tree<'t>(rest: &mut &[&'t str], mut path: Vec<&'t str>, paths: &mut Vec<
 }
 
 /// Names, `::` and single signs, without comment lines.
-fn tokens(text: &str) -> Vec<&str> {
+pub(super) fn tokens(text: &str) -> Vec<&str> {
     let is_name = |c: char| c.is_alphanumeric() || c == '_';
     let mut words = Vec::new();
     for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
@@ -230,7 +230,7 @@ fn tokens(text: &str) -> Vec<&str> {
 }
 
 /// `["http", "guard"]` for `http/guard.rs` and for `http/guard/mod.rs`.
-fn module_path(file: &str) -> Vec<&str> {
+pub(super) fn module_path(file: &str) -> Vec<&str> {
     file.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect()
 }
 

@@ -8,8 +8,7 @@
 //! ```
 //! A data thread of `node` drives it, or the simulator: see [`Shard`].
 //!
-//! Each part of the shard is a struct with private fields in a folder of its own. The methods of [`Shard`] join the parts:
-//! those in a part's folder may change its fields, all others call its methods.
+//! Each part of the shard is a struct in a folder of its own, and `base` is the lowest floor. The methods of [`Shard`] join the parts.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Scopes: the parts of the shard that one job borrows.
 //!
-//! A method that needs two or three other parts takes them as parameters. A job with many such methods has a scope instead, and its
+//! No scope borrows more than half of the shard; a job that needs more has plain methods of [`Shard`]. A method that needs two or three other parts takes them as parameters. A job with many such methods has a scope instead, and its
 //! methods stand in the folder of that job. A scope cannot reach [`Shard`], so it never routes a message, runs a cell or closes a connection.
 //! Its results leave as rows in the journal and as events for the driver.
 
@@ -210,7 +210,7 @@ scope! {
 scope! {
     /// Writes the row of a session.
     SessionRows = session_rows() of [Shard] {
-        changes peers, sessions, journal, events;
+        changes sessions, peers, journal, events;
         reads takeover, scheduler, feeds, config;
         copies now;
     }
